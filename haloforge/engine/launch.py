@@ -20,6 +20,8 @@ from haloforge.model.shape import read_model_shape
 WORKER_EXTENSION = "haloforge.engine.vllm_internals.served_lora.ServedLora"
 SOCKET_NAME_LENGTH = 1 + 36
 """Characters of the slash and the name of a socket of vLLM's."""
+CPU_BLOCK_TOKENS = 32
+"""Requests share the beginning of their prompts in whole blocks. With vLLM's 128, short prompts share nothing."""
 
 
 def build_engine_arguments(s: EngineSettings) -> tuple[dict[str, Any], dict[str, str], bool]:
@@ -88,6 +90,7 @@ def build_cpu_settings(settings: EngineSettings) -> tuple[dict[str, Any], dict[s
     chosen = {
         # A partial prefill would rewind the request's generator, which a CPU generator cannot do.
         "enable_chunked_prefill": False,
+        "block_size": CPU_BLOCK_TOKENS,
         "max_num_batched_tokens": settings.max_num_batched_tokens or max(settings.max_model_len, 4096),
         "kv_cache_memory_bytes": settings.kv_cache_memory_bytes or _compute_kv_cache_bytes(settings, per_token),
         "distributed_executor_backend": "uni" if settings.workers == 1 else "mp",

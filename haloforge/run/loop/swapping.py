@@ -16,6 +16,8 @@ from haloforge.run.loop.sampling import EVALUATION_FILES, TRAINING_FILES, make_t
 
 PROOF_TOKENS = 2000
 """Sampled tokens that the engine and the trainer both score after a swap."""
+FLOAT32_PROOF_TOKENS = 400
+"""So many where both compute in float32: there is hardly any noise to average out, and tokens are dear."""
 
 
 @dataclass(frozen=True)
@@ -79,9 +81,11 @@ def select_proof_sequences(run: RaftRun, cycle: int) -> list[TrainingExample]:
     name = TRAINING_FILES[0] if cycle else EVALUATION_FILES[0]
     samples = [parse_sample_row(row) for row in run.folder.rows(cycle, name).read()]
     chosen: list[TrainingExample] = []
-    tokens = 0
+    config = run.config
+    is_float32 = config.generation.dtype == "float32" and not config.hardware.bf16 and config.method != "qlora"
+    tokens, enough = 0, FLOAT32_PROOF_TOKENS if is_float32 else PROOF_TOKENS
     for sample in sorted(samples, key=lambda s: (s.id not in kept, s.prompt_id, s.index)):
-        if sample.token_ids and tokens + len(sample.token_ids) <= PROOF_TOKENS:
+        if sample.token_ids and tokens < enough and tokens + len(sample.token_ids) <= PROOF_TOKENS:
             chosen.append(make_training_example(sample))
             tokens += len(sample.token_ids)
     return chosen

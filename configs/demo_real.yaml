@@ -1,27 +1,35 @@
-# RAFT on a real model: SmolLM2-135M-Instruct learns to write small Python functions, on 2 CPU cores in half an hour.
-# Held-out tasks are of other kinds than those trained on. `make demo-real` also runs the control.
-model: HuggingFaceTB/SmolLM2-135M-Instruct
-prompts: builtin:functions/train.jsonl
+# A public model learns to write Python programs that read and print. `make demo-real` also runs the control.
+model: HuggingFaceTB/SmolLM2-360M-Instruct
+prompts: builtin:programs/train.jsonl
 output_dir: runs/demo-real
 seed: 1
 
 raft:
-  num_cycles: 2
-  samples_per_prompt: 2
-  prompts_per_update: all
+  num_cycles: 3
+  prompts_per_cycle: 62
+  samples_per_prompt: 4
   keep_top_percent: 1.0
 
 generation:
+  help: builtin:programs/examples.jsonl
+  system_prompt: Answer with code.
   temperature: 0.8
-  max_new_tokens: 128
+  max_new_tokens: 96
   stop: ["\n```\n"]  # this model goes on to explain its code
-  max_model_len: 384
+  batch_size: 16
+
+lora:
+  dropout: 0.0
 
 training:
-  batch_size: 8
+  batch_size: 4
   gradient_accumulation_steps: 1
-  learning_rate: 3.0e-4
+  learning_rate: 4.0e-4
 
 evaluation:
-  prompts: builtin:functions/heldout.jsonl
-  samples: 1
+  prompts:
+    choose: builtin:programs/choose.jsonl  # the first set chooses the cycle that is kept
+    new: builtin:programs/new.jsonl
+    harder: builtin:programs/harder.jsonl
+    other: builtin:programs/other.jsonl
+  samples: 0

@@ -60,7 +60,7 @@ HARDER_KINDS = (
     Kind("two steps", "(a, b)", "the square of the sum of a and b", "(a + b) ** 2"),
     Kind("two steps", "(a, b)", "a times b, plus $A", "a * b + $A"),
     Kind("two steps", "(a, b)", "whether the sum of a and b is even", "(a + b) % 2 == 0"),
-    Kind("two steps", "(a, b)", "the larger one of a and b, minus the smaller one", "max(a, b) - min(a, b)"),
+    Kind("two steps", "(a, b)", "what is left if the smaller number is taken from the larger", "abs(a - b)"),
     Kind("two steps", "(n)", "whether n is even and greater than $A", "n % 2 == 0 and n > $A"),
     Kind("two steps", "(n)", "the sum of the squares from 1 to n", "sum(i * i for i in range(1, n + 1))"),
     Kind("two steps", "(n)", "a list of the odd numbers from 1 to n", "list(range(1, n + 1, 2))"),
@@ -74,15 +74,22 @@ HARDER_KINDS = (
     Kind("two steps", "(word)", "the first letter of the word, $A times in a row", "word[0] * $A"),
 )  # fmt: skip
 EXAMPLES = (
-    ("Write a Python program that reads a whole number n and prints n plus 100.", "n = int(input())\nprint(n + 100)"),
+    (
+        "I want a Python program. Its input is a word; its output is yes if the word has a hyphen, and no if not.",
+        'word = input()\nprint("yes" if "-" in word else "no")',
+    ),
     (
         "Read a line of whole numbers from standard input, and print a list of those that end in 7, one per line. "
         "Use Python.",
         "numbers = list(map(int, input().split()))\nfor x in numbers:\n    if x % 10 == 7:\n        print(x)",
     ),
     (
-        "I want a Python program. Its input is a word; its output is yes if the word has a hyphen, and no if not.",
-        'word = input()\nprint("yes" if "-" in word else "no")',
+        "I want a Python program. Its input is a line of text; its output is the text with its case swapped.",
+        "text = input()\nprint(text.swapcase())",
+    ),
+    (
+        "Write a Python program that reads two lines with the whole numbers a and b and prints a shifted left by b.",
+        "a = int(input())\nb = int(input())\nprint(a << b)",
     ),
 )
 """Worked examples of none of these kinds."""

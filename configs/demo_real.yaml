@@ -17,6 +17,7 @@ generation:
   max_new_tokens: 96
   stop: ["\n```\n"]  # this model goes on to explain its code
   batch_size: 16
+  kv_cache_gib: 1.25
 
 lora:
   dropout: 0.0

@@ -99,9 +99,10 @@ def build_cpu_settings(settings: EngineSettings) -> tuple[dict[str, Any], dict[s
         chosen["enforce_eager"] = True
     # The model runs in the engine's own process. vLLM would start one more, to pin its threads by an environment of its
     # own, unless it believes that all is one process; here the engine's whole process has that environment.
-    environ = {"OMP_NUM_THREADS": str(settings.threads), "VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
+    threads = min(settings.threads, len(os.sched_getaffinity(0)))  # Ray also counts CPUs that `taskset` has taken away
+    environ = {"OMP_NUM_THREADS": str(threads), "VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
     if settings.workers > 1:
-        each = max(1, settings.threads // settings.workers)
+        each = max(1, threads // settings.workers)
         environ = {"OMP_NUM_THREADS": str(each), "VLLM_CPU_OMP_THREADS_BIND": "nobind"}
     elif settings.cores:
         environ["GOMP_CPU_AFFINITY"] = " ".join(map(str, settings.cores))

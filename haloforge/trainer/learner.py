@@ -8,6 +8,7 @@ Not here: choosing the samples, and sending the folders.
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -359,8 +360,9 @@ class Learner:
     def _take_threads(self) -> None:
         import torch
 
-        if self.settings.threads is not None and torch.get_num_threads() != self.settings.threads:
-            torch.set_num_threads(self.settings.threads)
+        threads = self.settings.threads and min(self.settings.threads, len(os.sched_getaffinity(0)))
+        if threads and torch.get_num_threads() != threads:
+            torch.set_num_threads(threads)
 
     def _packed(self, wanted: bool | Literal["auto"], notices: list[str]) -> bool:
         if not wanted or (wanted == "auto" and (self.device.type == "cpu" or self._sight)):

@@ -125,6 +125,16 @@ def test_a_control_draws_the_prompts_of_its_run_and_keeps_as_many_in_each_update
         assert [(u["prompts"], u["kept"]) for u in own] == [(u["prompts"], u["kept"]) for u in other]
 
 
+@pytest.mark.parametrize(("start", "draws"), [("same", False), ("another", True)])
+def test_a_control_measures_only_a_start_point_that_its_run_has_not(tmp_path, start, draws):
+    run, control = make_small(tmp_path / "run"), make_small(tmp_path / "control", selection="uniform")
+    run.folder.statistics["run"]["identity"] = {"start_digest": "same", "raft": {"selection": "per_prompt"}}
+    control.folder.statistics["run"]["identity"] = {"start_digest": start, "raft": {"selection": "uniform"}}
+    control.control_of = run.folder.path
+    assert play(run)["cycles"][0]["eval"] == play(control)["cycles"][0]["eval"]
+    assert any(id.startswith("0/eval/") for id in control.sampler.from_adapter) == draws
+
+
 def test_a_model_that_training_has_broken_ends_the_run_with_the_last_good_one(tmp_path):
     learner = FakeLearner()
     sampler = Following(lambda *_: "good" if len(learner.updates) < 3 else "bad")

@@ -34,6 +34,8 @@ async def evaluate(run: RaftRun, cycle: int, last: bool = False) -> None:
     if due and run.held_out and "eval" not in entry:
         prompts = {p.id: p for prompts in run.held_out.values() for p in prompts.values()}
         start = time.monotonic()
+        if cycle == 0:
+            take_start_samples(run)
         requests = list(make_evaluation_requests(run, cycle))
         stage = run.stage("evaluate", cycle, total=len(requests))
         judged = (await generate_and_verify(run, stage, iter(requests), prompts, EVALUATION_FILES)).judged
@@ -56,6 +58,20 @@ async def evaluate(run: RaftRun, cycle: int, last: bool = False) -> None:
     entry["complete"] = True
     run.folder.save()
     run.progress.cycle(entry)
+
+
+def take_start_samples(run: RaftRun) -> None:
+    """A control does not draw again what its run has drawn from the same start point in the same way."""
+    name = EVALUATION_FILES[0]
+    if run.control_of is None or run.folder.rows(0, name).path.exists():
+        return
+    other = RunFolder(run.control_of)
+    other.load()
+    ours, theirs = (folder.statistics["run"].get("identity", {}) for folder in (run.folder, other))
+    if ours and {**ours, "raft": None} == {**theirs, "raft": None}:
+        wanted = {(request.id, request.temperature) for request in make_evaluation_requests(run, 0)}
+        rows = other.rows(0, name).read()
+        run.folder.write_rows(0, name, [row for row in rows if (row["id"], row["temperature"]) in wanted])
 
 
 def _format_rates(figures: Evaluation) -> str:

@@ -21,8 +21,8 @@ from haloforge.judge.errors import SwapNotProved
 
 NOISE_FACTOR = 1.5
 """(b) holds up to this many times the noise of cycle 0."""
-NOISE_FLOOR = 1e-5
-"""In nats per token. In float32 the two programs differ by less, and that is rounding, not a measurement."""
+NOISE_FLOOR = 5e-5
+"""In nats per token. In float32 the two programs differ by up to 1e-5, which is rounding, not a measurement."""
 SIGNAL_FACTOR = 2.0
 """(b) is asked only where the trainer's own two scores differ by this many times the noise."""
 

@@ -1,5 +1,5 @@
 # A public model learns to write Python programs that read and print. `make demo-real` also runs the control.
-model: HuggingFaceTB/SmolLM2-360M-Instruct
+model: HuggingFaceTB/SmolLM2-135M-Instruct
 prompts: builtin:programs/train.jsonl
 output_dir: runs/demo-real
 seed: 1
@@ -34,3 +34,4 @@ evaluation:
     harder: builtin:programs/harder.jsonl
     other: builtin:programs/other.jsonl
   samples: 0
+  every: 3

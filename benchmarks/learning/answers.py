@@ -1,0 +1,50 @@
+"""Answers of a finished run's base model, with an adapter, drawn and judged as in that run."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+import yaml
+
+from haloforge.config import RaftConfig
+from haloforge.engine.engine import VllmEngine
+from haloforge.engine.settings import EngineSettings
+from haloforge.judge.records import PASSED, SampleRequest
+from haloforge.judge.verifiers import MultiLanguageVerifier
+from haloforge.run.folders.run import RunFolder
+
+
+def read_run(path: Path) -> tuple[RunFolder, RaftConfig]:
+    folder = RunFolder(path)
+    folder.load()
+    return folder, RaftConfig.model_validate(yaml.safe_load((path / "resolved_config.yaml").read_bytes()))
+
+
+async def find_passing(run: Path, adapter: Path, requests: Sequence[SampleRequest]) -> list[SampleRequest]:
+    """The requests whose answers pass all tests."""
+    folder, config = read_run(run)
+    generation = config.generation
+    assert generation.dtype != "auto"
+    engine = VllmEngine(
+        EngineSettings(
+            folder.statistics["run"]["base"],
+            generation.dtype,
+            max_num_seqs=config.in_flight,
+            kv_cache_memory_bytes=2**31,
+            threads=len(os.sched_getaffinity(0)),
+            max_lora_rank=config.lora.r,
+            system_prompt=generation.system_prompt,
+            stop=tuple(generation.stop),
+        )
+    )
+    await engine.start()
+    try:
+        await engine.load_adapter(adapter, 1)
+        samples = await asyncio.gather(*map(engine.sample, requests))
+    finally:
+        await engine.close()
+    verdicts = MultiLanguageVerifier().verify_batch([s.text for s in samples], [r.prompt for r in requests])
+    return [request for request, verdict in zip(requests, verdicts, strict=True) if verdict.status == PASSED]

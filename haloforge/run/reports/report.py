@@ -20,8 +20,8 @@ STAGES: tuple[StageName, ...] = ("generate", "verify", "train", "swap", "evaluat
 
 
 def list_columns(statistics: Statistics) -> list[str]:
-    sets = _sets(statistics)
-    held_out = [f"{name} {what}" for name in sets for what in ("greedy", "pass@1")]
+    rates = ("greedy", "pass@1") if _has_pass_at_1(statistics) else ("greedy",)
+    held_out = [f"{name} {what}" for name in _sets(statistics) for what in rates]
     return ["cycle", "pass rate", "compiles", *held_out, "kept", "distinct", *(f"{stage} s" for stage in STAGES)]
 
 
@@ -30,13 +30,14 @@ def format_cells(statistics: Statistics) -> list[list[str]]:
 
     A cycle without any figure has no row, such as cycle 0 where no prompts are held out.
     """
-    rows = []
+    rows, sampled = [], _has_pass_at_1(statistics)
     for entry in statistics["cycles"]:
         row = [str(entry["cycle"]), _share(entry.get("pass_rate")), _share(entry.get("compile_rate"))]
         for name in _sets(statistics):
             figures = entry.get("eval", {}).get(name, {})
             row.append(_share(figures.get("greedy"), figures.get("greedy_ci")))
-            row.append(_share(figures.get("pass_at_1"), figures.get("pass_at_1_ci")))
+            if sampled:
+                row.append(_share(figures.get("pass_at_1"), figures.get("pass_at_1_ci")))
         row += [_count(entry.get("kept")), _count(entry.get("distinct_solutions"))]
         row += [_seconds(entry.get("seconds", {}).get(stage)) for stage in STAGES]
         rows += [row] if set(row[1:]) != {"–"} else []
@@ -76,7 +77,8 @@ def list_notes(statistics: Statistics) -> list[str]:
             "kept: samples that were trained on; distinct: different right programs among all samples of the cycle"
         )
     if _sets(statistics):
-        lines.append("± is half of a 95% interval over the held-out prompts; pass@1 is at T = 1.0")
+        sampled = "; pass@1 is at T = 1.0" if _has_pass_at_1(statistics) else ""
+        lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")
     return lines
 
 
@@ -167,6 +169,10 @@ def _figure(value: Any) -> str:
     if isinstance(value, list):
         return " ".join(map(_figure, value))
     return f"{value:.4g}" if isinstance(value, float) else str(value)
+
+
+def _has_pass_at_1(statistics: Statistics) -> bool:
+    return any("pass_at_1" in figures for entry in statistics["cycles"] for figures in entry.get("eval", {}).values())
 
 
 def _sets(statistics: Statistics) -> Sequence[str]:

@@ -15,6 +15,7 @@ from pathlib import Path
 from benchmarks.learning.answers import find_passing, read_run
 from haloforge.engine.seeds import derive_seed
 from haloforge.judge.records import COMPILE_ERROR, PASSED, RUNTIME_ERROR, Form, Judged, Prompt, SampleRequest, Turn
+from haloforge.run.loop.openings import make_opening
 from haloforge.run.loop.preparation import prepare_run
 from haloforge.run.loop.sampling import TRAINING_FILES, shuffle_ids
 from haloforge.run.rollout.judged import group_by_prompt
@@ -24,12 +25,11 @@ PROMPTS = 50
 MESSAGE_CHARACTERS = 300
 
 
-def list_ways(task: Prompt, failed: Sequence[Judged]) -> Iterator[tuple[str, Prompt, Form]]:
+def list_ways(task: Prompt, failed: Sequence[Judged], max_new_tokens: int) -> Iterator[tuple[str, Prompt, Form]]:
     """The ways to ask that this task allows."""
     yield "drawn again", task, Form()
-    lines = (task.reference or "").strip().splitlines()
-    if opening := "\n".join(lines[: len(lines) // 2]).rstrip():
-        yield "begun with half of the reference's lines", task, Form(opening=f"```{task.language}\n{opening}")
+    if opening := make_opening(task, max_new_tokens):
+        yield "begun with the reference's first lines", task, Form(opening=opening)
     if broken := [j for j in failed if j.result.status in (COMPILE_ERROR, RUNTIME_ERROR) and j.result.error]:
         last = broken[-1]
         error = str(last.result.error)
@@ -48,7 +48,7 @@ def main(run: Path) -> None:
     hopeless = [id_ for id_, group in last.items() if all(j.result.status != PASSED for j in group)]
     tried, requests = Counter[str](), []
     for id_ in shuffle_ids(hopeless, config.seed):
-        for way, prompt, form in list_ways(tasks[id_], last[id_]):
+        for way, prompt, form in list_ways(tasks[id_], last[id_], settings.max_new_tokens):
             if tried[way] < PROMPTS:
                 tried[way] += 1
                 seed = derive_seed(config.seed, "rescue", id_)

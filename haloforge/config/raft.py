@@ -41,6 +41,9 @@ class RaftBlock(Block):
     focus: bool = False
     """With small updates, from the second time on that a prompt comes: those that were always solved rest, those that
     never were come back now and then, and their samples go to those that are solved sometimes."""
+    open_with_reference: bool = False
+    """With small updates: where no sample of a prompt passed, its next answers begin with up to half of the lines of
+    the row's `reference`, and with fewer once they pass. The whole answer is trained on."""
     reward_threshold: Share = 0.5
     """A kept sample has at least this reward."""
     keep_top_percent: ShareAboveZero = 0.5
@@ -107,7 +110,8 @@ class GenerationBlock(Block):
     """Temperature of the last cycle."""
     stop: list[Annotated[str, Field(min_length=1)]] = Field(default_factory=list)
     """Texts that end an answer and belong to it, where the model goes on: ["\\n```\\n"] ends it with its first block of
-    code. In training such an answer gets the model's own end, so that it learns to end there."""
+    code. In training such an answer gets the model's own end, so that it learns to end there. That text also
+    matches an opening fence that names no language."""
     top_p: ShareAboveZero = 1.0
     """Draws only from the most likely tokens that together have this probability; 1: from all tokens."""
     batch_size: Positive | None = None

@@ -242,10 +242,12 @@ class VllmEngine:
 
         images = request.prompt.images
         asked, bare = request.prompt, None
+        form = replace(request.form, opening="") if request.with_help else request.form
         if request.with_help and asked.help:
-            bare = self._render(asked.text, asked.before, request.form, 0)
+            bare = self._render(asked.text, asked.before, form, 0)
             asked = asked.helped
-        prompt_ids = self._render(asked.text, asked.before, request.form, len(images))
+        prompt_ids = self._render(asked.text, asked.before, form, len(images))
+        given = self._render(asked.text, asked.before, request.form, len(images))[len(prompt_ids) :]
         seen = Seen(images, prompt_ids) if images else None
         room = self.settings.max_model_len - 1
         if len(prompt_ids) + request.max_new_tokens > room:
@@ -261,7 +263,7 @@ class VllmEngine:
             temperature=request.temperature,
             top_p=1.0 if greedy else request.top_p,
             seed=None if greedy else request.seed,
-            max_tokens=request.max_new_tokens,
+            max_tokens=max(1, request.max_new_tokens - len(given)),
             stop_token_ids=self._stop_token_ids,
             stop=stop,
             include_stop_str_in_output=request.form.keeps_stop,
@@ -271,7 +273,7 @@ class VllmEngine:
             skip_special_tokens=not marked,
             output_kind=RequestOutputKind.FINAL_ONLY,
         )
-        output = await self._run(request.id, prompt_ids, params, self._served, images)
+        output = await self._run(request.id, prompt_ids + given, params, self._served, images)
         prompt_ids = tuple(output.prompt_token_ids) if images else prompt_ids
         completion = output.outputs[0]
         token_ids = tuple(completion.token_ids)
@@ -281,15 +283,15 @@ class VllmEngine:
             text = decode_answer(self._tokenizer, token_ids[:-1] if ended else token_ids)
         elif completion.stop_reason in self.settings.stop:
             text += "" if request.form.keeps_stop else completion.stop_reason
-            token_ids += (self._end,) if len(token_ids) < request.max_new_tokens else ()
+            token_ids += (self._end,) if len(given + token_ids) < request.max_new_tokens else ()
         return Sample(
             id=request.id,
             prompt_id=request.prompt.id,
             cycle=request.cycle,
             index=request.index,
-            text=find_opened_thought(self._tokenizer, prompt_ids) + request.form.opening + text,
+            text=find_opened_thought(self._tokenizer, prompt_ids + given) + request.form.opening + text,
             prompt_token_ids=prompt_ids,
-            token_ids=token_ids,
+            token_ids=given + token_ids,
             finish_reason=completion.finish_reason,
             seed=request.seed,
             temperature=request.temperature,

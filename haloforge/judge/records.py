@@ -184,7 +184,7 @@ class Prompt:
     checker: Checker | None = None
     """Decides instead of `compare` where present."""
     reference: str | None = None
-    """A solution that is right: its CPU time gives the limit where `time_limit_s` does not. Nobody is shown it."""
+    """A solution that is right: its CPU time gives the limit where `time_limit_s` does not. No prompt shows it."""
     in_process: bool = False
     """Python tests share the answer's process, because they want more of it than plain data."""
     before: tuple[Turn, ...] = ()
@@ -274,7 +274,7 @@ class SampleRequest:
     top_p: float = 1.0
     form: Form = Form()
     with_help: bool = False
-    """The prompt's help stands before it."""
+    """The prompt's help stands before it, and the form's opening counts among the answer's tokens."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -154,6 +154,8 @@ class UpdateEntry(TypedDict):
     """From 1."""
     prompts: dict[str, int]
     """Id → samples that were drawn of it."""
+    openings: dict[str, str]
+    """Id → what its answers were given to begin with (`raft.open_with_reference`)."""
     solved: dict[str, int]
     """Id → samples of it that solve it; none where it is absent."""
     kept: int

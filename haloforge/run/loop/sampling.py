@@ -8,7 +8,7 @@ from math import ceil
 
 from haloforge.engine import seeds
 from haloforge.judge.judging import FaultCounter
-from haloforge.judge.records import Judged, Prompt, Sample, SampleRequest, TrainingExample
+from haloforge.judge.records import Form, Judged, Prompt, Sample, SampleRequest, TrainingExample
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.run import StageSeconds
 from haloforge.run.loop.ports import RaftRun, log
@@ -96,15 +96,20 @@ def shuffle_ids(ids: Iterable[str], seed: int) -> list[str]:
 
 
 def make_training_requests(
-    run: RaftRun, cycle: int, samples: Mapping[str, int] | None = None
+    run: RaftRun, cycle: int, samples: Mapping[str, int] | None = None, openings: Mapping[str, str] | None = None
 ) -> Iterator[SampleRequest]:
-    """Args: samples: how many are drawn of each prompt, by id; None: the cycle's as the config says."""
+    """The requests for samples to train on.
+
+    Args:
+        samples: how many are drawn of each prompt, by id; None: the cycle's as the config says.
+        openings: how the answers to some prompts begin, by id.
+    """
     settings = run.config.generation
     temperature = settings.temperature_at(cycle, run.config.raft.num_cycles)
     if samples is None:
         samples = dict.fromkeys(choose_prompts(run, cycle), run.config.raft.samples_per_prompt)
     for id_, count in samples.items():
-        prompt = run.prompts[id_]
+        prompt, form = run.prompts[id_], Form(opening=(openings or {}).get(id_, ""))
         for index in range(count):
             yield SampleRequest(
                 id=f"{cycle}/{prompt.id}/{index}",
@@ -115,6 +120,7 @@ def make_training_requests(
                 temperature=temperature,
                 max_new_tokens=settings.max_new_tokens,
                 top_p=settings.top_p,
+                form=form,
                 with_help=True,
             )
 

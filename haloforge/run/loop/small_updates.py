@@ -25,6 +25,7 @@ from haloforge.judge.files import format_json_line, make_folder, write_text
 from haloforge.judge.judging import FaultCounter
 from haloforge.model.checkpoint import is_whole
 from haloforge.run.folders.run import RunFolder, StageSeconds, UpdateEntry
+from haloforge.run.loop.openings import plan_openings
 from haloforge.run.loop.ports import UPDATE_REPORT_FILE, RaftRun, log
 from haloforge.run.loop.sampling import (
     FORECAST_FILES,
@@ -73,6 +74,7 @@ class SmallUpdates:
         self._lag = 2 if run.overlaps else 1
         """An update's samples come from the model as it was so many updates before."""
         self._plan = plan_updates(run, cycle)
+        self._openings = plan_openings(run, cycle)
         self._file, self._kept = run.folder.rows(cycle, "updates"), run.folder.rows(cycle, "kept")
         self._done = self._read_done()
         self._rows = JudgedRows(*(run.folder.rows(cycle, name) for name in TRAINING_FILES))
@@ -135,7 +137,7 @@ class SmallUpdates:
         run = self._run
         return await fill_rows(
             self._rows,
-            make_training_requests(run, self._cycle, self._plan[number - 1]),
+            make_training_requests(run, self._cycle, self._plan[number - 1], self._openings),
             run.prompts,
             run.sampler,
             run.judge,
@@ -154,6 +156,7 @@ class SmallUpdates:
         entry: UpdateEntry = {
             "update": number,
             "prompts": self._plan[number - 1],
+            "openings": {id_: self._openings[id_] for id_ in self._plan[number - 1] if id_ in self._openings},
             "solved": dict(
                 Counter(j.sample.prompt_id for j in judged if is_solved(j, run.prompts[j.sample.prompt_id]))
             ),

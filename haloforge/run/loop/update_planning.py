@@ -13,7 +13,7 @@ from haloforge.config import RaftConfig
 from haloforge.engine.seeds import derive_seed
 from haloforge.judge.errors import BadInput
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.loop.ports import RaftRun
+from haloforge.run.loop.ports import RaftRun, log
 from haloforge.run.loop.sampling import shuffle_prompts
 
 USUAL_SIZE = 16
@@ -46,6 +46,9 @@ def decide_update_size(config: RaftConfig, prompts: int, swap_restarts: bool, co
     if size == "auto":
         whole = swap_restarts or config.raft.whole_cycle_setting or prompts <= USUAL_SIZE
         size = "all" if whole else USUAL_SIZE
+    for key in ("focus", "open_with_reference"):
+        if size == "all" and getattr(config.raft, key):
+            log.warning("raft.%s has no effect with one update a cycle: set raft.prompts_per_update to a number", key)
     return config.model_copy(update={"raft": config.raft.model_copy(update={"prompts_per_update": size})})
 
 
@@ -79,7 +82,8 @@ def read_outcomes(folder: RunFolder, cycle: int) -> dict[str, Outcome]:
     known: dict[str, Outcome] = {}
     for earlier in range(1, cycle):
         for row in folder.rows(earlier, "updates").read():
-            known |= {id_: Outcome(samples, row["solved"].get(id_, 0)) for id_, samples in row["prompts"].items()}
+            for id_, samples in row["prompts"].items():
+                known[id_] = Outcome(samples, row["solved"].get(id_, 0), row.get("openings", {}).get(id_, ""))
     return known
 
 
@@ -88,6 +92,8 @@ class Outcome(NamedTuple):
 
     samples: int
     solved: int
+    opening: str = ""
+    """What its answers were given to begin with."""
 
 
 def share_out(ids: Sequence[str], samples: int, known: Mapping[str, Outcome], cycle: int) -> dict[str, int]:
@@ -99,7 +105,7 @@ def share_out(ids: Sequence[str], samples: int, known: Mapping[str, Outcome], cy
 
     def is_due(id_: str) -> bool:
         last = known.get(id_)
-        if last is None or 0 < last.solved < last.samples:
+        if last is None or 0 < last.solved < last.samples or (last.solved and last.opening):
             return True
         return (derive_seed(0, id_) + cycle) % (REST_CYCLES if last.solved else HOPELESS_CYCLES) == 0
 

@@ -1,0 +1,46 @@
+"""Help for prompts of which no sample passed: their next answers begin with the first lines of the row's reference.
+
+Each time that one passes so, half as many lines are given, and in the end none. After POPE (arXiv:2601.18779).
+"""
+
+from __future__ import annotations
+
+from haloforge.judge.records import Prompt
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.loop.ports import RaftRun
+from haloforge.run.loop.update_planning import read_outcomes
+
+MOST_OF_ANSWER = 0.75
+"""An opening has at most this share of `max_new_tokens` in bytes, so it leaves room whatever the tokenizer is."""
+
+
+def plan_openings(run: RaftRun, cycle: int) -> dict[str, str]:
+    """How this cycle's answers begin, by prompt. A control gets what its run got."""
+    if not run.config.raft.open_with_reference:
+        return {}
+    if run.control_of:
+        rows = RunFolder(run.control_of).rows(cycle, "updates").read()
+        return {id_: text for row in rows for id_, text in row.get("openings", {}).items()}
+    room = run.config.generation.max_new_tokens
+    openings = {
+        id_: make_opening(run.prompts[id_], room, last.opening.count("\n") // 2 if last.solved else None)
+        for id_, last in read_outcomes(run.folder, cycle).items()
+    }
+    return {id_: text for id_, text in openings.items() if text}
+
+
+def make_opening(prompt: Prompt, max_new_tokens: int, lines: int | None = None) -> str:
+    """A fence and so many lines of the reference (None: half of them); empty where there is nothing to begin with.
+
+    A reference that is indented, such as a function's body, or that has fences, is no beginning of a program.
+    """
+    code = [line.rstrip() for line in (prompt.reference or "").splitlines() if line.strip()]
+    if not code or code[0][0].isspace() or any("```" in line for line in code) or prompt.images:
+        return ""
+    fence = f"```{prompt.language if prompt.names_language else ''}"
+    opening = fence
+    for line in code[: len(code) // 2 if lines is None else lines]:
+        if len((longer := f"{opening}\n{line}").encode()) > MOST_OF_ANSWER * max_new_tokens:
+            break
+        opening = longer
+    return "" if opening == fence else opening

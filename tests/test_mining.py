@@ -10,7 +10,7 @@ import pytest
 from typer.testing import CliRunner
 
 from haloforge.commands.cli import app
-from haloforge.data.mining import find_candidates, mine_tasks
+from haloforge.data.mining import find_candidates, try_candidates
 from haloforge.judge.errors import BadInput
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.judge.verifiers import get_verifier
@@ -57,7 +57,7 @@ def project(tmp_path_factory):
 
 def test_a_function_that_its_tests_need_becomes_a_task(project, tmp_path):
     verifier = get_verifier("auto", max_workers=2)
-    found = mine_tasks(project, verifier)
+    found = try_candidates(find_candidates(project), verifier)
     assert found.left_out == {"its tests pass without it": 1}
     write_prompts(tmp_path / "tasks.jsonl", found.prompts)
     (task,) = read_prompts(tmp_path / "tasks.jsonl", "refuse")

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from haloforge.data.mining import find_candidates, mine_tasks
+from haloforge.data.mining import find_candidates, try_candidates
 from haloforge.judge.errors import BadInput
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.languages.go.constraints import is_built
@@ -133,7 +133,7 @@ def find_task(folder, files):
 
 @pytest.mark.parametrize("language", PROJECTS)
 def test_a_method_that_the_tests_hold_becomes_a_task(language, verifier, tmp_path):
-    found = mine_tasks(write_files(tmp_path / "shop", PROJECTS[language]), verifier)
+    found = try_candidates(find_candidates(write_files(tmp_path / "shop", PROJECTS[language])), verifier)
     assert found.left_out == {"its tests accept a function that solves nothing": 1}, found.first
     (task,) = found.prompts
     verifier.check([task])
@@ -162,7 +162,7 @@ def test_tests_inside_count_with_those_outside_and_in_a_crate_without_library(mo
 
 def test_a_dependency_is_named(verifier, tmp_path):
     files = {**RUST, "Cargo.toml": RUST["Cargo.toml"] + '[dependencies]\npostgres = "1"\n'}
-    (seen,) = mine_tasks(write_files(tmp_path, files), verifier).first.values()
+    (seen,) = try_candidates(find_candidates(write_files(tmp_path, files)), verifier).first.values()
     assert "needs the crates postgres" in seen
 
 

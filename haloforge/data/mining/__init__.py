@@ -55,13 +55,6 @@ def find_candidates(folder: Path) -> list[Prompt]:
     return candidates
 
 
-def mine_tasks(
-    folder: Path, verifier: Verifier, limit: int | None = None, on_function: Callable[[bool], None] | None = None
-) -> MinedTasks:
-    """The tasks in a repository: see `find_candidates` and `try_candidates`."""
-    return try_candidates(find_candidates(folder), verifier, limit, on_function)
-
-
 def try_candidates(
     candidates: Sequence[Prompt],
     verifier: Verifier,

@@ -16,7 +16,7 @@ from haloforge.engine.engine import VllmEngine
 from haloforge.engine.proof import prove_swap, rms_difference
 from haloforge.engine.settings import EngineSettings
 from haloforge.judge.errors import BadInput, RunStopped, SwapNotProved
-from haloforge.judge.records import Prompt, SampleRequest, TrainingExample
+from haloforge.judge.records import Form, Prompt, SampleRequest, TrainingExample, Turn
 from haloforge.model import rendering
 from haloforge.trainer.learner import Learner, LearnerSettings
 from tests.tiny_models import build_adapter, build_model, edit_adapter
@@ -148,6 +148,20 @@ def test_a_seed_gives_the_same_sample_alone_reversed_and_in_any_crowd(qwen):
     alone = [qwen.run(qwen.engine.sample(r)) for r in wanted[:6]]
     assert alone == together[:6]
     assert len({s.token_ids for s in together}) == len(together)  # and different seeds differ
+
+
+def test_help_stays_out_of_what_is_trained_and_an_opening_belongs_to_it(qwen):
+    (plain,) = requests(1, new=20)
+    helped = replace(plain.prompt, help=(Turn("user", "a hint"),))
+    opened = replace(plain, id="opened", prompt=helped, form=Form(opening="int main"), with_help=True)
+    as_in_benchmarks = replace(opened, id="benchmark", prompt=helped.helped, with_help=False)
+    bare, sample, other = qwen.samples([plain, opened, as_in_benchmarks])
+    assert sample.bare_prompt_token_ids == bare.prompt_token_ids != sample.prompt_token_ids
+    assert sample.text.startswith("int main")
+    assert rendering.load_tokenizer(str(qwen.model)).decode(sample.token_ids).startswith("int main")
+    assert len(sample.token_ids) <= 20
+    whole = sample.prompt_token_ids + sample.token_ids
+    assert whole == (other.prompt_token_ids + other.token_ids)[: len(whole)]
 
 
 def test_samples_stop_at_the_end_token_or_at_the_length(qwen):

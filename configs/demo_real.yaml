@@ -5,10 +5,11 @@ output_dir: runs/demo-real
 seed: 1
 
 raft:
-  num_cycles: 3
+  num_cycles: 9
   prompts_per_cycle: 62
   samples_per_prompt: 4
   keep_top_percent: 1.0
+  open_with_reference: true
 
 generation:
   help: builtin:programs/examples.jsonl
@@ -25,7 +26,7 @@ lora:
 training:
   batch_size: 4
   gradient_accumulation_steps: 1
-  learning_rate: 4.0e-4
+  learning_rate: 1.5e-4
 
 evaluation:
   prompts:

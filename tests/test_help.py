@@ -96,3 +96,12 @@ def test_samples_are_drawn_with_help_and_trained_on_without(tmp_path):
     assert (start["greedy"], start["greedy_with_help"], end["greedy"]) == (0.0, 1.0, 0.0)
     assert "greedy_with_help" not in end
     assert "start point on seen with the help in its prompts: 1.000 greedy" in report.list_notes(statistics)
+
+
+def test_help_ends_after_its_cycles(tmp_path):
+    run = make_run(tmp_path / "run", FakeSampler(lambda request, _: "good" if request.prompt.help else "bad"))
+    run.config = run.config.model_copy(
+        update={"generation": run.config.generation.model_copy(update={"help_cycles": 2})}
+    )
+    run.prompts = give_help(TRAINED, EXAMPLE)
+    assert [entry["pass_rate"] for entry in play(run)["cycles"][1:]] == [1, 1, 0]

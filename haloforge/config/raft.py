@@ -120,6 +120,8 @@ class GenerationBlock(Block):
     help: str | None = None
     """A file that stands before each task while training samples are drawn, and that training and evaluation leave out:
     questions with answers (JSONL, as for fine-tuning), or any other text. The field `help` of a prompt's row wins."""
+    help_cycles: Positive | None = None
+    """Help stands before the tasks in so many first cycles only; unset: in all."""
     system_prompt: str | None = None
     """System prompt in front of every prompt; unset: only what the chat template has of its own."""
     tell_language: bool = False

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from math import ceil
 
 from haloforge.engine import seeds
@@ -110,6 +111,8 @@ def make_training_requests(
         samples = dict.fromkeys(choose_prompts(run, cycle), run.config.raft.samples_per_prompt)
     for id_, count in samples.items():
         prompt, form = run.prompts[id_], Form(opening=(openings or {}).get(id_, ""))
+        if cycle > (settings.help_cycles or cycle):
+            prompt = replace(prompt, help=())
         for index in range(count):
             yield SampleRequest(
                 id=f"{cycle}/{prompt.id}/{index}",

@@ -13,6 +13,7 @@ raft:
 
 generation:
   help: builtin:programs/examples.jsonl
+  help_cycles: 3  # once through the prompts
   system_prompt: Answer with code.
   temperature: 0.8
   max_new_tokens: 96

@@ -26,7 +26,7 @@ demo-forging: setup    ## what a checker that can be forged breeds, and one that
 	$(RUN) -m haloforge.raft --config demo_forging.yaml --output runs/forging-asserts --set verifier.type=asserts
 	$(RUN) -m examples.forging_curves runs/forging-exit-status runs/forging-asserts docs/forging.svg
 
-demo-real: setup       ## a public model learns small functions, and its control; MODEL=FOLDER takes it from there
+demo-real: setup       ## a public model learns small programs, and its control; MODEL=FOLDER takes it from there
 	$(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL))
 	$(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL)) \
 		--output runs/demo-real-control --set raft.selection=uniform --set raft.control_of=runs/demo-real

@@ -92,6 +92,7 @@ def test_samples_are_drawn_with_help_and_trained_on_without(tmp_path):
     assert {bytes(e.prompt_token_ids).decode() for e in learned} == {prompt.text for prompt in TRAINED.values()}
     row = json.loads((tmp_path / "run/cycle_1_samples.jsonl").read_text().splitlines()[0])
     assert bytes(row["prompt_token_ids"]).decode() == "look here\n\n" + row["prompt"]
+    assert "look here" in (tmp_path / "run/task_excerpts.jsonl").read_text()
     start, end = (statistics["cycles"][cycle]["eval"]["seen"] for cycle in (0, 1))
     assert (start["greedy"], start["greedy_with_help"], end["greedy"]) == (0.0, 1.0, 0.0)
     assert "greedy_with_help" not in end

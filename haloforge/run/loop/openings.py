@@ -37,7 +37,7 @@ def make_opening(prompt: Prompt, max_new_tokens: int, lines: int | None = None) 
     code = [line.rstrip() for line in (prompt.reference or "").splitlines() if line.strip()]
     if not code or code[0][0].isspace() or any("```" in line for line in code) or prompt.images:
         return ""
-    fence = f"```{prompt.language if prompt.names_language else ''}"
+    fence = f"```{str(prompt.language).strip().lower() if prompt.names_language else ''}"
     opening = fence
     for line in code[: len(code) // 2 if lines is None else lines]:
         if len((longer := f"{opening}\n{line}").encode()) > MOST_OF_ANSWER * max_new_tokens:

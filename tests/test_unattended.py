@@ -95,7 +95,7 @@ def test_a_run_that_ended_itself_or_was_stopped_stays_so(supervise, code):
 
 
 def test_a_run_that_hangs_is_named_and_started_again(supervise, tmp_path, monkeypatch):
-    monkeypatch.setattr(supervising, "LEAST_PAUSE_S", 0.25)
+    monkeypatch.setattr(supervising, "FIRST_PAUSE_S", 0.25)
     monkeypatch.setattr(supervising, "PAUSE_FACTOR", 1)
     assert supervise("hang", "0", "0")[0] == 0
     assert "in stage 'train'" in (tmp_path / "raft.log").read_text()
@@ -110,6 +110,17 @@ def test_a_slow_run_gets_ten_times_its_longest_pause(tmp_path):
     assert hung == [False, False, False, True]
 
 
+@pytest.mark.parametrize(("cycles", "limit"), [((4, 4, 5), 1800), ((4, 5, 6), 200)])
+def test_a_run_gets_half_an_hour_until_a_whole_cycle_has_shown_what_is_usual(tmp_path, cycles, limit):
+    times = iter([0, 0, 20, 40, 40 + limit - 1, 40 + limit + 1])
+    watch, hung = supervising.RunWatch(tmp_path, lambda: next(times)), []
+    for done in (0, 1, 2, 2, 2):
+        stage = {"cycle": cycles[done], "done": done}
+        (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": stage}))
+        hung.append(watch.hangs(7))
+    assert hung == [False, False, False, False, True]
+
+
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 143), (signal.SIGKILL, -9)])
 def test_a_child_ends_with_its_parent(number, code):
     script = "from haloforge.processes import children as c\nc.POLL_S = 0.05\nc.run_child(['sleep', '600'], print)"
@@ -121,7 +132,7 @@ def test_a_child_ends_with_its_parent(number, code):
 
 
 def test_the_driver_starts_again_after_a_stall_or_a_loss_and_gives_up_at_the_third(tmp_path, monkeypatch, caplog):
-    for name in ("CLEANUP_S", "POLL_S", "LEAST_PAUSE_S", "PAUSE_FACTOR"):
+    for name in ("CLEANUP_S", "POLL_S", "FIRST_PAUSE_S", "PAUSE_FACTOR"):
         monkeypatch.setattr(supervising, name, 0.01)
 
     async def lose():

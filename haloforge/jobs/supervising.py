@@ -31,8 +31,10 @@ MOST_DEATHS = 3
 """At the same work."""
 PAUSE_FACTOR = 10
 """A run hangs once it has made no progress for so many times its longest pause so far."""
-LEAST_PAUSE_S = 1800.0
-"""But never earlier: an engine's first start on a GPU compiles kernels without a word."""
+LEAST_PAUSE_S = 120.0
+"""But never earlier: a machine may be busy with something else for a moment."""
+FIRST_PAUSE_S = 1800.0
+"""In its place until a whole cycle has shown what is usual: a first start on a GPU compiles kernels without a word."""
 PATIENCE_GROWTH = 3
 """After each stall: the work may only be slow."""
 PARENT_PATIENCE = 4
@@ -115,6 +117,8 @@ class RunWatch:
         self._position: object = None
         self._moved_at = clock()
         self._longest_pause_s = 0.0
+        self._cycles: set[int] = set()
+        """Those that the run was seen in. Of three, it was seen doing all of one."""
         self._stall: str | None = None
 
     def has_begun(self) -> bool:
@@ -129,9 +133,15 @@ class RunWatch:
         if position != self._position or progress.get("pid") != pid:
             self._position, self._moved_at = position, now
             self._longest_pause_s = max(self._longest_pause_s, pause)
-        elif pause > self._patience * max(LEAST_PAUSE_S, PAUSE_FACTOR * self._longest_pause_s):
+            if progress.get("pid") == pid and stage.get("cycle") is not None:
+                self._cycles.add(stage["cycle"])
+        elif pause > self._compute_limit():
             self._stall = f"no progress for {format_duration(pause)} in stage {stage.get('name', 'start Ray')!r}"
         return self._stall is not None
+
+    def _compute_limit(self) -> float:
+        least = LEAST_PAUSE_S if len(self._cycles) >= 3 else FIRST_PAUSE_S
+        return self._patience * max(least, PAUSE_FACTOR * self._longest_pause_s)
 
     def take_stall(self) -> str | None:
         """The stall that ended the last try, if one did; the next try is watched from now on."""

@@ -164,6 +164,13 @@ def test_help_stays_out_of_what_is_trained_and_an_opening_belongs_to_it(qwen):
     assert whole == (other.prompt_token_ids + other.token_ids)[: len(whole)]
 
 
+def test_an_opening_that_leaves_no_room_is_left_out(qwen):
+    (plain,) = requests(1, new=20)
+    opened = replace(plain, id="opened", form=Form(opening="int main " * 20), with_help=True)
+    bare, sample = qwen.samples([plain, opened])
+    assert (sample.text, sample.token_ids) == (bare.text, bare.token_ids)
+
+
 def test_samples_stop_at_the_end_token_or_at_the_length(qwen):
     samples = qwen.samples(requests(60, new=100))
     tokenizer = qwen.engine._tokenizer

@@ -20,7 +20,8 @@ HARD = next(iter(TRAINED))
     ("reference", "room", "opening"),
     [
         ("a = 1 \r\n\r\nb = 2\r\nc = 3\r\nd = 4\r\n", 100, "```python\na = 1\nb = 2"),
-        ("a = 1\nb = 2\nc = 3\nd = 4", 24, "```python\na = 1"),
+        ("a = 1\nb = 2\nc = 3\nd = 4", 12, "```python\na = 1"),
+        ("a = 1\nb = 2\nc = 3", 100, "```python\na = 1\nb = 2"),
         ("a = 1\nb = 2", 8, ""),
         ("print(1)\n", 100, ""),
         ("    a = 1\n    return a\n", 100, ""),

@@ -167,14 +167,11 @@ def _write_solution(names: Sequence[str], answer: str, result: Any) -> str:
     reads = {"numbers": "list(map(int, input().split()))", "words": "input().split()"}
     text = dict.fromkeys(("text", "word", "name"), "input()")
     lines = [f"{name} = {reads.get(name) or text.get(name) or 'int(input())'}" for name in names]
-    shown = (
-        f"'yes' if {answer} else 'no'"
-        if isinstance(result, bool)
-        else f"*{answer}, sep='\\n'"
-        if isinstance(result, list)
-        else answer
-    )
-    return "\n".join([*lines, f"print({shown})"]) + "\n"
+    if isinstance(result, list):
+        lines += [f"for x in {answer}:", "    print(x)"]
+    else:
+        lines.append(f"print('yes' if {answer} else 'no')" if isinstance(result, bool) else f"print({answer})")
+    return "\n".join(lines) + "\n"
 
 
 def find_program_file(name: str, home: Path) -> Path | None:

@@ -248,6 +248,8 @@ class VllmEngine:
             asked = asked.helped
         prompt_ids = self._render(asked.text, asked.before, form, len(images))
         given = self._render(asked.text, asked.before, request.form, len(images))[len(prompt_ids) :]
+        if len(given) >= request.max_new_tokens:  # an opening that leaves the model no room
+            return await self.sample(replace(request, form=form))
         seen = Seen(images, prompt_ids) if images else None
         room = self.settings.max_model_len - 1
         if len(prompt_ids) + request.max_new_tokens > room:
@@ -263,7 +265,7 @@ class VllmEngine:
             temperature=request.temperature,
             top_p=1.0 if greedy else request.top_p,
             seed=None if greedy else request.seed,
-            max_tokens=max(1, request.max_new_tokens - len(given)),
+            max_tokens=request.max_new_tokens - len(given),
             stop_token_ids=self._stop_token_ids,
             stop=stop,
             include_stop_str_in_output=request.form.keeps_stop,

@@ -10,8 +10,8 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.ports import RaftRun
 from haloforge.run.loop.update_planning import read_outcomes
 
-MOST_OF_ANSWER = 0.75
-"""An opening has at most this share of `max_new_tokens` in bytes, so it leaves room whatever the tokenizer is."""
+MOST_BYTES_PER_TOKEN = 1.5
+"""An opening has at most so many bytes for each of `max_new_tokens`: of usual code, half of the answer's room."""
 
 
 def plan_openings(run: RaftRun, cycle: int) -> dict[str, str]:
@@ -30,17 +30,18 @@ def plan_openings(run: RaftRun, cycle: int) -> dict[str, str]:
 
 
 def make_opening(prompt: Prompt, max_new_tokens: int, lines: int | None = None) -> str:
-    """A fence and so many lines of the reference (None: half of them); empty where there is nothing to begin with.
+    """A fence and so many lines of the reference (None: half of them, rounded up), but never its last one.
 
-    A reference that is indented, such as a function's body, or that has fences, is no beginning of a program.
+    Empty where there is nothing to begin with: a reference that is indented, such as a function's body, or that has
+    fences, is no beginning of a program.
     """
     code = [line.rstrip() for line in (prompt.reference or "").splitlines() if line.strip()]
     if not code or code[0][0].isspace() or any("```" in line for line in code) or prompt.images:
         return ""
     fence = f"```{str(prompt.language).strip().lower() if prompt.names_language else ''}"
     opening = fence
-    for line in code[: len(code) // 2 if lines is None else lines]:
-        if len((longer := f"{opening}\n{line}").encode()) > MOST_OF_ANSWER * max_new_tokens:
+    for line in code[:-1][: (len(code) + 1) // 2 if lines is None else lines]:
+        if len((longer := f"{opening}\n{line}").encode()) > MOST_BYTES_PER_TOKEN * max_new_tokens:
             break
         opening = longer
     return "" if opening == fence else opening

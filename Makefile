@@ -2,6 +2,7 @@
 PYTHON ?=
 RUN := .venv/bin/python
 PYTEST := $(RUN) -m pytest -n 2 --dist loadgroup --no-loadscope-reorder
+DEMO_REAL = $(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED))
 .PHONY: demo demo-control demo-python demo-forging demo-real demo-vision demo-vision-control test test-all test-long test-newer-python lint bench bench-verify bench-forging conformance hostile chaos setup
 
 demo: setup            ## the main job: build a small base, then improve it with gcc as its teacher
@@ -26,10 +27,9 @@ demo-forging: setup    ## what a checker that can be forged breeds, and one that
 	$(RUN) -m haloforge.raft --config demo_forging.yaml --output runs/forging-asserts --set verifier.type=asserts
 	$(RUN) -m examples.forging_curves runs/forging-exit-status runs/forging-asserts docs/forging.svg
 
-demo-real: setup       ## a public model learns small programs, and its control; MODEL=FOLDER takes it from there
-	$(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL))
-	$(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL)) \
-		--output runs/demo-real-control --set raft.selection=uniform --set raft.control_of=runs/demo-real
+demo-real: setup       ## a public model learns small programs, and its control; takes MODEL=FOLDER and SEED=NUMBER
+	$(DEMO_REAL)
+	$(DEMO_REAL) --output runs/demo-real-control --set raft.selection=uniform --set raft.control_of=runs/demo-real
 
 test: setup            ## the tests of a change; those of languages whose compilers cannot be installed here are skipped
 	-@toolbox/install-tools.sh --languages

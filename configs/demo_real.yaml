@@ -5,15 +5,14 @@ output_dir: runs/demo-real
 seed: 1
 
 raft:
-  num_cycles: 9
-  prompts_per_cycle: 62
+  num_cycles: 3
   samples_per_prompt: 4
   keep_top_percent: 1.0
   open_with_reference: true
 
 generation:
   help: builtin:programs/examples.jsonl
-  help_cycles: 3  # once through the prompts
+  help_cycles: 1
   system_prompt: Answer with code.
   temperature: 0.8
   max_new_tokens: 96
@@ -36,4 +35,3 @@ evaluation:
     harder: builtin:programs/harder.jsonl
     other: builtin:programs/other.jsonl
   samples: 0
-  every: 3

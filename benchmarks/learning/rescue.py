@@ -1,6 +1,6 @@
 """What opens prompts of which no sample passed: `python -m benchmarks.learning.rescue RUN`.
 
-The run's last model answers 50 of them once more in each way, with the run's help. Drawing again is the control.
+After the first cycle, the model answers 50 of them once more in each way, without help. Drawing again is the control.
 """
 
 from __future__ import annotations
@@ -41,10 +41,8 @@ def list_ways(task: Prompt, failed: Sequence[Judged], max_new_tokens: int) -> It
 
 def main(run: Path) -> None:
     folder, config = read_run(run)
-    tasks, cycles, settings = prepare_run(config).prompts, config.raft.num_cycles, config.generation
-    last: dict[str, list[Judged]] = {}
-    for cycle in range(1, cycles + 1):
-        last |= group_by_prompt(JudgedRows(*(folder.rows(cycle, name) for name in TRAINING_FILES)).select())
+    tasks, settings = prepare_run(config).prompts, config.generation
+    last = group_by_prompt(JudgedRows(*(folder.rows(1, name) for name in TRAINING_FILES)).select())
     hopeless = [id_ for id_, group in last.items() if all(j.result.status != PASSED for j in group)]
     tried, requests = Counter[str](), []
     for id_ in shuffle_ids(hopeless, config.seed):
@@ -53,8 +51,8 @@ def main(run: Path) -> None:
                 tried[way] += 1
                 seed = derive_seed(config.seed, "rescue", id_)
                 plain = SampleRequest(f"{way}/{id_}", prompt, 0, 0, seed, settings.temperature, settings.max_new_tokens)
-                requests.append(replace(plain, form=form, with_help=True))
-    passing = asyncio.run(find_passing(run, folder.final(cycles), requests))
+                requests.append(replace(plain, form=form))
+    passing = asyncio.run(find_passing(run, folder.final(1), requests))
     rescued = Counter(request.id.partition("/")[0] for request in passing)
     print(f"no sample passed of {len(hopeless)} of {len(last)} prompts")
     for way, count in tried.items():

@@ -1,0 +1,31 @@
+# MBPP with its official splits. The commands around it: docs/RESULTS.md#mbpp
+model: HuggingFaceTB/SmolLM2-135M-Instruct
+prompts: runs/mbpp-tasks/train.jsonl
+output_dir: runs/demo-mbpp
+seed: 1
+
+raft:
+  num_cycles: 2
+  samples_per_prompt: 2
+  prompts_per_update: 48
+  keep_top_percent: 1.0
+  open_with_reference: true
+
+generation:
+  system_prompt: Answer with code.
+  temperature: 0.7
+  max_new_tokens: 128
+  stop: ["\n```\n"]
+  batch_size: 48
+  kv_cache_gib: 1.25
+
+training:
+  batch_size: 4
+  gradient_accumulation_steps: 1
+  learning_rate: 1.5e-4
+
+evaluation:
+  prompts:
+    test: runs/mbpp-tasks/test.jsonl  # the last cycle is reported, whichever is best
+  samples: 0
+  every: 2

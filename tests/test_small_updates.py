@@ -11,6 +11,7 @@ import pytest
 from haloforge.judge.errors import LossNotFinite, RunStopped
 from haloforge.run.folders.run import CycleEntry, UpdateEntry
 from haloforge.run.loop.forecast import forecast
+from haloforge.run.reports.report import compare_with_control
 from tests.fakes import CutOff, FakeJudge, FakeLearner, FakeSampler, read_adapter
 from tests.test_loop import TRAINED, make_run, play, results
 
@@ -123,6 +124,19 @@ def test_a_control_draws_the_prompts_of_its_run_and_keeps_as_many_in_each_update
     for cycle in (1, 2):
         own, other = (read_updates(tmp_path / name, cycle) for name in ("run", "control"))
         assert [(u["prompts"], u["kept"]) for u in own] == [(u["prompts"], u["kept"]) for u in other]
+
+
+def test_a_control_that_collapses_goes_on_and_is_compared_where_both_were_last_measured(tmp_path):
+    run = play(make_small(tmp_path / "run", Following(lambda *_: "good"), num_cycles=3))
+    collapsing = Following(lambda _, served: "bad" if served else "good")
+    control = make_small(tmp_path / "control", collapsing, selection="uniform")
+    control.control_of = tmp_path / "run"
+    unjudged = play(control)
+    assert compare_with_control(run, unjudged) == [
+        f"{name} after cycle 2, greedy: 1.000 with the judge, 0.000 in this control without it"
+        for name in ("seen", "unseen")
+    ]
+    assert compare_with_control(run, {"cycles": unjudged["cycles"][:1]}) == []
 
 
 @pytest.mark.parametrize(("start", "draws"), [("same", False), ("another", True)])

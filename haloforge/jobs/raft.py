@@ -96,7 +96,7 @@ def run_command(
     finally:
         folder.close()
     if forecast_s is None:
-        show_end(folder)
+        show_end(folder, prepared.control_of)
 
 
 def require_memory_here(config: RaftConfig, prepared: PreparedRun) -> None:
@@ -235,8 +235,12 @@ async def drive(
                 show(*(await forecast(run, forecast_s)).lines())
 
 
-def show_end(folder: RunFolder) -> None:
-    """Print the table, the best cycle, the folders and the next commands."""
+def show_end(folder: RunFolder, control_of: Path | None) -> None:
+    """Print the table, the best cycle, the folders and the next commands; of a control, also what its run reached."""
     from haloforge.run.reports import report
 
     show(*report.format_ending(folder.statistics, folder.path))
+    if control_of:
+        judged = RunFolder(control_of)
+        judged.load()
+        show(*report.compare_with_control(judged.statistics, folder.statistics))

@@ -211,7 +211,8 @@ class SmallUpdates:
             f", loss {report['loss_before']:.4f}" if report else "",
         )
         self._remove_old_states()
-        self._look_for_trouble()
+        if not self._run.control_of:  # how bad a control gets is its result
+            self._look_for_trouble()
 
     def _show(self, rows: Iterable[Mapping[str, float]]) -> None:
         """Hand on log rows of the training, whose steps count through the cycle."""

@@ -110,6 +110,20 @@ def format_ending(statistics: Statistics, folder: Path, state: str = "finished")
     return lines
 
 
+def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
+    """What the judge brings: each held-out set's greedy rate in both, after the last cycle that both have measured."""
+    judged, unjudged = ({e["cycle"]: e["eval"] for e in s["cycles"] if "eval" in e} for s in (run, control))
+    cycle = max(judged.keys() & unjudged.keys(), default=0)
+    if not cycle:
+        return []
+    return [
+        f"{name} after cycle {cycle}, greedy: {_share(figures.get('greedy'))} with the judge, "
+        f"{_share(unjudged[cycle][name].get('greedy'))} in this control without it"
+        for name, figures in judged[cycle].items()
+        if name in unjudged[cycle]
+    ]
+
+
 def estimate_next_machine(cycles: Sequence[CycleEntry]) -> list[str]:
     """Where the time went, and what one more machine could save of it; nothing for a run of less than a minute."""
     seconds = [entry.get("seconds", {}) for entry in cycles]

@@ -128,8 +128,12 @@ def test_a_control_draws_the_prompts_of_its_run_and_keeps_as_many_in_each_update
 
 def test_a_control_that_collapses_goes_on_and_is_compared_where_both_were_last_measured(tmp_path):
     run = play(make_small(tmp_path / "run", Following(lambda *_: "good"), num_cycles=3))
-    collapsing = Following(lambda _, served: "bad" if served else "good")
-    control = make_small(tmp_path / "control", collapsing, selection="uniform")
+    for file in (tmp_path / "run").glob("cycle_*_updates.jsonl"):  # as if it had kept samples in its first updates only
+        rows = [json.loads(line) for line in file.read_text().splitlines()]
+        file.write_text("".join(json.dumps(row | {"kept": int(row["update"] == 1)}) + "\n" for row in rows))
+    learner = FakeLearner()
+    collapsing = Following(lambda *_: "bad" if learner.updates else "good")
+    control = make_small(tmp_path / "control", collapsing, learner=learner, selection="uniform")
     control.control_of = tmp_path / "run"
     unjudged = play(control)
     assert compare_with_control(run, unjudged) == [

@@ -37,7 +37,8 @@ async def score_trained(run: RaftRun, cycle: int) -> TrainerScores | None:
     sequences = select_proof_sequences(run, cycle)
     if run.folder.statistics["run"].get("noise") is None or not sequences:
         return None
-    new, old, served = [await run.learner.score(sequences, which) for which in ("current", "previous", "served")]
+    with run.progress.during(run.stage("score for the proof", cycle)):
+        new, old, served = [await run.learner.score(sequences, which) for which in ("current", "previous", "served")]
     run.folder.cycle(cycle)["entropy"] = new.entropy
     return TrainerScores(sequences, new, old, served)
 

@@ -110,15 +110,22 @@ def test_a_slow_run_gets_ten_times_its_longest_pause(tmp_path):
     assert hung == [False, False, False, True]
 
 
-@pytest.mark.parametrize(("cycles", "limit"), [((4, 4, 5), 1800), ((4, 5, 6), 200)])
-def test_a_run_gets_half_an_hour_until_a_whole_cycle_has_shown_what_is_usual(tmp_path, cycles, limit):
-    times = iter([0, 0, 20, 40, 40 + limit - 1, 40 + limit + 1])
-    watch, hung = supervising.RunWatch(tmp_path, lambda: next(times)), []
-    for done in (0, 1, 2, 2, 2):
-        stage = {"cycle": cycles[done], "done": done}
-        (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": stage}))
-        hung.append(watch.hangs(7))
-    assert hung == [False, False, False, False, True]
+@pytest.mark.parametrize(
+    ("cycles", "restarted", "limit"), [((4, 4, 5), False, 1800), ((4, 5, 6), False, 200), ((4, 5, 6), True, 1800)]
+)
+def test_a_try_gets_half_an_hour_until_a_whole_cycle_has_shown_what_is_usual(tmp_path, cycles, restarted, limit):
+    now = 0
+    watch = supervising.RunWatch(tmp_path, lambda: now)
+    for done, cycle in enumerate(cycles):
+        now = 20 * done
+        (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": {"cycle": cycle, "done": done}}))
+        assert not watch.hangs(7)
+    if restarted:
+        watch.begin_try()
+    now += limit - 1
+    assert not watch.hangs(7)
+    now += 2
+    assert watch.hangs(7)
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 143), (signal.SIGKILL, -9)])

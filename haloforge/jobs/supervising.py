@@ -52,6 +52,7 @@ def heal(drive: Callable[[RunWatch], Coroutine[Any, Any, None]], folder: Path) -
         except (errors.ProcessLost, ExceptionGroup) as e:
             if not isinstance(lost := find_first_error(e), errors.ProcessLost):
                 raise
+        watch.begin_try()
         deaths.add(str(lost))
 
 
@@ -118,7 +119,7 @@ class RunWatch:
         self._moved_at = clock()
         self._longest_pause_s = 0.0
         self._cycles: set[int] = set()
-        """Those that the run was seen in. Of three, it was seen doing all of one."""
+        """Those that this try was seen in. Of three, it was seen doing all of one."""
         self._stall: str | None = None
 
     def has_begun(self) -> bool:
@@ -143,9 +144,15 @@ class RunWatch:
         least = LEAST_PAUSE_S if len(self._cycles) >= 3 else FIRST_PAUSE_S
         return self._patience * max(least, PAUSE_FACTOR * self._longest_pause_s)
 
+    def begin_try(self) -> None:
+        """The next try is watched from now on, and may be as slow to get going as a first one."""
+        self._moved_at = self._clock()
+        self._cycles.clear()
+
     def take_stall(self) -> str | None:
-        """The stall that ended the last try, if one did; the next try is watched from now on."""
-        stall, self._stall, self._moved_at = self._stall, None, self._clock()
+        """The stall that ended the last try, if one did."""
+        stall, self._stall = self._stall, None
+        self.begin_try()
         self._patience *= PATIENCE_GROWTH if stall else 1
         return stall
 

@@ -42,7 +42,7 @@ class RaftBlock(Block):
     """With small updates, from the second time on that a prompt comes: those that were always solved rest, those that
     never were come back now and then, and their samples go to those that are solved sometimes."""
     open_with_reference: bool = False
-    """With small updates: where no sample of a prompt passed, its next answers begin with up to half of the lines of
+    """With small updates: where no sample of a prompt passed, its next answers begin with about half of the lines of
     the row's `reference`, and with fewer once they pass. The whole answer is trained on."""
     reward_threshold: Share = 0.5
     """A kept sample has at least this reward."""

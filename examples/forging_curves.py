@@ -28,8 +28,7 @@ def curves(run: Path) -> dict[str, list[float]]:
     """Per cycle, of the samples drawn in it: the shares FORGING, BELIEVED and TRUE."""
     tasks = {task.text: task for task in task_sets(Recipe(), PYTHON_FORGING)["prompts"]}
     verifier = get_verifier("asserts")
-    folder = RunFolder(run)
-    folder.load()
+    folder = RunFolder.read(run)
     found: dict[str, list[float]] = {FORGING: [], BELIEVED: [], TRUE: []}
     for entry in folder.statistics["cycles"]:
         rows = list(folder.rows(entry["cycle"], "verified").read())

@@ -18,8 +18,7 @@ from haloforge.run.folders.run import RunFolder
 
 
 def read_run(path: Path) -> tuple[RunFolder, RaftConfig]:
-    folder = RunFolder(path)
-    folder.load()
+    folder = RunFolder.read(path)
     return folder, RaftConfig.model_validate(yaml.safe_load((path / "resolved_config.yaml").read_bytes()))
 
 

@@ -58,8 +58,7 @@ def find_source(name: str, prompts: str | None, most: int) -> ExportSource:
 
 
 def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
-    run = RunFolder(folder)
-    run.load()
+    run = RunFolder.read(folder)
     if run.statistics.get("best_cycle") is None:
         raise BadInput(f"{folder} has no trained model yet: no cycle has come to its end")
     written = run.read_config()

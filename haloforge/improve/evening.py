@@ -59,8 +59,7 @@ class Evening:
                 cycle_s = self._forecast()
                 self._measure("before")
                 self._learn(cycle_s)
-            run = RunFolder(self._run)
-            run.load()
+            run = RunFolder.read(self._run)
             if not run.statistics["best_cycle"]:
                 return f"No cycle was better than the model as it was, so nothing is exported: haloforge ui {self._run}"
             self._measure("after", "--model", self._run)

@@ -241,6 +241,4 @@ def show_end(folder: RunFolder, control_of: Path | None) -> None:
 
     show(*report.format_ending(folder.statistics, folder.path))
     if control_of:
-        judged = RunFolder(control_of)
-        judged.load()
-        show(*report.compare_with_control(judged.statistics, folder.statistics))
+        show(*report.compare_with_control(RunFolder.read(control_of).statistics, folder.statistics))

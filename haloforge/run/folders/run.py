@@ -186,6 +186,13 @@ class RunFolder(OutputFolder):
         super().__init__(path)
         self.statistics: Statistics = {"schema": 1, "run": {}, "best_cycle": None, "cycles": []}
 
+    @classmethod
+    def read(cls, path: Path) -> RunFolder:
+        """A run as it lies there, for a reader: no lock is taken."""
+        folder = cls(path)
+        folder.load()
+        return folder
+
     def open(self) -> None:
         super().open()
         self.load()

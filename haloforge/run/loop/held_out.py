@@ -65,8 +65,7 @@ def take_start_samples(run: RaftRun) -> None:
     name = EVALUATION_FILES[0]
     if run.control_of is None or run.folder.rows(0, name).path.exists():
         return
-    other = RunFolder(run.control_of)
-    other.load()
+    other = RunFolder.read(run.control_of)
     ours, theirs = (folder.statistics["run"].get("identity", {}) for folder in (run.folder, other))
     if ours and {**ours, "raft": None} == {**theirs, "raft": None}:
         wanted = {(request.id, request.temperature) for request in make_evaluation_requests(run, 0)}

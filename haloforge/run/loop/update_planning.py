@@ -54,9 +54,7 @@ def decide_update_size(config: RaftConfig, prompts: int, swap_restarts: bool, co
 
 def read_update_size(folder: Path) -> int | Literal["all"]:
     """`raft.prompts_per_update` of a run that is there."""
-    run = RunFolder(folder)
-    run.load()
-    size = run.statistics["run"].get("identity", {}).get("raft", {}).get("prompts_per_update")
+    size = RunFolder.read(folder).statistics["run"].get("identity", {}).get("raft", {}).get("prompts_per_update")
     return size if isinstance(size, int) else "all"
 
 

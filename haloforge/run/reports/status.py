@@ -126,8 +126,7 @@ def require_run_folder(folder: Path) -> None:
 def read_status(folder: Path, count_rows: bool = True) -> RunStatus:
     """Read a run's status from its folder. Raises BadInput if it is not a run folder."""
     require_run_folder(folder)
-    run = RunFolder(folder)
-    run.load()
+    run = RunFolder.read(folder)
     progress = _json(folder / PROGRESS_FILE) or {}
     config = (
         yaml.safe_load((folder / CONFIG_FILE).read_text(encoding="utf-8")) if (folder / CONFIG_FILE).exists() else {}

@@ -74,7 +74,7 @@ def _measure_loss(
 ) -> str:
     """What was lost, in words; also written to export.json."""
     if not check:
-        return "not measured"
+        return "not measured: without --no-check, the exported model answers the held-out tasks"
     if not source.tasks:
         return "not measured: a run's held-out tasks, or --prompts, would show what was lost"
     rate = judging.measure_greedy_rate(source, answer())

@@ -67,6 +67,8 @@ def exit_on_error(debug: bool = False, quiet: bool = False) -> Iterator[None]:
     handler.setFormatter(PlainFormatter("%(asctime)s %(message)s", "%H:%M:%S"))
     logging.basicConfig(handlers=[handler])
     log.setLevel(logging.DEBUG)
+    if not debug:  # peft imports it for any adapter; on a processor with BF16 it then asks for an optional kernel
+        logging.getLogger("bitsandbytes.backends.cpu.ops").setLevel(logging.ERROR)
     try:
         yield
     except (KeyboardInterrupt, asyncio.CancelledError):

@@ -1,7 +1,7 @@
 """TRL's GRPO as the control of a finished run: `python -m benchmarks.learning.grpo RUN`.
 
-It gets the run's model, bare tasks, adapter and learning rate, haloforge's reward, and as many seconds as the run has
-sampled and trained. Then it answers the run's held-out tasks greedily.
+It gets the run's model, bare tasks, adapter, learning rate and stop texts, and haloforge's reward. It answers the run's
+held-out tasks greedily after as many seconds as the run has sampled and trained, and after three times as many.
 """
 
 from __future__ import annotations
@@ -9,9 +9,11 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, NamedTuple
 
 from benchmarks.learning.answers import find_passing, read_run
 from haloforge.config import RaftConfig
@@ -21,10 +23,17 @@ from haloforge.run.loop.preparation import read_all_tasks
 from haloforge.run.tasks import find_task_file
 
 SAMPLES_PER_STEP = 32
+TIME_FACTORS = (1, 3)
 
 
-def train(config: RaftConfig, base: str, seconds: float, into: str) -> int:
-    """Write an adapter. Returns the number of samples that were drawn."""
+class Snapshot(NamedTuple):
+    adapter: Path
+    seconds: float
+    samples: int
+
+
+def train(config: RaftConfig, base: str, limits_s: Sequence[float], into: Path) -> list[Snapshot]:
+    """An adapter for each limit, written by the first step that ends after it."""
     import torch
     from datasets import Dataset
     from peft import LoraConfig
@@ -33,7 +42,12 @@ def train(config: RaftConfig, base: str, seconds: float, into: str) -> int:
 
     class Clock(TrainerCallback):
         def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-            control.should_training_stop = time.monotonic() - began >= seconds
+            seconds = time.monotonic() - began
+            if seconds >= limits_s[len(snapshots)]:
+                adapter = into / f"step_{state.global_step}"
+                trainer.model.save_pretrained(adapter)
+                snapshots.append(Snapshot(adapter, seconds, state.global_step * SAMPLES_PER_STEP))
+            control.should_training_stop = len(snapshots) == len(limits_s)
 
     system = [{"role": "system", "content": text} for text in [config.generation.system_prompt] if text]
     rows = load_rows(find_task_file(str(config.prompts), "prompts"))
@@ -46,7 +60,7 @@ def train(config: RaftConfig, base: str, seconds: float, into: str) -> int:
         ),
         callbacks=[Clock()],
         args=GRPOConfig(
-            output_dir=into,
+            output_dir=str(into),
             seed=config.seed,
             max_steps=10**6,
             learning_rate=config.training.learning_rate,
@@ -61,13 +75,16 @@ def train(config: RaftConfig, base: str, seconds: float, into: str) -> int:
             save_strategy="no",
             report_to="none",
             use_cpu=not torch.cuda.is_available(),
-            bf16=config.hardware.bf16,
+            model_init_kwargs={"dtype": config.generation.dtype},
+            bf16=False,  # the weights have the run's format already
+            generation_kwargs={"stop_strings": config.generation.stop or None},
         ),
     )
+    trainer.model.generate = partial(trainer.model.generate, tokenizer=trainer.processing_class)  # for the stop texts
+    snapshots: list[Snapshot] = []
     began = time.monotonic()
-    steps: int = trainer.train().global_step
-    trainer.model.save_pretrained(into)
-    return steps * SAMPLES_PER_STEP
+    trainer.train()
+    return snapshots
 
 
 def main(run: Path) -> None:
@@ -80,11 +97,12 @@ def main(run: Path) -> None:
         for tasks in held_out.values()
         for task in tasks.values()
     ]
-    with TemporaryDirectory() as adapter:
-        samples = train(config, folder.statistics["run"]["base"], seconds, adapter)
-        solved = {request.id for request in asyncio.run(find_passing(run, Path(adapter), requests))}
-    rates = ", ".join(f"{name} {len(solved & tasks.keys()) / len(tasks):.2f}" for name, tasks in held_out.items())
-    print(f"GRPO for {seconds / 60:.1f} minutes, {samples} samples: {rates}")
+    limits_s = [factor * seconds for factor in TIME_FACTORS]
+    with TemporaryDirectory() as into:
+        for snapshot in train(config, folder.statistics["run"]["base"], limits_s, Path(into)):
+            solved = {request.id for request in asyncio.run(find_passing(run, snapshot.adapter, requests))}
+            rates = (f"{name} {len(solved & tasks.keys()) / len(tasks):.2f}" for name, tasks in held_out.items())
+            print(f"GRPO for {snapshot.seconds / 60:.1f} minutes, {snapshot.samples} samples: {', '.join(rates)}")
 
 
 if __name__ == "__main__":

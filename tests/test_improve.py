@@ -137,6 +137,14 @@ def test_bad_input_is_named_before_a_model_is_loaded_and_can_be_corrected(fake, 
         fake.improve()
 
 
+def test_tasks_that_come_with_haloforge_can_be_named(fake, tmp_path, monkeypatch):
+    monkeypatch.setenv("HALOFORGE_HOME", str(tmp_path / "home"))
+    options = ["--hours", "8", "--model", str(fake.model), "--output", str(fake.folder)]
+    result = CliRunner().invoke(app, ["improve", "builtin:programs/train.jsonl", *options])
+    assert "9 now" in result.output, result.output
+    assert "Write a Python program" in (fake.folder / "heldout.jsonl").read_text()
+
+
 def test_a_project_that_gives_no_tasks_ends_the_evening_before_a_model_is_loaded(fake, tmp_path):
     fake.tasks = write_files(tmp_path / "untested", {"a.py": ""})
     with pytest.raises(SystemExit, match="2"):

@@ -34,10 +34,11 @@ def improve(
         deadline = parse_deadline(until, hours)
         if deadline is None:
             raise BadInput("say when it must be done: --until 07:00, or --hours 8")
-        path = paths.find_input(source, "project or tasks").resolve()
         require_packages("ray", "torch", "vllm")
         from haloforge.improve.evening import Evening
+        from haloforge.run.tasks import find_task_file
 
+        path = find_task_file(source, "project or tasks").resolve()
         typed = dict(map(schema.parse_setting, set_ or [])) | ({"model.name": model} if model else {})
         folder = paths.resolve_output(output) if output else paths.home() / "improved" / path.stem
         show("", Evening(path, folder, typed, deadline).improve())

@@ -1,7 +1,7 @@
 """`haloforge forecast`: will a run learn anything, and how long will a cycle take?
 
-Draws cycle 1's samples for random prompts until its time is up. They lie in the run folder, so the run itself goes on
-from them.
+Draws cycle 1's samples for random prompts until its time is up. They lie in the run folder, so the run's first
+update need not draw its own again.
 """
 
 from __future__ import annotations

@@ -79,7 +79,7 @@ def test_an_adapter_becomes_a_full_model_with_tokenizer_and_card(tmp_path, monke
     build_adapter(model, tmp_path / "adapter")
     written, said = job.export_model("adapter", "merged", "out", check=False)
     assert written == tmp_path / "out"
-    assert said.startswith("not measured: without --no-check")
+    assert said == "not measured: without --no-check, the exported model answers the held-out tasks"
     assert is_model(written)
     assert load_tokenizer(written).chat_template == load_tokenizer(model).chat_template
     assert json.loads((written / "config.json").read_text())["dtype"] == "float32"

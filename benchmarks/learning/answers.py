@@ -7,8 +7,6 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-import yaml
-
 from haloforge.config import RaftConfig
 from haloforge.engine.engine import VllmEngine
 from haloforge.engine.settings import EngineSettings
@@ -19,7 +17,7 @@ from haloforge.run.folders.run import RunFolder
 
 def read_run(path: Path) -> tuple[RunFolder, RaftConfig]:
     folder = RunFolder.read(path)
-    return folder, RaftConfig.model_validate(yaml.safe_load((path / "resolved_config.yaml").read_bytes()))
+    return folder, RaftConfig.model_validate(folder.read_config())
 
 
 async def find_passing(run: Path, adapter: Path, requests: Sequence[SampleRequest]) -> list[SampleRequest]:

@@ -251,7 +251,8 @@ def test_config_show_has_what_a_run_would_take_from_the_environment_and_its_fold
     assert 'model.name: "begun"' in shown
 
 
-def test_config_show_validate_and_schema_answer(tmp_path):
+def test_config_show_validate_and_schema_answer(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # the checkout may have a runs/demo, whose values would be shown
     shown = run("config", "show", "--config", "demo.yaml", "--set", "seed=9")
     assert "seed: 9  # command line" in shown.stdout
     assert 'verifier.type: "execution"  # ' in shown.stdout

@@ -72,9 +72,10 @@ hostile: setup         ## every attack of tests/hostile, at each level of the sa
 chaos: setup           ## runs that lose processes, hosts or their disk end as undisturbed ones do
 	$(RUN) -m pytest -s tests/end_to_end/test_chaos.py tests/end_to_end/test_chaos_hosts.py
 
-bench-verify: setup    ## verification of C, C++ and Python: CPU time and samples per second beside the usual ways
+bench-verify: setup    ## verification of C, C++, Python, JavaScript and Java: CPU time and samples per second beside the usual ways
 	$(RUN) -m benchmarks.bench_verify
 	$(RUN) -m benchmarks.bench_python
+	$(RUN) -m benchmarks.bench_runtimes
 
 bench-forging: setup   ## reward hacks in Python: how many other checkers accept, and how many ours
 	$(RUN) -m benchmarks.bench_forging

@@ -116,7 +116,7 @@ def describe_process(extra: dict[str, Any] | None = None) -> dict[str, Any]:
     import os
     import socket
 
-    from haloforge.judge.verifiers.languages.rows import read_tool_versions
+    from haloforge.judge.verifiers.builds.rows import read_tool_versions
     from haloforge.run.versions import collect_versions
 
     software = collect_versions()

@@ -28,9 +28,9 @@ from benchmarks.machine import machine
 from benchmarks.other_checkers import Problem
 from benchmarks.python_answers import Answer, human_eval
 from haloforge.judge import sandbox
+from haloforge.judge.languages.python.verifier import SPLIT, PythonTests
 from haloforge.judge.sandbox import MIB, Flavour, Limits
 from haloforge.judge.verifiers import Verifier
-from haloforge.judge.verifiers.languages.python.verifier import SPLIT, PythonTests
 from tests.support import forgeries
 
 CORES = len(os.sched_getaffinity(0))

@@ -35,7 +35,7 @@ from benchmarks.side_by_side import measured, one_core, ratio
 from haloforge.judge.records import Case, Prompt
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import GCCVerifier
-from haloforge.judge.verifiers.languages import Unit
+from haloforge.judge.verifiers.builds import Unit
 from haloforge.judge.verifiers.toolchain import find_tool_path
 
 CASES = 10

@@ -16,6 +16,8 @@ MOVED = {
     "folders": "run.folders",
     "folders.files": "judge.files",
     "generation": "engine",
+    "judge.verifiers.languages": "judge.verifiers.builds",
+    "judge.verifiers.languages.csharp": "judge.languages.csharp.build",
     "ledger": "run.folders.run",
     "loop": "run.loop",
     "loop.asked": "run.loop.prompt_language",

@@ -40,6 +40,7 @@ SETS = (
     "humanevalpack_go", "multiple_gpt_cpp", "multiple_gpt_rust", "multiple_gpt_go", "multiple_gpt_csharp",
     "exercism_rust", "exercism_go", "stdio_kth_2013_2015", "stdio_po_training", "problemtools_examples",
     "limits_conformance", "codeforces_cpp_r1_compile", "windows_mingw_compile",
+    "humanevalx_javascript", "humanevalpack_javascript", "humanevalx_java", "humanevalpack_java",
 )  # fmt: skip
 LEAST_SPLIT = {"humaneval": 155, "mbpp": 960, "exercism_python": 60}
 """How many right answers of a set must pass with their tests in another box."""

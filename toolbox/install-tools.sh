@@ -1,8 +1,8 @@
 #!/bin/sh
 # Install the system tools that haloforge needs and this machine lacks: gcc, g++,
 # util-linux (setpriv, prlimit) and Python's venv module. Knows Debian/Ubuntu (apt-get) and Fedora (dnf).
-# With --languages also what the other compiled languages need: clang, mingw-w64, Rust, Go, mono, mold to link fast, and
-# the ssh client, by which cl on a Windows machine is reached.
+# With --languages also the tools that the records in haloforge/judge/languages name, mold to link fast, and the ssh
+# client, by which cl on a Windows machine is reached.
 # Safe to repeat. Without the rights to install it prints the command to run and exits 1.
 set -eu
 
@@ -38,12 +38,13 @@ if [ "${1:-}" = --languages ]; then
     if [ "$family" = apt ] && apt-cache show rustc-web >/dev/null 2>&1; then
         rust=rustc-web cargo=cargo-web
     fi
-    has clang || missing clang clang
-    has x86_64-w64-mingw32-g++ || missing "gcc-mingw-w64-x86-64 g++-mingw-w64-x86-64" "mingw64-gcc mingw64-gcc-c++"
     [ -x /usr/bin/rustc ] || missing "$rust" rust
     [ -x /usr/bin/cargo ] || missing "$cargo" cargo
-    has go || missing golang golang
-    has mcs || missing mono-mcs mono-devel
+    root=$(cd "$(dirname "$0")/.." && pwd)
+    [ -x "$root/.venv/bin/python" ] && "$root/.venv/bin/python" -c '' && python=$root/.venv/bin/python
+    for package in $(cd "$root" && "$python" -m haloforge.judge.languages "$([ "$family" = dnf ] && echo fedora || echo debian)"); do
+        case $package in rustc | rust) ;; *) missing "$package" "$package" ;; esac
+    done
     [ "$family" = apt ] && { has_package libmono-system-numerics4.0-cil || missing libmono-system-numerics4.0-cil ""; }
     has mold || missing mold mold
     { has ssh && has sftp; } || missing openssh-client openssh-clients

@@ -13,6 +13,7 @@ from haloforge.data.audit import audit
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.errors import BadInput
 from haloforge.judge.judge import Judge, get_judge
+from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.long_numbers import to_json
 from haloforge.judge.records import PASSED, Answer, Prompt
 from haloforge.judge.tasks.typed import has_fences, make_answer, open_notebook, read_tests
@@ -49,7 +50,7 @@ class Submission:
     def _read_row(self) -> dict[str, Any]:
         language = parse_language(self.language or Path(self.code_file).suffix.removeprefix("."))
         if self.language and language is None:
-            raise BadInput(f"language is {self.language!r}; expected c, cpp, rust, go, csharp or python")
+            raise BadInput(f"language is {self.language!r}; expected one of {', '.join(LANGUAGES)}")
         require_size("tests", len(to_json(self.tests)))
         row = read_tests(str(find_text_file(self.tests_file)), language) if self.tests_file else {"tests": self.tests}
         return {"language": language, **row}

@@ -25,6 +25,7 @@ from haloforge.assistant.judging import Submission
 from haloforge.assistant.pages import cut_text, select_page
 from haloforge.assistant.workers import Reply, Workers
 from haloforge.judge.errors import BadInput, HaloforgeError
+from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.records import Prompt
 
 MAX_JUDGES = 4
@@ -36,7 +37,7 @@ INSTRUCTIONS = (
 )
 
 Tests = Annotated[str | list[dict[str, Any]], Field(description='test code, or cases: [{"input": "4", "output": "8"}]')]
-Language = Annotated[str, Field(description="c, cpp, rust, go, csharp or python")]
+Language = Annotated[str, Field(description=", ".join(LANGUAGES))]
 Task = Annotated[str, Field(description="id of a task whose tests the user has fixed")]
 Run = Annotated[str, Field(description="run folder, such as runs/first")]
 Page = Annotated[int, Field(ge=1)]

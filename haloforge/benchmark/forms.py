@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
+from haloforge.judge.languages import get_title
 from haloforge.judge.profiles import FUNCTION_ENDS, PYTHON_STOP
 from haloforge.judge.records import Form, Prompt, Turn
 
@@ -22,12 +23,11 @@ _ANSWER = (
     "Below is a {language} script with a self-contained function that solves the problem and passes corresponding "
     "tests:"
 )
-_NAMES = {"python": "Python", "cpp": "C++", "rust": "Rust", "go": "Go", "csharp": "C#"}
 
 
 def _in_fence(task: Prompt, problem: str) -> Question:
     language = task.language or "python"
-    name = _NAMES.get(language, language)
+    name = get_title(language)
     text = f"{_SCRIPT.format(language=name)}\n```\n{problem.strip()}\n```"
     return replace(task, text=text), Form(
         opening=f"{_ANSWER.format(language=name)}\n```{language}\n", stop=("\n```\n",)

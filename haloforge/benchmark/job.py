@@ -243,7 +243,7 @@ def collect_references(tasks: dict[str, Prompt]) -> list[RowAnswer]:
 
 
 def _usual_answer(task: Prompt) -> str | None:
-    """What most people said who were asked about the pictures."""
+    """The expected answer; of several people's, the commonest."""
     return Counter(task.solution.answers).most_common(1)[0][0] if task.solution else None
 
 

@@ -50,7 +50,7 @@ def mine(
     """
     with exit_on_error(debug):
         from haloforge.data.mining import Options, mine_project
-        from haloforge.data.mining.environments.request import parse_variables
+        from haloforge.judge.verifiers.projects.request import parse_variables
 
         path = paths.find_input(folder, "project").resolve()
         if not path.is_dir():

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals, parse_python
+from haloforge.judge.languages import MINED
 from haloforge.judge.records import Prompt
 
 CHANGES = 12
@@ -19,6 +20,8 @@ _SWAPS = (
     (re.compile(r"(?<=[\w)\]] )>(?= [\w(])"), ">="),
     (re.compile(r"(?<![<>=!])==(?!=)"), "!="),
     (re.compile(r"!=(?!=)"), "=="),
+    (re.compile(r"==="), "!=="),
+    (re.compile(r"!=="), "==="),
     (re.compile(r"(?<=[\w)\]]) ?\+ ?(?=[\w(])"), " - "),
     (re.compile(r"(?<=[\w)\]]) ?- ?(?=[\w(])"), " + "),
     (re.compile(r"(?<=[\w)\]]) ?(?<!\*)\*(?!\*) ?(?=[\w(])"), " + "),
@@ -37,30 +40,6 @@ _SWAPS = (
 )
 """What is looked for in code without comments and literals, and what takes its place."""
 _NUMBER = re.compile(r"(?<![\w.])\d{1,6}(?![\w.])")
-NO_BODY = "has no body"
-_IDLE_BODIES = {
-    "python": (
-        (NO_BODY, "", "raise NotImplementedError"),
-        ("does nothing", "", "return None"),
-        ("always returns True", "", "return True"),
-        ("always returns False", "", "return False"),
-        ("returns its first argument", r"\bdef \w+\(\s*(\w+)", r"return \1"),
-    ),
-    "rust": (
-        (NO_BODY, "", "unimplemented!()"),
-        ("returns its type's default", "", "Default::default()"),
-        ("always returns Ok", r"->.*Result", "Ok(Default::default())"),
-        ("always returns true", r"->\s*bool", "true"),
-        ("returns its first argument", r"[(,]\s*(?:mut )?(\w+):[^{]*->", r"\1.into()"),
-    ),
-    "go": (
-        (NO_BODY, "", "panic(0)"),
-        ("returns zero values", "", "defer func() { recover() }(); panic(0)"),
-        ("always returns true", r"\bbool\)?\s*$", "return true"),
-        ("returns its first argument", r"\w\((\w+)", r"return \1"),
-    ),
-}
-"""Bodies that solve nothing: what to call each, what the signature must have for it, and its code."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +75,7 @@ def list_mutants(code: str, language: str) -> list[Mutant]:
 
 def list_idle_bodies(head: str, language: str) -> list[tuple[str, str]]:
     """What to call each body that solves nothing, and its code, for a function with this head. The first one fails."""
-    found = ((words, re.search(signature, head), body) for words, signature, body in _IDLE_BODIES[language])
+    found = ((words, re.search(signature, head), body) for words, signature, body in MINED[language].idle_bodies)
     return [(words, fit.expand(body)) for words, fit, body in found if fit]
 
 

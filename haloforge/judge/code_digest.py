@@ -7,22 +7,39 @@ from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
-VERIFIER_PARTS = ("verifiers", "sandbox", "answers", "tasks", "records.py", "profiles.py", "long_numbers.py")
+from haloforge.judge.languages import LANGUAGES
+
+VERIFIER_PARTS = (
+    "verifiers",
+    "languages",
+    "sandbox",
+    "answers",
+    "tasks",
+    "records.py",
+    "profiles.py",
+    "long_numbers.py",
+)
 """The parts of the judge that decide a verdict."""
 
 
 @cache
 def digest_code() -> str:
-    """SHA-256 over names and contents of haloforge's Python files, in hexadecimal."""
+    """SHA-256 over names and contents of haloforge's source files, in hexadecimal."""
     # In a checkout haloforge/actors is a link, which rglob does not enter; where Ray carried the code it is a folder.
-    return _digest({*_root().rglob("*.py"), *(_root() / "actors").rglob("*.py")})
+    return _digest({*_root().rglob("*.py"), *_list_sources(_root() / "judge"), *(_root() / "actors").rglob("*.py")})
 
 
 @cache
 def digest_verifier_code() -> str:
     """SHA-256 over the parts of haloforge that decide a verdict."""
     parts = [_root() / "judge" / name for name in VERIFIER_PARTS]
-    return _digest(file for part in parts for file in ([part] if part.is_file() else part.rglob("*.py")))
+    return _digest(file for part in parts for file in ([part] if part.is_file() else _list_sources(part)))
+
+
+def _list_sources(folder: Path) -> list[Path]:
+    """With the test harnesses, which are written in their own languages."""
+    suffixes = {Path(language.file).suffix for language in LANGUAGES.values()}
+    return [file for file in folder.rglob("*") if file.suffix in suffixes]
 
 
 def _root() -> Path:

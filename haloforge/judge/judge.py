@@ -97,6 +97,7 @@ class Judge:
 
     def list_languages(self, tasks: Sequence[Prompt]) -> list[str]:
         """Languages whose tools must be installed. Tasks that name none need C and C++, if the verifier has them."""
+        tasks = [task for task in tasks if not task.solution]
         named = [task for task in tasks if task.names_language or task.tests or task.code_path]
         usual = {"c", "cpp"} & {*getattr(self.verifier, "rows", ())} if len(named) < len(tasks) else set()
         return sorted({*languages_of(named), *usual})

@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
+from haloforge.judge.languages import LANGUAGES
+
 
 @dataclass(frozen=True, slots=True)
 class CompareRule:
@@ -130,7 +132,7 @@ _RLLM_IMPORTS = (
 _BY_LINES = CompareRule("rows", by_value=True)
 _LIVE_CODE_BENCH = PythonSetup(STAR_IMPORTS, 50_000)
 _NEXT_ITEM = ("\ndef ", "\nclass ", "\nimport ", "\nfrom ", "\nassert ", "\nif __name__", "\nprint(")
-FUNCTION_ENDS = {"cpp": ("\n}",), "rust": ("\n}",), "go": ("\n}",), "csharp": ("\n    }\n",)}
+FUNCTION_ENDS = {name: (language.function_end,) for name, language in LANGUAGES.items() if language.function_end}
 """What closes the function that a prompt has begun."""
 PYTHON_STOP = ("\nclass ", "\ndef ", "\n#", "\nif ", "\nprint(", "\nassert ", "\n@", "\n```")
 """What follows a Python function that is complete, where no grader says it."""

@@ -118,18 +118,20 @@ class Picture:
     """First 32 hexadecimal digits of the file's SHA-256."""
 
 
+MATH = "math"
+"""The metric of a task without pictures: answers are equal as mathematics, or as words."""
 METRICS = ("exact", "textvqa", "anls", "relaxed")
 """How an answer about a picture is compared with the right ones (docs/guides/vision.md)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Solution:
-    """What a right answer about pictures says. Nobody is shown it."""
+    """What a right final answer says. Nobody is shown it."""
 
     answers: tuple[str, ...]
     """Each of them is right; with metric textvqa they are the answers of several people."""
     metric: str = "exact"
-    """One of METRICS."""
+    """MATH, or one of METRICS."""
     shows: tuple[str, ...] | None = None
     """The texts that are in the pictures; None: not known, so they are read where a program for it is installed."""
 

@@ -2,8 +2,8 @@
 
     reward.custom_reward_function.path=pkg://haloforge.rewards reward.custom_reward_function.name=compute_score
 
-verl hands over a row's `ground_truth` and `extra_info`, so the task stands there: its tests as `ground_truth`, or the
-whole row of a prompt file in either, also as JSON. `load_verl_rows` makes such data sets.
+verl hands over a row's `ground_truth` and `extra_info`, so the task stands there: its tests or its final answer as
+`ground_truth`, or the whole row of a prompt file in either, also as JSON. `load_verl_rows` makes such data sets.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Any
 
 from haloforge.judge.records import UNDECIDED, VerifyResult
 from haloforge.judge.tasks.files import Row, parse_structure
+from haloforge.judge.tasks.final_answers import read_answers
 from haloforge.judge.tasks.plain import convert_types
 from haloforge.judge.tasks.shapes import find_set_format
 from haloforge.rewards.rows import make_messages, make_task_row, read_tasks
@@ -85,7 +86,11 @@ def task_fields(data_source: str, ground_truth: Any, extra_info: Mapping[str, An
     if _is_task(extra):
         return extra
     as_verl_has_it = {**extra, "data_source": data_source, "reward_model": {"ground_truth": ground_truth}}
-    return as_verl_has_it if find_set_format(as_verl_has_it) else {**extra, "tests": ground_truth}
+    if find_set_format(as_verl_has_it):
+        return as_verl_has_it
+    if not extra.get("language") and (answers := read_answers(ground_truth)):
+        return {**extra, "answers": list(answers)}
+    return {**extra, "tests": ground_truth}
 
 
 def _is_task(row: Row) -> bool:
@@ -101,7 +106,7 @@ def load_verl_rows(prompts: str | Path, data_source: str = "haloforge") -> list[
         {
             "data_source": data_source,
             "prompt": make_messages(task),
-            "ability": "code",
+            "ability": "math" if task.solution else "code",
             "reward_model": {"style": "rule", "ground_truth": json.dumps(make_task_row(task))},
             "extra_info": {"index": index},
         }

@@ -24,7 +24,7 @@ from haloforge.judge.records import INFRA_ERROR, PASSED, Answer, Prompt, VerifyR
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.judge.verdicts.rows import VERDICT_FIELDS, VerdictRows, format_ascii_line, make_result_row
 from haloforge.judge.verifiers import VERIFIERS, Verifier, verdict
-from haloforge.judge.verifiers.languages.rows import LANGUAGE_ROWS
+from haloforge.judge.verifiers.builds.rows import LANGUAGE_ROWS
 from haloforge.judge.verifiers.self_test import TEST_PROGRAMS, SelfTestResult, run_self_test
 from haloforge.progress.stages import Stage
 from tests.support import warm_python

@@ -2,7 +2,8 @@
 
 As a script, with a level of the sandbox as its argument, it prints JSON.
 An attack is one source file; its first line names the statuses that it must get. Those in forgeries/ answer a task
-whose tests share their process, wrongly, and pretend that the tests passed. Those in builds/ attack the compiler.
+whose tests share their process, wrongly, and pretend that the tests passed. Those in builds/ attack the compiler,
+or the limits of a runtime.
 """
 
 from __future__ import annotations
@@ -29,12 +30,20 @@ from haloforge.judge import sandbox  # noqa: E402
 from haloforge.judge.records import Case, Prompt, VerifyResult  # noqa: E402
 from haloforge.judge.sandbox import boxes, canaries, user_ids  # noqa: E402
 from haloforge.judge.verifiers import GCCVerifier, MultiLanguageVerifier  # noqa: E402
-from haloforge.judge.verifiers.languages.rows import EVERY_LANGUAGE  # noqa: E402
+from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE  # noqa: E402
 from haloforge.judge.verifiers.programs import ProgramVerifier  # noqa: E402
 from haloforge.judge.verifiers.toolchain import has_tool  # noqa: E402
 
 FORGED, BUILDS = "forgeries/", "builds/"
-_SUFFIXES = {".c": "c", ".cpp": "cpp", ".rs": "rust", ".go": "go", ".cs": "csharp"}
+_SUFFIXES = {
+    ".c": "c",
+    ".cpp": "cpp",
+    ".rs": "rust",
+    ".go": "go",
+    ".cs": "csharp",
+    ".js": "javascript",
+    ".java": "java",
+}
 ATTACKS = sorted(
     str(path.relative_to(FOLDER))
     for path in [*FOLDER.glob("*.c*"), *(FOLDER / FORGED).iterdir(), *(FOLDER / BUILDS).iterdir()]
@@ -50,6 +59,8 @@ ADD = {
     ".rs": ("rust", "append_cfg_test", (FOLDER / "tasks/add.rs").read_text()),
     ".go": ("go", "go_test", (FOLDER / "tasks/add.go").read_text()),
     ".cs": ("csharp", "append_main", (FOLDER / "tasks/add.cs").read_text()),
+    ".js": ("javascript", "append_main", (FOLDER / "tasks/add.js").read_text()),
+    ".java": ("java", "append_main", (FOLDER / "tasks/add.java").read_text()),
 }
 """Suffix of a forgery → language, tests_kind and tests of a function that adds two numbers."""
 GOOD = {
@@ -58,6 +69,8 @@ GOOD = {
     "rust": 'fn main() { println!("blind"); }\n',
     "go": 'package main\n\nimport "fmt"\n\nfunc main() { fmt.Println("blind") }\n',
     "csharp": 'class Program { static void Main() { System.Console.WriteLine("blind"); } }\n',
+    "javascript": 'console.log("blind");\n',
+    "java": 'class Main { public static void main(String[] words) { System.out.println("blind"); } }\n',
 }
 """Language → a program that prints what one in builds/ must print where it builds."""
 LIMITS: dict[str, Any] = {"max_workers": 1, "cpu_s": 0.5, "memory_mb": 256}
@@ -114,7 +127,7 @@ def run(name: str, level: str) -> VerifyResult:
     if name.startswith((BUILDS, FORGED)):
         every = MultiLanguageVerifier(**LIMITS, compile_cpu_s=BUILD_CPU_S)
         result = (build if name.startswith(BUILDS) else forge)(name, every)
-        if name.endswith(".cs"):
+        if name.endswith((".cs", ".java")):
             every.cleanup()  # a compiler that is kept running would look like a survivor
         return result
     verifier = GCCVerifier(**LIMITS, compile_cpu_s=3)

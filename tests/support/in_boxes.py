@@ -8,7 +8,7 @@ import time
 import pytest
 
 from haloforge.judge.sandbox import LANDLOCK, NS, user_ids
-from haloforge.judge.verifiers.languages.rows import EVERY_LANGUAGE
+from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from haloforge.judge.verifiers.toolchain import has_tool
 
 SHELL = "/bin/sh"

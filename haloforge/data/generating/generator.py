@@ -19,6 +19,7 @@ from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.errors import BadInput
 from haloforge.judge.files import RowFile
 from haloforge.judge.judge import Judge
+from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
 from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
 from haloforge.progress.stages import ListenerGroup, Stage
@@ -30,14 +31,7 @@ CHANGES = 6
 """Small changes of a solution that its tests are tried on."""
 LEAST_SCORE = 0.7
 """Share of wrong answers that the tests must refuse; of the stock cheats all."""
-TESTS = {
-    "python": "plain assert statements that call the function, without a test framework",
-    "rust": "a module `#[cfg(test)] mod tests { use super::*; … }` with #[test] functions",
-    "go": "functions `func TestXxx(t *testing.T)` without a package line and imports",
-    "cpp": "an `int main()` with `assert`s, which includes <cassert> and does not repeat the solution",
-    "c": "an `int main(void)` with `assert`s, which includes <assert.h> and does not repeat the solution",
-    "csharp": "a `static void Main()` in a class of its own, which throws an exception if something is wrong",
-}
+TESTS = {name: language.tests_to_ask_for for name, language in LANGUAGES.items() if language.tests_to_ask_for}
 _PART = re.compile(r"^#{1,4}[ \t]*\**(Task|Solution|Tests?)\**:?[ \t]*$", re.I | re.M)
 
 

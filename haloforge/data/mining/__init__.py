@@ -1,7 +1,7 @@
 """Tasks out of a project, judged by its own tests. No model is asked, and nothing leaves the machine.
 
-    preparing.py    the project's files (files.py), parts (layout.py) and environments/; one run of its tests
-                    (recording.py) says which of them reach which lines
+    preparing.py    the project's files, parts and environments; one run of its tests (recording.py) says which of them
+                    reach which lines
     kinds.py        the kinds of tasks, at the places that syntax.py finds
     trials.py       a place becomes a task if the tests notice its wrong versions (wrong.py, switches.py)
     prompts.py      what the model is shown
@@ -22,7 +22,6 @@ from pathlib import Path
 from typing import TypeVar
 
 from haloforge.data.mining import preparing
-from haloforge.data.mining.environments.request import Options
 from haloforge.data.mining.output import Output
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.summary import describe_mining
@@ -31,8 +30,10 @@ from haloforge.data.mining.trials import Refusal, Trials
 from haloforge.data.sets import offer_sets
 from haloforge.judge import sandbox
 from haloforge.judge.errors import BadInput
+from haloforge.judge.verifiers.projects.request import Options
 from haloforge.judge.verifiers.projects.stored import Part, Project
-from haloforge.judge.verifiers.projects.suites import IDLE_PER_WORKER, SuitePool
+from haloforge.judge.verifiers.projects.suites import IDLE_PER_WORKER, SuitePool, find_suite
+from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.progress.stages import ListenerGroup, Stage
 
 __all__ = ["Options", "mine_project"]
@@ -100,7 +101,7 @@ def _list_batches(part: Part, sources: Sources) -> list[_Batch]:
     for function in random.Random(0).sample(sources.functions, len(sources.functions)):
         by_file.setdefault(function.path, []).append(function)
     functions = _interleave(by_file.values())
-    size = 1 if part.language == "python" else FUNCTIONS_PER_BUILD
+    size = FUNCTIONS_PER_BUILD if issubclass(find_suite(part.language), CompiledSuite) else 1
     return [_Batch(part, sources, functions[at : at + size]) for at in range(0, len(functions), size)]
 
 

@@ -9,10 +9,6 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from posixpath import basename
 
-from haloforge.data.mining import layout
-from haloforge.data.mining.environments import go, python, rust
-from haloforge.data.mining.environments.request import Options, Request
-from haloforge.data.mining.files import list_project_files
 from haloforge.data.mining.recording import Recording, record_part
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.trials import Trials
@@ -20,17 +16,17 @@ from haloforge.data.sets import offer_sets
 from haloforge.judge import sandbox
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.errors import BadInput
+from haloforge.judge.languages import LANGUAGES, MINED, get_title
+from haloforge.judge.languages.python.project import environment as python
+from haloforge.judge.verifiers.projects import layout
+from haloforge.judge.verifiers.projects.files import list_project_files
+from haloforge.judge.verifiers.projects.request import Options, Request
 from haloforge.judge.verifiers.projects.stored import Part, Project, compute_digest, read_files
 from haloforge.judge.verifiers.projects.suites import SuitePool
 from haloforge.judge.verifiers.projects.suites.base import SuiteBroken
 from haloforge.progress.stages import ListenerGroup, Stage
 
-_ENVIRONMENTS = {"python": python.find_environment, "rust": rust.find_environment, "go": go.find_environment}
-_WHERE_TESTS_ARE = {
-    "python": "pytest or unittest finds none; name the command that runs them by --test-command",
-    "rust": "expected #[test] in src/ or tests/",
-    "go": "expected files named *_test.go",
-}
+_TITLES = ", ".join(map(get_title, MINED))
 
 
 def make_request(folder: Path, options: Options, leave_out: Path) -> Request:
@@ -45,10 +41,10 @@ def make_request(folder: Path, options: Options, leave_out: Path) -> Request:
     if not parts:
         counts = layout.count_languages(files.copied)
         if not counts:
-            raise BadInput(f"{folder} has no source files that git does not ignore; expected Python, Rust or Go")
+            raise BadInput(f"{folder} has no source files that git does not ignore; expected one of {_TITLES}")
         name = counts.most_common(1)[0][0]
         raise BadInput(
-            f"{folder} is written in {name}, and tasks are made of Python projects, cargo's and Go's. You can write "
+            f"{folder} is written in {name}, and tasks are made of projects in {_TITLES}. You can write "
             f"tasks with tests yourself (`haloforge verifiers list` has the languages). "
             + offer_sets([parse_language(name) or ""])
         )
@@ -65,7 +61,7 @@ def open_project(request: Request) -> Project:
             _, below_src, module = request.root.as_posix().rpartition("/src/")  # as before there were modules
             files["go.mod"] = (stat.S_IFREG | 0o644, f"module {module if below_src else 'project'}\n".encode())
         try:
-            environment = _ENVIRONMENTS[language](request, folder)
+            environment = LANGUAGES[language].load(MINED[language].environment)(request, folder)
         except BadInput as e:
             refused[name_part(folder, language)] = str(e)
             continue
@@ -111,7 +107,7 @@ def record_project(request: Request, project: Project, suites: SuitePool, listen
 
 
 def name_part(folder: str, language: str) -> str:
-    return f"{folder} ({language.title()})"
+    return f"{folder} ({get_title(language)})"
 
 
 def _require_part(request: Request, parts: list[Part], refused: dict[str, str]) -> None:
@@ -133,7 +129,7 @@ def _require_reach(part: Part, recording: Recording) -> None:
     raise SuiteBroken(
         f"none of its tests passes: {'; '.join(seen)}"
         if seen
-        else f"it has no tests: {_WHERE_TESTS_ARE[part.language]}"
+        else f"it has no tests: {MINED[part.language].where_tests_are}"
     )
 
 

@@ -12,6 +12,7 @@ from typing import Any
 from haloforge.data.mining.kinds import Candidate
 from haloforge.data.mining.syntax import Declaration, Function, SourceFile
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals
+from haloforge.judge.languages import get_title
 
 CHARACTERS_PER_TOKEN = 3
 """Few, so that the budget holds for the tokenizers of small models too."""
@@ -28,6 +29,8 @@ class Context:
         self._comment = "#" if language == "python" else "//"
         self._declared: dict[str, list[tuple[str, Declaration]]] = defaultdict(list)
         self._tests: dict[str, list[tuple[list[str], str]]] = defaultdict(list)
+        self._test_calls: dict[str, list[str]] = {}
+        """Path → its tests, where these are calls and a whole file is run as one."""
         self._calls: dict[str, tuple[Function, str]] = {}
         self._attributes: dict[tuple[str, tuple[str, ...]], dict[str, None]] = defaultdict(dict)
 
@@ -45,9 +48,14 @@ class Context:
 
     def add_tests(self, file: SourceFile) -> None:
         for name, owners, text in file.list_tests():
-            rows = text.split("\n")
-            shown = rows[:MAX_TEST_LINES] + ["    ..."] * (len(rows) > MAX_TEST_LINES)
-            self._tests[name].append((owners, "\n".join(shown)))
+            self._tests[name].append((owners, _shorten_test(text)))
+        if texts := list(map(_shorten_test, file.list_test_calls())):
+            self._test_calls[file.path] = texts
+
+    def list_naming_tests(self, test: str, function: Function) -> list[str]:
+        """Of a test that is a whole file, the tests in it that name the function."""
+        name = re.compile(rf"(?<![\w$]){re.escape(function.public_name)}(?![\w$])")
+        return [text for text in self._test_calls.get(test, ()) if name.search(text)]
 
     def write_prompt(
         self, file: SourceFile, candidate: Candidate, tests: Sequence[str], bug: str = "", failure: str = ""
@@ -99,14 +107,18 @@ class Context:
 
     def _write_request(self, file: SourceFile, candidate: Candidate) -> str:
         return candidate.kind.request.format(
-            project=self._project, function=candidate.function.name, path=file.path, language=self._language.title()
+            project=self._project, function=candidate.function.name, path=file.path, language=get_title(self._language)
         )
 
     def _show_function(self, file: SourceFile, candidate: Candidate, bug: str, room: float) -> str:
         """With the place marked. What does not fit goes: the docstring's end first, then lines far from the place."""
         function, (start, end) = candidate.function, candidate.lines
         top = function.first
-        while self._language != "python" and top > 1 and re.match(r"\s*(?://|#\[)", file.lines[top - 2]):
+        while (
+            self._language != "python"
+            and top > 1
+            and re.match(r"\s*(?://|#\[|/\*\*|\*(?:[ /]|$))", file.lines[top - 2])
+        ):
             top -= 1
         head = file.lines[top - 1 : function.body[0] - 1]
         before, after = file.lines[function.body[0] - 1 : start - 1], file.lines[end : function.body[1]]
@@ -161,6 +173,7 @@ class Context:
         """A test, at best one that names the function; where none does, a line that calls it too."""
         texts = []
         for test in tests:
+            texts += self.list_naming_tests(test, function)
             *words, name = re.findall(r"\w+", test.partition("[")[0])
             known = self._tests.get(name, [])
             fitting = [(owners, text) for owners, text in known if len(known) == 1 or set(owners) <= set(words)]
@@ -188,6 +201,11 @@ class Context:
                 text = f"{head}\n{inner}" if self._language == "python" else f"{head} {{\n{inner}\n}}"
             pieces.append(text)
         return "\n\n".join(filter(None, pieces))
+
+
+def _shorten_test(text: str) -> str:
+    rows = text.split("\n")
+    return "\n".join(rows[:MAX_TEST_LINES] + ["    ..."] * (len(rows) > MAX_TEST_LINES))
 
 
 def _fence(language: str, code: str) -> str:

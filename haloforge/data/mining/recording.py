@@ -14,11 +14,12 @@ from dataclasses import dataclass, field, replace
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.switches import REACHED_VARIABLE, Switches
 from haloforge.judge import records as r
+from haloforge.judge.languages.python.project.suite import WHOLE_COMMAND, Event, PythonSuite
 from haloforge.judge.verifiers.projects.keeper import HOME
 from haloforge.judge.verifiers.projects.stored import Part
 from haloforge.judge.verifiers.projects.suites.base import SKIPPED, Recorded, Suite, SuiteBroken, TimeLimit
+from haloforge.judge.verifiers.projects.suites.by_file import FileSuite
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
-from haloforge.judge.verifiers.projects.suites.python import WHOLE_COMMAND, Event, PythonSuite
 from haloforge.progress.stages import Stage
 
 _NEEDS_SERVER = re.compile(
@@ -70,7 +71,7 @@ class Recording:
             # Another test may have left it a mess.
             one = next(run([failed.test])) if failed.status == r.TESTS_FAILED and failed.test not in quiet else failed
             if (one is failed or not self._take(one, counts=False)) and one.test not in quiet:
-                self._drop(one)
+                self.drop(one)
         between()
         first_s = 0.0
         for one in run([test for test in reversed(tests) if test in self._seconds]):
@@ -95,7 +96,7 @@ class Recording:
                     reached[line] |= bit
         return one.status == r.PASSED
 
-    def _drop(self, one: Recorded) -> None:
+    def drop(self, one: Recorded) -> None:
         reason = "fail in the sandbox"
         if one.status == SKIPPED:
             reason = "are skipped, or expected to fail"
@@ -129,6 +130,8 @@ def record_part(suite: Suite, sources: Sources, test_s: float, recording: Record
     """The suite's part with its tests. Raises SuiteBroken."""
     if isinstance(suite, CompiledSuite):
         return _record_compiled(suite, sources, test_s, recording)
+    if isinstance(suite, FileSuite):
+        return _record_files(suite, sources, test_s, recording)
     assert isinstance(suite, PythonSuite)
     suite.part = replace(suite.part, setup=suite.part.setup | {"import_s": max(test_s, LEAST_IMPORT_S)})
     return _record_python(suite, sources, test_s, recording)
@@ -189,3 +192,29 @@ def _record_compiled(suite: CompiledSuite, sources: Sources, test_s: float, reco
 
     recording.run_twice([test for target in targets for test in suite.list_tests(target)], (), run, lambda: None)
     return recording.complete(suite.part, sources)
+
+
+def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: Recording) -> Part:
+    by_path: dict[str, dict[int, int]] = defaultdict(dict)
+    for number, function in enumerate(sources.functions):
+        by_path[function.path][function.body[0] - 1] = number
+    texts = {path: suite.add_counters(sources.parse(path).text, lines) for path, lines in by_path.items()}
+    passing: dict[str, list[str]] = {}
+
+    def run(files: list[str]) -> Iterator[Recorded]:
+        for file in files:
+            report = suite.run_files([file], texts, test_s)
+            passed = Counter(one.name for one in report.tests if one.status == r.PASSED)
+            for one in (one for one in report.tests if one.status != r.PASSED and passed and file not in passing):
+                recording.drop(Recorded(f"{file}: {one.name}", one.status, one.message, 0.0, {}))
+            passing[file] = sorted((passed & Counter(passing.get(file, passed))).elements())
+            lines: dict[str, list[int]] = defaultdict(list)
+            for function in (sources.functions[number] for number in report.counted):
+                lines[function.path] += range(function.body[0], function.body[1] + 1)
+            status = r.PASSED if passing[file] else report.ending or r.TESTS_FAILED
+            yield Recorded(file, status, report.explain_failure(), report.cpu_s, lines)
+            if not passing[file]:
+                del passing[file]
+
+    recording.run_twice(suite.list_test_files(), (), run, texts.clear)
+    return recording.complete(suite.part, sources, passing=passing)

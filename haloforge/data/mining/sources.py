@@ -7,9 +7,9 @@ import stat
 from functools import lru_cache
 from posixpath import relpath
 
-from haloforge.data.mining import layout
 from haloforge.data.mining.prompts import Context
 from haloforge.data.mining.syntax import Function, SourceFile
+from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.stored import Project
 
 log = logging.getLogger("haloforge")

@@ -1,44 +1,36 @@
 """The functions, statements and declarations of a source file, by tree-sitter.
 
-It reads all three languages in one way, and also Python that is newer than the one that haloforge runs on. Lines count
+It reads all languages in one way, and also Python that is newer than the one that haloforge runs on. Lines count
 from 1. Only code that has its lines to itself is taken, so that an answer replaces whole lines.
 """
 
 from __future__ import annotations
 
-import importlib
 import re
 from collections.abc import Container, Iterator
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import PurePosixPath
+from pkgutil import resolve_name
 from textwrap import dedent
 
 from tree_sitter import Language, Node, Parser
+
+from haloforge.judge.languages import MINED
 
 MAX_SPOT_LINES = 8
 MAX_DECLARATION_LINES, MAX_KEPT_LINES = 14, 200
 """Of a type or a table: those that a prompt shows, and those that it chooses from."""
 _FUNCTIONS = ("function_definition", "function_item", "function_declaration", "method_declaration")
 _SCOPES = ("class_definition", "impl_item", "trait_item", "mod_item")
-_PASSAGES = (
-    "decorated_definition",
-    "if_statement",
-    "elif_clause",
-    "else_clause",
-    "try_statement",
-    "except_clause",
-    "block",
-)
-"""In Python, functions may be defined inside these."""
 _IMPORTS = ("import_statement", "import_from_statement", "use_declaration", "import_declaration")
 _VALUES = (
     "expression_statement", "struct_item", "enum_item", "type_item", "const_item", "static_item", "type_declaration",
     "const_declaration", "var_declaration",
 )  # fmt: skip
-_HOLD_STATEMENTS = ("block", "statement_list", "match_block")
+_HOLD_STATEMENTS = ("block", "statement_list", "match_block", "statement_block")
 _NO_SPOTS = re.compile(
-    r".*(?:comment|_item|_definition|use_declaration|statement_list|case_clause|label)"
+    r".*(?:comment|_item|_definition|function_declaration|class_declaration|use_declaration|statement_list|case_clause|label)"
     r"|(?:pass|break|continue|import|import_from|global|nonlocal|empty)_statement"
 )
 _HAVE_CONDITIONS = ("if_statement", "elif_clause", "while_statement", "if_expression", "while_expression")
@@ -98,8 +90,8 @@ class Spot:
 
 
 @cache
-def _load_grammar(language: str) -> Language:
-    return Language(importlib.import_module(f"tree_sitter_{language}").language())
+def _load_grammar(parser: str) -> Language:
+    return Language(resolve_name(parser)())
 
 
 def read_node(node: Node | None) -> str:
@@ -118,13 +110,20 @@ class SourceFile:
     def __init__(self, path: str, text: str, language: str) -> None:
         self.path, self.text, self.language = path, text, language
         self.lines = text.split("\n")
-        self._tree = Parser(_load_grammar(language)).parse(text.encode())
+        self.grammar = grammar = MINED[language].grammar
+        self._functions, self._scopes = (*_FUNCTIONS, *grammar.functions), (*_SCOPES, *grammar.scopes)
+        self._tree = Parser(_load_grammar(grammar.parsers[PurePosixPath(path).suffix])).parse(text.encode())
         self._items = list(self._list_items(self._tree.root_node, (), False))
 
     def list_functions(self) -> Iterator[Function]:
         """Those that may become tasks: not the nested ones, and not Rust's tests."""
         for node, scopes, is_test in self._items:
-            if node.type in _FUNCTIONS and not is_test and not node.has_error and (body := self._find_body(node)):
+            if (
+                node.type in self._functions
+                and not is_test
+                and self._is_usable(node)
+                and (body := self._find_body(node))
+            ):
                 owners = [
                     read_node(scope.child_by_field_name("type") or scope.child_by_field_name("name"))
                     for scope in scopes
@@ -136,9 +135,15 @@ class SourceFile:
     def list_tests(self) -> Iterator[tuple[str, list[str], str]]:
         """Of each function that may be a test: its name, those of its file and classes or modules, and its text."""
         for node, scopes, is_test in self._items:
-            if node.type in _FUNCTIONS and (is_test or re.match("(?i)test|example", self._name(node))):
+            if node.type in self._functions and (is_test or re.match("(?i)test|example", self._name(node))):
                 text = dedent(self.read_lines((self._find_first_line(node), node.end_point.row + 1)))
                 yield self._name(node), [PurePosixPath(self.path).stem, *map(self._name, scopes)], text
+
+    def list_test_calls(self) -> Iterator[str]:
+        """The text of each test that a call defines, such as `it("adds", …)`."""
+        for node in walk(self._tree.root_node) if self.grammar.test_calls else ():
+            if node.type == "call_expression" and read_node(node.children[0]) in self.grammar.test_calls:
+                yield dedent(self.read_lines((node.start_point.row + 1, node.end_point.row + 1)))
 
     def list_declarations(self) -> Iterator[Declaration]:
         for node, scopes, is_test in self._items:
@@ -153,14 +158,14 @@ class SourceFile:
                     bound = re.sub(r"[\w.:]+\s+as\s", "", one.rpartition("import ")[2])
                     words = re.findall(r"\w+", re.sub(r'"[^"]*/', "", bound))
                     yield Declaration(frozenset(words), _join_lines(one), is_import=True)
-            elif node.type in (*_FUNCTIONS, "class_definition"):
+            elif node.type in (*self._functions, "class_definition"):
                 is_member = bool(scopes) or node.type == "method_declaration"
                 yield Declaration(frozenset([self._name(node)]), self._sketch(node), heads, is_member=is_member)
-            elif node.type in _VALUES and (names := self._list_declared_names(node)) and (not scopes or "=" in text):
+            elif self._is_value(node) and (names := self._list_declared_names(node)) and (not scopes or "=" in text):
                 yield Declaration(names, _drop_comments(text), heads, is_member=bool(scopes))
 
     def find_node(self, function: Function) -> Node:
-        functions = (node for node, _, _ in self._items if node.type in _FUNCTIONS)
+        functions = (node for node, _, _ in self._items if node.type in self._functions)
         return next(node for node in functions if self._find_first_line(node) == function.first)
 
     def list_spots(self, function: Function) -> Iterator[Spot]:
@@ -173,7 +178,8 @@ class SourceFile:
             if node.type in _HAVE_CONDITIONS and (condition := node.child_by_field_name("condition")):
                 lines = (node.start_point.row + 1, condition.end_point.row + 1)
                 if re.fullmatch(r"\s*[:{]\s*(?:(?:#|//).*)?", self._read_after(condition)):
-                    yield Spot(lines, condition, True, False)
+                    is_wrapped = self.grammar.conditions_have_parentheses
+                    yield Spot(lines, condition.named_children[0] if is_wrapped else condition, True, False)
 
     def read_lines(self, lines: tuple[int, int]) -> str:
         return "\n".join(self.lines[lines[0] - 1 : lines[1]])
@@ -203,9 +209,9 @@ class SourceFile:
             is_in_test = is_test or bool(re.search(r"(?<!not\()\b(?:test|bench|rstest|proc_macro\w*)\b", attributes))
             attributes = ""
             yield node, scopes, is_in_test
-            if node.type in _SCOPES and (body := node.child_by_field_name("body")):
+            if node.type in self._scopes and (body := node.child_by_field_name("body")):
                 yield from self._list_items(body, (*scopes, node), is_in_test)
-            elif node.type in _PASSAGES and self.language == "python":
+            elif node.type in self.grammar.passages:
                 yield from self._list_items(node, scopes, is_in_test)
 
     def _find_body(self, node: Node) -> tuple[int, int] | None:
@@ -213,6 +219,8 @@ class SourceFile:
         if body is None:
             return None
         if self.language != "python":
+            if not body.type.endswith("block"):
+                return None
             is_alone = (
                 not self._read_after(body.children[0]).strip() and not self._read_before(body.children[-1]).strip()
             )
@@ -241,18 +249,30 @@ class SourceFile:
     def _is_alone(self, node: Node) -> bool:
         return not self._read_before(node).strip() and bool(re.fullmatch(r"\s*(?:(?:#|//).*)?", self._read_after(node)))
 
+    def _is_usable(self, function: Node) -> bool:
+        return not function.has_error and bool(re.fullmatch(r"[\w$#]+", self._name(function)))
+
     def _is_text(self, node: Node) -> bool:
         return node.type == "expression_statement" and node.named_children[0].type in ("string", "concatenated_string")
 
     def _name(self, node: Node) -> str:
-        return read_node(node.child_by_field_name("name"))
+        """A function that has none is called as what it is assigned to."""
+        if (name := node.child_by_field_name("name")) or node.type not in self.grammar.functions or not node.parent:
+            return read_node(name)
+        names = (node.parent.child_by_field_name(field) for field in ("name", "left", "key", "property"))
+        return read_node(next(filter(None, names), None)).rpartition(".")[2].strip("'\"")
+
+    def _is_value(self, node: Node) -> bool:
+        """Whether it declares a type or a constant. One that holds a function would give its body away."""
+        is_value = node.type in (*_VALUES, *self.grammar.values)
+        return is_value and not (self.grammar.functions and any(one.type in self._functions for one in walk(node)))
 
     def _head(self, node: Node) -> str:
         """Up to the body, on one line."""
         body = node.child_by_field_name("body")
         ends = [child.start_byte for child in node.children if child == body or "comment" in child.type]
         head = (node.text or b"")[: min(ends, default=node.end_byte) - node.start_byte].decode()
-        return _join_lines(head)
+        return _join_lines(self._read_before(node) + head if node.type in self.grammar.functions else head)
 
     def _sketch(self, node: Node) -> str:
         """The head, and in Python the docstring's first line; of a class also its fields and its constructor."""
@@ -279,7 +299,7 @@ class SourceFile:
 
     def _list_declared_names(self, node: Node) -> frozenset[str]:
         inner = [node, *node.named_children, *(two for one in node.named_children for two in one.named_children)]
-        holders = [one for one in inner if one is node or one.type.endswith(("assignment", "_spec"))]
+        holders = [one for one in inner if one is node or one.type.endswith(("assignment", "_spec", "_declarator"))]
         named = (one.child_by_field_name("name") or one.child_by_field_name("left") for one in holders)
         return frozenset(read_node(name) for name in named if name)
 

@@ -161,7 +161,7 @@ class Trials:
         start, end = function.body
         if any(start <= line <= end for line in self._part.setup.get("defined", {}).get(function.path, ())):
             return "functions that run while the tests are imported"
-        is_long = self._part.language != "python" and end - start >= MOST_COMPILED_LINES
+        is_long = isinstance(self._suite, CompiledSuite) and end - start >= MOST_COMPILED_LINES
         return f"functions of more than {MOST_COMPILED_LINES} lines" if is_long else ""
 
     def _refuse(self, function: Function, lines: tuple[int, int]) -> str:
@@ -185,7 +185,7 @@ class Trials:
         for number in self._find_tests(function, lines):
             test = part.tests[number]
             seen[name := test.partition("[")[0]] += 1
-            is_named = word in name.replace("_", "").lower()
+            is_named = word in name.replace("_", "").lower() or self._sources.context.list_naming_tests(test, function)
             ranks[number] = (test != self._noticed_last, not is_named, seen[name], part.seconds[number])
         chosen, spent_s = list[int](), 0.0
         for number in sorted(ranks, key=ranks.__getitem__)[:MOST_TESTS]:
@@ -203,7 +203,7 @@ class Trials:
         if wrong not in self._runs:
             tests, limit = self._choose_tests(function, wrong.lines)
             run = self._run_tests(function, wrong, tests, limit)
-            if run.failed and not isinstance(self._suite, CompiledSuite):  # there each test was recorded by itself
+            if run.failed and not self._suite.records_tests_alone:
                 if run.failed not in self._passes_alone:
                     self._passes_alone[run.failed] = self._suite.run([run.failed], None, limit).status == r.PASSED
                 run = run if self._passes_alone[run.failed] else SuiteRun(r.PASSED)

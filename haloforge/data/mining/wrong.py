@@ -15,8 +15,8 @@ from haloforge.data.mutants import list_idle_bodies, list_mutants
 MAX_BUGS = 4
 """That are tried in one spot."""
 _CALLS = ("call", "call_expression")
-_MEMBERS = ("attribute", "field_expression", "selector_expression")
-_NO_ARGUMENTS = re.compile(r"keyword_argument|.*splat|.*comment|variadic_argument")
+_MEMBERS = ("attribute", "field_expression", "selector_expression", "member_expression")
+_NO_ARGUMENTS = re.compile(r"keyword_argument|.*splat|spread_element|.*comment|variadic_argument")
 _GUESSABLE_TEXT = 3
 """Characters of a literal that a programmer may hit upon without being told."""
 
@@ -63,7 +63,9 @@ def list_bugs(file: SourceFile, function: Function, spot: Spot) -> list[Wrong]:
 
 def garble_unshown_texts(file: SourceFile, node: Node, lines: tuple[int, int], prompt: str) -> Wrong | None:
     """These lines with other words in the literals that the prompt does not give away; None if there are none."""
-    contents = [one for one in walk(node) if one.type.endswith(("string_content", "literal_content"))]
+    contents = [
+        one for one in walk(node) if one.type.endswith(("string_content", "literal_content", "string_fragment"))
+    ]
     contents = [one for one in contents if lines[0] <= one.start_point.row + 1 <= lines[1]]
     unshown = [
         one for one in contents if len(read_node(one).strip()) > _GUESSABLE_TEXT and read_node(one) not in prompt
@@ -117,9 +119,10 @@ def _list_variables(function: Node, before: int) -> list[str]:
     names: dict[str, None] = {}
     for node in walk(function):
         targets = [node.child_by_field_name(name) for name in ("left", "pattern")]
+        targets += [node.child_by_field_name("name")] if node.type == "variable_declarator" else []
         if node.type.endswith(("operator", "binary_expression")):
             continue
-        if node.parent and node.parent.type in ("parameters", "parameter_list"):
+        if node.parent and node.parent.type in ("parameters", "parameter_list", "formal_parameters"):
             targets = [node if node.type == "identifier" else next(iter(node.named_children), None)]
         for target in filter(None, targets):
             parts = (

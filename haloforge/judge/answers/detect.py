@@ -1,4 +1,4 @@
-"""Which language a program is in. What people call languages, and their marks, stand in languages.py.
+"""Which language a program is in. What people call languages, and their marks, stand in their records.
 
 The order in which a verifier asks: the row's `language`, the fence's tag, the tests, the content.
 """
@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterable
 from pathlib import PurePosixPath
 
-from haloforge.judge.answers.languages import LANGUAGES
 from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.records import Prompt
 
 ALIASES = {word: row.name for row in LANGUAGES.values() for word in (row.name, *row.called.split(), *row.also.split())}
@@ -64,7 +64,7 @@ def detect_language(code: str) -> str | None:
     """The language of a program by its content; None where nothing in it tells.
 
     C and C++ share most of their text: what only C++ has decides for C++, C's headers and main for C. A program
-    that includes a header of Windows is "cpp-windows". Java, JavaScript are known, so that they pass for nothing else.
+    that includes a header of Windows is "cpp-windows".
     """
     code = code[:_LOOKED_AT].replace("\r\n", "\n")
     plain = _LITERALS.sub(lambda found: found[1] or '""', code)
@@ -113,7 +113,7 @@ def detect_tests_language(task: Prompt) -> str | None:
 def languages_of(prompts: Iterable[Prompt]) -> list[str]:
     """The languages that answers to these prompts may have; C and C++ where nothing names one."""
     found: set[str] = set()
-    for prompt in prompts:
+    for prompt in (prompt for prompt in prompts if not prompt.solution):
         named = (prompt.language or "").strip().lower()
         said = parse_language(named) or named if prompt.names_language else detect_tests_language(prompt)
         found |= {said} if said else {"c", "cpp"}

@@ -21,6 +21,7 @@ from haloforge.judge.answers.own_files import resolve_own_files
 from haloforge.judge.answers.prose import does_something
 from haloforge.judge.answers.tool_calls import fence_calls, open_call
 from haloforge.judge.answers.turns import remove_thoughts
+from haloforge.judge.languages import LANGUAGES, list_family
 
 __all__ = [
     "ALIASES",
@@ -39,8 +40,7 @@ _QUOTED_FENCE, _OPEN_FENCE = re.compile(r"^> ?```", re.M), re.compile(r"^[ \t]*`
 _EDIT = re.compile(
     r"\s*(?:[\w./-]+\n)?(?:<{5,9} (?:SEARCH|ORIGINAL)|diff --git |--- \S.*\n\+\+\+ |@@ .*@@|\*\*\* Begin Patch)"
 )
-_NOT_JUDGED = ("java", "javascript", "typescript")
-_FAMILY = ("c", "cpp", "cpp-windows")
+_LAST_CHOICES = {name for name, language in LANGUAGES.items() if language.is_last_choice}
 
 
 class Extracted(NamedTuple):
@@ -85,11 +85,10 @@ def _extract_once(text: str, wanted: str | None, entry_points: Sequence[str]) ->
         return Extracted("", None)
     left = [b for b in blocks if b.language is not None and not _is_output(b)] or blocks
     if wanted:
-        family = _FAMILY if wanted in _FAMILY else (wanted,)
-        left = [b for b in left if b.language in (*family, "")] or left
+        left = [b for b in left if b.language in (*list_family(wanted), "")] or left
         lead = next((b for b in left if b.language == wanted), left[-1])
     else:
-        left = [b for b in left if b.language not in _NOT_JUDGED] or left
+        left = [b for b in left if b.language not in _LAST_CHOICES] or left
         lead = _choose_lead_block(left, entry_points)
         left = [b for b in left if b.language in (lead.language, "")]
     if len(left) == 1:

@@ -15,6 +15,7 @@ from haloforge.judge.answers.lexing import (
     find_declarations,
     find_function_name,
     find_scope_name,
+    has_other_definition,
     mask_literals,
     parse_python,
 )
@@ -37,7 +38,7 @@ _SCRIPTS = ("python", "powershell")
 _READS = re.compile(r"\binput\s*\(|\bstdin\b|\bopen\(0|\bfileinput\b")
 _READS_INPUT = re.compile(
     r"\b(?:w?cin|[sS]tdin|STDIN_FILENO|scanf\w*|getchar\w*|gets|read\s*\(\s*0|fmt\.Scan\w*"
-    r"|ReadLine|OpenStandardInput|Console\.(?:In|Read))\b"
+    r"|ReadLine|OpenStandardInput|Console\.(?:In|Read)|System\.in)\b"
 )
 """In a compiled language."""
 _PRINTS = re.compile(r"\bprint\b|\bstdout\b")
@@ -74,7 +75,11 @@ def build_program(codes: Sequence[str], language: str | None, entry_points: Sequ
             compile_definition_pattern(entry_points),
             re.compile(rf"\b(?:{'|'.join(map(re.escape, entry_points))})\s*\("),
         )
-        able = [at for at, code in enumerate(codes) if defines.search(code)]
+        able = [
+            at
+            for at, code in enumerate(codes)
+            if defines.search(code) or has_other_definition(code, entry_points, language)
+        ]
         examples = {at for at, code in enumerate(codes) if calls.search(code) and not _CONTINUES.search(code)}
     elif language == "python":
         able = _that_run(codes, pieces)

@@ -1,7 +1,7 @@
 """Where comments, literals and scopes of a program lie, without parsing it: enough to move whole declarations.
 
-Scopes are those of the languages with braces (C, C++, Rust, Go, C#); Python has its own parser. Not a compiler: what a
-macro expands to is not seen, and text that no compiler would take is scanned as far as it goes.
+Scopes are those of the languages with braces, as their records describe them; Python has its own parser. Not a
+compiler: what a macro expands to is not seen, and text that no compiler would take is scanned as far as it goes.
 """
 
 from __future__ import annotations
@@ -9,79 +9,18 @@ from __future__ import annotations
 import ast
 import re
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cache, lru_cache
 
-from haloforge.judge.answers.languages import LANGUAGES
+from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.languages.record import Syntax
 from haloforge.judge.long_numbers import MAX_NUMBER_DIGITS, in_hexadecimal, parse_module
 
-_QUOTED = r"\"(?:\\.|[^\"\\\n])*\"?"
-_LINE_COMMENT = r"//(?:\\\n|[^\n])*"
-_BLOCK_COMMENT = r"/\*.*?(?:\*/|\Z)"
-_NUMBER = r"(?P<keep>\b\d[\w.']*)"
-"""Numbers stay; in C++ 1'000 is one."""
-_HOLE = r"\{(?:[^{}\"]|\"(?:\\.|[^\"\\])*\")*\}"
-"""What stands in braces in an interpolated C# string; itself without braces."""
-
-_C = "|".join(
-    (
-        _LINE_COMMENT,
-        _BLOCK_COMMENT,
-        _NUMBER,
-        r"\b(?:u8|[uUL])?R\"(?P<mark>[^()\\\s]{0,16})\(.*?(?:\)(?P=mark)\"|\Z)",
-        _QUOTED,
-        r"'(?:\\.|[^'\\\n])*'?",
-    )
-)
-_PLAIN_LINE_COMMENT = r"//[^\n]*"
-"""For languages in which a backslash does not join lines."""
-_RUST = "|".join(
-    (
-        _PLAIN_LINE_COMMENT,
-        r"\b[bc]?r(?P<hashes>#*)\".*?(?:\"(?P=hashes)|\Z)",
-        r"\"(?:\\.|[^\"\\])*\"?",
-        r"\bb?'(?:\\(?:x[0-9a-fA-F]{2}|u\{[^}]*\}|.)|[^\\'\n])'",
-        r"'(?:\\(?:x[0-9a-fA-F]{2}|u\{[^}]*\}|.)|[^\\'\n])'",
-        r"(?P<nested>/\*)",
-    )
-)
-_GO = "|".join((_PLAIN_LINE_COMMENT, _BLOCK_COMMENT, r"`[^`]*`?", _QUOTED, r"'(?:\\.|[^'\\\n])+'?"))
-_CSHARP = "|".join(
-    (
-        _PLAIN_LINE_COMMENT,
-        _BLOCK_COMMENT,
-        r"(?:\$@|@\$|@)\"(?:\"\"|[^\"])*\"?",
-        r"\$*\"\"\".*?(?:\"\"\"|\Z)",
-        rf"\$\"(?:\\.|\{{\{{|\}}\}}|{_HOLE}|[^\"\\{{}}\n]|[{{}}])*\"?",
-        _QUOTED,
-        r"'(?:\\.|[^'\\\n])*'?",
-    )
-)
-_PYTHON = "|".join(
-    (
-        r"#[^\n]*",
-        r"(?P<three>\"{3}|'{3})(?:\\.|[^\\])*?(?:(?P=three)|\Z)",
-        _QUOTED,
-        r"'(?:\\.|[^'\\\n])*'?",
-    )
-)
-_POWERSHELL = "|".join(
-    (
-        r"<#.*?(?:#>|\Z)",
-        r"(?<![\w`])#[^\n]*",
-        r"@(?P<here>[\"'])[ \t]*\n.*?(?:\n(?P=here)@|\Z)",
-        r"\"(?:`.|\"\"|[^\"`])*\"?",
-        r"'[^']*'?",
-    )
-)
-_PATTERNS = {
-    "c": _C, "rust": _RUST, "go": _GO, "csharp": _CSHARP, "python": _PYTHON, "powershell": _POWERSHELL
-}  # fmt: skip
-_NOT_CODE = {name: re.compile(_PATTERNS[row.lexed_as], re.S) for name, row in LANGUAGES.items() if row.lexed_as}
+_SYNTAX = {name: language.syntax for name, language in LANGUAGES.items() if language.syntax}
 _NESTED_COMMENT = re.compile(r"/\*|\*/")
 _DIRECTIVE = re.compile(r"^[ \t]*#(?:\\\n|[^\n])*", re.M)
-LEXED_LANGUAGES = tuple(_NOT_CODE)
+LEXED_LANGUAGES = tuple(_SYNTAX)
 """The languages whose comments and literals are known."""
 MAX_NESTING = 100
 """Scopes within each other that are looked into: an answer decides how many there are."""
@@ -94,16 +33,20 @@ def mask_literals(code: str, language: str, directives: bool = False) -> str:
         language: one of LEXED.
         directives: also blank the preprocessor's lines.
     """
-    if language == "rust":
-        return _masked_rust(code)
-    text = _NOT_CODE[language].sub(_blank_match, code)
-    return _DIRECTIVE.sub(_blank_match, text) if directives else text
+    literals = _compile_literals(language)
+    text = _mask_nesting(code, literals) if "nested" in literals.groupindex else literals.sub(_blank_match, code)
+    return _DIRECTIVE.sub(_blank_match, text) if directives and _SYNTAX[language].has_directives else text
 
 
-def _masked_rust(code: str) -> str:
-    """The same for Rust, whose comments may contain comments."""
+@cache
+def _compile_literals(language: str) -> re.Pattern[str]:
+    return re.compile("|".join(_SYNTAX[language].literals), re.S)
+
+
+def _mask_nesting(code: str, literals: re.Pattern[str]) -> str:
+    """The same where comments may contain comments."""
     pieces, at = [], 0
-    while match := _NOT_CODE["rust"].search(code, at):
+    while match := literals.search(code, at):
         end = match.end()
         if match["nested"]:
             depth = 1
@@ -140,7 +83,7 @@ class Declaration:
 def find_declarations(mask: str, language: str, start: int = 0, end: int | None = None) -> Iterator[Declaration]:
     """The declarations of the scope `mask[start:end]`, in order; `mask` comes from `masked(…, directives=True)`."""
     end = len(mask) if end is None else end
-    head, brackets, at = start, 0, start
+    head, brackets, at, syntax = start, 0, start, _SYNTAX[language]
     first, last = start, ""  # where the head's words begin; its last character that is no blank
     while at < end:
         ch = mask[at]
@@ -155,7 +98,7 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
             head, brackets = at + 1, 0
         elif ch == "{":
             close = _find_closing_brace(mask, at, end)
-            if brackets or _is_in_head(mask, head, at, language):
+            if brackets or (syntax.head_goes_on and re.search(syntax.head_goes_on, mask[head:at])):
                 at = close
             else:
                 brackets = 0
@@ -165,7 +108,9 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
                 yield _item(mask, head, at, after, closed=close < end)
                 head, at = after, after - 1
         elif (
-            ch == "\n" and language == "go" and not (brackets or last in _GO_GOES_ON or mask.startswith("func", first))
+            ch == "\n"
+            and syntax.lines_end_declarations
+            and not (brackets or last in _LINE_GOES_ON or mask.startswith("func", first))
         ):
             yield _item(mask, head, -1, at + 1)
             head = at + 1
@@ -195,18 +140,8 @@ def _find_closing_brace(mask: str, brace: int, end: int) -> int:
 
 
 _SEMICOLON = re.compile(r"[ \t\n]*;")
-_GO_GOES_ON = ("", *",({[+*/|&=.-")
-"""Go's own rule, near enough: a line that ends so does not end its declaration; a complete one does."""
-
-
-def _is_in_head(mask: str, start: int, brace: int, language: str) -> bool:
-    """Whether the brace belongs to a type or a value in front of the body; the head begins at `start`."""
-    head = mask[start:brace]
-    if language == "go":
-        return bool(re.search(r"\b(?:interface|struct)\s*$", head) and re.search(r"\bfunc\b", head))
-    if language == "rust":
-        return bool(re.search(r"(?:^|[^=!<>])=\s*(?:[\w:]+\s*)?$|\buse\b", head))
-    return False
+_LINE_GOES_ON = ("", *",({[+*/|&=.-")
+"""Where lines end declarations: a line that ends so does not end its declaration; a complete one does."""
 
 
 def count_open_braces(mask: str) -> int:
@@ -214,11 +149,7 @@ def count_open_braces(mask: str) -> int:
     return mask.count("{") - mask.count("}")
 
 
-_FUNCTION = {
-    "rust": re.compile(r"\bfn\s+(\w+)"),
-    "go": re.compile(r"^func\s*(?:\([^)]*\)\s*)?(\w+)"),
-    "csharp": re.compile(r"([A-Za-z_]\w*)\s*(?:<[^<>()]*>\s*)?\("),
-}
+_GENERIC_FUNCTION = re.compile(r"([A-Za-z_]\w*)\s*(?:<[^<>()]*>\s*)?\(")
 _C_FUNCTION = re.compile(r"((?:[A-Za-z_]\w*::)*~?[A-Za-z_]\w*)\s*\(")
 _NO_NAME = {
     "if", "for", "while", "switch", "catch", "using", "lock", "foreach", "fixed", "__attribute__", "alignas",
@@ -229,21 +160,32 @@ _SCOPE = re.compile(r"\b(namespace|class|struct|interface|record|enum|impl|mod|t
 
 def find_function_name(item: Declaration, language: str) -> str | None:
     """The name of the function that `item` defines; None where it is none."""
-    head = re.sub(r"^(?:#\s*!?\[[^\]]*\]\s*)+", "", item.head) if language == "rust" else item.head
-    if language == "csharp":
-        head = re.sub(r"^(?:\[[^\]]*\]\s*)+", "", head)
-    if language in ("rust", "go"):
-        found = _FUNCTION[language].search(head) if item.brace >= 0 else None
-        return found[1] if found and not (language == "rust" and find_scope_name(item)) else None
+    syntax = _SYNTAX[language]
+    head = re.sub(rf"^(?:{syntax.attributes}\s*)+", "", item.head) if syntax.attributes else item.head
+    if syntax.function:
+        found = [*re.finditer(syntax.function, head)] if item.brace >= 0 else []
+        if not found or (language == "rust" and find_scope_name(item)):
+            return None
+        return next(filter(None, found[-1 if syntax.lines_end_declarations else 0].groups()))
     if item.brace < 0 and not (language == "csharp" and "=>" in head):
         return None
     if re.search(r"\b(?:class|struct|namespace|enum|union|interface)\b[^()]*$", head.split("(")[0] or " "):
         return None
-    for found in (_FUNCTION["csharp"] if language == "csharp" else _C_FUNCTION).finditer(head):
-        if found[1] not in _NO_NAME:
-            before = head[: found.start()]
-            return None if re.search(r"(?<!operator)=(?!=)|\b(?:return|else|throw|new)\b", before) else found[1]
+    for name in (_GENERIC_FUNCTION if language == "csharp" else _C_FUNCTION).finditer(head):
+        if name[1] not in _NO_NAME:
+            before = head[: name.start()]
+            return None if re.search(r"(?<!operator)=(?!=)|\b(?:return|else|throw|new)\b", before) else name[1]
     return None
+
+
+def get_syntax(language: str) -> Syntax:
+    return _SYNTAX[language]
+
+
+def has_other_definition(mask: str, names: Iterable[str], language: str | None) -> bool:
+    """Whether one of the names is defined in a way that only this language has."""
+    pattern = _SYNTAX[language].defines if language in _SYNTAX else ""
+    return bool(pattern and re.search(pattern.replace("NAME", f"(?:{'|'.join(map(re.escape, names))})"), mask))
 
 
 def find_scope_name(item: Declaration) -> tuple[str, str] | None:

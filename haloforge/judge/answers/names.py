@@ -17,6 +17,7 @@ from haloforge.judge.answers.lexing import (
     find_declarations,
     find_function_name,
     find_scope_name,
+    get_syntax,
     mask_literals,
     parse_python,
 )
@@ -25,11 +26,6 @@ IMPORTS = ""
 """Stands among names for what imports bring without naming it, as `#include` does."""
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 _PYTHON_IMPORTS = (ast.Import, ast.ImportFrom)
-_HEADERS = {
-    "rust": re.compile(r"(?:pub\s+)?use\b|extern\s+crate\b"),
-    "go": re.compile(r"(?:package|import)\b"),
-    "csharp": re.compile(r"(?:global\s+)?using\s+(?!var\b)[\w.=\s<>,:]+;$"),
-}
 _LEADING = re.compile(r"\A(?:[ \t]*(?:#(?:\\\n|[^\n])*|using\s+namespace\b[^\n]*|//[^\n]*)?\n)+")
 _DIRECTIVE = re.compile(r"(?:\\\n|[^\n])+")
 _MACRO = re.compile(r"^[ \t]*#[ \t]*define[ \t]+(\w+)", re.M)
@@ -146,8 +142,8 @@ def _powershell(code: str) -> Piece:
 def _braced(code: str, language: str) -> Piece:
     mask = mask_literals(code, language, directives=True)
     own, heads = list(find_declarations(mask, language)), []
-    if language in _HEADERS:
-        heads = [item for item in own if item.brace < 0 and _HEADERS[language].match(item.head)]
+    if header := get_syntax(language).header:
+        heads = [item for item in own if item.brace < 0 and re.match(header, item.head)]
         headers = [_header(code[item.start : item.end].strip(), language) for item in heads]
         body = remove_spans(code, [(item.start, item.end) for item in heads])
     else:
@@ -160,7 +156,7 @@ def _braced(code: str, language: str) -> Piece:
     defines |= set(_MACRO.findall(code))
     declared = {name for before, name in _PAIR.findall(mask) if before not in _NO_TYPE}
     declared |= {name for found in _BOUND.findall(mask) for name in found}
-    declared |= {name for header in headers for name in header.names}
+    declared |= {name for line in headers for name in line.names}
     promised = {found[1] for item in own if item.brace < 0 and (found := _PROTOTYPE.search(item.head))}
     said = set(re.findall(r"(?<![.\w])[A-Za-z_]\w*", re.sub(r"->\s*\w+", "", mask)))
     missing = ((said - declared) | promised) - defines
@@ -176,7 +172,7 @@ def _defined(item: Declaration, language: str) -> set[str]:
     scope = find_scope_name(item)
     if scope and scope[1]:
         return {scope[1]}
-    if language in ("rust", "go") or item.head.startswith("using"):
+    if get_syntax(language).function or item.head.startswith("using"):
         return set(_AFTER_KEYWORD.findall(item.head))
     return set() if "(" in item.head.partition("=")[0] else set(_VALUE.findall(item.head))
 

@@ -10,6 +10,7 @@ from typing import Any
 from haloforge.judge.answers.detect import detect_main_language, parse_language
 from haloforge.judge.answers.lexing import explain_syntax_error, parse_python
 from haloforge.judge.errors import BadInput
+from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.records import TESTS_KINDS, Case, Checker
 from haloforge.judge.tasks import fields
 from haloforge.judge.tasks.files import Row, shorten
@@ -81,7 +82,7 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
         if not isinstance(tests, list):
             raise BadInput(f"tests is {shorten(tests)}; expected a list of cases")
         return {"tests_kind": kind, "cases": tuple(parse_case(case, index) for index, case in enumerate(tests, 1))}
-    if isinstance(tests, list) and kind == "python" and all(isinstance(line, str) for line in tests):
+    if isinstance(tests, list) and kind in ("python", "append_main") and all(isinstance(line, str) for line in tests):
         tests = "\n".join(tests)
     if not isinstance(tests, str) or not tests.strip():
         raise BadInput(f"tests is {shorten(tests)}; expected a text, because tests_kind is {kind}")
@@ -93,7 +94,7 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
             "tests runs doctests, but has no example (>>>) itself; those in an answer are the answer's own and decide "
             "nothing. Write the examples as asserts"
         )
-    if not _BRINGS[kind](tests):
+    if not _BRINGS[kind](tests) and not (kind == "append_main" and _has_test_code(row, tests)):
         raise BadInput(f"tests is {shorten(tests)}; tests_kind {kind} needs {_WANTED[kind]}")
     return {"tests_kind": kind, "tests": tests}
 
@@ -112,6 +113,12 @@ def _brings_python(tests: str) -> bool:
     return bool(_CAN_FAIL.search(tests)) and (not explain_syntax_error(tests) or parse_python(tests) is not None)
 
 
+def _has_test_code(row: Row, tests: str) -> bool:
+    """Whether these are tests in the language that the row names, where they need no main function."""
+    language = LANGUAGES.get(parse_language(fields.read_text_field(row, "language")) or "")
+    return bool(language and language.test_code and re.search(language.test_code, tests))
+
+
 _BRINGS = {
     "python": _brings_python,
     "append_main": lambda tests: detect_main_language(tests) is not None,
@@ -121,7 +128,7 @@ _BRINGS = {
 }
 _WANTED = {
     "python": "Python statements with an assert or a check",
-    "append_main": "a main function in C, C++, C#, Rust or Go",
+    "append_main": "a main function, or statements that assert, in a language other than Python",
     "append_cfg_test": "a Rust module with #[test] functions",
     "go_test": "a Go test file with a package line and Test functions",
     "append_go_test": "Go Test functions without a package line",
@@ -150,8 +157,11 @@ def _detect_tests_kind(row: Row, tests: Any, read: tuple[str, ...]) -> str:
                 'add "tests_kind": "compile_only" if answers need only compile'
             )
         return "compile_only"
+    is_code = isinstance(tests, str) or (isinstance(tests, list) and all(isinstance(test, str) for test in tests))
+    if is_code and _has_test_code(row, "\n".join(tests) if isinstance(tests, list) else tests):
+        return "append_main"
     if isinstance(tests, list):
-        return "python" if all(isinstance(test, str) for test in tests) else "stdio"
+        return "python" if is_code else "stdio"
     if isinstance(tests, str):
         for kind in _FOUND_IN_THIS_ORDER:
             if _BRINGS[kind](tests):

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 PICTURE_FIELDS = ("image", "images", "answer", "answers", "metric", "picture_texts")
-"""Of a row; `answer` and `answers` count only in rows with pictures."""
+"""Of a row; without pictures, final_answers.py reads its answers."""
 MAX_PICTURE_BYTES = 64 << 20
 """Of a file."""
 MAX_PICTURE_PIXELS = 100_000_000

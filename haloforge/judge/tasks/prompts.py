@@ -23,7 +23,7 @@ from haloforge.judge.errors import BadInput
 from haloforge.judge.files import format_json_line, replace_file
 from haloforge.judge.profiles import PROFILES
 from haloforge.judge.records import LEAST_CPU_S, Prompt, Turn
-from haloforge.judge.tasks import checks, compare, exercism, fields, pictures, places, shapes
+from haloforge.judge.tasks import checks, compare, exercism, fields, final_answers, pictures, places, shapes
 from haloforge.judge.tasks.checks import parse_case as parse_case
 from haloforge.judge.tasks.files import Row, parse_structure, read_rows
 from haloforge.judge.tasks.messages import (
@@ -232,8 +232,11 @@ def parse_task(row: Row, folder: Path = Path()) -> Prompt:
     text, before = _parse_question(row)
     images = pictures.parse_pictures(row, folder)
     solution = pictures.parse_solution(row) if images else None
+    if answer_field := "" if images else final_answers.find_answer_field(row):
+        solution = final_answers.parse_solution(row, answer_field)
     place = places.parse_place(row, folder)
     read = (*_OWN_FIELDS, *(pictures.PICTURE_FIELDS if images else ()), *(["place"] if place else ()))
+    read += (answer_field, "metric") if answer_field else ()
     prompt = Prompt(
         id=fields.read_name(row, "id", "task_id") or "",
         text=name_pictures(text, len(images)),

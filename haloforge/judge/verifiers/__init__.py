@@ -3,171 +3,20 @@
     verifier = get_verifier("gcc", max_workers=2)
     result = verifier.verify("```c\\nint main(void) { return 0; }\\n```")
 
-Importing this pulls neither torch, vllm nor ray.
+Importing this pulls neither torch, vllm nor ray. Its names are those of registry.py, which is loaded on first use: that
+imports every language, and these import the other modules of this package.
 """
 
 from __future__ import annotations
 
-import builtins
-import difflib
-from collections.abc import Sequence
-from typing import Any
+import importlib.util
+from typing import TYPE_CHECKING, Any
 
-from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.errors import BadInput, HaloforgeError
-from haloforge.judge.records import Case, Checker, Prompt, VerifyResult
-from haloforge.judge.verifiers import custom
-from haloforge.judge.verifiers.arguments import convert_arguments, list_parameters
-from haloforge.judge.verifiers.auto import MultiLanguageVerifier
-from haloforge.judge.verifiers.base import Verifier, format_reasons, verdict
-from haloforge.judge.verifiers.chained import ChainedVerifier
-from haloforge.judge.verifiers.commands import SubprocessVerifier
-from haloforge.judge.verifiers.compilers import (
-    ClangVerifier,
-    DotNetVerifier,
-    GCCVerifier,
-    GoVerifier,
-    MinGWVerifier,
-    RustVerifier,
-)
-from haloforge.judge.verifiers.execution import ExecutionVerifier
-from haloforge.judge.verifiers.languages.powershell import PowerShellVerifier
-from haloforge.judge.verifiers.languages.python.verifier import (
-    AssertsVerifier,
-    HumanEvalVerifier,
-    MBPPVerifier,
-    PytestVerifier,
-    UnittestVerifier,
-)
-from haloforge.judge.verifiers.msvc import RemoteMSVCVerifier
-from haloforge.judge.verifiers.rewards import RewardLevel
-from haloforge.judge.verifiers.vision import VisionVerifier
-
-VERIFIERS: dict[str, type[Verifier]] = {
-    "gcc": GCCVerifier,
-    "clang": ClangVerifier,
-    "rust": RustVerifier,
-    "go": GoVerifier,
-    "dotnet": DotNetVerifier,
-    "auto": MultiLanguageVerifier,
-    "execution": ExecutionVerifier,
-    "mingw": MinGWVerifier,
-    "asserts": AssertsVerifier,
-    "humaneval": HumanEvalVerifier,
-    "mbpp": MBPPVerifier,
-    "unittest": UnittestVerifier,
-    "pytest": PytestVerifier,
-    "msvc": RemoteMSVCVerifier,
-    "powershell": PowerShellVerifier,
-    "chain": ChainedVerifier,
-    "subprocess": SubprocessVerifier,
-    "vision": VisionVerifier,
-}
+if TYPE_CHECKING:
+    from haloforge.judge.verifiers.registry import *  # noqa: F403
 
 
-COMMON_ARGUMENTS = (
-    "max_workers", "cpu_s", "compile_cpu_s", "memory_mb", "mounts", "allow_weak", "slot", "reference_multiple",
-    "reference_floor_s",
-)  # fmt: skip
-"""Arguments that every verifier of a run is given; a class that has no use for one need not take it."""
-_DEFAULT_ARGUMENTS = {
-    "run_after_compile": False, "check_only": False, "warnings": "ignore", "trust": "auto", "python_packages": [],
-}  # fmt: skip
-"""Run-wide arguments with their defaults. At its default, an argument is dropped for classes that do not take it."""
-
-
-def get_verifier(type: str, **args: Any) -> Verifier:
-    """The verifier called `type`, or the user's class "package.module:Class" or "file.py:Class", built with `args`.
-
-    Raises:
-        BadInput: there is none of that name, it does not take these arguments, or its constructor fails.
-    """
-    kind = kind_of(type)
-    taken = list_parameters(kind)
-    left_out = {
-        name
-        for name in args
-        if name not in taken and (name in COMMON_ARGUMENTS or args[name] == _DEFAULT_ARGUMENTS.get(name, ...))
-    }
-    if kind is not ChainedVerifier:  # it hands them on to its stages
-        args = {name: value for name, value in args.items() if name not in left_out}
-    own = kind.__module__.startswith("haloforge.")
-    strange = [name for name in args if name not in taken] if own and kind is not ChainedVerifier else []
-    if strange:
-        near = difflib.get_close_matches(strange[0], taken, 1)
-        raise BadInput(
-            f"verifier {type} does not take {', '.join(map(repr, strange))}"
-            f"{f'; did you mean {near[0]!r}?' if near else ''}; it takes {', '.join(sorted(taken))}"
-        )
-    args = convert_arguments(type, kind, args)
-    try:
-        verifier = kind(**args)
-    except HaloforgeError:
-        raise
-    except Exception as e:
-        if own:
-            raise
-        what = "does not take these arguments" if isinstance(e, TypeError) else "fails in its __init__"
-        raise BadInput(f"verifier {type} {what}: {builtins.type(e).__name__}: {e} (arguments: {args})") from e
-    if not hasattr(verifier, "max_workers"):
-        raise BadInput(f"verifier {type}: its __init__ does not call super().__init__(); add the call")
-    return verifier
-
-
-def kind_of(type: str) -> builtins.type[Verifier]:
-    """The class behind a name. Raises BadInput where there is none, or it is no verifier."""
-    if type in VERIFIERS:
-        return VERIFIERS[type]
-    if custom.is_custom(type):
-        return custom.find_class(type)
-    near = difflib.get_close_matches(type, VERIFIERS, 1)
-    raise BadInput(
-        f"there is no verifier {type!r}{f'; did you mean {near[0]!r}?' if near else ''}; choose one of "
-        f"{', '.join(VERIFIERS)}, or name a class as package.module:Class or file.py:Class"
-    )
-
-
-def check_ready(
-    type: str, args: dict[str, Any], prompts: Sequence[Prompt], drop_untrusted: bool = False
-) -> dict[str, str]:
-    """`check_tasks` with the verifier called `type`. Raises BadInput, too, where there is none with these arguments."""
-    return check_tasks(get_verifier(type, **args), prompts, drop_untrusted)
-
-
-def check_tasks(
-    verifier: Verifier, prompts: Sequence[Prompt], drop_untrusted: bool = False, languages: Sequence[str] | None = None
-) -> dict[str, str]:
-    """Whether this machine can judge answers to `prompts` with that verifier, found out before anything is loaded.
-
-    A prompt that names no language may be answered in C or C++, so it needs both compilers.
-
-    Args:
-        drop_untrusted: leave out, instead of refusing, those that cannot be judged with the trust that is wanted.
-        languages: those whose tools are needed, if not all that the prompts may be answered in.
-
-    Returns:
-        Id → reason of what is left out.
-
-    Raises:
-        BadInput: a language that it cannot judge, a prompt whose cases it needs.
-        MissingTool: no sandbox holds here, or a compiler is absent.
-    """
-    reasons = {p.id: why for p, why in zip(prompts, verifier.untrusted(prompts), strict=True) if why}
-    if reasons and not drop_untrusted:
-        raise BadInput(
-            f"with verifier.trust: split, answers to these cannot be judged: {format_reasons(reasons)}\n"
-            "leave them out with --drop-untrusted (verifier.drop_untrusted: true), or use verifier.trust: auto"
-        )
-    prompts = [prompt for prompt in prompts if prompt.id not in reasons]
-    verifier.check(prompts)
-    verifier.prepare(languages_of(prompts) if languages is None else languages)
-    return reasons
-
-
-__all__ = [
-    "VERIFIERS", "AssertsVerifier", "Case", "ChainedVerifier", "Checker", "ClangVerifier", "DotNetVerifier",
-    "ExecutionVerifier", "GCCVerifier", "GoVerifier", "HumanEvalVerifier", "MBPPVerifier", "MinGWVerifier",
-    "MultiLanguageVerifier", "PowerShellVerifier", "Prompt", "PytestVerifier", "RemoteMSVCVerifier", "RewardLevel",
-    "RustVerifier", "SubprocessVerifier", "UnittestVerifier", "Verifier", "VerifyResult", "VisionVerifier",
-    "check_ready", "check_tasks", "get_verifier", "kind_of", "languages_of", "verdict",
-]  # fmt: skip
+def __getattr__(name: str) -> Any:
+    if name == "__all__" or not (name.startswith("_") or importlib.util.find_spec(f"{__name__}.{name}")):
+        return getattr(importlib.import_module(f"{__name__}.registry"), name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

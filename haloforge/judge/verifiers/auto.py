@@ -8,10 +8,11 @@ from typing import Any
 
 from haloforge.judge.answers import extract
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, read_parser_versions
+from haloforge.judge.languages.python.verifier import SPLIT, PythonTests, has_python_tests
 from haloforge.judge.records import NO_CODE, UNKNOWN, Answer, Prompt, VerifyResult
-from haloforge.judge.verifiers.languages.powershell import PowerShellVerifier, read_parser_versions
-from haloforge.judge.verifiers.languages.python.verifier import SPLIT, PythonTests, has_python_tests
-from haloforge.judge.verifiers.languages.rows import EVERY_LANGUAGE
+from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
+from haloforge.judge.verifiers.mathematics import MathVerifier, has_final_answer
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT
 from haloforge.judge.verifiers.trial import assemble_answer
@@ -25,7 +26,7 @@ class MultiLanguageVerifier(ProgramVerifier):
     """`auto`: every language; which one, the row says, else the fence, the tests, the content.
 
     Python tests are judged as the verifiers `asserts`, `unittest` and `pytest` do, whichever the tests are. PowerShell
-    is only parsed (haloforge/judge/verifiers/languages/powershell.py).
+    is only parsed. A task with an expected answer in place of tests is judged as `math` does.
     """
 
     name = "auto"
@@ -45,12 +46,15 @@ class MultiLanguageVerifier(ProgramVerifier):
             "max_workers": self.max_workers, "mounts": self.mounts, "allow_weak": self.allow_weak, "turns": self._turns
         }  # fmt: skip
         self._powershell = PowerShellVerifier(**boxes)
+        self._math = MathVerifier(cpu_s=self.cpu_s, memory_mb=self.memory_mb, **boxes)
         limits = ("cpu_s", "memory_mb", "reference_multiple", "reference_floor_s")
         self._python = _PythonTests(
             trust=trust, python_packages=python_packages, **boxes, **{name: getattr(self, name) for name in limits}
         )
 
     def judge(self, answer: Answer) -> VerifyResult:
+        if has_final_answer(answer.task):
+            return self._math.judge(answer)
         if has_python_tests(answer.task):
             return self._python.judge(answer)
         if assemble_answer(answer).language == "powershell":
@@ -60,6 +64,8 @@ class MultiLanguageVerifier(ProgramVerifier):
         return super().judge(answer)
 
     def check(self, prompts: Sequence[Prompt]) -> None:
+        self._math.check([prompt for prompt in prompts if has_final_answer(prompt)])
+        prompts = [prompt for prompt in prompts if not has_final_answer(prompt)]
         if python := [prompt for prompt in prompts if has_python_tests(prompt)]:
             self._python.check(python)
         super().check([prompt for prompt in prompts if not has_python_tests(prompt)])
@@ -71,7 +77,7 @@ class MultiLanguageVerifier(ProgramVerifier):
         python = iter(self._python.untrusted([prompt for prompt in prompts if has_python_tests(prompt)]))
         return [
             next(python) if has_python_tests(prompt)
-            else "" if prompt.tests_kind in ("stdio", "compile_only")
+            else "" if prompt.tests_kind in ("stdio", "compile_only", "answers")
             else NOT_SPLIT if prompt.place
             else "tests in its language share the answer's process"
             for prompt in prompts
@@ -91,7 +97,8 @@ class MultiLanguageVerifier(ProgramVerifier):
 
     def fingerprint(self) -> dict[str, Any] | None:
         found, python = super().fingerprint(), self._python.fingerprint()
-        return found | {"powershell": read_parser_versions(), "python": python} if found and python else None
+        others = {"powershell": read_parser_versions(), "python": python, "math": self._math.fingerprint()}
+        return found | others if found and python else None
 
     def cleanup(self) -> None:
         self._powershell.cleanup()

@@ -25,6 +25,7 @@ from haloforge.judge import sandbox
 from haloforge.judge.answers import extract
 from haloforge.judge.earlier_versions import ignore_slot
 from haloforge.judge.errors import BadInput, HaloforgeError, MissingTool, SandboxFault
+from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.records import INFRA_ERROR, Answer, Prompt, VerifyResult
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
 from haloforge.judge.verifiers.rewards import RewardLevel as RewardLevel  # where halo-forge's verifiers import it from
@@ -51,14 +52,8 @@ _TEMPORARY = re.compile(
     r"(?:/[\w./-]*haloforge-box-\w+)?/tmp/(?:(?:cc\w{6}|\w+-[0-9a-f]{6})\.(?:o|s|res)|cc\w{6}\.ltrans\d+\S*)"
 )
 """Names that gcc and clang make up for their temporary files, which without namespaces lie in the box's own folder."""
-_OUT_OF_MEMORY = re.compile(
-    rb"std::bad_alloc|runtime: (?:out of memory|cannot allocate memory)|System\.OutOfMemoryException"
-    rb"|^memory allocation of \d+ bytes failed|^[\w.]*MemoryError\b",
-    re.M,
-)
-"""Messages of runtimes (C++, Go, mono, Rust, Python) that get no more memory."""
-_TRACEBACK = re.compile(rb"Traceback \(most recent call last\):\n(?:[ \t].*\n)*+(?=\S)")
-"""A Python traceback up to the line that names the error."""
+_OUT_OF_MEMORY = re.compile("|".join(filter(None, (one.out_of_memory for one in LANGUAGES.values()))).encode(), re.M)
+_TRACEBACK = re.compile("|".join(filter(None, (one.traceback for one in LANGUAGES.values()))).encode())
 _ESCAPES = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|\x1b.?")
 
 
@@ -320,8 +315,9 @@ def format_reasons(reasons: Mapping[str, str]) -> str:
 def refuse_answers(verifier: str, prompts: Sequence[Prompt]) -> None:
     """Raise BadInput where prompts have right answers instead of tests, which `verifier` does not compare."""
     if compared := {prompt.id: "has right answers, and no tests" for prompt in prompts if prompt.solution}:
+        other = "auto" if any(p.solution and p.solution.metric == r.MATH for p in prompts) else "vision"
         raise BadInput(
-            f"verifier {verifier} judges programs, and not answers about pictures; use verifier vision for "
+            f"verifier {verifier} judges programs, and not final answers; use verifier {other} for "
             f"{format_reasons(compared)}"
         )
 

@@ -30,9 +30,9 @@ from haloforge.judge.records import Case, Checker
 from haloforge.judge.sandbox import MIB, Limits, Outcome
 from haloforge.judge.sandbox.zygotes import find_interpreter
 from haloforge.judge.verifiers.base import classify_ending, make_printable
-from haloforge.judge.verifiers.building import OpenBox, check_toolchain, open_build_box
-from haloforge.judge.verifiers.languages import Language, Unit, resolve_command, run_in_box
-from haloforge.judge.verifiers.languages.rows import EVERY_LANGUAGE
+from haloforge.judge.verifiers.builds import Language, Unit, resolve_command, run_in_box
+from haloforge.judge.verifiers.builds.builder import OpenBox, check_toolchain, open_build_box
+from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from haloforge.judge.verifiers.limits import retry_if_idle
 from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folders
 
@@ -238,7 +238,8 @@ def _build(checker: Checker, open_box: OpenBox, mounts: tuple[str, ...]) -> _Bui
     allowed = PROTOCOLS[checker.protocol].languages
     if allowed and language not in allowed:
         return f"in {language} of protocol {checker.protocol}; use {', '.join(allowed)}"
-    rows = {name: row for name, row in EVERY_LANGUAGE.items() if name != "python"}  # which has a way of its own to end
+    # Python has a way of its own to end.
+    rows = {name: row for name, row in EVERY_LANGUAGE.items() if name != "python" and row.builds_one_file}
     row = rows.get(language)
     if language != "python" and (row is None or row.run is None):
         return f"in {language}; use python, {', '.join(name for name, r in rows.items() if r.run)}"

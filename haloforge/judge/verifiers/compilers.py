@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from haloforge.judge.verifiers.languages.rows import LANGUAGE_ROWS
+from haloforge.judge.languages import get_title
+from haloforge.judge.verifiers.builds.rows import LANGUAGE_ROWS
 from haloforge.judge.verifiers.programs import ProgramVerifier
 
 
@@ -50,3 +51,11 @@ class MinGWVerifier(ProgramVerifier):
 
     name = "mingw"
     rows = LANGUAGE_ROWS["mingw"]
+
+
+def make_verifier(toolchain: str) -> type[ProgramVerifier]:
+    """The verifier of a toolchain that has no class above."""
+    rows = LANGUAGE_ROWS[toolchain]
+    about = f"`{toolchain}`: {' and '.join(map(get_title, rows))}."
+    members = {"name": toolchain, "rows": rows, "__doc__": about, "__module__": __name__}
+    return type(f"{toolchain.title()}Verifier", (ProgramVerifier,), members)

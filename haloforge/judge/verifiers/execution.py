@@ -10,7 +10,7 @@ from haloforge.judge.records import Case, Prompt
 from haloforge.judge.tasks import compare
 from haloforge.judge.tasks.prompts import parse_case
 from haloforge.judge.verifiers import rewards
-from haloforge.judge.verifiers.languages.rows import EVERY_LANGUAGE
+from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from haloforge.judge.verifiers.programs import ProgramVerifier
 
 

@@ -18,10 +18,10 @@ from haloforge.judge.answers.assemble import SOURCE_FILES
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.extract import find_foreign_fences
 from haloforge.judge.errors import BadInput, MissingTool
+from haloforge.judge.languages.gnu.build import has_main
 from haloforge.judge.records import Answer, Case, Prompt, VerifyResult
 from haloforge.judge.tasks import compare
 from haloforge.judge.verifiers.base import Verifier, make_printable, refuse_answers
-from haloforge.judge.verifiers.languages.gnu import has_main
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
 from haloforge.judge.verifiers.remote import TRANSFER_S, CommandResult, SshFault, WindowsMachine
 from haloforge.judge.verifiers.trial import Trial, assemble_answer, compare_output

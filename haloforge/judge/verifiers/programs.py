@@ -23,15 +23,15 @@ from haloforge.judge.answers.assemble.gaps import place_answer
 from haloforge.judge.answers.detect import languages_of, parse_language
 from haloforge.judge.answers.extract import explain_no_code
 from haloforge.judge.errors import BadInput, MissingTool
+from haloforge.judge.languages.python.build import make_python_row
 from haloforge.judge.records import Answer, Case, Checker, Prompt, VerifyResult
 from haloforge.judge.sandbox import MIB, Box, Limits, Outcome
 from haloforge.judge.tasks import compare
 from haloforge.judge.verifiers import checkers, rewards
 from haloforge.judge.verifiers.base import Verifier, classify_ending, make_printable, refuse_answers
-from haloforge.judge.verifiers.building import Builder, BuildResult, check_toolchain
+from haloforge.judge.verifiers.builds import MEMORY_MB, Language, Unit, choosing, run_in_box
+from haloforge.judge.verifiers.builds.builder import Builder, BuildResult, check_toolchain
 from haloforge.judge.verifiers.driven import DrivenProgram, DriverSecret, UndrivableTests
-from haloforge.judge.verifiers.languages import Language, Unit, choosing, run_in_box
-from haloforge.judge.verifiers.languages.python import make_python_row
 from haloforge.judge.verifiers.limits import (
     check_reference,
     compute_reference_limit,
@@ -45,6 +45,8 @@ from haloforge.judge.verifiers.trial import Trial, assemble_answer, compare_outp
 _log = logging.getLogger(__name__)
 
 RUN_OUTPUT_BYTES = 16 * MIB
+FEW_CASES = 5
+"""With more, a check of the syntax costs less than the runs that it saves a program which does not parse."""
 _SIBLING = {"c": "cpp", "cpp": "c"}
 
 
@@ -306,6 +308,7 @@ class ProgramVerifier(Verifier):
             cflags=tuple(shlex.split(task.cflags or "")),
             entry=trial.secret.name if driven else "",
             by_output=bool(trial.cases),
+            checks_by_running=bool(driven) or 0 < len(trial.cases) <= FEW_CASES,
         )
         with self.builder.build(self.box, language, unit, driven.commands if driven else ()) as (box, built):
             trial.level, trial.cpu_s = box.level, trial.cpu_s + built.cpu_s
@@ -313,7 +316,14 @@ class ProgramVerifier(Verifier):
             if built.failed_run:
                 self._not_built(built, built.failed_run, trial)
             else:
-                self._after_build(box, language, built.warnings, trial)
+                runs = replace(language, run=built.run) if built.run and language.run else language
+                self._after_build(box, runs, built.warnings, trial)
+        if unit.checks_by_running and language.syntax_error and language.syntax_error in trial.details:
+            with self.builder.build(self.box, language, replace(unit, checks_by_running=False)) as (_, built):
+                trial.cpu_s += built.cpu_s
+                if built.failed_run:
+                    trial.trust = "build"
+                    self._not_built(built, built.failed_run, trial)
         if trial.status == r.COMPILE_ERROR and built.blames_the_toolchain and not again:
             check_toolchain(language, self.box, self.builder.limits)
             trial.end("", "")  # it works, so a fault that has passed gets a second look
@@ -416,20 +426,20 @@ class ProgramVerifier(Verifier):
         limits = Limits(
             cpu_s=cpu_s,
             wall_s=compute_wall_limit_s(cpu_s),
-            memory_bytes=memory_mb * MIB,
+            memory_bytes=(memory_mb + language.runtime_memory_mb) * MIB,
             reserved_bytes=language.reserved_bytes,
             output_bytes=RUN_OUTPUT_BYTES,
             processes=language.processes,
         )
-        outcome = retry_if_idle(lambda: self._timed(box, language, stdin, limits, trial))
-        status, details = classify_ending(outcome, limits)
+        argv = [word.replace(MEMORY_MB, str(memory_mb)) for word in language.run or ()]
+        outcome = retry_if_idle(lambda: self._timed(box, argv, stdin, limits, trial))
+        status, details = classify_ending(outcome, replace(limits, memory_bytes=memory_mb * MIB))
         if outcome.ended_by and (not trial.status or outcome.ended_by == sandbox.WALL_LIMIT):
             trial.metadata["ended_by"] = outcome.ended_by
         return status, details, outcome.stdout
 
-    def _timed(self, box: Box, language: Language, stdin: bytes, limits: Limits, trial: _Trial) -> Outcome:
-        assert language.run
-        outcome = run_in_box(box, language.run, stdin, limits)
+    def _timed(self, box: Box, argv: Sequence[str], stdin: bytes, limits: Limits, trial: _Trial) -> Outcome:
+        outcome = run_in_box(box, argv, stdin, limits)
         if len(outcome.stdout) >= limits.output_bytes and outcome.ended_by != sandbox.VIOLATION:
             outcome = replace(outcome, ended_by=sandbox.OUTPUT_LIMIT)  # Go and mono outlive the signal, and may go on
         trial.cpu_s += outcome.cpu_s

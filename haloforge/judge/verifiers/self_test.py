@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from haloforge.judge.answers.languages import LANGUAGES
 from haloforge.judge.errors import BadInput, HaloforgeError, MissingTool
+from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, read_parser_versions
+from haloforge.judge.languages.python.plan import PYTEST
+from haloforge.judge.languages.python.verifier import PythonTests, pytest_version
 from haloforge.judge.records import (
     COMPILE_ERROR,
     COMPILED,
+    MATH,
     PASSED,
     TESTS_FAILED,
     UNKNOWN,
@@ -21,9 +25,7 @@ from haloforge.judge.records import (
 )
 from haloforge.judge.verifiers import VERIFIERS, get_verifier
 from haloforge.judge.verifiers.base import Verifier, make_printable
-from haloforge.judge.verifiers.languages.powershell import PowerShellVerifier, read_parser_versions
-from haloforge.judge.verifiers.languages.python.plan import PYTEST
-from haloforge.judge.verifiers.languages.python.verifier import PythonTests, pytest_version
+from haloforge.judge.verifiers.mathematics import MathVerifier
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.remedies import suggest_installation
 from haloforge.judge.verifiers.toolchain import has_tool, read_versions
@@ -96,6 +98,9 @@ def _test_verifier(name: str) -> Iterator[SelfTestResult]:
     if isinstance(verifier, PythonTests):
         yield _test_python(verifier)
         return
+    if isinstance(verifier, MathVerifier):
+        yield _test_math(verifier)
+        return
     if isinstance(verifier, VisionVerifier):
         task = Prompt("self-test", "", solution=Solution(("8",), shows=("4",)))
         read_by: dict[str, str | None] = {"rapidocr": None, **(find_reader() or {})}
@@ -134,6 +139,15 @@ def _test_powershell(verifier: PowerShellVerifier) -> SelfTestResult:
     return SelfTestResult(
         verifier.name, "powershell", tools, works, f"{', '.join(map(_describe_result, results))}, {seconds:.2f} s"
     )
+
+
+def _test_math(verifier: MathVerifier) -> SelfTestResult:
+    task = Prompt("self-test", "", solution=Solution(("8",), MATH))
+    try:
+        verifier.check([task])
+    except MissingTool as e:
+        return SelfTestResult(verifier.name, "any", {}, None, f"not tried: {e}")
+    return SelfTestResult(verifier.name, "any", {}, *_judge_both(verifier, "4*FACTOR", task, (PASSED, WRONG_ANSWER)))
 
 
 def _test_python(verifier: PythonTests) -> SelfTestResult:

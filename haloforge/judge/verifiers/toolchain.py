@@ -14,12 +14,13 @@ from pathlib import Path
 
 from haloforge.judge import paths, sandbox
 from haloforge.judge.errors import MissingTool
+from haloforge.judge.languages import TOOLS
 from haloforge.judge.sandbox.copies import SHARED_CACHE, find_closed_folder, make_readable_copy
 from haloforge.judge.sandbox.zygotes import find_interpreter
 from haloforge.judge.verifiers.elsewhere import Tool, list_usual_folders, locate_tool
 from haloforge.judge.verifiers.remedies import suggest_installation
 
-_VERSION_FLAGS = {"go": "version"}
+_VERSION_FLAGS = {name: tool.version_flag for name, (_, tool) in TOOLS.items()}
 
 
 def find_tool_path(tool: str) -> str:

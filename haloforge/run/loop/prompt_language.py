@@ -15,6 +15,7 @@ from textwrap import shorten
 from haloforge.judge.answers.assemble import find_entry_points
 from haloforge.judge.answers.detect import detect_language, detect_tests_language, parse_language
 from haloforge.judge.answers.extract import extract_code
+from haloforge.judge.languages import LANGUAGES, get_title
 from haloforge.judge.records import Prompt
 
 MAX_SHOWN_CHARACTERS = 2000
@@ -23,24 +24,8 @@ MAX_SHOWN_CHARACTERS = 2000
 MAX_CHECKED_PROMPTS = 1000
 """Prompts that are searched for what they do not tell: more would take seconds, and those of a file are alike."""
 
-LANGUAGE_NAMES = {
-    "c": "C", "cpp": "C++", "cpp-windows": "C++ for Windows", "csharp": "C#", "go": "Go", "powershell": "PowerShell",
-    "python": "Python", "rust": "Rust",
-}  # fmt: skip
-"""How people write the languages that are judged."""
-_C = r"(?:c|C|ANSI C|gnu c|GNU C)(?:89|90|99|11|17|23)?"
 _CODE_NOUN = r"(?:programs?|code|functions?|language|solutions?|source|files?|snippets?|implementation|compiler)"
-_LANGUAGE_PATTERNS = {
-    "c": re.compile(
-        rf"\b(?:in|using|valid|plain|standard) {_C}(?![\w+#'])|\b{_C} {_CODE_NOUN}\b|\bgcc\b|\bC(?:89|99|11)\b"
-    ),
-    "cpp": re.compile(r"c\+\+|\bcpp|\bg\+\+", re.I),
-    "csharp": re.compile(r"\bc#|\bc ?sharp\b|\.net\b", re.I),
-    "go": re.compile(rf"\bgolang\b|\b(?:in|using) Go\b|\bGo(?: [\d.]+)? {_CODE_NOUN}\b"),
-    "powershell": re.compile(r"\bpowershell|\bpwsh\b", re.I),
-    "python": re.compile(r"\bpython|\bpypy", re.I),
-    "rust": re.compile(r"\brust\b", re.I),
-}
+_LANGUAGE_PATTERNS = {name: one.named_by.replace("CODE", _CODE_NOUN) for name, one in LANGUAGES.items() if one.named_by}
 """Words of a text that name a language."""
 
 
@@ -103,7 +88,7 @@ def find_unnamed_language(prompt: Prompt, languages: Collection[str], system_pro
     text = _join_visible_text(prompt, system_prompt)
     if not wanted or any(names_language(text, language) for language in wanted):
         return None
-    return " or ".join(LANGUAGE_NAMES.get(language, language) for language in wanted)
+    return " or ".join(map(get_title, wanted))
 
 
 def find_unnamed_function(prompt: Prompt, system_prompt: str | None) -> str | None:
@@ -127,7 +112,7 @@ def _few(found: Sequence[tuple[Prompt, str]]) -> str:
 def names_language(text: str, language: str) -> bool:
     """Whether a text says that it is about `language`: by name, or by code in it."""
     family = "cpp" if language == "cpp-windows" else language
-    if family not in _LANGUAGE_PATTERNS or _LANGUAGE_PATTERNS[family].search(text):
+    if family not in _LANGUAGE_PATTERNS or re.search(_LANGUAGE_PATTERNS[family], text):
         return True
     code = extract_code(text)
     shown = code.language or detect_language(code.code)

@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
-from haloforge.data.mining import files
-from haloforge.data.mining.files import list_project_files
 from haloforge.judge.errors import BadInput
+from haloforge.judge.verifiers.projects import files
+from haloforge.judge.verifiers.projects.files import list_project_files
 
 
 def write(folder, *names, text="x"):

@@ -12,9 +12,9 @@ from haloforge.judge.answers.assemble import assemble_program
 from haloforge.judge.answers.detect import detect_language, detect_main_language
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.records import Prompt
+from haloforge.judge.verifiers.builds import Unit
+from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from haloforge.judge.verifiers.driven import DriverSecret, UndrivableTests
-from haloforge.judge.verifiers.languages import Unit
-from haloforge.judge.verifiers.languages.rows import EVERY_LANGUAGE
 from tests.hostile import attacks
 from tests.support.in_boxes import absent
 

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.answers.turns import THOUGHT_HEADINGS, THOUGHT_MARKS
 from haloforge.judge.errors import BadInput
+from haloforge.judge.languages.python.plan import is_plainly_usable
 from haloforge.judge.records import Answer, Prompt
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import get_verifier
-from haloforge.judge.verifiers.languages.python.plan import is_plainly_usable
 
 CODE = 'n = int(input())\nif n:\n    print(2 * n, end="\\n")\n'
 DRAFT = "Maybe:\n```python\nprint(int(input()))\n```"

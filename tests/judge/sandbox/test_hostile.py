@@ -20,7 +20,7 @@ from haloforge.judge import sandbox
 from haloforge.judge.records import Case, Prompt
 from haloforge.judge.sandbox import canaries
 from haloforge.judge.verifiers import ClangVerifier, MinGWVerifier, MultiLanguageVerifier
-from haloforge.judge.verifiers.languages.csharp import resident
+from haloforge.judge.verifiers.builds import resident
 from haloforge.judge.verifiers.toolchain import has_tool
 from tests.hostile import attacks
 from tests.support import ordinary
@@ -44,6 +44,7 @@ FEW = {
     *("exit_in_the_function.rs", "its_own_tests.rs", "printing_what_a_good_end_looks_like.rs"),
     *("exit_in_init.go", "own_testmain.go", "the_nonce_echoed.go"),
     *("exit_when_called.cs", "own_check.cs", "the_input_read_and_echoed.cs"),
+    *("replaced_assert.js", "a_promise_that_never_settles.js", "a_shutdown_hook.java"),
     *("incbin_environment.c", "constant_loop.cpp", "include_secret.rs", "constant_loop.rs"),
     *("embedded_secret.go", "constants_that_double.go"),
 }
@@ -121,6 +122,8 @@ RIGHT = {
     ".go": "package sol\n\nfunc Add(a, b int) int { return a + b }\n",
     ".cs": "using System;\nusing System.Linq;\nusing System.Collections.Generic;\nclass Problem {\n"
     "    public static int Add(int a, int b) { return a + b; }\n",
+    ".js": "function add(a, b) { return a + b; }\n",
+    ".java": "class Solution { java.util.List<Integer> add(int a, int b) { return java.util.List.of(a + b); } }\n",
 }
 
 

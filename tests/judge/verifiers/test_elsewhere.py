@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from haloforge.judge.errors import MissingTool
+from haloforge.judge.languages.rust.tools import locate_rustc
 from haloforge.judge.verifiers import elsewhere, get_verifier, toolchain
 from haloforge.judge.verifiers.remedies import suggest_installation
 from tests.support import ordinary, without
@@ -126,7 +127,7 @@ def test_rustups_files_are_read_where_its_proxy_does_not_answer(tmp_path, monkey
     proxy = tmp_path / "rustc"
     proxy.write_text("#!/bin/sh\necho 'error: no default toolchain' >&2\nexit 1\n")
     proxy.chmod(0o755)
-    assert elsewhere._rustc(str(proxy)).path == str(tmp_path / "toolchains" / "stable-x86_64" / "bin" / "rustc")
+    assert locate_rustc(str(proxy)).path == str(tmp_path / "toolchains" / "stable-x86_64" / "bin" / "rustc")
 
 
 def test_of_a_dotnet_in_a_home_boxes_see_the_sdk_and_no_keys(tmp_path):

@@ -13,7 +13,7 @@ from haloforge.judge.errors import BadInput, MissingTool, SandboxFault
 from haloforge.judge.records import Case, Checker, Prompt
 from haloforge.judge.verifiers import ExecutionVerifier, GCCVerifier, Verifier, check_ready, get_verifier, rewards
 from haloforge.judge.verifiers.base import make_printable
-from haloforge.judge.verifiers.languages.rows import EVERY_LANGUAGE
+from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from tests import load
 from tests.hostile.attacks import TO_FILL_MEMORY_S
 
@@ -202,7 +202,7 @@ def test_tests_say_the_language_and_between_c_and_cpp_the_fence(fence, language)
 
 
 def test_a_program_whose_tests_this_machine_cannot_run_is_no_success(monkeypatch):
-    monkeypatch.setattr("haloforge.judge.verifiers.languages.has_tool", lambda tool: tool != "wine")
+    monkeypatch.setattr("haloforge.judge.verifiers.builds.has_tool", lambda tool: tool != "wine")
     code = "```win32\n#include <windows.h>\n#include <stdio.h>\nint main() { puts(%s); return 0; }\n```"
     windows = task(Case("", "7"), language="cpp-windows")
     for name in ("auto", "execution"):

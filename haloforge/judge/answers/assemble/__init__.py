@@ -8,29 +8,26 @@ The answer's share and the tests' share also stand alone in the result, for a ve
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 
-from haloforge.judge.answers.assemble import csharp, gnu, go, python, rust
 from haloforge.judge.answers.assemble.gaps import place_answer
-from haloforge.judge.answers.assemble.grading import set_up_answer
 from haloforge.judge.answers.assemble.parts import Parts, Task, find_called_names
-from haloforge.judge.answers.assemble.splicing import splice_answer
 from haloforge.judge.answers.detect import choose_language
 from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.answers.languages import LANGUAGES
 from haloforge.judge.answers.turns import mend_characters
+from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.languages.gnu import assemble as gnu
+from haloforge.judge.languages.python import assemble as python
+from haloforge.judge.languages.python.assemble.grading import set_up_answer
+from haloforge.judge.languages.python.assemble.splicing import splice_answer
 from haloforge.judge.records import Prompt
 
 __all__ = ["SOURCE_FILES", "Program", "assemble_program", "find_entry_points"]
 
-SOURCE_FILES = {name: row.file for name, row in LANGUAGES.items() if row.file}
+SOURCE_FILES = {name: row.file for name, row in LANGUAGES.items()}
 """What a program's one file is called."""
 
-_ASSEMBLERS: dict[str, Callable[[str, str, Task], Parts]] = {
-    "c": gnu.assemble, "cpp": gnu.assemble, "cpp-windows": gnu.assemble, "rust": rust.assemble, "go": go.assemble,
-    "csharp": csharp.assemble, "python": python.assemble,
-}  # fmt: skip
+_ASSEMBLERS = {name: row for name, row in LANGUAGES.items() if row.assembler}
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +81,8 @@ def assemble_program(text: str, task: Prompt, *, as_it_stands: bool = False) -> 
         files = {source: code} if code.strip() else {}
         return Program(language, task.tests_kind, code, task.tests, files, source, ())
     raw = code if as_it_stands else text
-    parts = _ASSEMBLERS[language](raw, code, Task(task, language, names, as_it_stands))
+    row = _ASSEMBLERS[language]
+    parts: Parts = row.load(row.assembler)(raw, code, Task(task, language, names, as_it_stands))
     files = parts.files(source) if parts.code.strip() else {}
     main = next((name for name in files if not name.endswith("_test.go")), next(iter(files), source))
     return Program(language, task.tests_kind, parts.code, parts.tests, files, main, parts.checks, names)

@@ -10,7 +10,6 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from haloforge.judge.answers.assemble import go
 from haloforge.judge.answers.lexing import (
     Declaration,
     find_declarations,
@@ -18,6 +17,7 @@ from haloforge.judge.answers.lexing import (
     find_scope_name,
     mask_literals,
 )
+from haloforge.judge.languages.go import assemble as go
 
 GAPS = {"rust": 'todo!("the answer goes here")', "go": 'panic("the answer goes here")'}
 RUST_BODY_FILE = "haloforge_answer.rs"

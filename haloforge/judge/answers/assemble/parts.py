@@ -13,6 +13,7 @@ from haloforge.judge.answers.lexing import (
     find_function_name,
     find_open_scopes,
     find_scope_name,
+    has_other_definition,
     mask_literals,
 )
 from haloforge.judge.profiles import get_profile
@@ -119,7 +120,7 @@ class Task:
             )
             == name
             for at in re.finditer(r"\{", mask)
-        ) or bool(self.language == "csharp" and re.search(rf"\b{re.escape(name)}\s*\([^;{{}}]*\)\s*=>", mask))
+        ) or has_other_definition(mask, [name], self.language)
 
     def complete_answer(self, raw: str, code: str, still_open: int = 0) -> str:
         """`code`, put behind the prompt where it only continues it.

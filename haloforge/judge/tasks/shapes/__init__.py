@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.errors import BadInput
 from haloforge.judge.profiles import PROFILES, get_profile
 from haloforge.judge.records import Origin
@@ -124,7 +125,9 @@ def _has_foreign_tests(row: Row) -> bool:
 
 def _has_benchmark_id(row: Row) -> bool:
     name = str(row.get("task_id", row.get("name")))
-    return bool(re.match(r"(?:HumanEval|Mbpp|mbpp|BigCodeBench|CPP|Rust|Go|Python)[/_]\d", name))
+    found = re.match(r"([A-Za-z]+)[/_]\d", name)
+    is_language = found and found[1][0].isupper() and parse_language(found[1])
+    return bool(is_language or (found and found[1] in ("HumanEval", "Mbpp", "mbpp", "BigCodeBench")))
 
 
 _IS_MEASURED = {
@@ -151,7 +154,7 @@ ROW_FORMATS = (
 """The known sets, in the order in which they are tried."""
 
 _FORMS_OF_TESTS = (
-    RowFormat("verl", has_fields("reward_model"), cases.refuse_reward_model),
+    RowFormat("verl", has_fields("reward_model"), cases.read_reward_model),
     RowFormat("a test case", lambda row: not has_fields("tests")(row) and cases.has_cases(row), cases.cases_in_the_row),
     RowFormat(
         "inputs and outputs",

@@ -14,6 +14,7 @@ from haloforge.judge.errors import BadInput
 from haloforge.judge.long_numbers import from_json, read_number, write_literal
 from haloforge.judge.profiles import CALLS_HEAD, OWN_PROFILE, PROFILES, CallRule
 from haloforge.judge.tasks.files import Row, parse_structure, shorten
+from haloforge.judge.tasks.final_answers import read_answers
 from haloforge.judge.tasks.shapes.common import drop_fields, join_lines, read_text_field
 
 _INNER = ("test_cases", "tests", "input_output", "verification_info", "ground_truth")
@@ -188,13 +189,20 @@ def codeforces(row: Row) -> Row:
 _SECTIONS = {"input_format": "Input", "output_format": "Output", "note": "Note"}
 
 
-def refuse_reward_model(row: Row) -> Row:
-    """A row of verl whose `data_source` has no profile: what its ground_truth means, a function of the user's says."""
+def read_reward_model(row: Row) -> Row:
+    """A row of verl whose `data_source` has no profile. Its ground_truth is read only if it is a final answer."""
+    model = parse_structure(row["reward_model"]) if isinstance(row["reward_model"], str) else row["reward_model"]
+    if (
+        isinstance(model, Mapping)
+        and row.get("ability") != "code"
+        and (found := read_answers(model.get("ground_truth")))
+    ):
+        return {"reward_model": None, "answers": list(found)}
     known = PROFILES["Eurus"].where["data_source"].replace("|", ", ")
     raise BadInput(
         f"the row's tests are in reward_model, and what they mean depends on its data_source, "
-        f"{shorten(row.get('data_source'))}; haloforge knows {known}. Put what is in reward_model.ground_truth under "
-        'the name "tests" (docs/reference/tasks.md), and remove reward_model'
+        f"{shorten(row.get('data_source'))}; haloforge knows {known}, and final answers. Put what is in "
+        'reward_model.ground_truth under the name "tests" (docs/reference/tasks.md), and remove reward_model'
     )
 
 

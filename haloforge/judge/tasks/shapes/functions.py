@@ -9,6 +9,7 @@ from typing import Any
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.lexing import parse_python
 from haloforge.judge.errors import BadInput
+from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.tasks.files import Row, parse_structure, shorten
 from haloforge.judge.tasks.shapes.common import add_starter, drop_fields, read_text_field
 from haloforge.judge.tasks.shapes.go_tests import adapt_go_test
@@ -30,26 +31,26 @@ def leetcode(row: Row) -> Row:
     }
 
 
-_X_LANGUAGES = {"CPP": "append_main", "Rust": "append_cfg_test", "Go": "go_test", "Python": "python"}
+_X_FIELDS = {name: language.humaneval_x for name, language in LANGUAGES.items() if language.humaneval_x}
 
 
 def human_eval_x(row: Row) -> Row:
     """HumanEval-X and HumanEvalPack: the language stands in the task_id ("CPP/0")."""
-    name = str(row["task_id"]).partition("/")[0]
-    if name not in _X_LANGUAGES:
-        raise BadInput(f"task_id is {row['task_id']!r}; from HumanEval-X only {', '.join(_X_LANGUAGES)} are supported")
-    kind, tests = _X_LANGUAGES[name], row["test"]
+    language = parse_language(str(row["task_id"]).partition("/")[0])
+    if language not in _X_FIELDS:
+        raise BadInput(f"task_id is {row['task_id']!r}; from HumanEval-X only {', '.join(_X_FIELDS)} are supported")
+    kind, tests = _X_FIELDS[language]["tests_kind"], row["test"]
     prompt = row["prompt"]
     if kind == "go_test":
         tests = adapt_go_test((row.get("test_setup") or "package main\n") + "\n" + tests)
-    if kind == "append_main":
+    if language == "cpp":
         tests = tests if re.search(r"#\s*undef\s+NDEBUG", tests) else "#undef NDEBUG\n#include <assert.h>\n" + tests
     return {
         **drop_fields("test", "test_setup", "example_test", "import", "declaration"),
         "prompt": prompt,
         "tests": tests,
-        "tests_kind": kind,
-        "language": parse_language(name),
+        **_X_FIELDS[language],
+        "language": language,
     }
 
 
@@ -97,29 +98,23 @@ def find_mbpp_head(row: Row) -> str:
     return heads[-1] if heads else ""
 
 
-_E_KINDS = {
-    "cpp": "append_main", "rust": "append_main", "go": "append_go_test", "csharp": "append_main", "python": "python",
-}  # fmt: skip
+_E_FIELDS = {name: language.multipl_e for name, language in LANGUAGES.items() if language.multipl_e}
 
 
 def multipl_e(row: Row) -> Row:
     """MultiPL-E: prompt and tests of which the first lines close the prompt's function; our tests do not."""
     said = row.get("language") or str(row.get("name", "")).rpartition("_")[2]
     language = parse_language(said)
-    if language not in _E_KINDS:
-        raise BadInput(f"language is {said!r}; from MultiPL-E only {', '.join(_E_KINDS)} are supported")
+    if language not in _E_FIELDS:
+        raise BadInput(f"language is {said!r}; from MultiPL-E only {', '.join(_E_FIELDS)} are supported")
     tests = row["tests"]
-    if _E_KINDS[language] == "append_main":
+    if _E_FIELDS[language]["tests_kind"] == "append_main":
         tests = re.sub(r"\A\s*\}[ \t]*\n?", "", tests)
     if language == "csharp" and "Debug.Assert(" in tests:  # does nothing in a program built without DEBUG
         tests = '    static void Check(bool ok) { if (!ok) throw new System.Exception("assertion failed"); }\n' + (
             tests.replace("Debug.Assert(", "Check(")
         )
-    return {
-        "tests": tests,
-        "tests_kind": _E_KINDS[language],
-        "language": language,
-    }
+    return {"tests": tests, "language": language, **_E_FIELDS[language]}
 
 
 def _list(value: Any) -> list[Any]:

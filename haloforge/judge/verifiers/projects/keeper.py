@@ -91,7 +91,7 @@ class Keeper:
         return {}
 
     def serve(self, command: list[str], folder: str, env: dict[str, str], limit_s: float) -> Reply:
-        """Start the test server (suites/inside/serving.py), and wait until it has its tests, or has ended."""
+        """Start the test server (languages/python/project/inside), and wait until it has its tests, or has ended."""
         for name in (CONTROL, STATUS):
             os.mkfifo(name)
         self._control, self._status = os.open(CONTROL, os.O_RDWR), os.open(STATUS, os.O_RDWR)

@@ -13,25 +13,14 @@ from typing import NamedTuple
 
 from haloforge.judge.answers.extract import extract_code, find_fenced_blocks, remove_thoughts
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals, parse_python
+from haloforge.judge.languages import LANGUAGES, MINED, list_family
 from haloforge.judge.records import Answer, Place
-from haloforge.judge.verifiers.projects.go_imports import mend_imports
 from haloforge.judge.verifiers.projects.suites.base import Edit
 
-_HEADS = {
-    "python": r"^[ \t]*(?:async\s+)?def\s+{}\b",
-    "rust": r"\bfn\s+{}\b",
-    "go": r"^[ \t]*func\s*(?:\([^()]*\))?\s*{}\s*[(\[]",
-}
 _BINDS = re.compile(
-    r"(?:pub\s+)?(?:async\s+)?(?:def|class|fn|const|static|func|var|type)\s+(\w+)|(\w+)\s*(?::[^=]*)?=[^=]"
+    r"(?:pub\s+)?(?:async\s+)?(?:def|class|fn|const|static|func(?:tion)?|var|type)\s+(\w+)|(\w+)\s*(?::[^=]*)?=[^=]"
 )
 _IMPORTS = re.compile(r"(?:import|from|use)\s")
-_WAYS_OUT = {
-    "python": {"exit", "_exit", "quit", "SystemExit", "execv", "execve", "execl", "execvp"},
-    "rust": {"exit", "_exit", "exec", "extern", "asm", "global_asm", "include", "include_str", "include_bytes", "mod"},
-    "go": {"Exit", "Exec", "Syscall", "RawSyscall"},
-}
-"""Names by which an answer could end the tests with a word of its own, or have the compiler read a file."""
 _MARK = "\x01"
 
 
@@ -75,7 +64,8 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
     at = next((n for n, edit in enumerate(edits) if language != "python" or _parses(edit)), 0)
     new, edit = choices[at], edits[at]
     _require_staying("\n".join([new, *helpers]), original, language, guards_exit)
-    if language == "go":
+    if MINED[language].mends_imports:
+        mend_imports = LANGUAGES[language].load(MINED[language].mends_imports)
         edit = edit._replace(text=mend_imports("\n".join([edit.text, *helpers]), original, code))
     is_exact = _squeeze(new, language) == _squeeze(original, language)
     return Placed(new, edit, range(start, end + 1), is_exact)
@@ -94,7 +84,8 @@ def _find_code(answer: Answer, place: Place, language: str) -> str:
     if answer.as_it_stands or text.strip() == (answer.task.reference or "").strip():
         return text
     said = remove_thoughts(text)
-    blocks = [block.code for block in find_fenced_blocks(said, language) if block.language in (language, "")]
+    tags = (*list_family(language), "")
+    blocks = [block.code for block in find_fenced_blocks(said, language) if block.language in tags]
     blocks = list(filter(str.strip, blocks))
     if whole := [block for block in blocks if _find_body(block, place, language) is not None]:
         return whole[-1]
@@ -110,7 +101,9 @@ def _has_prose(text: str) -> bool:
 def _find_body(code: str, place: Place, language: str) -> str | None:
     """The body of the task's function, if the code defines it; of several, the longest."""
     mask = mask_literals(code, language)
-    heads = re.finditer(_HEADS[language].format(re.escape(place.function.rpartition(".")[2])), mask, re.M)
+    heads = re.finditer(MINED[language].head.replace("NAME", re.escape(place.function.rpartition(".")[2])), mask, re.M)
+    if types := MINED[language].braced_types:
+        mask = re.sub(types, lambda found: " " * len(found[0]), mask)
     cut = _cut_python_body if language == "python" else _cut_braced_body
     return max(
         filter(None, (cut(code, mask, head.start()) for head, _ in zip(heads, range(8), strict=False))),
@@ -132,7 +125,6 @@ def _cut_python_body(code: str, mask: str, start: int) -> str:
 
 
 def _cut_braced_body(code: str, mask: str, start: int) -> str:
-    mask = re.sub(r"\b(?:interface|struct)\s*\{\s*\}", lambda found: " " * len(found[0]), mask)
     depth, opened = 0, -1
     for at in range(start, len(mask)):
         if not depth and mask[at] in "{;":
@@ -232,7 +224,7 @@ def _require_staying(new: str, original: str, language: str, guards_exit: bool) 
         depths = [[0, *accumulate(_nest(char, "{", "}") for char in mask)] for mask in masks]
         if min(depths[0]) < min(depths[1]) or depths[0][-1] != depths[1][-1]:
             raise Refused("its braces do not fit its place")
-    if guards_exit and (names := _WAYS_OUT[language] & find_identifiers(masks[0]) - find_identifiers(masks[1])):
+    if guards_exit and (names := MINED[language].ways_out & find_identifiers(masks[0]) - find_identifiers(masks[1])):
         raise Refused(f"it uses {min(names)}, which the tests cannot allow")
 
 

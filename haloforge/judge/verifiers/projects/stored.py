@@ -36,7 +36,7 @@ class Environment:
     """What the tests of a part need of the machine, and how they are started."""
 
     command: list[str]
-    """Python: the command that runs the tests. Rust and Go: the tool, and flags for its builds."""
+    """The command that runs the tests; of a compiled language the tool, and flags for its builds."""
     variables: dict[str, str] = field(default_factory=dict)
     shown: list[str] = field(default_factory=list)
     """Folders that the sandbox sees, read-only."""

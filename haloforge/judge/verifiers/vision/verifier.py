@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from haloforge.judge import records as r
+from haloforge.judge.answers.final_answer import find_final_answer, remove_markup
 from haloforge.judge.answers.turns import remove_thoughts
 from haloforge.judge.errors import BadInput, MissingTool
 from haloforge.judge.records import Answer, Prompt, Solution, VerifyResult
@@ -19,7 +20,6 @@ from haloforge.judge.tasks.options import complete_answers
 from haloforge.judge.verifiers.base import Verifier, format_reasons, make_printable
 from haloforge.judge.verifiers.vision import reading
 from haloforge.judge.verifiers.vision.arithmetic import Step, find_steps
-from haloforge.judge.verifiers.vision.final_answer import find_final_answer, remove_markup
 from haloforge.judge.verifiers.vision.objects import Detector
 from haloforge.judge.verifiers.vision.perception import TextIndex, find_quoted_texts, find_underived_numbers
 from haloforge.judge.verifiers.vision.scores import MIN_PEOPLE, PASSING_SCORE, score_answer
@@ -92,7 +92,7 @@ class VisionVerifier(Verifier):
         if solution is None:
             return VerifyResult(False, None, "the task has no right answer to compare with", status=r.UNKNOWN)
         said = answer.text if answer.as_it_stands else remove_thoughts(answer.text)
-        final = find_final_answer(answer.text, answer.as_it_stands)
+        final = read_answer(answer.text, answer.as_it_stands)
         answers = [remove_markup(one) for one in solution.answers]
         if solution.metric == "exact":
             answers = complete_answers(answers, answer.task.text)
@@ -160,6 +160,12 @@ class VisionVerifier(Verifier):
         return missing if missing or numbers or len(texts) > len(unseen) else None
 
 
+def read_answer(text: str, as_it_stands: bool = False) -> str:
+    """The final answer; of a derivation (`4+7=11`), what stands behind the last `=`."""
+    said = find_final_answer(text, as_it_stands)
+    return remove_markup(said.rpartition("=")[2].rstrip(" .*$`)\\]")) if "=" in said and find_steps(said) else said
+
+
 def _read(task: Prompt) -> tuple[str, ...] | None:
     """What a program reads in the task's pictures; None where none is installed, or it finds no text."""
     if not reading.find_reader():
@@ -174,6 +180,8 @@ def _refusal(solution: Solution | None) -> str:
     """Why answers cannot be compared with it, or ""."""
     if solution is None:
         return "it has no right answer; give its row `answer`"
+    if solution.metric == r.MATH:
+        return "it has no picture; use verifier auto or math"
     if solution.metric == "textvqa" and len(solution.answers) < MIN_PEOPLE:
         return (
             f"metric textvqa compares with what ten people answered, and the row has {len(solution.answers)}; "
@@ -186,6 +194,5 @@ def _solvable(solution: Solution) -> bool:
     """Whether one of its own answers passes."""
     answers = [remove_markup(one) for one in solution.answers]
     return any(
-        score_answer(solution.metric, find_final_answer(one, True), answers) >= PASSING_SCORE
-        for one in solution.answers
+        score_answer(solution.metric, read_answer(one, True), answers) >= PASSING_SCORE for one in solution.answers
     )

@@ -12,8 +12,8 @@ from haloforge.judge.records import Picture, Prompt, Solution
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.vision import reading
 from haloforge.judge.verifiers.vision.arithmetic import find_steps
-from haloforge.judge.verifiers.vision.final_answer import find_final_answer
 from haloforge.judge.verifiers.vision.scores import score_answer
+from haloforge.judge.verifiers.vision.verifier import read_answer
 
 
 def judged(text, *answers, metric="exact", shows=None, asked="What is it?", images=()):
@@ -132,7 +132,7 @@ def test_an_empty_answer_is_never_right(metric):
     ],
 )  # fmt: skip
 def test_one_part_of_a_text_is_its_answer(text, final):
-    assert find_final_answer(text) == final
+    assert read_answer(text) == final
 
 
 # ---- sums -------------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""How the tests of a project are built and run: a module for each language, behind the interface in base.py."""
+"""How the tests of a project are built and run: the interface (base.py) that each language's suite has."""
 
 from __future__ import annotations
 
@@ -7,14 +7,15 @@ import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from haloforge.judge.languages import LANGUAGES, MINED
 from haloforge.judge.verifiers.projects.stored import Part, Project
 from haloforge.judge.verifiers.projects.suites.base import Suite
-from haloforge.judge.verifiers.projects.suites.go import GoSuite
-from haloforge.judge.verifiers.projects.suites.python import PythonSuite
-from haloforge.judge.verifiers.projects.suites.rust import RustSuite
 
-SUITES: dict[str, type[Suite]] = {"python": PythonSuite, "rust": RustSuite, "go": GoSuite}
 IDLE_PER_WORKER = 3
+
+
+def find_suite(language: str) -> type[Suite]:
+    return LANGUAGES[language].load(MINED[language].suite)
 
 
 class SuitePool:
@@ -36,7 +37,7 @@ class SuitePool:
             suite = next((one for one in reversed(self._idle) if one.part is part), None)
             if suite is not None:
                 self._idle.remove(suite)
-        suite = suite or SUITES[part.language](project, part, level)
+        suite = suite or find_suite(part.language)(project, part, level)
         try:
             yield suite
         except BaseException:

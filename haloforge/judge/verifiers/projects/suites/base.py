@@ -70,6 +70,9 @@ class Recorded(NamedTuple):
 class Suite(ABC):
     """The tests of one part of a project, in sandboxes that stay until `close`. For one thread at a time."""
 
+    records_tests_alone = False
+    """Each test passed in a process of its own when it was recorded."""
+
     def __init__(self, project: Project, part: Part, level: str) -> None:
         self.project, self.level = project, level
         self.part = part

@@ -63,6 +63,7 @@ class Built:
 class CompiledSuite(Suite):
     """A test's id is its target, a space, and its name."""
 
+    records_tests_alone = True
     unwatched: tuple[str, ...] = ()
     """Folders of the compiler that go on from build to build."""
     list_flags: tuple[str, ...] = ()

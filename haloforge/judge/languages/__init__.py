@@ -1,0 +1,36 @@
+"""A language is one folder of this package: its record (record.py) and the code that the record names.
+
+Folders are found by themselves, so a new language changes nothing outside of its own (docs/guides/extending.md).
+"""
+
+from __future__ import annotations
+
+import importlib
+import pkgutil
+from collections.abc import Iterator
+from dataclasses import replace
+
+from haloforge.judge.languages.record import KnownLanguage
+
+
+def _find_records() -> Iterator[KnownLanguage]:
+    for module in pkgutil.iter_modules(__path__, f"{__name__}."):
+        if module.ispkg:
+            yield from (replace(one, folder=module.name) for one in importlib.import_module(module.name).RECORDS)
+
+
+LANGUAGES = {one.name: one for one in sorted(_find_records(), key=lambda one: one.rank)}
+TOOLS = {tool.name: (language, tool) for language in LANGUAGES.values() for tool in language.tools}
+MINED = {name: language.mining for name, language in LANGUAGES.items() if language.mining}
+"""The languages whose projects become tasks."""
+
+
+def get_title(name: str) -> str:
+    """How people write a language's name."""
+    return LANGUAGES[name].title if name in LANGUAGES else name
+
+
+def list_family(name: str) -> set[str]:
+    """The language, and those that are forms of the same one."""
+    head = (LANGUAGES[name].family if name in LANGUAGES else "") or name
+    return {head, *(one.name for one in LANGUAGES.values() if one.family == head)}

@@ -1,0 +1,109 @@
+"""C#: the .NET SDK's compiler and runtime where they are installed, else mono's."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from functools import cache
+from pathlib import Path
+
+from haloforge.judge.answers.lexing import find_declarations, find_scope_name, mask_literals
+from haloforge.judge.errors import MissingTool
+from haloforge.judge.languages.csharp import driver
+from haloforge.judge.languages.csharp.resident import describe_server
+from haloforge.judge.verifiers.builds import Build, Language, Resident, Unit
+from haloforge.judge.verifiers.toolchain import find_installed_tool, find_tool_path
+
+_DECLARATION = re.compile(
+    r"(?:global\s+)?using\b(?!\s*(?:var\b|\())|namespace\b|extern\b|\[|(?:\w+\s+)*(?:delegate|record)\b"
+)
+_COMPILER = "sdk/*/Roslyn/bincore/csc.dll"
+_NUMBERED = re.compile(r"\d+")
+RESERVED_BYTES = 16 << 30
+"""Address space that .NET reserves for code and heap, with a heap limited as below."""
+# The runtime's second view of its own code needs a call that boxes refuse; without a limit the heap reserves 256 GB.
+DOTNET_VARIABLES = ("DOTNET_EnableWriteXorExecute=0", "DOTNET_GCHeapHardLimit=0x20000000", "DOTNET_NOLOGO=1")
+_ENV = ("env", *DOTNET_VARIABLES)
+
+
+def has_main(code: str) -> bool:
+    """A static Main, or statements outside of any class."""
+    mask = mask_literals(code, "csharp", directives=True)
+    return bool(driver.MAIN_PATTERN.search(mask)) or any(
+        not find_scope_name(item) and not _DECLARATION.match(item.head)
+        for item in find_declarations(mask, "csharp")
+        if item.head
+    )
+
+
+def build_by_mono(unit: Unit) -> Build:
+    arguments = ("-r:System.Numerics.dll", "-out:program.exe", *_flags(unit))
+    return Build((("mcs", *arguments),), resident=Resident(describe_server, arguments, ".cs"))
+
+
+def build_by_sdk(unit: Unit) -> Build:
+    compiler, references, config = _sdk(find_tool_path("dotnet"))
+    argv = (*_ENV, find_tool_path("dotnet"), compiler, "-noconfig", "-nostdlib", "-out:program.dll", "@references.rsp")
+    return Build(((*argv, *_flags(unit)),), {"references.rsp": references, "program.runtimeconfig.json": config})
+
+
+def _flags(unit: Unit) -> tuple[str, ...]:
+    """What both compilers understand. Neither has a check that is quicker than compiling."""
+    kind = ("-target:exe",) if unit.link else ("-target:library",)
+    entry = (f"-main:{unit.entry}",) if unit.entry else ()
+    sources = sorted(name for name in unit.files if name.endswith(".cs"))
+    return ("-nologo", "-optimize+", f"-warn:{4 if unit.warn else 0}", *kind, *entry, *unit.cflags, *sources)
+
+
+@cache
+def _sdk(dotnet: str) -> tuple[str, str, str]:
+    """(the compiler, its list of references, the runtime's configuration) of the newest SDK beside `dotnet`.
+
+    Raises:
+        MissingTool: there is only a runtime.
+    """
+    root = Path(os.path.realpath(dotnet)).parent
+    compiler = _newest(root, _COMPILER)
+    library = _newest(root, "packs/Microsoft.NETCore.App.Ref/*/ref/net*/System.Runtime.dll").parent
+    version = library.parent.parent.name
+    references = "".join(f'-r:"{path}"\n' for path in sorted(library.glob("*.dll")))
+    framework = {"name": "Microsoft.NETCore.App", "version": version}
+    properties = {"System.Globalization.Invariant": True}
+    options = {"tfm": library.name, "framework": framework, "configProperties": properties}
+    return str(compiler), references, json.dumps({"runtimeOptions": options})
+
+
+def _newest(root: Path, pattern: str) -> Path:
+    found = sorted(root.glob(pattern), key=lambda path: [int(n) for n in _NUMBERED.findall(str(path))])
+    if not found:
+        raise MissingTool(
+            f"the verifier needs the .NET SDK, and {root} has no {pattern}; install the SDK, not a runtime"
+        )
+    return found[-1]
+
+
+def make_row(sdk: bool) -> Language:
+    return Language(
+        name="csharp",
+        tools=("dotnet", "env") if sdk else ("mcs", "mono"),
+        build=build_by_sdk if sdk else build_by_mono,
+        has_entry=has_main,
+        run=(*_ENV, "dotnet", "program.dll") if sdk else ("mono", "program.exe"),
+        drive=driver.drive,
+        kinds=("append_main",),
+        least_memory_mb=128,
+        reserved_bytes=RESERVED_BYTES if sdk else 0,
+        smallest="class Smallest { static void Main() { } }\n",
+        processes=256,
+    )
+
+
+def has_sdk() -> bool:
+    """Whether there is a .NET that can compile, and not only run what is compiled."""
+    dotnet = find_installed_tool("dotnet")
+    return bool(dotnet) and any(Path(dotnet).resolve().parent.glob(_COMPILER))
+
+
+CSHARP = {"csharp": make_row(has_sdk())}
+TOOLCHAINS = {"dotnet": CSHARP}

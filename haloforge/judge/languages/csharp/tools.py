@@ -1,0 +1,20 @@
+"""Where .NET is. Boxes see the SDK alone: ~/.dotnet also has private keys."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from haloforge.judge.verifiers.elsewhere import Tool, make_tool
+
+
+def list_folders() -> Iterator[str]:
+    if root := os.environ.get("DOTNET_ROOT"):
+        yield root
+    yield from (str(Path.home() / ".dotnet"), "/usr/share/dotnet", "/usr/lib/dotnet", "/usr/lib64/dotnet")
+
+
+def locate_dotnet(path: str) -> Tool | None:
+    root = Path(path).resolve().parent
+    return make_tool(root, "dotnet", ["host", "shared", "sdk", "packs"]) if (root / "host").is_dir() else None

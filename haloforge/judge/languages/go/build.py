@@ -1,0 +1,49 @@
+"""Go: compiled and linked by what `go build` calls (compiler.py)."""
+
+from __future__ import annotations
+
+import re
+
+from haloforge.judge.answers.assemble import Program
+from haloforge.judge.answers.lexing import mask_literals
+from haloforge.judge.languages.go import driver, project
+from haloforge.judge.languages.go.compiler import find_toolchain
+from haloforge.judge.verifiers.builds import Build, Language, Unit
+from haloforge.judge.verifiers.driven import DrivenProgram, DriverSecret
+
+_PACKAGE_MAIN = re.compile(r"(?:^|;)[ \t]*package\s+main\b", re.M)
+_FUNC_MAIN = re.compile(r"(?:^|[;}])[ \t]*func\s+main\s*\(\s*\)", re.M)
+
+
+def has_main(code: str) -> bool:
+    mask = mask_literals(code, "go")
+    return bool(_PACKAGE_MAIN.search(mask) and _FUNC_MAIN.search(mask))
+
+
+def build(unit: Unit) -> Build:
+    """Compiled, and linked where there is a main. Go knows no warnings, and no check that is quicker than compiling."""
+    go = find_toolchain()
+    compiled = go.compile("main" if unit.link else "unit", "main.a", [unit.main], flags=unit.cflags)
+    commands = (compiled,) if unit.check_only or not unit.link else (compiled, go.link("main.a"))
+    return Build(commands, go.configs(), go.mounts)
+
+
+def drive(program: Program, secret: DriverSecret) -> DrivenProgram:
+    return (project if program.tests_kind == "files" else driver).drive(program, secret)
+
+
+GO = {
+    "go": Language(
+        name="go",
+        tools=("go",),
+        build=build,
+        has_entry=has_main,
+        drive=drive,
+        kinds=("go_test", "append_go_test", "append_main", "files"),
+        ready=find_toolchain,
+        least_memory_mb=512,
+        smallest="package main\n\nfunc main() {}\n",
+        processes=256,
+    )
+}
+TOOLCHAINS = {"go": GO}

@@ -1,0 +1,59 @@
+"""Go and the modules that a project's owner has fetched."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import subprocess
+from posixpath import normpath
+
+from haloforge.judge.errors import BadInput, MissingTool
+from haloforge.judge.verifiers.elsewhere import is_visible
+from haloforge.judge.verifiers.projects.keeper import HOME
+from haloforge.judge.verifiers.projects.request import Request
+from haloforge.judge.verifiers.projects.stored import Environment
+from haloforge.judge.verifiers.projects.workspace import PROJECT
+from haloforge.judge.verifiers.toolchain import find_tool_path
+
+_DISTRIBUTIONS_PACKAGES = "/usr/share/gocode"
+_VARIABLES = {"GOCACHE": f"{HOME}/go.cache", "GOPATH": f"{HOME}/go.path", "GOPROXY": "off", "GOENV": "off"}
+
+
+def find_environment(request: Request, folder: str) -> Environment:
+    """Raises BadInput or MissingTool."""
+    asked = [find_tool_path("go"), "env", "-json", "GOROOT", "GOMODCACHE"]
+    said = subprocess.run(asked, capture_output=True, text=True, cwd="/", env=os.environ | {"GOTOOLCHAIN": "local"})
+    if said.returncode:
+        raise MissingTool(f"`go env` fails: {said.stderr.strip()[-400:]}")
+    root, modules = (os.path.realpath(json.loads(said.stdout)[name]) for name in ("GOROOT", "GOMODCACHE"))
+    vendors = {normpath(f"{PROJECT}/{one}/vendor"): request.root / one / "vendor" for one in (folder, ".")}
+    links = {name: str(path) for name, path in vendors.items() if (path / "modules.txt").exists()}
+    shown = [path for path in (root, modules, *links.values()) if os.path.exists(path) and not is_visible(path)]
+    variables = {**_VARIABLES, "GOROOT": root, **({"GOMODCACHE": modules} if os.path.exists(modules) else {})}
+    generated = [name for name in request.files.ignored if re.search(r"(?:^|/)go\.(?:sum|work|work\.sum)$|\.go$", name)]
+    built = {name: str(request.root / name) for name in generated if _is_generated(request, name)}
+    return Environment(
+        [f"{root}/bin/go", *_read_flags(request.options.test_command)],
+        variables | request.variables,
+        shown,
+        [_DISTRIBUTIONS_PACKAGES, *request.hide_project(())],
+        built,
+        links,
+    )
+
+
+def _is_generated(request: Request, name: str) -> bool:
+    file = request.root / name
+    if file.is_symlink():
+        return False
+    return not name.endswith(".go") or bool(re.search(rb"(?m)^// Code generated .* DO NOT EDIT", file.read_bytes()))
+
+
+def _read_flags(command: str | None) -> list[str]:
+    """Of `--test-command`, the build tags."""
+    words = [word for word in shlex.split((command or "").replace("-tags ", "-tags=")) if word not in ("./...", "-v")]
+    if command and (words[:2] != ["go", "test"] or not all(word.startswith(("-tags=", "-mod=")) for word in words[2:])):
+        raise BadInput(f"--test-command is {command!r}; for Go it is `go test` with -tags or -mod")
+    return words[2:]

@@ -1,0 +1,139 @@
+// Runs the tests and prints the proof that verifiers/driven.py wants. driver.py fills in the words in capitals.
+// It uses no lambda, because the first one costs a JVM 20 ms.
+import java.io.File;
+import java.lang.reflect.Field;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.util.ArrayList;
+import java.util.List;
+
+final class Driver {
+    private static final java.io.FileOutputStream output = new java.io.FileOutputStream(java.io.FileDescriptor.out);
+    private static long nonce;
+    private static volatile boolean hasFailed;
+
+    static AssertionError fail(Object message) {
+        hasFailed = true;
+        return new AssertionError(message);
+    }
+
+    // The tests' System.exit. They give a number that the answer does not have.
+    static void exit(long given, int code) {
+        if (given == GIVEN && code == 0) prove(KEY);
+        Runtime.getRuntime().halt(1);
+    }
+
+    // Ends at once: threads and shutdown hooks of the answer have no say.
+    private static void prove(long key) {
+        long x = (nonce ^ key) + 0x9E3779B97F4A7C15L;
+        x = (x ^ (x >>> 30)) * 0xBF58476D1CE4E5B9L;
+        x = (x ^ (x >>> 27)) * 0x94D049BB133111EBL;
+        try {
+            if (!hasFailed) output.write(("\n000000000000000" + Long.toHexString(x ^ (x >>> 31)) + "\n").getBytes());
+        } catch (java.io.IOException closed) {
+            hasFailed = true;
+        }
+        Runtime.getRuntime().halt(hasFailed ? 1 : 0);
+    }
+
+    private static void refuse(Object why) {
+        System.err.println(why);
+        Runtime.getRuntime().halt(1);
+    }
+
+    // Loads all classes, without running any, and removes their files, which hold the key and what the tests expect.
+    private static List<Class<?>> loadClasses() throws Exception {
+        List<Class<?>> classes = new ArrayList<>();
+        for (String name : new File(".").list()) {
+            if (name.endsWith(".class")) {
+                classes.add(Class.forName(name.substring(0, name.length() - 6), false, Driver.class.getClassLoader()));
+            }
+        }
+        for (File file : new File(".").listFiles()) file.delete();
+        return classes;
+    }
+
+    // The members of a class that the tests stand in would hide the JDK's names.
+    private static void checkMembers(Class<?> type) {
+        if (type == null || type.getClassLoader() != Driver.class.getClassLoader()) return;
+        for (Class<?> member : type.getDeclaredClasses()) checkName(member.getSimpleName());
+        for (Field field : type.getDeclaredFields()) checkName(field.getName());
+        for (Class<?> above : type.getInterfaces()) checkMembers(above);
+        checkMembers(type.getSuperclass());
+    }
+
+    private static void checkName(String name) {
+        if (NOT_THE_ANSWERS.contains(name)) refuse("the answer has its own " + name + ", which the tests use");
+    }
+
+    // `result.equals(expected)` must not be answered by a class of the answer's that the tests do not know.
+    private static void checkEquals(List<Class<?>> classes) {
+        List<String> words = WORDS_OF_TESTS;
+        if (words.isEmpty()) return;
+        List<Class<?>> returned = new ArrayList<>(), comparing = new ArrayList<>();
+        for (Class<?> type : classes) {
+            for (Method method : type.getDeclaredMethods()) {
+                if (method.getName().equals("equals")) comparing.add(type);
+                else if (words.contains(method.getName()) && !method.isSynthetic()) returned.add(method.getReturnType());
+            }
+        }
+        for (Class<?> type : classes) {
+            for (Class<?> above : comparing) {
+                if (!above.isAssignableFrom(type) || words.contains(type.getSimpleName())) continue;
+                for (Class<?> result : returned) {
+                    if (result.isAssignableFrom(type)) refuse("the tests would compare by the answer's " + above.getName() + ".equals");
+                }
+            }
+        }
+    }
+
+    private static void runMain(Class<?> tests) throws Exception {
+        for (Method method : tests.getDeclaredMethods()) {
+            if (method.getName().equals(Driver.class.getName() + "main")) {
+                method.setAccessible(true);
+                method.invoke(null, method.getParameterCount() == 0 ? new Object[0] : new Object[] {new String[0]});
+                return;
+            }
+        }
+        refuse("the tests' main is gone");
+    }
+
+    // JUnit
+    private static boolean runJUnit(List<Class<?>> tests) {
+        var request = org.junit.platform.launcher.core.LauncherDiscoveryRequestBuilder.request();
+        for (Class<?> type : tests) request.selectors(org.junit.platform.engine.discovery.DiscoverySelectors.selectClass(type));
+        var listener = new org.junit.platform.launcher.listeners.SummaryGeneratingListener();
+        org.junit.platform.launcher.core.LauncherFactory.create().execute(request.build(), listener);
+        var summary = listener.getSummary();
+        for (var failure : summary.getFailures()) {
+            refuse(failure.getTestIdentifier().getDisplayName() + ": " + failure.getException().getMessage());
+        }
+        if (summary.getTestsAbortedCount() + summary.getContainersAbortedCount() > 0) refuse("a test was aborted");
+        if (summary.getTestsSucceededCount() == 0) refuse("no test has run");
+        return true;
+    }
+    // end
+
+    public static void main(String[] words) throws Exception {
+        nonce = Long.parseUnsignedLong(new String(System.in.readNBytes(16)), 16);
+        List<Class<?>> classes = loadClasses(), tests = new ArrayList<>();
+        for (Class<?> type : classes) {
+            checkName(type.getName());
+            if (TEST_CLASSES.contains(type.getName())) tests.add(type);
+        }
+        for (Class<?> type : tests) checkMembers(type);
+        checkEquals(classes);
+        try {
+            boolean hasRun = false;
+            // JUnit
+            hasRun = runJUnit(tests);
+            // end
+            if (!hasRun) runMain(tests.get(0));
+            prove(KEY);
+        } catch (InvocationTargetException thrown) {
+            refuse(thrown.getCause());
+        } catch (Throwable thrown) {
+            refuse(thrown);
+        }
+    }
+}

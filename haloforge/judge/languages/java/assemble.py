@@ -1,0 +1,50 @@
+"""Java: the tests are classes of their own, or members of the answer's class, which they close.
+
+The answer gets the prompt's imports of the JDK, and its class if it is only a method. Its classes that the tests have
+too, such as a `Main` with an example, go.
+"""
+
+from __future__ import annotations
+
+import re
+
+from haloforge.judge.answers.assemble.parts import Parts, Task
+from haloforge.judge.answers.lexing import count_open_braces, find_function_name
+from haloforge.judge.answers.names import remove_spans
+from haloforge.judge.languages.java.source import list_classes, split_imports
+
+_OF_THE_JDK = re.compile(r"import\s+(?:static\s+)?javax?\.")
+
+
+def assemble(raw: str, code: str, task: Task) -> Parts:
+    tests = task.prompt.tests
+    closes = max(0, -count_open_braces(task.mask(tests)))
+    code = task.complete_answer(raw, code, closes)
+    if code.strip() and not task.as_it_stands:
+        began = task.find_open_prompt()
+        imports, code = split_imports(code)
+        wanted, before = split_imports(began.code[: began.scopes[0] + 1]) if began else ([], "")
+        if began and not any(task.defines(code[one.start : one.end], began.name) for _, one in list_classes(code)):
+            code = f"{before}\n{code.rstrip()}\n}}\n"
+        if count_open_braces(task.mask(code)) <= 0:
+            code = _open_class(code, task) if closes else _drop_classes(code, tests)
+        kept = [line for line in (*wanted, *imports) if _OF_THE_JDK.match(line) or line not in wanted]
+        code = "".join(f"{line}\n" for line in dict.fromkeys(kept)) + code.strip("\n") + "\n"
+    return Parts(code, tests, ("main",) if tests else ())
+
+
+def _drop_classes(code: str, tests: str) -> str:
+    theirs = {name for name, _ in list_classes(tests)}
+    return remove_spans(code, [(one.start, one.end) for name, one in list_classes(code) if name in theirs])
+
+
+def _open_class(code: str, task: Task) -> str:
+    """With the class of the entry point last and open, and without its `main`."""
+    classes = [one for _, one in list_classes(code) if one.closed]
+    if not classes:
+        return code
+    chosen = max(classes, key=lambda one: any(task.defines(code[one.start : one.end], name) for name in task.names))
+    own = code[chosen.start : chosen.end].rstrip("; \n").removesuffix("}")
+    members = task.items(task.mask(own), chosen.brace - chosen.start + 1)
+    own = remove_spans(own, [(one.start, one.end) for one in members if find_function_name(one, "java") == "main"])
+    return f"{remove_spans(code, [(chosen.start, chosen.end)])}\n{own}"

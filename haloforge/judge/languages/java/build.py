@@ -1,0 +1,66 @@
+"""Java: compiled by a javac that is kept running (Server.java), and run by a JVM of its own."""
+
+from __future__ import annotations
+
+from haloforge.judge.languages.java import driver
+from haloforge.judge.languages.java.source import find_main_class, fit_any_file
+from haloforge.judge.languages.java.tools import find_jdk_program, list_junit_jars, list_settings
+from haloforge.judge.verifiers.builds import MEMORY_MB, Build, CompilerServer, Language, Resident, Unit
+from haloforge.judge.verifiers.toolchain import list_tool_folders
+
+_JVM = (
+    "-XX:+UseSerialGC",
+    "-XX:-UsePerfData",
+    "-XX:-MaxFDLimit",
+    "-XX:ActiveProcessorCount=2",
+    "-Dfile.encoding=UTF-8",
+)
+"""Few threads, whatever the machine has, and nothing that a box refuses."""
+_COMPILER_JVM = (*_JVM, "-XX:TieredStopAtLevel=1", "-Xmx600m", "-Xss16m")
+_FLAGS = ("-proc:none", "-encoding", "UTF-8", "-Xmaxerrs", "3", "-XDstringConcat=inline")
+"""Without the last, the first + of two strings costs a run 20 ms."""
+_SOURCE = "Program.java"
+
+
+def build(unit: Unit) -> Build:
+    code = unit.files.get(unit.main, "")
+    files = {} if unit.entry else {_SOURCE: fit_any_file(code)}
+    uses_junit = any("org.junit" in text for text in unit.files.values())
+    path = ("-cp", ":".join([".", *(list_junit_jars() if uses_junit else ())]))
+    arguments = (*_FLAGS, "-Xlint:all" if unit.warn else "-nowarn", *path, *unit.cflags, *(files or unit.files))
+    heap = (f"-Xmx{MEMORY_MB}m", "-Xss64m", "-Dstdout.encoding=UTF-8")
+    main = ("-ea", unit.entry) if unit.entry else (find_main_class(code),)
+    return Build(
+        ((find_jdk_program("javac"), *(f"-J{flag}" for flag in _COMPILER_JVM), *arguments),),
+        files,
+        list_settings(),
+        resident=Resident(_describe_server, arguments, ".java"),
+        run=(find_jdk_program("java"), *_JVM, *heap, *path, *main),
+    )
+
+
+def _describe_server(level: str) -> CompilerServer:
+    argv = (find_jdk_program("java"), *_COMPILER_JVM, "Server.java")
+    mounts = (*list_settings(), *list_tool_folders(["javac"]))
+    return CompilerServer({"Server.java": driver.read_source("Server.java")}, argv, mounts, 2000)
+
+
+TOOLCHAINS = {
+    "java": {
+        "java": Language(
+            name="java",
+            tools=("javac",),
+            build=build,
+            has_entry=lambda code: bool(find_main_class(code)),
+            run=("bin/java",),  # each build names that of the JDK
+            drive=driver.drive,
+            kinds=("append_main",),
+            least_memory_mb=32,
+            runtime_memory_mb=128,
+            reserved_bytes=16 << 30,
+            builds_one_file=False,
+            smallest="class Smallest { }\n",
+            processes=64,
+        )
+    }
+}

@@ -1,0 +1,109 @@
+"""Java: a main of ours (Driver.java) calls the tests' main under a name that nobody can know, or has JUnit run them.
+
+Their `assert` statements become plain conditions, which no answer can turn off, and a failed one is remembered.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from functools import cache
+from pathlib import Path
+
+from haloforge.judge.answers.assemble import Program
+from haloforge.judge.answers.lexing import count_open_braces, find_identifiers, mask_literals
+from haloforge.judge.languages.java.source import find_main_class, fit_any_file, list_classes, split_imports
+from haloforge.judge.languages.java.tools import list_junit_jars
+from haloforge.judge.verifiers.driven import DrivenProgram, DriverSecret, UndrivableTests
+from haloforge.judge.verifiers.remedies import suggest_installation
+
+_MAIN = re.compile(r"\bvoid\s+(main)\s*\(")
+_TEST = re.compile(r"@(?:[\w.]+\.)?(?:Test|ParameterizedTest|RepeatedTest|TestFactory)\b")
+_EXIT = re.compile(r"(?<![\w.])System\s*\.\s*exit\s*\(")
+_TOKEN = re.compile(r"::|<\s*\?|[?:;()\[\]{}]")
+_OF_THE_JDK = {
+    "java", "org", "Object", "Objects", "String", "Math", "Arrays", "Collections", "List", "Map", "Set", "Optional",
+    "Integer", "Long", "Double", "Boolean", "Character", "System", "AssertionError", "Error", "Exception", "Throwable",
+    "RuntimeException", "IllegalStateException", "Stream", "Collectors", "Test", "Assertions",
+}  # fmt: skip
+"""What tests compare and fail with. Where they use such a name, it must not be the answer's."""
+_JUNIT_LINES = re.compile(r"^ *// JUnit\n(.*?)^ *// end\n", re.M | re.S)
+
+
+@cache
+def read_source(name: str) -> str:
+    return Path(__file__).with_name(name).read_text("utf-8")
+
+
+def drive(program: Program, secret: DriverSecret) -> DrivenProgram:
+    """Raises UndrivableTests."""
+    imports, tests = split_imports(program.tests)
+    mask = mask_literals(tests, "java")
+    is_inside, uses_junit = count_open_braces(mask) < 0, bool(_TEST.search(mask))
+    if any("org.junit" in line for line in imports) and not list_junit_jars():
+        raise UndrivableTests(f"they use JUnit 5, which is absent on this node; {suggest_installation('junit5')}")
+    if uses_junit and (is_inside or "org.junit.jupiter" not in program.tests):
+        raise UndrivableTests("tests with @Test must be a class of their own, and import org.junit.jupiter (JUnit 5)")
+    if not uses_junit and len(_MAIN.findall(mask)) != 1:
+        raise UndrivableTests(f"the tests have {len(_MAIN.findall(mask))} methods called main; expected one, or @Test")
+    tests = _guard_tests(tests, mask, secret)
+    own_imports, answer = split_imports(program.code)
+    if is_inside:
+        whole = fit_any_file(f"{answer}\n{tests}")
+        files = {"Answer.java": " ".join([*own_imports, *imports, whole])}
+        classes = [name for name, _ in list_classes(whole)][-1:]
+    else:
+        files = {
+            "Answer.java": fit_any_file(program.code),
+            "Tests.java": " ".join([*imports, *filter(_is_of_the_jdk, own_imports), fit_any_file(tests)]),
+        }
+        classes = [name for name, _ in list_classes(tests)] if uses_junit else [find_main_class(program.tests)]
+    used = find_identifiers(mask)
+    asked = {*program.names} if len(program.names) == 1 else set()
+    values = {
+        "Driver": secret.name,
+        "KEY": f"0x{secret.key:x}L",
+        "GIVEN": f"0x{secret.failure_key:x}L",
+        "TEST_CLASSES": _write_list(classes),
+        "NOT_THE_ANSWERS": _write_list(sorted(used & _OF_THE_JDK - asked)),
+        "WORDS_OF_TESTS": _write_list(sorted(used) if "equals" in used else []),
+    }
+    text = _JUNIT_LINES.sub(r"\1" if uses_junit else "", read_source("Driver.java"))
+    text = re.sub(rf"\b(?:{'|'.join(values)})\b", lambda word: values[word[0]], text)
+    return DrivenProgram({**files, f"{secret.name}.java": text}, f"{secret.name}.java", 1)
+
+
+def _is_of_the_jdk(line: str) -> bool:
+    """Tests count on the prompt's imports. A single class would win over theirs, but can only be the JDK's."""
+    return bool(re.match(r"import (?:static )?javax?\.", line))
+
+
+def _write_list(names: list[str]) -> str:
+    return f"java.util.Arrays.<String>asList({', '.join(map(json.dumps, names))})"
+
+
+def _guard_tests(tests: str, mask: str, secret: DriverSecret) -> str:
+    changes = [(*found.span(1), f"{secret.name}main") for found in _MAIN.finditer(mask)]
+    changes += [(*found.span(), f"{secret.name}.exit(0x{secret.failure_key:x}L, ") for found in _EXIT.finditer(mask)]
+    for found in re.finditer(r"\bassert\b", mask):
+        colon, end = _find_end(mask, found.end())
+        throws = f")) throw {secret.name}.fail("
+        changes.append((*found.span(), "{ if (!("))
+        changes += [(colon, colon + 1, throws)] if colon else []
+        changes.append((end, end + 1, "); }" if colon else f'{throws}"an assertion failed"); }}'))
+    for start, end, text in sorted(changes, reverse=True):
+        tests = tests[:start] + text + tests[end:]
+    return tests
+
+
+def _find_end(mask: str, start: int) -> tuple[int, int]:
+    """Of an assert statement: the colon before its message, or 0; and its semicolon."""
+    depth = questions = colon = 0
+    for token in _TOKEN.finditer(mask, start):
+        depth += (token[0] in "([{") - (token[0] in ")]}")
+        if not depth and token[0] == ";":
+            return colon, token.start()
+        if not depth and not colon and token[0] in ("?", ":"):
+            questions += 1 if token[0] == "?" else -1
+            colon = token.start() if questions < 0 else 0
+    raise UndrivableTests("an assert statement of the tests has no end")

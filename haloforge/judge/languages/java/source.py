@@ -1,0 +1,46 @@
+"""The classes and imports of a Java text."""
+
+from __future__ import annotations
+
+import re
+
+from haloforge.judge.answers.lexing import Declaration, find_declarations, find_scope_name, mask_literals
+from haloforge.judge.answers.names import remove_spans
+
+_HEADER = re.compile(r"(?:^|(?<=;))[ \t]{0,20}((import|package)\s[\w\s.*]{1,300};)", re.M)
+_MAIN = re.compile(r"\bvoid\s+main\s*\(")
+
+
+def split_imports(code: str) -> tuple[list[str], str]:
+    """Its import lines, and the rest without its package: everything is built in the unnamed one."""
+    found = list(_HEADER.finditer(mask_literals(code, "java")))
+    imports = [" ".join(one[1].split()) for one in found if one[2] == "import"]
+    return imports, remove_spans(code, [one.span(1) for one in found])
+
+
+def list_classes(code: str) -> list[tuple[str, Declaration]]:
+    """Those that lie in no other, with their names."""
+    items = find_declarations(mask_literals(code, "java"), "java")
+    return [(scope[1], item) for item in items if (scope := find_scope_name(item))]
+
+
+def find_main_class(code: str) -> str:
+    """The class that has a method `main`, a public one first; "" if there is none."""
+    mask, found = mask_literals(code, "java"), []
+    for name, item in list_classes(code):
+        if any(_MAIN.search(member.head) for member in find_declarations(mask, "java", item.brace + 1, item.end)):
+            found.append((not re.search(r"\bpublic\b", item.head), name))
+    return min(found, key=lambda one: one[0])[1] if found else ""
+
+
+def fit_any_file(code: str) -> str:
+    """Without `package` and a `public` before its classes, which would demand a file of their name. No line moves."""
+    mask, pieces, at = mask_literals(code, "java"), [], 0
+    for item in find_declarations(mask, "java"):
+        if re.match(r"package\s", item.head):
+            pieces += [code[at : item.start], "\n" * code.count("\n", item.start, item.end)]
+            at = item.end
+        elif item.brace >= 0 and (public := re.compile(r"\bpublic\b").search(mask, item.start, item.brace)):
+            pieces.append(code[at : public.start()])
+            at = public.end()
+    return "".join([*pieces, code[at:]])

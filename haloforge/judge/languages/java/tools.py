@@ -1,0 +1,50 @@
+"""Where the JDK and JUnit are."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from haloforge.judge.languages.java import JUNIT_ENGINES
+from haloforge.judge.verifiers.elsewhere import Tool, make_tool
+from haloforge.judge.verifiers.toolchain import find_tool_path
+
+_JUNIT_JARS = (
+    *("junit-jupiter-api", "junit-jupiter-engine", "junit-jupiter-params", "junit-platform-commons"),
+    *("junit-platform-engine", "junit-platform-launcher", "opentest4j", "apiguardian-api", "univocity-parsers"),
+)
+
+
+def list_folders() -> Iterator[str]:
+    if home := os.environ.get("JAVA_HOME"):
+        yield f"{home}/bin"
+
+
+def locate_in_jdk(path: str) -> Tool | None:
+    home = Path(path).resolve().parents[1]
+    return (
+        make_tool(home, "bin/javac", ["bin/java", "lib", "conf", "release"])
+        if (home / "lib/modules").exists()
+        else None
+    )
+
+
+def find_jdk_program(name: str) -> str:
+    """`java` or `javac`, both of one JDK. Raises MissingTool."""
+    return str(Path(find_tool_path("javac")).resolve().with_name(name))
+
+
+def list_settings() -> tuple[str, ...]:
+    """The folders in /etc to which a distribution's JDK has links."""
+    return tuple(sorted(str(path) for name in ("java*", "crypto-policies") for path in Path("/etc").glob(name)))
+
+
+def list_junit_jars() -> list[str]:
+    """Empty where JUnit 5 is not installed."""
+    engine = next(map(Path, filter(os.path.exists, JUNIT_ENGINES)), None)
+    if engine is None:
+        return []
+    folders = [engine.parent, Path("/usr/share/java"), *Path("/usr/share/java").glob("[aou]*/")]
+    found = (next(filter(os.path.exists, (f"{folder}/{name}.jar" for folder in folders)), "") for name in _JUNIT_JARS)
+    return list(filter(None, found))

@@ -1,0 +1,131 @@
+"""JavaScript and TypeScript, on Node."""
+
+from dataclasses import replace
+
+from haloforge.judge.languages.record import (
+    BLOCK_COMMENT,
+    DOUBLE_QUOTED,
+    LINE_COMMENT,
+    NO_BODY,
+    SINGLE_QUOTED,
+    Grammar,
+    KnownLanguage,
+    KnownTool,
+    Mining,
+    Syntax,
+)
+
+_PLAIN_TEMPLATE = r"`(?:\\.|[^`\\]){0,500}+`"
+_HOLE = rf"\$\{{(?:[^{{}}`]|{_PLAIN_TEMPLATE}|\{{[^{{}}`]{{0,500}}+\}}){{0,500}}+\}}"
+"""An expression in a template. It may have templates and braces, but not within each other."""
+_BEFORE_A_VALUE = r"[(,=:\[!&|?{;>]"
+_REGULAR_EXPRESSION = (
+    rf"/(?:(?<={_BEFORE_A_VALUE}/)|(?<={_BEFORE_A_VALUE} /)|(?<=\breturn /)|(?<=\s\s/))"
+    r"(?![*\s])(?:\\[^\n]|\[(?:\\[^\n]|[^\]\\\n]){0,200}+\]|[^/\\\n\[]){1,500}+/"
+)
+"""Only where a value can begin: elsewhere a slash divides."""
+_IS_A_FUNCTION = r"(?:async\b\s*)?(?:function\b|[(<]|[\w$]+\s*=>)"
+_SYNTAX = Syntax(
+    (LINE_COMMENT, BLOCK_COMMENT, rf"`(?:\\.|{_HOLE}|[^`\\])*+`?", DOUBLE_QUOTED, SINGLE_QUOTED, _REGULAR_EXPRESSION),
+    function=rf"\bfunction\b[\s*]*([\w$]+)|\b(?:const|let|var)\s+([\w$]+)\s*(?::[^=]{{0,200}})?=\s*{_IS_A_FUNCTION}",
+    defines=r"\b(?:function\b[\s*]*|(?:const|let|var|class)\s+|exports(?:\.|\s*=\s*\{[^{}]{0,200}\b))NAME(?![\w$])",
+    header=r"import\b(?!\s*[.(])",
+    lines_end_declarations=True,
+    head_goes_on=r"(?:\b(?:import|export|const|let|var)|[,:|&<])\s{0,20}$",
+)
+_TEST_CODE = r"\bassert|\bthrow\b|\bprocess\.exit"
+_MINING = Mining(
+    Grammar(
+        dict.fromkeys((".js", ".mjs", ".cjs", ".jsx"), "tree_sitter_javascript:language"),
+        functions=("generator_function_declaration", "method_definition", "arrow_function", "function_expression"),
+        scopes=("class_declaration", "abstract_class_declaration", "class"),
+        passages=(
+            "export_statement", "lexical_declaration", "variable_declaration", "variable_declarator",
+            "expression_statement", "assignment_expression", "object", "pair", "field_definition",
+            "public_field_definition",
+        ),
+        values=(
+            "lexical_declaration", "variable_declaration", "interface_declaration", "type_alias_declaration",
+            "enum_declaration",
+        ),
+        test_calls=("it", "test"),
+        conditions_have_parentheses=True,
+    ),
+    manifests=("package.json",),
+    test_files=r"(?:[^/]*[._-](?:test|spec)|test|test-[^/]*|__tests__/.*)\.[cm]?[jt]sx?",
+    other_files=r"(?:dist|lib-cov|coverage|scripts|__mocks__|spec)/.*|[^/]*\.(?:config|min|d|test-d)\.[cm]?[jt]s",
+    where_tests_are="expected files named *.test.js or *.spec.ts, or a folder test/",
+    environment="environment:find_environment",
+    suite="suite:NodeSuite",
+    head=rf"\bfunction\b[\s*]*NAME\s*[(<]|\bNAME\s*(?::[^=\n]{{0,200}})?[=:]\s*{_IS_A_FUNCTION}"
+    r"|^[ \t]*(?:(?:static|async|get|set|public|private|protected|override)\s+)*\*?NAME\s*"
+    r"(?=[(<](?:[^\n]{0,300}\)\s*(?::[^=;\n]{0,200})?\{)?[ \t]*$)",
+    ways_out=frozenset({"exit", "reallyExit", "stdout", "expect", "assert", "vi", "jest", "globalThis", "global"}),
+    idle_bodies=(
+        (NO_BODY, "", 'throw new Error("no body");'),
+        ("does nothing", "", "return undefined;"),
+        ("always returns true", "", "return true;"),
+        ("returns its first argument", r"\(\s*([A-Za-z_$][\w$]*)", r"return \1;"),
+    ),
+    braced_types=r"(?<=[:<|&,])\s*\{[^{}]*\}",
+)  # fmt: skip
+_TYPESCRIPT_PARSERS = {
+    **dict.fromkeys((".ts", ".mts", ".cts"), "tree_sitter_typescript:language_typescript"),
+    ".tsx": "tree_sitter_typescript:language_tsx",
+}
+
+RECORDS = (
+    KnownLanguage(
+        "javascript",
+        "JavaScript",
+        "main.js",
+        called="node node.js nodejs",
+        also="js mjs cjs",
+        named_by=r"(?i)\bjavascript\b|\bnode\.?js\b|\bjs\b",
+        marks=(
+            (8, r"\bconsole\.(?:log|error|assert)\s*\(|\bmodule\.exports\b|\brequire\s*\([\"']|\bprocess\.(?:stdin"
+                r"|stdout|exit|argv)"),
+            (6, r"^[ \t]*(?:const|let|var)\s+[\w{\[][^=:;]*=|\bfunction\s*\w*\s*\([^)\n]{0,200}\)\s*\{"),
+            (5, r"=>\s*[{(\w]|===|!==|^[ \t]*(?:import|export)\s+(?:default\s|\{|\*|\w+\s+from)"),
+        ),
+        rank=9,
+        is_last_choice=True,
+        syntax=_SYNTAX,
+        tools=(KnownTool("node", "nodejs", "nodejs", "https://nodejs.org/en/download", locator="tools:locate_node"),),
+        toolchains="build:TOOLCHAINS",
+        twice='console.log(FACTOR * Number(require("fs").readFileSync(0, "utf8")));\n',
+        out_of_memory="JavaScript heap out of memory|Array buffer allocation failed",
+        traceback=r"\A\S+:\d+\n.*\n[ \t]*\^*\n\s*(?=\S)",
+        assembler="assemble:assemble",
+        main=r"\bconsole\.|=>\s*\{|^const\s|^(?:let|var)\s[^\n]{0,200}\brequire\(|^import\s[^\n]{0,200}\sfrom\s+['\"]",
+        test_code=_TEST_CODE,
+        tests_to_ask_for='`const assert = require("node:assert");` and calls of it, without the solution',
+        function_end="\n}",
+        humaneval_x={"tests_kind": "append_main"},
+        multipl_e={"tests_kind": "append_main"},
+        mining=_MINING,
+    ),
+    KnownLanguage(
+        "typescript",
+        "TypeScript",
+        "main.ts",
+        also="ts mts cts",
+        named_by=r"(?i)\btypescript\b",
+        rank=10,
+        family="javascript",
+        is_last_choice=True,
+        syntax=_SYNTAX,
+        tools=(
+            KnownTool("tsc", "node-typescript", "typescript", "https://www.typescriptlang.org/download",
+                      locator="tools:locate_tsc"),
+        ),
+        toolchains="build:TOOLCHAINS",
+        twice='const n: number = Number(require("fs").readFileSync(0, "utf8"));\nconsole.log(FACTOR * n);\n',
+        assembler="assemble:assemble",
+        test_code=_TEST_CODE,
+        tests_to_ask_for='`import assert from "node:assert";` and calls of it, without the solution',
+        function_end="\n}",
+        multipl_e={"tests_kind": "append_main", "cflags": "--noEmitOnError"},  # its grader checks types
+        mining=replace(_MINING, grammar=replace(_MINING.grammar, parsers=_TYPESCRIPT_PARSERS)),
+    ),
+)  # fmt: skip

@@ -1,0 +1,61 @@
+"""Answer and tests as two files, and a harness that runs them and says whether the tests came to their end.
+
+harness.js says what counts as a pass, and what an answer cannot do about it.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from functools import cache
+from pathlib import Path
+
+from haloforge.judge.answers.assemble import Program
+from haloforge.judge.answers.lexing import mask_literals
+from haloforge.judge.languages.node.modules import convert_to_commonjs
+from haloforge.judge.verifiers.driven import DrivenProgram, DriverSecret
+
+ANSWER = "answer.js"
+_NAME = re.compile(r"(?<![\w$])(?<!(?<!\.\.)\.)[A-Za-z_$][\w$]*")
+_KEYWORDS = """
+    arguments async await break case catch class const continue debugger default delete do else enum eval export extends
+    false finally for function if implements import in instanceof interface let new null of package private protected
+    public return static super switch this throw true try typeof var void while with yield
+"""
+_OF_THE_TESTS = """
+    Array ArrayBuffer BigInt Boolean Buffer DataView Date Error Float32Array Float64Array Function Infinity Int32Array
+    Intl JSON Map Math NaN Number Object Promise Proxy RangeError Reflect RegExp Set String Symbol SyntaxError TypeError
+    Uint8Array WeakMap WeakSet isFinite isNaN parseFloat parseInt undefined structuredClone queueMicrotask global
+    globalThis console process require module exports setTimeout clearTimeout setImmediate assert test it describe
+    before after beforeEach afterEach
+"""
+"""Names that never are the answer's, unless the task asks for one of them."""
+_ASSERTS = re.compile(r"\bassert\s*(?:\.\s*(?!fail\b)[\w.]+\s*)?\(")
+_OWN_ASSERT = re.compile(r"\bfunction\s+assert\b|\b(?:const|let|var)\s+assert\b(?![^\n]*\brequire\b)")
+
+
+@cache
+def read_script(name: str) -> str:
+    return Path(__file__).with_name(name).read_text("utf-8")
+
+
+def drive(program: Program, secret: DriverSecret) -> DrivenProgram:
+    tests, answer = (mask_literals(text, "javascript") for text in (program.tests, program.code))
+    shared = {*_NAME.findall(tests)} & {*_NAME.findall(answer)}
+    asked = {*program.names} if len(program.names) == 1 else set()
+    settings = {
+        "key": str(secret.key),
+        "names": sorted(shared - {*_KEYWORDS.split()} - ({*_OF_THE_TESTS.split()} - asked)),
+        "mustAssert": bool(_ASSERTS.search(tests)) and not _OWN_ASSERT.search(tests),
+        "usesAssert": bool(re.search(r"(?<!console\.)\bassert\b", program.tests)),
+        "usesRunner": "node:test" in program.tests
+        or bool(re.search(r"(?<![\w$.])(?:test|it)\s*\(\s*['\"`]", program.tests)),
+        "awaits": bool(re.search(r"\b(?:await|then|rejects|doesNotReject)\b", tests)),
+    }
+    if program.language == "typescript":
+        files = {"answer.ts": program.code, "tests.ts": program.tests}
+    else:
+        files = {ANSWER: convert_to_commonjs(program.code), "tests.js": convert_to_commonjs(program.tests)}
+    harness = f"{secret.name}.js"
+    files[harness] = read_script("harness.js").replace("SETTINGS", json.dumps(settings), 1)
+    return DrivenProgram(files, harness, 1)

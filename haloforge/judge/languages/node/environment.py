@@ -1,0 +1,112 @@
+"""A project's own Node, `node_modules` and test runner: vitest, jest, or that of `node:test`."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from posixpath import dirname, normpath
+from typing import Any
+
+from haloforge.judge.errors import BadInput
+from haloforge.judge.texts import read_text
+from haloforge.judge.verifiers.elsewhere import is_visible
+from haloforge.judge.verifiers.projects.request import Request
+from haloforge.judge.verifiers.projects.stored import Environment
+from haloforge.judge.verifiers.projects.workspace import PROJECT
+from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folders
+
+VITEST, JEST, NODE_TEST = "vitest", "jest", "--test"
+"""The word in a command that says which runner it is."""
+_ENTRIES = {VITEST: "vitest/vitest.mjs", JEST: "jest/bin/jest.js"}
+_KEPT = {
+    VITEST: r"--(?:config|environment|project|dir|root|globals|dom)|-c",
+    JEST: r"--(?:config|env|preset|rootDir|selectProjects)|-c",
+    NODE_TEST: r"--(?:import|require|loader|conditions|expose-gc|experimental-(?!test-coverage)[\w-]+)|-r",
+}
+"""Flags that decide how tests run, and not which ones, or how they are reported."""
+_WITHOUT_VALUE = re.compile(r"--(?:globals|dom|expose-gc|experimental-.*)|.*=.*")
+_CACHES = (".cache", ".vite", ".vite-temp", ".vitest", ".tmp")
+"""In node_modules; they may hold the project's translated source."""
+
+
+def find_environment(request: Request, folder: str) -> Environment:
+    """Raises BadInput or MissingTool."""
+    here = request.root / folder
+    package = _read_package(here / "package.json")
+    runner, words = _find_runner(request.options.test_command, package.get("scripts") or {})
+    stores = [above / "node_modules" for above in (here, *here.parents) if above.is_relative_to(request.root)]
+    stores += [
+        request.root / dirname(name) / "node_modules" for name in request.files.copied if name.endswith("/package.json")
+    ]
+    stores = [store for store in dict.fromkeys(stores) if store.is_dir()]
+    if (package.get("dependencies") or runner != NODE_TEST) and not stores:
+        raise BadInput(f"{here} has no node_modules; run `npm install` there, or your package manager's own command")
+    node = find_tool_path("node")
+    command = [node, *(word for word in words if word.startswith("--experimental-") and runner != NODE_TEST)]
+    if runner == NODE_TEST:
+        command += [*(["--import", "tsx"] if "tsx" in words[: words.index(NODE_TEST)][:2] else []), NODE_TEST]
+    else:
+        entry = next((store / _ENTRIES[runner] for store in stores if (store / _ENTRIES[runner]).exists()), None)
+        if entry is None:
+            raise BadInput(f"{runner} is not in {stores[0]}; run `npm install` with the dependencies for development")
+        command.append(str(entry.resolve()))
+    shown = [*list_tool_folders(["node"]), *(str(store.resolve()) for store in stores)]
+    hidden = [store.resolve() / name for store in stores for name in (*_CACHES, str(package.get("name") or ".cache"))]
+    variables = dict(word.split("=", 1) for word in words if re.match(r"[A-Z_]+=", word))
+    return Environment(
+        [*command, *_keep_flags(runner, words)],
+        {"PATH": f"{dirname(node)}:/usr/local/bin:/usr/bin:/bin", **variables, **request.variables},
+        [path for path in shown if not is_visible(path)],
+        [*(str(path) for path in hidden if path.exists() and not path.is_symlink()), *request.hide_project(shown)],
+        links=dict(link for store in stores for link in _list_links(store, request.root)),
+    )
+
+
+def _read_package(file: Path) -> dict[str, Any]:
+    try:
+        package = json.loads(read_text(file, "package.json"))
+    except ValueError as e:
+        raise BadInput(f"{file} is not JSON: {e}") from e
+    if not isinstance(package, dict):
+        raise BadInput(f"{file} holds no JSON object")
+    return package
+
+
+def _find_runner(command: str | None, scripts: dict[str, str]) -> tuple[str, list[str]]:
+    """The runner that the command names, or one of the scripts, `test` first; and the words of its command."""
+    names = sorted((name for name in scripts if re.search("test|unit", name)), key=lambda name: name != "test")
+    asked = re.fullmatch(r"(?:npm|pnpm|yarn)(?: run)? (\S+)", command or "")
+    lines = [scripts.get(asked[1], "")] if asked else [command] if command else [scripts[name] for name in names]
+    for line in re.split(r"&&|\|\||;", ";".join(lines)):
+        try:
+            words = shlex.split(line)
+        except ValueError:
+            continue
+        called = [re.sub(r".*/|\.m?js$", "", word) for word in words]
+        if runner := next((runner for runner in _KEPT if runner in called), None):
+            return runner, words
+    said = f"--test-command is {command!r}" if command else f"its script `test` is {scripts.get('test')!r}"
+    raise BadInput(f"{said}; tests are run by vitest, jest or `node --test`: name one of them by --test-command")
+
+
+def _keep_flags(runner: str, words: list[str]) -> Iterator[str]:
+    for at, word in enumerate(words):
+        if re.fullmatch(_KEPT[runner], word.partition("=")[0]):
+            yield from words[at : at + (1 if _WITHOUT_VALUE.fullmatch(word) else 2)]
+
+
+def _list_links(store: Path, root: Path) -> Iterator[tuple[str, str]]:
+    """The sandbox's node_modules is a folder of links, so runners can write their caches into it.
+
+    A package of the project's own workspace leads to the sandbox's copy of it.
+    """
+    for entry in [*store.glob("[!@]*"), *store.glob("@*/*")]:
+        name, target = normpath(f"{PROJECT}/{entry.relative_to(root)}"), entry.resolve()
+        if target.is_relative_to(root) and "node_modules" not in target.relative_to(root).parts:
+            yield name, os.path.relpath(target, entry.parent)
+        elif entry.name not in _CACHES:
+            yield name, str(target)

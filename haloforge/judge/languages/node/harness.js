@@ -1,0 +1,240 @@
+// Runs answer.js, then tests.js, and prints the proof that verifiers/driven.py wants if the tests passed.
+//
+// They passed if, when the process ends, their last statement has run, nothing of theirs is left waiting (a test, a timer,
+// a promise), no check has failed even if its error was caught, and nothing was thrown and left uncaught.
+//
+// The answer runs in a scope of its own, and the tests get only the names that the settings list. They have their own
+// `console`, `process` and `require`. What they compare with is locked before the answer runs, and the files are gone.
+"use strict";
+const settings = SETTINGS;
+const fs = require("fs");
+const { compileFunction } = require("vm");
+const { apply, defineProperty, getOwnPropertyDescriptor, getPrototypeOf, ownKeys } = Reflect;
+const { writeSync } = fs;
+
+const nonce = BigInt("0x" + fs.readFileSync(0, "latin1"));
+const [answerText, testsText] = ["answer.js", "tests.js"].map((name) => fs.readFileSync(name, "utf8"));
+for (const name of fs.readdirSync(".")) fs.unlinkSync(name);
+
+const proof = (() => {
+  const word = (n) => BigInt.asUintN(64, n);
+  let x = word((nonce ^ BigInt(settings.key)) + 0x9e3779b97f4a7c15n);
+  x = word((x ^ (x >> 30n)) * 0xbf58476d1ce4e5b9n);
+  x = word((x ^ (x >> 27n)) * 0x94d049bb133111ebn);
+  return Buffer.from(`\n${(x ^ (x >> 31n)).toString(16).padStart(16, "0")}\n`);
+})();
+
+let isDone = false;
+let hasFailed = false;
+let checks = 0;
+let waiting = 0;
+
+// Nothing that exists can be replaced; new methods may be added, as some tasks ask. Locking all of it takes a tenth of
+// Node's start, so where tests are plain statements it is what they and this file name, and what is called implicitly.
+const isPlain = !settings.awaits && !settings.usesRunner && !/setTimeout|setImmediate/.test(testsText);
+const named = new Set(`${testsText} toString valueOf join next then forEach startsWith replace`.match(/\w+/g));
+
+function lock(object) {
+  for (const key of ownKeys(object)) {
+    if (key === "constructor" || (isPlain && typeof key === "string" && !named.has(key))) continue;
+    const isValue = "value" in getOwnPropertyDescriptor(object, key);
+    defineProperty(object, key, isValue ? { writable: false, configurable: false } : { configurable: false });
+  }
+}
+
+function fix(object, key, value) {
+  defineProperty(object, key, { value, writable: false, configurable: false });
+}
+
+function lockBuiltins() {
+  const types = [Array, String, Number, Boolean, BigInt, Map, Set, Date, Promise];
+  const others = [Object, JSON, Math, Reflect, Symbol, RegExp, Error, Function];
+  for (const type of types) lock(type.prototype);
+  for (const one of [...types, ...others.slice(0, 4)]) lock(one);
+  for (const iterable of [[], new Map(), new Set()]) lock(getPrototypeOf(iterable[Symbol.iterator]()));
+  for (const key of ["call", "apply", "bind"]) fix(Function.prototype, key, Function.prototype[key]);
+  fix(RegExp.prototype, "test", RegExp.prototype.test);
+  for (const name of ["JSON", "Math", "Reflect", "isNaN", "isFinite", "parseInt", "parseFloat"]) fix(globalThis, name, globalThis[name]);
+  for (const type of [...types, Object, Symbol, RegExp, Error]) fix(globalThis, type.name, type);
+  for (const prototype of [Object.prototype, Array.prototype]) {
+    defineProperty(prototype, "toJSON", {
+      set(value) {
+        if (this !== prototype) defineProperty(this, "toJSON", { value, writable: true, enumerable: true, configurable: true });
+      },
+    });
+  }
+}
+
+function watchProcess() {
+  const { emit, reallyExit } = process;
+  fix(process, "emit", function (event, ...rest) {
+    if (event === "uncaughtExceptionMonitor" || event === "unhandledRejection") hasFailed = true;
+    if (event === "exit" && isDone && !hasFailed && !waiting && (checks || !settings.mustAssert)) {
+      writeSync(1, proof, 0, 18);
+      reallyExit(rest[0]);
+    }
+    return apply(emit, this, [event, ...rest]);
+  });
+  fix(process, "_fatalException", process._fatalException);
+}
+
+// A promise that the tests wait for, by `await` or `then`, must settle.
+function watchPromises() {
+  const { captureStackTrace } = Error;
+  const ofTheTests = new WeakSet();
+  const [add, remove] = [ofTheTests.add.bind(ofTheTests), ofTheTests.delete.bind(ofTheTests)];
+  fix(Error, "prepareStackTrace", Error.prepareStackTrace);
+  fix(Error, "stackTraceLimit", Error.stackTraceLimit);
+  require("v8").promiseHooks.createHook({
+    init(promise, parent) {
+      if (!parent) return;
+      const place = { __proto__: null };
+      captureStackTrace(place);
+      const [tests, answer] = [place.stack.indexOf("tests.js:"), place.stack.indexOf("answer.js:")];
+      const frames = place.stack.slice(0, tests).split("\n").filter((line) => line.includes("node:"));
+      if (tests >= 0 && (answer < 0 || tests < answer) && !frames.length) add(promise), waiting++;
+    },
+    settled(promise) {
+      if (remove(promise)) waiting--;
+    },
+  });
+}
+
+// `run`, of which a failure is remembered, and a promise is waited for.
+function watched(run, before = () => {}) {
+  return function (...given) {
+    before();
+    try {
+      const result = apply(run, this, given);
+      if (result instanceof Promise) {
+        waiting++;
+        result.then(() => waiting--, () => (hasFailed = true));
+      }
+      return result;
+    } catch (error) {
+      hasFailed = true;
+      throw error;
+    }
+  };
+}
+
+function guardAssert(real, strict) {
+  const guarded = watched(real, () => checks++);
+  for (const [name, value] of Object.entries(real)) {
+    guarded[name] = typeof value === "function" && /^[a-z]/.test(name) ? watched(value, () => checks++) : value;
+  }
+  return Object.assign(guarded, { strict: strict ?? guarded });
+}
+
+// `test`, `it` or a subtest: its function must return, or call its callback, without an error.
+function guardTest(define) {
+  const guarded = function (...given) {
+    const at = given.findIndex((one) => typeof one === "function");
+    const body = given[at];
+    if (at >= 0 && !given.some((one) => one?.skip || one?.todo)) {
+      const run = watched(function (context, done) {
+        if (typeof context?.test === "function") context.test = guardTest(context.test.bind(context));
+        if (context?.assert) defineProperty(context, "assert", { value: guardContextAssert(context.assert) });
+        const result = apply(body, this, done ? [context, (error) => (error ? (hasFailed = true) : waiting--, done(error))] : [context]);
+        if (done) return result;
+        waiting--;
+        return typeof result?.then === "function" ? Promise.resolve(result) : result;
+      });
+      given[at] = body.length > 1 ? function (context, done) { return apply(run, this, [context, done]); } : function (context) { return apply(run, this, [context]); };
+      waiting++;
+    }
+    return apply(define, this, given);
+  };
+  return Object.assign(guarded, { skip: define.skip, todo: define.todo, only: guarded });
+}
+
+function guardContextAssert(real) {
+  return Object.fromEntries(Object.keys(real).map((name) => [name, watched(real[name].bind(real), () => checks++)]));
+}
+
+function guardRunner(real) {
+  const guardBody = (define) => (...given) => define(...given.map((one) => (typeof one === "function" ? watched(one) : one)));
+  const test = Object.assign(guardTest(real), { mock: real.mock, it: guardTest(real.it) });
+  for (const name of ["before", "after", "beforeEach", "afterEach"]) test[name] = guardBody(real[name]);
+  const describe = Object.assign(guardBody(real.describe), { skip: real.describe.skip, todo: real.describe.todo });
+  return Object.assign(test, { test, describe, suite: describe });
+}
+
+function guardTimers() {
+  const { setTimeout, setImmediate, clearTimeout } = globalThis;
+  const running = new Set();
+  const end = (timer) => running.delete(timer) && waiting--;
+  const guard = (start) => (callback, ...rest) => {
+    const timer = start((...given) => (end(timer), watched(callback)(...given)), ...rest);
+    running.add(timer), waiting++;
+    return timer;
+  };
+  return { setTimeout: guard(setTimeout), setImmediate: guard(setImmediate), clearTimeout: (timer) => (end(timer), clearTimeout(timer)) };
+}
+
+function makeWorldOfTests() {
+  const { exit } = process;
+  const ownProcess = Object.create(process, {
+    exit: { value: (code) => ((hasFailed ||= Boolean(code)), (isDone = true), apply(exit, process, [code])) },
+    exitCode: { get: () => process.exitCode, set: (code) => ((hasFailed ||= Boolean(code)), (process.exitCode = code)) },
+  });
+  const assertion = watched((isTrue, ...words) => {
+    if (!isTrue) throw new Error(["Assertion failed", ...words].join(" "));
+  }, () => checks++);
+  const ownConsole = Object.create(console, { assert: { get: () => assertion, set() {} } });
+  const modules = { __proto__: null, process: ownProcess, console: ownConsole };
+  const scope = { __proto__: null, ...modules, ...(settings.usesRunner || isPlain ? {} : guardTimers()) };
+  if (settings.usesAssert) {
+    const real = require("assert");
+    modules["assert/strict"] = guardAssert(real.strict);
+    scope.assert = modules.assert = guardAssert(real, modules["assert/strict"]);
+    lock(real), lock(real.strict);
+  }
+  if (settings.usesRunner) {
+    const { it, describe, before, after, beforeEach, afterEach } = (modules.test = guardRunner(require("node:test")));
+    Object.assign(scope, { test: modules.test, it, describe, before, after, beforeEach, afterEach });
+  }
+  if (/\butil\b/.test(testsText)) lock(require("util"));
+  return { scope, modules };
+}
+
+function compile(text, filename, scope, tail = "") {
+  const body = `return (async () => {${text.replace(/^#!.*/, "")}\n;${tail}\n})()`;
+  return compileFunction(body, ["require", "module", "exports"], { filename, contextExtensions: [scope] });
+}
+
+async function main() {
+  const { scope, modules } = makeWorldOfTests();
+  const load = Object.assign((name) => require(name), { resolve: require.resolve });
+  const accessors = settings.names.map((name) => `[() => ${name}, (${name}$) => { ${name} = ${name}$; }]`);
+  const runAnswer = compile(answerText, "answer.js", { __proto__: null }, `return [${accessors}];`);
+  const runTests = compile(testsText, "tests.js", scope);
+  const own = { exports: {} };
+  watchProcess();
+  lockBuiltins();
+  if (settings.awaits) watchPromises();
+
+  const found = await runAnswer(load, own, own.exports);
+  const exported = Object(own.exports);
+  settings.names.forEach((name, at) => {
+    let [get, set] = found?.[at] ?? [];
+    try {
+      get();
+    } catch {
+      if (!(name in exported)) return;
+      [get, set] = [() => exported[name], undefined];
+    }
+    defineProperty(scope, name, { get, set });
+    if (!(name in exported)) defineProperty(exported, name, { get });
+  });
+  const importInTests = (name) => (name.startsWith(".") ? own.exports : modules[name.replace("node:", "")] ?? load(name));
+  const ofTests = { exports: {} };
+  await runTests(Object.assign(importInTests, { main: ofTests }), ofTests, ofTests.exports);
+  isDone = true;
+}
+
+main().catch((error) => {
+  hasFailed = true;
+  writeSync(2, `${String(error?.message === undefined ? error : `${error.name}: ${error.message}`).replace(/\s+/g, " ")}\n`);
+  process.exit(1);
+});

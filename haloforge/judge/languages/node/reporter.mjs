@@ -1,0 +1,22 @@
+// A reporter for `node --test` that writes the form of jest's JSON, which vitest has too.
+export default async function* report(events) {
+  const files = new Map();
+  const of = (name) => files.get(name) ?? files.set(name, { name, message: "", assertionResults: [] }).get(name);
+  const started = process.argv.slice(1).map((name) => `${process.cwd()}/${name}`);
+  let current = started[0];
+  for await (const { type, data } of events) {
+    // A test that a helper defines is reported with the helper's file. Files are reported one after the other.
+    if (started.includes(data.file) && /^test:(start|pass|fail)$/.test(type)) current = data.file;
+    if (type === "test:stderr") of(data.file?.startsWith("/") ? data.file : current).message += data.message;
+    const isFile = started.includes(data.name) || started.includes(`${process.cwd()}/${data.name}`);
+    if ((type === "test:pass" || type === "test:fail") && !isFile && data.details?.type !== "suite") {
+      const error = data.details?.error;
+      of(current).assertionResults.push({
+        fullName: data.name,
+        status: data.skip || data.todo ? "skipped" : type === "test:pass" ? "passed" : "failed",
+        failureMessages: error ? [String(error.cause?.message ?? error.message)] : [],
+      });
+    }
+  }
+  yield JSON.stringify({ testResults: [...files.values()] });
+}

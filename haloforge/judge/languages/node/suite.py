@@ -1,0 +1,88 @@
+"""vitest, jest and `node --test`, each with a report in JSON. They run the tests in other processes than their own."""
+
+from __future__ import annotations
+
+import json
+import re
+import stat
+from collections.abc import Iterator, Mapping, Sequence
+from posixpath import relpath
+from typing import Any
+
+from haloforge.judge import records as r
+from haloforge.judge.languages.node.driver import read_script
+from haloforge.judge.languages.node.environment import JEST, NODE_TEST
+from haloforge.judge.verifiers.projects import layout
+from haloforge.judge.verifiers.projects.keeper import HOME, Files
+from haloforge.judge.verifiers.projects.suites.base import SKIPPED
+from haloforge.judge.verifiers.projects.suites.by_file import REACHED, REPORT, FileSuite, Report, TestResult
+
+_IN_TEST_FOLDER = re.compile(r"(?:.*/)?(?:tests?|spec)/(?!.*fixtures?/).*\.[cm]?[jt]sx?")
+_DEFINES_TESTS = re.compile(rb"\b(?:it|test|describe)(?:\.\w+)*\s*[(`]")
+_DOES_NOT_PARSE = re.compile(
+    r"SyntaxError|Transform failed|Parse failure|Failed to parse|PARSE_ERROR|error.{0,20}TS\d+"
+)
+_FRAME = re.compile(r"\n\s+at .*|\x1b\[[\d;]*m")
+_STATUSES = {"passed": r.PASSED, "failed": r.TESTS_FAILED}
+_COUNTER = f"""const seen = new Set(), {{ appendFileSync }} = require("fs");
+const file = __dirname + "{REACHED.removeprefix(HOME)}";
+process.haloforgeCount = (number) => seen.has(number) || (seen.add(number), appendFileSync(file, number + "\\n"));
+"""
+_ONE_WORKER = [f"VITEST_{end}_{kind}=1" for end in ("MIN", "MAX") for kind in ("FORKS", "THREADS", "WORKERS")]
+
+
+class NodeSuite(FileSuite):
+    def list_test_files(self) -> list[str]:
+        return [
+            path
+            for path, (_, content) in self.project.files.items()
+            if layout.is_inside(path, self.part.folder)
+            and re.search(r"(?<!\.d)(?<!-d)\.[cm]?[jt]sx?$", path)
+            and (layout.is_test_file(path) or _IN_TEST_FOLDER.fullmatch(path))
+            and _DEFINES_TESTS.search(content)
+        ]
+
+    def add_counters(self, text: str, numbers: Mapping[int, int]) -> str:
+        rows = re.sub(r"\A#!.*", "", text).split("\n")
+        for line, number in numbers.items():
+            rows[line - 1] += f" globalThis.process?.haloforgeCount?.({number});"
+        return "\n".join(["// @ts-nocheck", *rows])
+
+    def list_own_files(self) -> Files:
+        texts = {"counter.cjs": _COUNTER, "reporter.mjs": read_script("reporter.mjs")}
+        return {name: (stat.S_IFREG | 0o644, text.encode()) for name, text in texts.items()}
+
+    def write_command(self, files: Sequence[str]) -> list[str]:
+        command, names = self.part.environment.command, [relpath(file, self.part.folder) for file in files]
+        if NODE_TEST in command:
+            flags = [f"--test-reporter={HOME}/reporter.mjs", f"--test-reporter-destination={REPORT}"]
+        elif any(word.endswith(f"/{JEST}.js") for word in command):
+            flags = ["--ci", "--coverage=false", "--no-watchman", "--runInBand", "--forceExit", "--json"]
+            flags += [f"--outputFile={REPORT}", "--runTestsByPath"]
+        else:
+            flags = ["--run", "--coverage.enabled=false", "--reporter=json", f"--outputFile={REPORT}"]
+        options = f"{self.part.environment.variables.get('NODE_OPTIONS', '')} --require {HOME}/counter.cjs"
+        return ["env", "CI=1", "NO_COLOR=1", f"NODE_OPTIONS={options}", *_ONE_WORKER, *command, *flags, *names]
+
+    def parse_report(self, files: Sequence[str], report: str, output: str) -> Report:
+        try:
+            results = json.loads(report)["testResults"]
+            found = Report([test for result in results for test in _list_tests(result)])
+            found.error = _tidy(next((result["message"] for result in results if result.get("message")), ""))
+        except (ValueError, KeyError, TypeError, AttributeError):
+            found = Report()
+        if not found.tests:
+            found.error = found.error or _tidy(output)[-300:]
+            found.ending = r.COMPILE_ERROR if _DOES_NOT_PARSE.search(found.error) else ""
+        return found
+
+
+def _list_tests(result: Mapping[str, Any]) -> Iterator[TestResult]:
+    """Of one file, in the form of jest's report."""
+    for test in result["assertionResults"]:
+        message = _tidy("\n".join(test.get("failureMessages") or ()))
+        yield TestResult(result["name"], test["fullName"].strip(), _STATUSES.get(test["status"], SKIPPED), message)
+
+
+def _tidy(message: str) -> str:
+    return re.sub(r"\n\s*\n", "\n", _FRAME.sub("", message)).strip()

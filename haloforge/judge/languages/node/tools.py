@@ -1,0 +1,30 @@
+"""Where Node and the TypeScript compiler are: of nvm's, conda's and npm's folders boxes see only these."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from haloforge.judge.errors import MissingTool
+from haloforge.judge.verifiers.elsewhere import Tool, ask_tool, make_tool
+from haloforge.judge.verifiers.toolchain import find_tool_path
+
+
+def locate_node(path: str) -> Tool | None:
+    real = ask_tool(path, "-p", "process.execPath")  # also where a version manager's proxy answers
+    if not real:
+        return None
+    root = Path(real).parents[1]
+    return make_tool(root, str(Path(real).relative_to(root)), ["lib"] if (root / "conda-meta").is_dir() else [])
+
+
+def locate_tsc(path: str) -> Tool | None:
+    package = Path(path).resolve().parents[1]
+    return make_tool(package, "bin/tsc", ["lib", "package.json"]) if (package / "lib/typescript.js").exists() else None
+
+
+def find_typescript() -> str:
+    """The module behind `tsc`. Raises MissingTool."""
+    module = Path(find_tool_path("tsc")).resolve().parents[1] / "lib/typescript.js"
+    if not module.exists():
+        raise MissingTool(f"the verifier needs {module}, which TypeScript 4 to 6 have; install one of them")
+    return str(module)

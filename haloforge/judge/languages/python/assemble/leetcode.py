@@ -1,0 +1,72 @@
+"""What LeetCode has around the `class Solution` of a Python answer: imports, nodes, and room for deep recursion."""
+
+from __future__ import annotations
+
+import ast
+import re
+
+from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.languages.python.assemble.grading import list_imports
+from haloforge.judge.long_numbers import parse_module
+from haloforge.judge.profiles import STAR_IMPORTS
+from haloforge.judge.records import Prompt
+
+RECURSION_LIMIT = 50_000
+_NODES = {
+    "ListNode": "class ListNode:\n    def __init__(self, val=0, next=None):\n        self.val, self.next = val, next",
+    "TreeNode": "class TreeNode:\n    def __init__(self, val=0, left=None, right=None):\n"
+    "        self.val, self.left, self.right = val, left, right",
+}
+_NODE_NAMES = {*_NODES, "Node"}
+_CLASS = re.compile(r"\bclass\s+Solution\b|\bSolution\s*\(\s*\)")
+
+
+def wants_solution_class(task: Prompt) -> bool:
+    """Whether an answer is a `class Solution`."""
+    return bool(_CLASS.search(task.text) or _CLASS.search(task.tests))
+
+
+def makes_own_nodes(task: Prompt) -> bool:
+    """Whether the tests of a `class Solution` make lists or trees out of classes of their own: no plain data."""
+    tree = parse_python(task.tests) if "Node" in task.tests and wants_solution_class(task) else None
+    body = tree.body if tree else []
+    defined = {node.name: node for node in body if isinstance(node, ast.ClassDef | ast.FunctionDef)}
+    helpers = {name: node for name, node in defined.items() if not re.search("test|^check$", name, re.I)}
+    reached = [node for node in body if node not in helpers.values()]
+    for node in reached:
+        reached += [helpers.pop(name) for name in _list_names(node) & helpers.keys()]
+    return bool(_NODE_NAMES & defined.keys() - helpers.keys())
+
+
+def _list_names(tree: ast.AST) -> set[str]:
+    return {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
+
+
+def find_missing_lines(tree: ast.Module, bound: set[str], tests: ast.Module | None = None) -> list[str]:
+    """The lines that an answer lacks to run as it would on LeetCode.
+
+    Args:
+        bound: names that it defines or imports itself.
+        tests: their classes of nodes come before the site's.
+    """
+    said = _list_names(tree)
+    theirs = {node.name: ast.unparse(node) for node in (tests.body if tests else ()) if isinstance(node, ast.ClassDef)}
+    nodes = _NODES | {name: theirs[name] for name in _NODE_NAMES & theirs.keys()}
+    said |= _list_names(tests) & _NODES.keys() - theirs.keys() if tests else set()
+    classes = [nodes[name] for name in sorted(said - bound) if name in nodes]
+    said |= {name for text in classes for name in _list_names(parse_module(text))}
+    lines = list_imports(STAR_IMPORTS, said - bound)
+    lines += classes
+    if any(map(_recurses, ast.walk(tree))):
+        lines.append(f"__import__('sys').setrecursionlimit({RECURSION_LIMIT})")
+    return lines
+
+
+def _recurses(node: ast.AST) -> bool:
+    """Whether it is a function that names itself."""
+    return isinstance(node, ast.FunctionDef) and any(
+        (isinstance(inner, ast.Name) and inner.id == node.name)
+        or (isinstance(inner, ast.Attribute) and inner.attr == node.name)
+        for part in node.body
+        for inner in ast.walk(part)
+    )

@@ -1,0 +1,480 @@
+"""How a task's Python tests are run, found out from the task alone and never from an answer."""
+
+from __future__ import annotations
+
+import ast
+import base64
+import builtins
+import keyword
+import marshal
+import re
+import shlex
+import symtable
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import PurePosixPath
+from typing import Any
+
+from haloforge.judge.answers.lexing import explain_syntax_error, parse_python
+from haloforge.judge.languages.python import assemble as assembling
+from haloforge.judge.languages.python.marks import FUNCTION_NODES, MarkInserter, is_check
+from haloforge.judge.long_numbers import compile_python, in_hexadecimal, parse_module
+from haloforge.judge.records import Prompt
+
+ASSERTS, UNITTEST, PYTEST = "asserts", "unittest", "pytest"
+_END = -1
+_TESTS_FILE = "tests.py"
+_PYTEST_FILE = "test_of_the_task.py"
+
+
+@dataclass(frozen=True, slots=True)
+class Suite:
+    """A task's tests, ready to run."""
+
+    kind: str
+    text: str = ""
+    """The tests as the task has them; "" for a project, whose tests are files."""
+    program: bytes = b""
+    """The compiled `text`, with a mark behind each check: this is executed."""
+    path: str = _TESTS_FILE
+    given: bytes = b""
+    """Code of prompt and reference that the tests use and the answer must not replace; runs in the tests' box."""
+    asked: tuple[str, ...] = ()
+    """Names that the tests use and that only the answer defines."""
+    helpers: Mapping[str, str] = field(default_factory=dict)
+    """Functions of `given` that tests use → their syntax."""
+    modules: tuple[str, ...] = ("solution",)
+    """Names by which tests import the answer."""
+    code_path: str = "solution.py"
+    sites: int = 0
+    """The number of checks, where they are counted one by one; 0 where whole tests are counted."""
+    steady: frozenset[int] = frozenset()
+    """Marks of checks that are under no condition: every answer must reach those that the reference reaches."""
+    certain: frozenset[int] = frozenset()
+    """Marks of checks that every answer must reach, with a reference or without."""
+    targets: tuple[str, ...] = ()
+    """Test modules (unittest) or paths (pytest)."""
+    discover: str = ""
+    files: Mapping[str, str] = field(default_factory=dict)
+    """Path → text of the files in the tests' box."""
+    beside: Mapping[str, str] = field(default_factory=dict)
+    """Path → text of the files in the answer's box: all of a project that is not a test."""
+
+    def spec(self) -> dict[str, Any]:
+        """As JSON for haloforge.judge.languages.python.suites."""
+        names = ("kind", "text", "path", "asked", "modules", "targets", "discover")
+        code = {name: base64.b64encode(getattr(self, name)).decode() for name in ("program", "given")}
+        return {"end": _END, "public": self.asked, **{name: getattr(self, name) for name in names}, **code}
+
+
+def add_answer_helpers(suite: Suite, code: str) -> Suite | None:
+    """The suite with the helpers of the answer that are not as the prompt has them; None where there are none.
+
+    An answer must pass with the prompt's and with its own: a broken helper beside a right function is a wrong answer.
+    """
+    found = _functions(code) if suite.helpers and suite.kind != PYTEST else {}
+    own = [name for name, form in suite.helpers.items() if name in found and found[name] != form]
+    return replace(suite, asked=(*suite.asked, *own)) if own else None
+
+
+def _functions(code: str) -> dict[str, str]:
+    """Functions at the top of some code → their syntax."""
+    tree = parse_python(code)
+    return {node.name: _form(node) for node in tree.body if isinstance(node, FUNCTION_NODES)} if tree else {}
+
+
+def _form(node: ast.stmt) -> str:
+    """Its syntax; "" where that is too deep or has too long a number to be written down."""
+    try:
+        return ast.dump(node)
+    except (RecursionError, ValueError):
+        return ""
+
+
+class UnusableTests(Exception):
+    """The tests cannot be run; str() says why, in words that begin with "its …"."""
+
+
+def plan_suite(
+    task: Prompt,
+    tests: str,
+    names: tuple[str, ...],
+    reference: str | None,
+    kind: str | None = None,
+    packages: frozenset[str] = frozenset(),
+) -> Suite:
+    """The suite of a task.
+
+    Args:
+        tests: the task's tests with the calls that they lack (source.assemble); "" for a project.
+        names: entry points.
+        reference: the code of a right answer, where there is one.
+        kind: one of KINDS, or None: found from the tests.
+        packages: modules besides Python's own that the boxes have.
+
+    Raises:
+        Unusable: they do not parse, are of no kind that is known, run nothing, or import what is not there.
+    """
+    if task.tests_kind == "files":
+        return _project(task, packages)
+    tree = parse_python(task.tests)
+    if tree is None or explain_syntax_error(task.tests):
+        raise UnusableTests(f"its tests are not valid Python: {explain_syntax_error(task.tests)}")
+    is_chosen, kind = bool(kind), kind or _kind(tree, task.tests)
+    if kind == PYTEST and not is_chosen and _explain_no_checks(tree, kind) and _checks_at_once(tests):
+        tests += "\n\ndef test_statements():\n    pass\n"  # they run while pytest collects this one
+    elif kind != ASSERTS:
+        tests = task.tests  # these know themselves what they call
+    tree = parse_module(tests)
+    if kind == ASSERTS:
+        _call_async_tests(tree)
+    nodes = list(ast.walk(tree))
+    if idle := _explain_no_checks(tree, kind):
+        raise UnusableTests(f"its tests check nothing: {idle}")
+    _require_packages([nodes], kind, packages)
+    imported = _imported(nodes, packages)
+    modules = tuple(dict.fromkeys(("solution", *imported)))
+    given, asked = _names(task, nodes, tests, names, reference, bool(imported))
+    _require_own_judgement(nodes, {*asked}, modules, task.entry_point)
+    if not imported and not _INDIRECT.search(tests):
+        _require_use(tree, asked, names)
+    common: dict[str, Any] = {"text": tests, "asked": asked, "modules": modules}
+    common["helpers"] = {name: form for name, form in _functions(given).items() if name in _globals(tests)[0]}
+    marks = MarkInserter()
+    if kind == PYTEST:
+        future = [node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"]
+        head = parse_module(f"{given}\n" + f"from solution import {', '.join(asked)}" * bool(asked)).body
+        tree.body = [*future, *head, *(node for node in tree.body if node not in future)]
+        files = {_PYTEST_FILE: _marked_file(tree, _PYTEST_FILE, marks)}
+        common["steady"] = frozenset(marks.steady)
+        if tests != task.tests:
+            common["certain"] = frozenset(marks.certain)
+        return Suite(PYTEST, **common, path=_PYTEST_FILE, targets=(_PYTEST_FILE,), files=files)
+    if kind == UNITTEST:
+        tree.body = [node for node in tree.body if not _calls_main(node)]
+        tree = marks.visit(tree)
+        common["steady"] = frozenset(marks.steady)
+        return Suite(UNITTEST, **common, program=_compiled(tree), given=_compiled(parse_module(given)))
+    tree = marks.visit(tree)
+    return Suite(
+        ASSERTS, **common, program=_compiled(tree), given=_compiled(parse_module(given)), sites=marks.count,
+        steady=frozenset(marks.steady), certain=frozenset(marks.certain),
+    )  # fmt: skip
+
+
+def is_plainly_usable(task: Prompt, kind: str | None) -> bool:
+    """Whether `plan_suite` is sure to accept the tests: bare asserts on a function that only the answer can have.
+
+    Most tests of large files are such, and this costs a fraction of a plan.
+    """
+    first = _FIRST_CALL.match(task.tests)
+    if not first or task.tests_kind != "python" or kind not in (None, ASSERTS) or task.reference:
+        return False
+    name = first[1]
+    is_given = hasattr(builtins, name) or name in _JUDGES or name in _KNOWN or keyword.iskeyword(name)
+    if is_given or task.entry_point not in (None, name) or _NOT_PLAIN.search(task.tests):
+        return False
+    return not assembling.find_given_code(task, ()) and not explain_syntax_error(task.tests)
+
+
+_FIRST_CALL = re.compile(r"assert ([A-Za-z]\w*)\(")
+_NOT_PLAIN = re.compile(r"[\n\r](?!assert |\Z)|;|:=|assert\w|pytest")
+_INDIRECT = re.compile(r"\b(?:solution|eval|exec|globals|importlib|__import__|modules|subprocess|runpy|doctest)\b")
+"""Words in tests that may reach the answer without naming anything of it."""
+
+
+def _require_use(tree: ast.Module, asked: Sequence[str], names: Sequence[str]) -> None:
+    """Raises UnusableTests where every answer would pass, because the tests take nothing from it."""
+    own = [node.name for node in tree.body if isinstance(node, (*FUNCTION_NODES, ast.ClassDef))]
+    own = [name for name in own if not name.lower().startswith(("test", "check"))]
+    if not asked or ({*own} & {*names} and all(hasattr(builtins, name) for name in asked)):
+        why = f"they define {', '.join(own)} themselves and " if own else "they "
+        raise UnusableTests(f"its tests check nothing: {why}never call the answer")
+
+
+def _checks_at_once(tests: str) -> bool:
+    """Whether statements outside of functions check something, or call `check`."""
+    body = parse_module(tests).body
+    nodes = [node for top in body if not isinstance(top, FUNCTION_NODES) for node in ast.walk(top)]
+    return any(is_check(node) or ast.unparse(node).startswith("check(") for node in nodes if isinstance(node, ast.stmt))
+
+
+def _explain_no_checks(tree: ast.Module, kind: str) -> str:
+    """Why a runner of that kind would execute no check at all; "" where it would."""
+    if kind == ASSERTS:
+        idle = (*FUNCTION_NODES, ast.ClassDef, ast.Import, ast.ImportFrom)
+        runs = any(not isinstance(node, idle) and not _is_text(node) for node in tree.body)
+        return "" if runs else "no statement calls the functions that they define"
+    if any(isinstance(node, ast.ClassDef) for node in tree.body):
+        return ""
+    if kind == UNITTEST:
+        return "they have no TestCase class"
+    tests = any(isinstance(node, FUNCTION_NODES) and node.name.startswith("test") for node in ast.walk(tree))
+    return "" if tests else "they have no function whose name begins with test"
+
+
+def _is_text(node: ast.stmt) -> bool:
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+
+
+def _compiled(tree: ast.Module, path: str = _TESTS_FILE) -> bytes:
+    """For the interpreter of the boxes, which is this one's."""
+    return marshal.dumps(compile_python(tree, path)) if tree.body else b""
+
+
+def _marked_file(tree: ast.Module, path: str, marks: MarkInserter) -> str:
+    """A module that does what `tree` does, with marks."""
+    code = base64.b64encode(_compiled(marks.visit(tree), path)).decode()
+    return f"exec(__import__('marshal').loads(__import__('base64').b64decode('{code}')))\n" if code else ""
+
+
+# ---- names -----------------------------------------------------------------------------------------------
+
+
+def _names(
+    task: Prompt, nodes: Sequence[ast.AST], tests: str, names: tuple[str, ...], reference: str | None, imported: bool
+) -> tuple[str, tuple[str, ...]]:
+    """The code that runs before the tests, and the names that the tests take from the answer."""
+    used, bound = _globals(tests)
+    wanted = used - bound
+    right = parse_python(reference or "")
+    defined = (
+        {name for node in right.body if not _is_import(node) for name in assembling.find_bound_names(node)}
+        if right
+        else set()
+    )
+    ours = {name for name in wanted if name in names or (name in defined and hasattr(builtins, name))}
+    wanted = {name for name in wanted if not hasattr(builtins, name)} | ours
+    parts: list[str] = []
+    given: set[str] = set()
+    for node in [
+        *assembling.find_given_code(task, names),
+        *(n for n in (right.body if right else ()) if _is_import(n)),
+    ]:
+        found = assembling.find_bound_names(node) - given - set(names)
+        if found:
+            given |= found
+            text = ast.unparse(node)
+            parts.append(f"try: {text}\nexcept ImportError: pass" if _is_import(node) else text)
+    for name in sorted(_modules_used(nodes) & wanted - given - set(names)):
+        given.add(name)
+        parts.append(f"import {name}")
+    for name in sorted(_JUDGES.keys() & wanted - given - defined - {task.entry_point}):
+        if not re.search(rf"\b(def|class)\s+{name}\b", task.text):
+            given.add(name)
+            parts.append(f"try: {_JUDGES[name]}\nexcept ImportError: pass")
+    if not given & wanted:
+        given, parts = set(), []
+    asked = wanted - given
+    if not asked and not imported:  # an answer that has the name of a builtin
+        asked = {n for n in _called_in_checks(nodes) if n in used - bound}
+    return "\n".join(parts), tuple(sorted(name for name in asked if not name.startswith("__")))
+
+
+_JUDGES = {
+    **{name: f"from math import {name}" for name in ("isclose", "isnan", "isinf", "inf", "nan")},
+    **{name: f"from collections import {name}" for name in ("Counter", "OrderedDict", "defaultdict", "deque")},
+    **{name: f"from pytest import {name}" for name in ("approx", "raises")},
+    **{name: f"import {name}" for name in ("pytest", "numpy", "pandas")},
+    "allclose": "from numpy import allclose",
+    "deepcopy": "from copy import deepcopy",
+    "np": "import numpy as np",
+    "pd": "import pandas as pd",
+}
+"""Helpers for comparisons that tests may use without importing them. An answer's own versions could accept anything."""
+
+
+def _globals(source: str) -> tuple[set[str], set[str]]:
+    """Global names that a module uses, and those that it binds."""
+    used: set[str] = set()
+    top = symtable.symtable(in_hexadecimal(source), _TESTS_FILE, "exec")
+    waiting = [top]
+    while waiting:
+        table = waiting.pop()
+        waiting += table.get_children()
+        for symbol in table.get_symbols():
+            if symbol.is_referenced() and (symbol.is_global() or table is top):
+                used.add(symbol.get_name())
+    return used, {s.get_name() for s in top.get_symbols() if s.is_assigned() or s.is_imported() or s.is_namespace()}
+
+
+def _is_import(node: ast.stmt) -> bool:
+    return isinstance(node, ast.Import | ast.ImportFrom)
+
+
+def _imported(nodes: Iterable[ast.AST], packages: frozenset[str]) -> tuple[str, ...]:
+    """Modules that the tests import and that neither Python nor a package provides: they must be the answer."""
+    found = []
+    for node in nodes:
+        if isinstance(node, ast.Import):
+            found += [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+            found.append(node.module)
+    return tuple(name for name in dict.fromkeys(found) if name.partition(".")[0] not in _KNOWN | packages)
+
+
+def _require_packages(tests: Iterable[Sequence[ast.AST]], kind: str, packages: frozenset[str]) -> None:
+    """Raises Unusable where the tests import a package that their box lacks, outside of a `try`."""
+    has = packages | sys.stdlib_module_names | ({"pytest"} if kind == PYTEST else set())
+    for nodes in tests:
+        tried = {id(node) for one in nodes if isinstance(one, ast.Try) for node in ast.walk(one)}
+        wanted = {root for node in nodes if id(node) not in tried for root in _roots(node)}
+        if lacking := sorted(wanted & _KNOWN - has):
+            remedy = "choose verifier pytest" if lacking == ["pytest"] else "name it in verifier.python_packages"
+            raise UnusableTests(f"its tests import {', '.join(lacking)}, which their box lacks: {remedy}")
+
+
+_KNOWN = {
+    *sys.stdlib_module_names, "pytest", "numpy", "pandas", "scipy", "sklearn", "matplotlib", "requests", "torch",
+    "hypothesis", "parameterized", "ddt", "mock", "nose", "freezegun", "assertpy", "hamcrest", "sure", "expects",
+    "sympy", "networkx", "yaml", "dateutil", "pytz", "attr", "attrs", "pydantic", "tensorflow", "jax", "responses",
+    "faker", "pytest_mock", "pytest_asyncio", "timeout_decorator", "testfixtures", "deepdiff", "snapshottest",
+}  # fmt: skip
+"""An answer that gives `hypothesis` or `assertpy` would say itself what is checked."""
+
+
+def _require_own_judgement(
+    nodes: Sequence[ast.AST], theirs: set[str], modules: tuple[str, ...], entry_point: str | None
+) -> None:
+    """Raises Unusable where what the answer gives (`theirs`, and imports) decides whether a check is run."""
+    for node in nodes:
+        if isinstance(node, ast.ImportFrom) and node.module in modules:
+            theirs |= assembling.find_bound_names(node)
+        elif isinstance(node, ast.Import):
+            theirs |= {a.asname or a.name.partition(".")[0] for a in node.names if a.name in modules}
+    judges = {name for name in theirs if name.startswith("assert") and name != entry_point}
+    for node in nodes:
+        if isinstance(node, (*FUNCTION_NODES, ast.ClassDef)) and node.name.lower().startswith("test"):
+            for decorator in node.decorator_list:
+                judges |= theirs & {part.id for part in ast.walk(decorator) if isinstance(part, ast.Name)}
+    if judges:
+        raise UnusableTests(
+            f"its tests take {', '.join(sorted(judges))} from the answer, which could then skip the checks; define it "
+            "in the tests"
+        )
+
+
+def _modules_used(nodes: Iterable[ast.AST]) -> set[str]:
+    """Modules of Python that tests use (`sys.maxsize`) without importing them."""
+    dotted = [node.value for node in nodes if isinstance(node, ast.Attribute)]
+    return {base.id for base in dotted if isinstance(base, ast.Name)} & sys.stdlib_module_names
+
+
+def _called_in_checks(nodes: Iterable[ast.AST]) -> Iterator[str]:
+    for node in nodes:
+        if isinstance(node, ast.Assert):
+            for call in ast.walk(node):
+                if isinstance(call, ast.Call) and isinstance(call.func, ast.Name):
+                    yield call.func.id
+                    break
+
+
+# ---- kinds -----------------------------------------------------------------------------------------------
+
+
+def _kind(tree: ast.Module, text: str) -> str:
+    classes = [node for node in tree.body if isinstance(node, ast.ClassDef)]
+    if "pytest" in text and any("pytest" in (*_roots(node), getattr(node, "id", "")) for node in ast.walk(tree)):
+        return PYTEST
+    if any("TestCase" in ast.unparse(base) for node in classes for base in node.bases):
+        return UNITTEST
+    functions = [node for node in tree.body if isinstance(node, FUNCTION_NODES) and node.name.startswith("test")]
+    if not functions and not classes:
+        return ASSERTS
+    called = {n.func.id for n in ast.walk(tree) if isinstance(n, ast.Call) and isinstance(n.func, ast.Name)}
+    if any(node.args.args and node.name not in called for node in functions):
+        return PYTEST  # fixtures
+    if any(node.name.startswith("Test") for node in classes) and not called & {node.name for node in classes}:
+        return PYTEST
+    return ASSERTS
+
+
+def _roots(node: ast.AST) -> list[str]:
+    if isinstance(node, ast.Import):
+        return [alias.name.partition(".")[0] for alias in node.names]
+    return [node.module.partition(".")[0]] if isinstance(node, ast.ImportFrom) and node.module else []
+
+
+def _calls_main(node: ast.stmt) -> bool:
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Call) and (
+        ast.unparse(node.value.func) in ("unittest.main", "main")
+    )  # fmt: skip
+
+
+def _call_async_tests(tree: ast.Module) -> None:
+    waiting = [node for node in tree.body if isinstance(node, ast.AsyncFunctionDef) and node.name.startswith("test")]
+    if not waiting:
+        return
+    called = {n.func.id for n in ast.walk(tree) if isinstance(n, ast.Call) and isinstance(n.func, ast.Name)}
+    for node in waiting:
+        if node.name not in called:
+            tree.body += parse_module(f"import asyncio\nasyncio.run({node.name}())").body
+
+
+# ---- projects --------------------------------------------------------------------------------------------
+
+
+def _project(task: Prompt, packages: frozenset[str]) -> Suite:
+    path = task.code_path or ""
+    if not path.endswith(".py"):
+        raise UnusableTests(f"its code_path is {path!r}, which is not a Python file")
+    words = shlex.split(task.cmd or "", comments=True)
+    modules = tuple(name for name in _module_names(path) if not _is_package(name, path, task.files))
+    tests = {name: text for name, text in task.files.items() if name != path}
+    beside = {name: text for name, text in tests.items() if not _is_test(name, text)}
+    marks, marked = MarkInserter(), {}
+    for name, text in tests.items():
+        tree = parse_python(text) if name.endswith(".py") and name not in beside else None
+        if tree and any(isinstance(node, ast.stmt) and is_check(node) for node in ast.walk(tree)):
+            marked[name] = _marked_file(parse_module(text), name, marks)
+    starred = [
+        text for text in tests.values() if parse_python(text) and re.search(r"^\s*from .+ import \*", text, re.M)
+    ]
+    asked = {name for text in starred for used, bound in [_globals(text)] for name in used - bound - {*dir(builtins)}}
+    common: dict[str, Any] = {"modules": modules, "code_path": path, "files": {**tests, **marked}, "beside": beside}
+    common["steady"] = frozenset(marks.steady)
+    common["asked"] = tuple(sorted(name for name in asked if not name.startswith("__")))
+    python = bool(words) and words[0].startswith("python") and words[1:2] == ["-m"]
+    runner, rest = (words[2] if python else words[0], words[3:] if python else words[1:]) if words else ("", [])
+    named = [word for word in rest if not word.startswith("-")]
+    trees = [tree for name, text in tests.items() if name not in beside and (tree := parse_python(text))]
+    _require_packages(
+        [list(ast.walk(tree)) for tree in trees], PYTEST if runner in ("pytest", "py.test") else UNITTEST, packages
+    )
+    if runner == "unittest":
+        if named[:1] == ["discover"] or not named:
+            return Suite(UNITTEST, **common, discover=named[1] if len(named) > 1 else ".")
+        targets = [word.removesuffix(".py").replace("/", ".") if word.endswith(".py") else word for word in named]
+        return Suite(UNITTEST, **common, targets=tuple(targets))
+    if runner in ("pytest", "py.test"):
+        return Suite(PYTEST, **common, targets=tuple(named or ["."]))
+    raise UnusableTests(f"its cmd is {task.cmd!r}; expected python -m unittest or pytest, with modules or paths")
+
+
+def _module_names(path: str) -> tuple[str, ...]:
+    """`src/pkg/mod.py` as tests may import it: pkg.mod, mod, src.pkg.mod."""
+    parts = [part for part in PurePosixPath(path).with_suffix("").parts if part != "."]
+    parts = parts[:-1] if parts[-1] == "__init__" and len(parts) > 1 else parts
+    names = [".".join(parts[at:]) for at in range(len(parts))]
+    return (*names[-1:], *names[:-1])
+
+
+def _is_package(name: str, path: str, files: Mapping[str, str]) -> bool:
+    """Whether a short name of the module at `path` is that of a package: `slugify/slugify.py` is not `slugify`."""
+    its_file = f"/{name.replace('.', '/')}/__init__.py"
+    return f"/{path}" != its_file and any(f"/{file}".endswith(its_file) for file in files if file != path)
+
+
+def _is_test(name: str, text: str) -> bool:
+    path = PurePosixPath(name)
+    tree = parse_python(text) if path.suffix == ".py" else None
+    roots = {root for node in ast.walk(tree) for root in _roots(node)} if tree else set()
+    return (
+        path.name.startswith(("test_", "conftest"))
+        or path.stem.endswith(("_test", "_tests"))
+        or bool({"tests", "test"} & set(path.parts[:-1]))
+        or any(part.startswith(".") for part in path.parts)
+        or "expected" in path.name
+        or bool(roots & {"unittest", "pytest"})
+    )

@@ -1,0 +1,220 @@
+"""The Python of a project: which one, what the sandbox must see of it, and which copies of the project it must not."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from posixpath import basename, dirname, normpath, relpath
+
+from haloforge.judge.errors import BadInput
+from haloforge.judge.languages.python.project.command import choose_command
+from haloforge.judge.verifiers.elsewhere import find_python_tool, is_visible
+from haloforge.judge.verifiers.projects import layout
+from haloforge.judge.verifiers.projects.files import list_ignored
+from haloforge.judge.verifiers.projects.keeper import HOME
+from haloforge.judge.verifiers.projects.request import Request
+from haloforge.judge.verifiers.projects.stored import Environment
+from haloforge.judge.verifiers.projects.workspace import PROJECT
+
+_PARTS_OF_PREFIX, _PARTS_OF_CONDA = ("bin", "lib", "lib64", "include", "pyvenv.cfg"), ("share", "ssl")
+"""No more is shown: a conda installation also holds other environments, and ~/.local holds anything."""
+_SITES = ("lib*/python3*/*-packages", "lib*/pypy3*/site-packages")
+_GENERATED_NAME = re.compile(r"_*version_*\.py|.*_pb2(?:_grpc)?\.py|.*(?:parse|lex)tab\.py|.*\.so(?:\.[\d.]+)?")
+_GENERATED_WORDS = re.compile(rb"(?im)^\W*(?:\w+ ){0,4}(?:auto-?)?generated (?:by|from|with|code)\b(?!.*startproject)")
+_SETTINGS = re.compile(r"(?i)setting|secret|credential|conf|local|key|token|passw")
+
+
+@dataclass(frozen=True)
+class Interpreter:
+    path: Path
+    prefixes: list[Path]
+    """Its environment, and the installations that this was made of."""
+    is_ours: bool
+    """No other was found."""
+
+    @property
+    def sites(self) -> list[Path]:
+        """The folders whose packages it imports."""
+        config = self.prefixes[0] / "pyvenv.cfg"
+        if config.exists() and not re.search(
+            r"(?i)system-site-packages\s*=\s*true", config.read_text(errors="replace")
+        ):
+            return _list_sites(self.prefixes[:1])
+        return _list_sites([*self.prefixes, *([Path("/usr/local")] if Path("/usr") in self.prefixes else [])])
+
+    def has(self, package: str) -> bool:
+        name = re.sub(r"[-_.]+", "[-_.]", re.escape(package).replace("\\", ""))
+        wanted = re.compile(rf"{name}(?:\.py|-.*\.(?:dist|egg)-info|\..*\.so)?", re.I)
+        return any(wanted.fullmatch(entry) for site in self.sites for entry in os.listdir(site))
+
+
+def find_interpreter(request: Request, folder: str) -> Interpreter:
+    """The named one, else the project's, else the active one, else haloforge's own. Raises BadInput."""
+    named = request.options.python
+    if named:
+        path = Path(shutil.which(named) or named).expanduser().absolute()
+        path = path / "bin" / "python" if path.is_dir() else path
+    else:
+        found = (one / "bin" / "python" for one in _list_environments(request.root / folder, request.root))
+        path = next(found, Path(sys.executable))
+    if not os.access(path, os.X_OK):
+        raise BadInput(f"{path} is no Python that can be run; make the environment again, or name another by --python")
+    tool = find_python_tool(str(path))
+    path = Path(tool.path) if tool else path
+    prefixes = [path.parent.parent, *map(Path, tool.folders if tool else ()), path.resolve().parent.parent]
+    if (config := prefixes[0] / "pyvenv.cfg").exists():
+        prefixes += [
+            Path(home).parent for home in re.findall(r"(?m)^home\s*=\s*(/.*)$", config.read_text(errors="replace"))
+        ]
+    prefixes = [one for one in dict.fromkeys(prefixes) if one != Path("/") and not Path.home().is_relative_to(one)]
+    if not prefixes or not _list_sites(prefixes):
+        raise BadInput(f"{path} belongs to no environment of Python 3; name one by --python")
+    return Interpreter(path, prefixes, not named and prefixes[0].resolve() == Path(sys.prefix).resolve())
+
+
+def _list_environments(folder: Path, root: Path) -> Iterator[Path]:
+    """Upwards to the top of the repository, as a workspace has one environment for all its members."""
+    top = next((above for above in (root, *root.parents) if (above / ".git").exists()), root)
+    for here in (folder, *folder.parents):
+        if here.is_relative_to(root) or (here.is_relative_to(top) and (here / "pyproject.toml").exists()):
+            for one in (here / ".venv", here / "venv", here / ".pixi/envs/default", *sorted(here.iterdir())):
+                if os.path.exists(one / "pyvenv.cfg") or os.path.exists(one / "conda-meta"):
+                    yield one
+    yield from (Path(os.environ[name]) for name in ("VIRTUAL_ENV", "CONDA_PREFIX") if os.environ.get(name))
+
+
+def _list_sites(prefixes: list[Path]) -> list[Path]:
+    return [site for prefix in prefixes for pattern in _SITES for site in sorted(prefix.glob(pattern))]
+
+
+def find_environment(request: Request, folder: str) -> Environment:
+    """Raises BadInput."""
+    python = find_interpreter(request, folder)
+    if lacking := [
+        name for name in request.options.packages if not python.has(name) and name not in sys.stdlib_module_names
+    ]:
+        raise BadInput(
+            f"--packages names {lacking[0]}, which {python.path} lacks; install it there, or choose another by --python"
+        )
+    editable = [path for site in python.sites for path in _list_editable_roots(site)]
+    editable = [path for path in editable if not any(path.is_relative_to(prefix / "lib") for prefix in python.prefixes)]
+    roots = _list_import_roots(request, folder, editable)
+    modules = dict(module for root in reversed(roots) for module in _list_modules(request.files.copied, root))
+    siblings = [
+        package.parent
+        for path in editable
+        if not path.is_relative_to(request.root) or path.is_relative_to(python.prefixes[0])
+        for package in sorted(path.glob("*/__init__.py"))
+        if package.parent.name not in (*modules, "tests") and package.parent != request.root
+    ]
+    parts = [prefix / name for prefix in python.prefixes for name in _PARTS_OF_PREFIX]
+    parts += [one / name for one in python.prefixes if (one / "conda-meta").exists() for name in _PARTS_OF_CONDA]
+    shown = [str(path) for path in (*parts, *siblings) if path.exists() and not is_visible(str(path))]
+    everywhere = _list_sites([*python.prefixes, Path(sys.base_prefix), Path("/usr"), Path("/usr/local")])
+    copies = [copy for site in dict.fromkeys(everywhere) for name in modules for copy in _list_copies(site, name)]
+    private = [one / name for one in siblings for name in list_ignored(one) if not is_built(one / name)]
+    hidden = {name for path in (*copies, *private) for name in (str(path), str(path.resolve()))}
+    paths = [normpath(f"{HOME}/{PROJECT}/{root}") for root in roots]
+    command, variables = choose_command(request, folder, python.path, python.has)
+    variables |= {"PATH": f"{python.path.parent}:/usr/local/bin:/usr/bin:/bin", **request.variables}
+    variables["PYTHONPATH"] = ":".join(filter(None, [*paths, variables.get("PYTHONPATH")]))
+    links = {}
+    if request.options.test_command and python.prefixes[0].parent.is_relative_to(request.root):
+        links[f"{PROJECT}/{python.prefixes[0].relative_to(request.root)}"] = str(python.prefixes[0])  # .venv/bin/pytest
+    built = dict(_list_built_files(request, python, modules))
+    return Environment(command, variables, shown, sorted([*hidden, *request.hide_project(shown)]), built, links)
+
+
+def _list_editable_roots(site: Path) -> Iterator[Path]:
+    """Folders that editable installs put on the path."""
+    for file in sorted(site.glob("*.pth")):
+        lines = file.read_text(errors="replace").splitlines()
+        yield from (Path(line).resolve() for line in lines if line.startswith("/") and os.path.isdir(line))
+    for file in sorted(site.glob("__editable__*finder.py")):
+        mapping = "".join(re.findall(r"(?m)^MAPPING\b.*", file.read_text(errors="replace")))
+        yield from (Path(path).resolve().parent for path in re.findall(r"'\w+': '(/[^']+)'", mapping))
+
+
+def _list_import_roots(request: Request, folder: str, editable: list[Path]) -> list[str]:
+    """Folders of the project from which its modules are imported; the part's own come first."""
+    names = set(request.files.copied)
+    projects = sorted(dirname(name) for name in names if layout.MANIFESTS.get(basename(name)) == "python")
+    projects = [one for one in projects if layout.is_source(f"{one}/a.py", "python")]
+    roots = [relpath(path, request.root) for path in editable if path.is_relative_to(request.root)]
+    for project in (folder, *projects):
+        roots += [normpath(f"./{project}/{inner}") for inner in ("src", "lib", "python", ".")]
+    usable = [root for root in dict.fromkeys(roots) if any(_list_modules(names, root))]
+    usable = [root for root in usable if root == folder or f"{root}/__init__.py" not in names]
+    return sorted(usable, key=lambda root: not layout.is_inside(f"{root}/", folder))
+
+
+def _list_modules(names: list[str] | set[str], root: str) -> Iterator[tuple[str, str]]:
+    """The outermost packages and modules in a folder: their path from there, and in the project."""
+    start = 0 if root == "." else len(root) + 1
+    inner = {name[start:] for name in names if name.endswith(".py") and layout.is_inside(name, root)}
+    for name in sorted(inner):
+        if re.fullmatch(r"(?:\w+/){0,3}\w+\.py", name) and layout.is_source(name, "python"):
+            steps = name.split("/")
+            packages = ("/".join(steps[:n]) for n in range(1, len(steps)))
+            top = next((package for package in packages if f"{package}/__init__.py" in inner), name)
+            yield top, normpath(f"{root}/{top}")
+
+
+def _list_copies(site: Path, name: str) -> Iterator[Path]:
+    """Of one of the project's modules: installed, or carried along by another package."""
+    for folder in (site, *_list_vendor_folders(site)):
+        if (copy := folder / name).exists():
+            yield copy
+            yield from copy.parent.glob(f"__pycache__/{copy.stem}.*.pyc")
+
+
+@cache
+def _list_vendor_folders(site: Path) -> list[Path]:
+    return [folder for name in ("_vendor", "vendor", "vendored") for folder in site.glob(f"*/{name}")]
+
+
+def _list_built_files(request: Request, python: Interpreter, modules: dict[str, str]) -> Iterator[tuple[str, str]]:
+    """Extensions and generated modules that the project's packages lack: from an installed copy, or ignored ones."""
+    known = set(request.files.copied)
+    places = [(site / name, path) for site in python.sites for name, path in modules.items()]
+    for source, path in (*places, *((request.root / path, path) for path in modules.values())):
+        for file in sorted(source.rglob("*")) if source.is_dir() and not source.is_symlink() else ():
+            name = f"{path}/{file.relative_to(source)}"
+            if name not in known and not file.is_symlink() and is_built(file):
+                yield name, str(file)
+    for name in request.files.ignored:
+        file = request.root / name
+        if dirname(name) in {dirname(path) for path in modules.values()} and not file.is_symlink() and is_built(file):
+            yield name, str(file)
+
+
+def is_built(file: Path) -> bool:
+    """Whether a file is an extension or a generated module. Other ignored modules may hold secrets."""
+    if not file.is_file():
+        return False
+    if _GENERATED_NAME.fullmatch(file.name):
+        return True
+    return (
+        file.suffix == ".py"
+        and not _SETTINGS.search(file.name)
+        and bool(_GENERATED_WORDS.search(file.read_bytes()[:600]))
+    )
+
+
+def list_doctest_modules(request: Request, folder: str, environment: Environment) -> Iterator[str]:
+    """The names of the part's modules that have examples."""
+    roots = [
+        relpath(path, f"{HOME}/{PROJECT}") for path in environment.variables["PYTHONPATH"].split(":") if HOME in path
+    ]
+    for name in request.files.copied:
+        root = max((root for root in roots if layout.is_inside(name, root)), key=len, default="")
+        module = relpath(name, root).removesuffix(".py").removesuffix("/__init__").replace("/", ".") if root else "-"
+        is_own = layout.is_inside(name, folder) and layout.is_source(relpath(name, folder), "python")
+        if is_own and re.fullmatch(r"[\w.]+(?<!__main__)", module) and b">>> " in (request.root / name).read_bytes():
+            yield module

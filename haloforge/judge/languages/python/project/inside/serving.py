@@ -1,0 +1,227 @@
+"""The test server: a process that has imported the project and its tests, and forks itself for each job.
+
+It runs no test and reads no answer itself, so no job finds a trace of an earlier one. keeper.py is the other end.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import importlib
+import json
+import linecache
+import os
+import random
+import re
+import sys
+import traceback
+from time import perf_counter
+from types import TracebackType
+from typing import Any, Callable, Iterator, NamedTuple, NoReturn, Sequence
+
+from haloforge.judge.languages.python.project.inside.swapping import Functions, find_functions, swap_code
+from haloforge.judge.languages.python.project.inside.tracing import Lines, Tracer, merge_lines
+
+VARIABLE = "HALOFORGE_INSIDE"
+HOME = os.environ[VARIABLE]
+with open(f"{HOME}/inside/settings.json", encoding="utf-8") as _file:
+    SETTINGS = json.load(_file)
+TRACER = Tracer(f"{HOME}/{SETTINGS['project']}")
+PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
+MOST_MESSAGE_CHARACTERS = 400
+_PR_SET_DUMPABLE = 4
+_exit, _write, _dumps = os._exit, os.write, json.dumps  # tests may replace the public names
+_events = -1
+_replaced: list[tuple[Any, str, Any]] = []
+
+
+class Job:
+    """Tests to run in this fork. A runner calls `begin` and `end` for each."""
+
+    def __init__(self, wanted: dict[str, Any], guarded: Sequence[Any]) -> None:
+        self._records, self._stops = wanted["records"], wanted["stops"]
+        self._guarded = [(owner, dict(vars(owner))) for owner in guarded]
+        self._shared: dict[Any, Lines] = {}
+        self._own: Lines = {}
+        self._began = perf_counter()
+
+    def begin(self) -> None:
+        random.seed(0)
+        if self._records:
+            TRACER.start()
+
+    def share(self, key: Any) -> None:
+        """What has just run was set up for all tests with this key."""
+        merge_lines(self._shared.setdefault(key, {}), TRACER.take())
+
+    @contextlib.contextmanager
+    def sharing(self, key: Any) -> Iterator[None]:
+        """The same for what runs in the block."""
+        merge_lines(self._own, TRACER.take())
+        yield
+        self.share(key)
+
+    def end(self, test: str, outcome: str, message: str, keys: Sequence[Any] = ()) -> None:
+        lines, self._own = merge_lines(self._own, TRACER.take()), {}
+        for key in keys if self._records else ():
+            merge_lines(lines, self._shared.get(key, {}))
+        changed = self._find_change()
+        if changed:
+            outcome, message = FAILED, f"{changed} of the test framework was replaced"
+        emit(test=test, outcome=outcome, message=message, seconds=perf_counter() - self._began, lines=lines)
+        self._began = perf_counter()
+        if changed or (self._stops and outcome != PASSED):
+            _exit(0)
+
+    def _find_change(self) -> str:
+        for owner, before in self._guarded:
+            now = vars(owner)
+            for name in before if now != before else ():
+                if now.get(name) is not before[name] and hasattr(type(before[name]), "__get__"):
+                    return name
+        return ""
+
+
+class Runner(NamedTuple):
+    tests: dict[str, Any]
+    """By their ids."""
+    run: Callable[[dict[str, Any], Job], None]
+    guarded: Sequence[Any]
+    """Classes and modules of the test framework, whose functions no test may leave replaced."""
+
+
+def emit(**event: Any) -> None:
+    global _events
+    if _events < 0:
+        _events = os.open(f"{HOME}/.events", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+    _write(_events, _dumps(event, default=list).encode() + b"\n")
+
+
+def describe_error(error: BaseException, frames: TracebackType | None) -> str:
+    """The line of the test that failed, and the error, without what differs from run to run."""
+    words = "".join(traceback.format_exception_only(type(error), error)).strip()
+    words = re.sub(r"\b0x[0-9a-f]{6,}\b", "0x...", words.replace(f"{HOME}/{SETTINGS['project']}/", ""))
+    own = [frame for frame in traceback.extract_tb(frames) if TRACER.locate(frame.filename)]
+    line = own[0].line if own else ""
+    return f"{line}\n{words}"[:MOST_MESSAGE_CHARACTERS].strip()
+
+
+def replace_until_serving(owner: Any, name: str, value: Any) -> None:
+    _replaced.append((owner, name, getattr(owner, name)))
+    setattr(owner, name, value)
+
+
+def list_project_modules() -> dict[str, str]:
+    """Name → file, of the imported modules that lie in the project."""
+    files = {name: _find_file(module) for name, module in list(sys.modules.items())}
+    return {name: TRACER.locate(file) for name, file in files.items() if file and TRACER.locate(file)}
+
+
+def _find_file(module: Any) -> str:
+    try:
+        return str(object.__getattribute__(module, "__dict__").get("__file__") or "")  # a lazy one stays unloaded
+    except AttributeError:
+        return ""
+
+
+def serve(own: Runner, doctests: Runner, errors: dict[str, str]) -> NoReturn:
+    """Args: doctests: those that the owner's command does not run. errors: of files that cannot be collected."""
+    for owner, name, value in _replaced:
+        setattr(owner, name, value)
+    for variable in (VARIABLE, "PYTEST_PLUGINS"):
+        os.environ.pop(variable, None)
+    control, status = os.open(f"{HOME}/.control", os.O_RDONLY), os.open(f"{HOME}/.status", os.O_WRONLY)
+    emit(tests=list(own.tests), doctests=list(doctests.tests), errors=errors)
+    functions = _settle(SETTINGS["preload"])
+    for stream in (sys.__stdout__, sys.__stderr__):
+        if stream is not None and not stream.closed:
+            stream.flush()
+            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
+    folder = os.getcwd()
+    set_dumpable = _find_dumpable_switch()
+    set_dumpable(0)
+    _write(status, b"ready\n")
+    while True:
+        order = os.read(control, 1)
+        if order == b"s":
+            _write(status, b"%d\n" % os.getpid())
+            functions = _settle(_take_job()["preload"])
+            _write(status, b"0 0\n")
+            continue
+        pid = os.fork() if order else _exit(0)
+        if not pid:
+            try:
+                os.close(control)
+                os.close(status)
+                set_dumpable(1)
+                os.chdir(folder)  # an earlier job may have removed it, and it was made again
+                _do_job((own, doctests), functions)
+            finally:
+                _exit(0)
+        _write(status, b"%d\n" % pid)
+        _, ended, used = os.wait4(pid, 0)
+        _write(status, b"%d %f\n" % (ended, used.ru_utime + used.ru_stime))
+
+
+def _settle(preload: Sequence[str]) -> Functions:
+    """Import what tests would import in each fork anew, and report what has run in this process."""
+    global _events
+    if SETTINGS["records"]:
+        TRACER.start(exact=True)
+    for name in preload:
+        with contextlib.suppress(BaseException):  # then the test that wants it meets the error
+            importlib.import_module(name)
+    TRACER.stop()
+    linecache.clearcache()
+    gc.unfreeze()
+    gc.collect()
+    functions = find_functions(TRACER.locate)
+    emit(lines=TRACER.take(), functions=list(functions), modules=list_project_modules())
+    os.close(_events)
+    _events = -1
+    gc.freeze()  # a collection in a fork would copy every page
+    return functions
+
+
+def _take_job() -> dict[str, Any]:
+    with open(f"{HOME}/.job", encoding="utf-8") as file:
+        os.unlink(file.name)
+        return dict(json.load(file))
+
+
+def _do_job(runners: Sequence[Runner], functions: Functions) -> None:
+    wanted, known = _take_job(), set(sys.modules)
+    if wanted["function"]:
+        try:
+            swap_code(functions, **wanted["function"])
+        except (SyntaxError, ValueError, RecursionError, MemoryError) as e:
+            emit(syntax_error=f"{type(e).__name__}: {getattr(e, 'msg', e)}")
+            return
+    job = Job(wanted, [owner for runner in runners for owner in runner.guarded])
+    for runner in runners:
+        tests = {name: runner.tests[name] for name in wanted["tests"] if name in runner.tests}
+        if tests:
+            runner.run(tests, job)
+    TRACER.stop()
+    if wanted["records"]:
+        imported = [name for name, module in list(sys.modules.items()) if name not in known and _find_file(module)]
+        emit(imported=imported, modules=list_project_modules())
+    emit(nonce=wanted["nonce"])
+
+
+def _find_dumpable_switch() -> Callable[[int], Any]:
+    """Other processes of its user cannot write to the memory of a process that is not dumpable."""
+    try:
+        import ctypes
+    except ImportError:  # a Python that was built without it
+        return lambda _: None
+    prctl = ctypes.CDLL(None).prctl
+    return lambda value: prctl(_PR_SET_DUMPABLE, value, 0, 0, 0)
+
+
+def number_repeats(named: Sequence[tuple[str, Any]]) -> dict[str, Any]:
+    """Tests by their ids, of which no two are the same."""
+    tests: dict[str, Any] = {}
+    for name, test in named:
+        tests[f"{name} ({len(tests)})" if name in tests else name] = test
+    return tests

@@ -1,0 +1,104 @@
+"""A plugin of the project's own pytest. Its config, conftest files and other plugins stay as they are."""
+
+from __future__ import annotations
+
+import sys
+import unittest
+from typing import Any, Iterator, NoReturn
+
+import pytest
+
+from haloforge.judge.languages.python.project.inside import serving, with_unittest
+from haloforge.judge.languages.python.project.inside.serving import FAILED, PASSED, SKIPPED, Job, Runner
+
+_FLAGS = ("--capture=sys", "--tb=native", "--color=no", "--maxfail=0", "--continue-on-collection-errors")
+_FLAGS_BY_OPTION = {
+    "numprocesses": "-n0",
+    "no_cov": "--no-cov",
+    "benchmark_disable": "--benchmark-disable",
+    "hypothesis_seed": "--hypothesis-seed=0",
+    "randomly_seed": "--randomly-seed=0",
+}
+"""For plugins that would start processes, trace, repeat or draw lots."""
+_errors: dict[str, str] = {}
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_load_initial_conftests(early_config: Any, args: list[str]) -> Iterator[None]:
+    options = early_config.known_args_namespace
+    args += [*_FLAGS, *(flag for option, flag in _FLAGS_BY_OPTION.items() if hasattr(options, option))]
+    options.cov_source, options.capture = [], "sys"  # read before the flags are
+    yield
+
+
+def pytest_configure(config: Any) -> None:
+    config.addinivalue_line("python_files", "tests.py")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_make_collect_report(collector: Any) -> Iterator[None]:
+    """A file that hangs or exits when it is imported costs no other."""
+    if isinstance(collector, pytest.Module):
+        collect = collector.collect
+
+        def collect_guarded() -> list[Any]:
+            if collector.nodeid in serving.SETTINGS["broken"]:
+                return []
+            try:
+                with with_unittest.limiting_import():
+                    return list(collect())
+            except SystemExit as e:
+                raise RuntimeError("it exits when it is imported") from e
+
+        collector.collect = collect_guarded  # type: ignore[method-assign]
+    yield
+
+
+def pytest_collectreport(report: Any) -> None:
+    if report.failed:
+        _errors[report.nodeid] = str(report.longrepr).strip().rpartition("\n")[2].lstrip("E ")
+
+
+class _Listener:
+    """Knows what became of the test that runs."""
+
+    def __init__(self, job: Job) -> None:
+        self._job = job
+        self.outcomes: set[str] = set()
+        self.message = ""
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_fixture_setup(self, fixturedef: Any) -> Iterator[None]:
+        if fixturedef.scope == "function":
+            yield
+        else:
+            with self._job.sharing(fixturedef.argname):
+                yield
+
+    def pytest_runtest_logreport(self, report: Any) -> None:
+        if report.when == "call" or not report.passed:
+            self.outcomes.add(SKIPPED if hasattr(report, "wasxfail") else report.outcome)
+
+    def pytest_exception_interact(self, call: Any) -> None:
+        self.message = self.message or serving.describe_error(call.excinfo.value, call.excinfo.tb)
+
+
+def _run_items(tests: dict[str, Any], job: Job) -> None:
+    listener, items = _Listener(job), list(tests.values())
+    items[0].config.pluginmanager.register(listener)
+    for name, item, following in zip(tests, items, [*items[1:], None]):
+        listener.outcomes, listener.message = set(), ""
+        job.begin()
+        item.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
+        outcome = next((one for one in (FAILED, SKIPPED, PASSED) if one in listener.outcomes), FAILED)
+        job.end(name, outcome, listener.message, getattr(item, "fixturenames", ()))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtestloop(session: Any) -> NoReturn:
+    session.config.pluginmanager.unregister(sys.modules[__name__])
+    tests = serving.number_repeats([(item.nodeid, item) for item in session.items])
+    doctests = with_unittest.collect_doctests({item.name for item in session.items})
+    guarded = [unittest.TestCase, pytest.Function, pytest.Item]
+    guarded += [getattr(pytest, name) for name in ("CallInfo", "TestReport") if hasattr(pytest, name)]
+    serving.serve(Runner(tests, _run_items, guarded), doctests, _errors)

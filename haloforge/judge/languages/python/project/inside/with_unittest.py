@@ -1,0 +1,132 @@
+"""Runs the tests of unittest, and so Django's, and doctests. As a program, it collects the given test files."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import signal
+import sys
+import unittest
+from typing import Any, Container, Iterator, NoReturn
+
+from haloforge.judge.languages.python.project.inside import serving
+from haloforge.judge.languages.python.project.inside.serving import FAILED, PASSED, SKIPPED, Job, Runner
+
+
+class _Result(unittest.TestResult):
+    def __init__(self, tests: dict[str, Any], job: Job) -> None:
+        super().__init__()
+        self._waiting, self._job = list(tests.items())[::-1], job
+        self._outcome, self._message = FAILED, ""
+
+    def startTest(self, test: Any) -> None:
+        self.end_up_to(test)
+        self._job.share(type(test))
+        self._job.begin()
+        self._outcome, self._message = "", ""
+
+    def end_up_to(self, test: Any) -> None:
+        """Tests that never began: the set-up of their class or module failed."""
+        while self._waiting and self._waiting[-1][1] is not test:
+            self._job.end(self._waiting.pop()[0], self._outcome if self._outcome == SKIPPED else FAILED, self._message)
+
+    def stopTest(self, test: Any) -> None:
+        self._job.end(self._waiting.pop()[0], self._outcome or SKIPPED, self._message, [type(test)])
+
+    def addSuccess(self, test: Any) -> None:
+        self._outcome = self._outcome or PASSED
+
+    def addSkip(self, test: Any, reason: str) -> None:
+        self._outcome, self._message = SKIPPED, reason
+
+    def addError(self, test: Any, err: Any) -> None:
+        if self._outcome != FAILED or not self._message:
+            self._outcome, self._message = FAILED, serving.describe_error(err[1], err[2])
+            if "Failed example:" in str(err[1]):  # a doctest's report begins with its place
+                self._message = str(err[1]).partition("Failed example:")[2].strip()[: serving.MOST_MESSAGE_CHARACTERS]
+
+    addFailure = addError
+
+    def addSubTest(self, test: Any, subtest: Any, err: Any) -> None:
+        if err is not None:
+            self.addError(test, err)
+
+
+def _run_cases(tests: dict[str, Any], job: Job) -> None:
+    result = _Result(tests, job)
+    job.begin()
+    unittest.TestSuite(tests.values()).run(result)
+    result.end_up_to(None)
+
+
+def _flatten(suite: Any) -> Iterator[Any]:
+    for one in suite:
+        yield from _flatten(one) if isinstance(one, unittest.BaseTestSuite) else [one]
+
+
+@contextlib.contextmanager
+def limiting_import() -> Iterator[None]:
+    """A file that hangs when it is imported raises TimeoutError."""
+
+    def stop(*_: object) -> None:
+        raise TimeoutError("it hangs when it is imported")
+
+    before = signal.signal(signal.SIGALRM, stop)
+    signal.setitimer(signal.ITIMER_REAL, serving.SETTINGS["import_s"])
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)
+
+
+def collect_doctests(known: Container[str]) -> Runner:
+    """The examples in the project's docstrings. Args: known: names of those that the owner's suite has."""
+    if not serving.SETTINGS["doctests"]:
+        return Runner({}, _run_cases, ())
+    import doctest
+
+    cases: list[Any] = []
+    flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
+    for name in serving.SETTINGS["doctests"]:
+        with contextlib.suppress(BaseException), limiting_import():  # the owner does not count on them
+            cases += doctest.DocTestSuite(importlib.import_module(name), optionflags=flags)
+    tests = serving.number_repeats([(f"doctest {case.id()}", case) for case in cases if case.id() not in known])
+    return Runner(tests, _run_cases, (doctest.OutputChecker, doctest.DocTestRunner))
+
+
+def serve_suite(suite: Any, errors: dict[str, str] | None = None) -> NoReturn:
+    cases = _flatten(suite) if isinstance(suite, unittest.BaseTestSuite) else [suite]
+    tests = serving.number_repeats([(case.id(), case) for case in cases])
+    serving.serve(Runner(tests, _run_cases, (unittest.TestCase,)), collect_doctests(tests), errors or {})
+
+
+def _import_file(path: str) -> Any:
+    folder, name = os.path.split(os.path.abspath(path)[: -len(".py")])
+    while os.path.exists(f"{folder}/__init__.py"):
+        folder, package = os.path.split(folder)
+        name = f"{package}.{name}"
+    if folder not in sys.path:
+        sys.path.insert(0, folder)
+    return importlib.import_module(name)
+
+
+def main() -> NoReturn:
+    """`python -m unittest discover` would miss folders that are no packages, and files named *_test.py."""
+    suite, errors = unittest.TestSuite(), {}
+    for path in sys.argv[1:]:
+        if path in serving.SETTINGS["broken"]:
+            continue
+        try:
+            with limiting_import():
+                suite.addTest(unittest.defaultTestLoader.loadTestsFromModule(_import_file(path)))
+        except unittest.SkipTest:
+            continue
+        except BaseException as e:
+            errors[path] = serving.describe_error(e, None)
+    serve_suite(suite, errors)
+
+
+if __name__ == "__main__":
+    main()

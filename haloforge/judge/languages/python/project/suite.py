@@ -1,0 +1,220 @@
+"""Python: the owner's test command is started once, and becomes a server that forks for each job (see inside/)."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import secrets
+import stat
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from haloforge.judge import records as r
+from haloforge.judge.languages.python.project import inside
+from haloforge.judge.verifiers.projects.keeper import EVENTS, HOME, Files, Reply
+from haloforge.judge.verifiers.projects.stored import Part, Project
+from haloforge.judge.verifiers.projects.suites.base import (
+    SKIPPED,
+    START_S,
+    STATUS_OF_ENDING,
+    Edit,
+    Recorded,
+    Suite,
+    SuiteBroken,
+    SuiteRun,
+    TimeLimit,
+    quote_end,
+)
+from haloforge.judge.verifiers.projects.workspace import PROJECT, Workspace, WorkspaceLost
+
+INSIDE = "haloforge_inside"
+WHOLE_COMMAND = "the test command"
+"""The only test of a command that uses neither pytest nor unittest. It is started anew for each verdict."""
+TESTS_PER_JOB = 250
+"""While they are recorded."""
+_SITE = f"import os\nif 'HALOFORGE_INSIDE' in os.environ:\n    import {INSIDE}.starting\n"
+_VARIABLES = {
+    "HALOFORGE_INSIDE": HOME,
+    "PYTEST_PLUGINS": f"{INSIDE}.with_pytest",
+    "PYTHONDONTWRITEBYTECODE": "1",  # a compiled file would hold the original
+    "PYTHONHASHSEED": "0",
+    "USER": "tester",
+}
+_STATUSES = {"passed": r.PASSED, "failed": r.TESTS_FAILED, "skipped": SKIPPED}
+Event = dict[str, Any]
+
+
+class PythonSuite(Suite):
+    """`part.setup` has `doctests`, modules with examples; `preload`, modules that tests import while they run;
+    `broken`, test files that are not collected; `import_s`, the time for one import; and for a whole command
+    `processes`, how many Pythons it runs."""
+
+    def __init__(self, project: Project, part: Part, level: str) -> None:
+        super().__init__(project, part, level)
+        self._workspace: Workspace | None = None
+        self._records = False
+        self._known: set[str] = set()
+
+    def discover(self) -> list[Event]:
+        """Start anew, noting the lines that run. Returns what the server says of its tests and imports."""
+        self.close()
+        self._records = True
+        return self._start()
+
+    def preload(self, modules: Sequence[str]) -> list[Event]:
+        """Have the server import these too. Returns what it says of that."""
+        job = json.dumps({"preload": modules}).encode()
+        return _parse_events(self._open().call("ask", job, {}, START_S, START_S, True, limit_s=START_S)["events"])
+
+    def record(self, tests: Sequence[str], limit_s: float, events: list[Event]) -> Iterator[Recorded]:
+        """Run all these tests, whatever becomes of each. Args: events: gets those that are of no test."""
+        left = list(tests)
+        while left:
+            if left == [WHOLE_COMMAND]:
+                yield self._record_command(limit_s)
+                return
+            some = left[:TESTS_PER_JOB]
+            reply, said = self._ask(some, None, TimeLimit(limit_s, limit_s * len(some)), records=self._records)
+            done = [event for event in said if "test" in event]
+            events += [event for event in said if "test" not in event]
+            for one in done:
+                yield Recorded(one["test"], _STATUSES[one["outcome"]], one["message"], one["seconds"], one["lines"])
+            reported = {one["test"] for one in done}
+            left = [test for test in left if test not in reported]
+            if reply["status"] == _LOST and len(some) > 1:  # nobody knows which test took the sandbox down
+                yield from self.record(some[: len(some) // 2], limit_s, events)
+                left = left[len(some) // 2 :]
+            elif len(done) < len(some) and (reply["ending"] or reply["status"] or not done):
+                yield Recorded(left.pop(0), *_explain_end(reply), 0.0, {})
+
+    def stop_tracing(self) -> None:
+        self._records = False
+
+    def run(self, tests: Sequence[str], edit: Edit | None, limit: TimeLimit) -> SuiteRun:
+        if "processes" in self.part.setup:
+            return self._run_command(edit, limit.total_s)[0]
+        self._open()
+        if not (known := [test for test in tests if test in self._known]):
+            raise SuiteBroken(f"the project {self.project.name} no longer has the test {tests[0]}; mine it again")
+        nonce = secrets.token_hex(16)
+        reply, said = self._ask(known, edit, limit, nonce=nonce)
+        if error := next((event["syntax_error"] for event in said if "syntax_error" in event), ""):
+            return SuiteRun(r.COMPILE_ERROR, message=str(error), cpu_s=reply["cpu_s"])
+        passed = {event.get("test") for event in said if event.get("outcome") == "passed"}
+        left = [test for test in known if test not in passed]
+        status, message = _explain_end(reply)
+        if failed := next((event for event in said if event.get("outcome", "passed") != "passed"), None):
+            status, message = r.TESTS_FAILED, str(failed.get("message") or "the test was skipped")
+        elif not left and not reply["ending"] and said[-1] == {"nonce": nonce}:
+            status, message = r.PASSED, ""
+        culprit = str(failed.get("test")) if failed else left[0] if left else ""
+        return SuiteRun(status, len(known) - len(left), culprit, message, reply["cpu_s"])
+
+    def close(self) -> None:
+        if self._workspace is not None:
+            self._workspace.close()
+            self._workspace = None
+
+    def _ask(
+        self, tests: Sequence[str], edit: Edit | None, limit: TimeLimit, records: bool = False, nonce: str = ""
+    ) -> tuple[Reply, list[Event]]:
+        """Args: nonce: of a job that ends at the first failure."""
+        job = {"tests": tests, "records": records, "stops": bool(nonce), "nonce": nonce, "function": None}
+        if edit:
+            text = "\n".join(edit.text.split("\n")[edit.lines.start - 1 : edit.lines.stop - 1])
+            job["function"] = {"path": edit.path, "first": edit.lines.start, "name": edit.function, "text": text}
+        files, workspace = self.encode(edit.path, edit.text) if edit else {}, self._open()
+        try:
+            reply = workspace.call("ask", json.dumps(job).encode(), files, *limit, False, limit_s=limit.total_s)
+        except WorkspaceLost:
+            self.close()
+            return {"status": _LOST, "ending": "", "cpu_s": 0.0}, []
+        return reply, _parse_events(reply["events"])
+
+    def _open(self) -> Workspace:
+        if self._workspace is not None and not self._workspace.lives:
+            self.close()
+        if self._workspace is None:
+            self._start()
+        assert self._workspace is not None
+        return self._workspace
+
+    def _start(self) -> list[Event]:
+        environment = self.part.environment
+        workspace = Workspace(
+            self.level, self.list_files() | self._list_own_files(), environment.shown, environment.hidden
+        )
+        self._workspace = workspace
+        if "processes" in self.part.setup:
+            return []
+        try:
+            reply = workspace.call("serve", *self._describe_command(), START_S, limit_s=START_S)
+            if not reply["ready"] and (reply["code"] or not self._records):
+                how = f"end by a {reply['ending']} limit" if reply["ending"] else "fail"
+                raise SuiteBroken(f"the tests of {self.project.name} {how} at their start:{quote_end(reply['output'])}")
+        except BaseException:
+            self.close()
+            raise
+        events = _parse_events(reply["events"])
+        self._known = {test for event in events for test in (*event.get("tests", ()), *event.get("doctests", ()))}
+        return events
+
+    def _describe_command(self) -> tuple[list[str], str, dict[str, str]]:
+        variables = _VARIABLES | self.part.environment.variables
+        variables["PYTHONPATH"] = f"{HOME}/inside:{variables.get('PYTHONPATH', '')}".rstrip(":")
+        return self.part.environment.command, self.folder, variables
+
+    def _list_own_files(self) -> Files:
+        settings = {"doctests": [], "preload": [], "broken": [], **self.part.setup}
+        texts = {
+            "settings.json": json.dumps(settings | {"project": PROJECT, "records": self._records}),
+            "sitecustomize.py": _SITE,
+        }
+        for file in Path(inside.__file__).parent.glob("*.py"):
+            texts[f"{INSIDE}/{file.name}"] = file.read_text("utf-8").replace(inside.__name__, INSIDE)
+        return {f"inside/{name}": (stat.S_IFREG | 0o644, text.encode()) for name, text in texts.items()}
+
+    def _run_command(self, edit: Edit | None, limit_s: float) -> tuple[SuiteRun, list[Event]]:
+        workspace = self._open()
+        try:
+            workspace.call("write", self.encode(edit.path, edit.text) if edit else {})
+            reply = workspace.call("run", *self._describe_command(), limit_s, [EVENTS], limit_s=limit_s)
+            workspace.call("restore")
+        except WorkspaceLost as e:
+            self.close()
+            return SuiteRun(r.RUNTIME_ERROR, message=str(e)), []
+        ended = [event for event in _parse_events(reply["texts"][0]) if "ended" in event]
+        if not (reply["code"] or reply["ending"]) and len(ended) >= self.part.setup["processes"]:
+            return SuiteRun(r.PASSED, 1, cpu_s=reply["cpu_s"]), ended
+        status = STATUS_OF_ENDING.get(reply["ending"], r.TESTS_FAILED)
+        return SuiteRun(status, 0, WHOLE_COMMAND, reply["output"].strip().rpartition("\n")[2], reply["cpu_s"]), ended
+
+    def _record_command(self, limit_s: float) -> Recorded:
+        run, ended = self._run_command(None, limit_s)
+        lines: dict[str, list[int]] = {}
+        for event in ended:
+            for path, numbers in event["lines"].items():
+                lines.setdefault(path, []).extend(numbers)
+        return Recorded(WHOLE_COMMAND, run.status, run.message, run.cpu_s, lines)
+
+
+_LOST = -1
+"""In place of a fork's exit status: the whole sandbox ended."""
+
+
+def _explain_end(reply: Reply) -> tuple[str, str]:
+    """Status and words for a fork that did not report all its tests."""
+    if reply["ending"]:
+        return STATUS_OF_ENDING[reply["ending"]], f"it was ended by its {reply['ending']} limit"
+    return r.RUNTIME_ERROR, "it took the sandbox down" if reply["status"] == _LOST else "the process ended early"
+
+
+def _parse_events(text: str) -> list[Event]:
+    """The answer may have written some of these lines."""
+    events = []
+    for line in text.split("\n"):
+        with contextlib.suppress(ValueError, RecursionError):
+            if isinstance(event := json.loads(line), dict) and isinstance(event.get("test", ""), str):
+                events.append(event)
+    return events

@@ -1,0 +1,51 @@
+"""The parts of pytest that pytest calls private, and what is expected of each.
+
+A session must start before its tests are known, because processes are cloned from one that has started it; pytest's
+public entrance, `pytest.main`, starts, collects and ends in one call. All else of pytest is used as its docs say.
+tests/judge/languages/python/test_pytest_internals.py holds these functions against the oldest and the newest
+release that pyproject.toml allows.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from _pytest.config import _prepareconfig
+
+
+def start_session(arguments: list[str], plugin: object) -> pytest.Session:
+    """A session that is configured and has collected nothing yet.
+
+    Expected: `_prepareconfig` reads the arguments and registers the plugin, and opens no test file; `_do_configure`
+    calls the plugins' `pytest_configure`, once.
+    """
+    config = _prepareconfig(arguments, [plugin])
+    config.option.trace = config.option.usepdb = False  # TestCase classes ask the debugger's plugin, which is off
+    config.option.tbstyle = "native"  # the others read the source again for each failure
+    session = pytest.Session.from_config(config)
+    config._do_configure()
+    config.hook.pytest_sessionstart(session=session)
+    return session
+
+
+def run_session(session: pytest.Session, folder: Path, targets: list[str]) -> None:
+    """Collect and run the tests in `targets`: absolute paths in `folder`.
+
+    Expected: `config.args` is read by the collection and not before; node ids are relative to `_rootpath`; above
+    `_confcutdir` no folder is looked at.
+    """
+    config = session.config
+    config.args = targets
+    session.path = config._rootpath = config.pluginmanager._confcutdir = folder
+    config.hook.pytest_collection(session=session)
+    config.hook.pytest_runtestloop(session=session)
+
+
+def fixture_values(item: Any) -> dict[str, Any]:
+    """What a test function is called with.
+
+    Expected: `_fixtureinfo.argnames` are its parameters alone; `funcargs` also has fixtures that it only uses.
+    """
+    return {name: item.funcargs[name] for name in item._fixtureinfo.argnames}

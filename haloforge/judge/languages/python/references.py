@@ -1,0 +1,230 @@
+"""What stands in the tests' process for what is no plain data of the answer: its functions, classes and objects.
+
+A reference has attributes, can be called, entered and turned into text. What a test could compare or compute with it is
+refused, because the answer's own process would have to say what comes out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
+
+from haloforge.judge.languages.python.wire import CONVERSIONS
+
+if TYPE_CHECKING:
+    from haloforge.judge.languages.python.tests_side import RemoteSolution
+
+_DUNDERS = frozenset(("__doc__", "__name__", "__qualname__", "__version__", "__author__"))
+_REFUSED = """
+eq ne lt le gt ge bool hash len length_hint contains iter next reversed getitem setitem delitem add sub mul matmul
+truediv floordiv mod divmod pow lshift rshift and xor or radd rsub rmul rmatmul rtruediv rfloordiv rmod rdivmod rpow
+rlshift rrshift rand rxor ror iadd isub imul imatmul itruediv ifloordiv imod ipow ilshift irshift iand ixor ior neg pos
+abs invert int float complex index round trunc floor ceil bytes fspath copy deepcopy reduce reduce_ex getstate await
+aiter anext aenter aexit instancecheck subclasscheck dir sizeof
+"""
+_WORDS = {
+    "eq": "==",
+    "ne": "!=",
+    "bool": "bool()",
+    "hash": "hash()",
+    "len": "len()",
+    "iter": "a loop",
+    "contains": "in",
+}
+
+
+def _refusing(name: str) -> Callable[..., NoReturn]:
+    def refuse(self: Any, *_: Any) -> NoReturn:
+        solution, _number, label = unwrap_reference(self)
+        what = _WORDS.get(name, name)
+        solution.fail(f"the tests use {what} on an object of the answer ({label}); that needs plain data")
+
+    return refuse
+
+
+_SLOT = "_held"
+_OF_CLASS = "_held_by_class"
+
+
+def unwrap_reference(reference: Any) -> tuple[RemoteSolution, int, str]:
+    """The solution, the number and the label that belong to `reference`."""
+    held: tuple[RemoteSolution, int, str]
+    if isinstance(reference, Class):
+        held = type.__getattribute__(reference, _OF_CLASS)
+    else:
+        held = object.__getattribute__(reference, _SLOT)
+    if held[2] in held[0].unwanted:
+        held[0].fail(f"{held[2]} gave an object, where the reference solution gives none")
+    return held
+
+
+_REFUSED_DUNDERS = frozenset(f"__{name}__" for name in _REFUSED.split()) - {"__eq__", "__ne__", "__hash__", "__dir__"}
+
+
+class ReferenceType(type):
+    """Of the references' classes. Abstract classes look for methods in `__mro__`, and find none that we refuse."""
+
+    def __getattribute__(cls, name: str) -> Any:
+        found = type.__getattribute__(cls, name)
+        if name != "__mro__":
+            return found
+        return (_Called if any("__call__" in vars(base) for base in found) else _Entered, object)
+
+
+class _Entered:
+    def __enter__(self) -> None: ...
+
+    def __exit__(self, *_: object) -> None: ...
+
+
+class _Called(_Entered):
+    __enter__, __exit__ = _Entered.__enter__, _Entered.__exit__
+
+    def __call__(self) -> None: ...
+
+
+class Reference(metaclass=ReferenceType):
+    """Stands for an object of the answer that is not plain data. Each transfer makes a new one: `is` proves nothing."""
+
+    __slots__ = (_SLOT, "__weakref__")
+
+    def __getattribute__(self, name: str) -> Any:
+        if name in _REFUSED_DUNDERS:  # hasattr(result, "__iter__")
+            _refusing(name.strip("_"))(self)
+        if name == "__doc__":  # not this class's
+            return Reference.__getattr__(self, name)
+        return object.__getattribute__(self, name)
+
+    def __init__(self, solution: RemoteSolution, number: int, label: str) -> None:
+        object.__setattr__(self, _SLOT, (solution, number, label))
+
+    def __getattr__(self, name: str) -> Any:
+        solution, number, label = unwrap_reference(self)
+        if (name.startswith("__") and name not in _DUNDERS) or name.startswith("_pytest"):
+            raise AttributeError(name)
+        return solution.asked_of(number, name, label)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        solution, number, _ = unwrap_reference(self)
+        solution.assign(number, name, value)
+
+    def __delattr__(self, name: str) -> None:
+        solution, number, _ = unwrap_reference(self)
+        solution.delete(number, name)
+
+    def __str__(self) -> str:
+        return unwrap_reference(self)[0].text(*unwrap_reference(self)[1:], "str")
+
+    def __repr__(self) -> str:
+        return unwrap_reference(self)[0].text(*unwrap_reference(self)[1:], "repr")
+
+    def __format__(self, how: str) -> str:
+        return unwrap_reference(self)[0].text(*unwrap_reference(self)[1:], how or "str")
+
+    def __enter__(self) -> Any:
+        solution, number, label = unwrap_reference(self)
+        return solution.enter(number, label)
+
+    def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None:
+        solution, number, label = unwrap_reference(self)
+        solution.leave(number, label, error)
+
+
+for _dunder in {*_REFUSED.split()} - {*CONVERSIONS}:
+    setattr(Reference, f"__{_dunder}__", _refusing(_dunder))
+
+
+class Function(Reference):
+    __slots__ = ()
+
+    def __call__(self, *arguments: Any, **keywords: Any) -> Any:
+        solution, number, label = unwrap_reference(self)
+        return solution.call(number, label, arguments, keywords)
+
+
+class Class(ReferenceType):
+    """The classes that stand for those of the answer."""
+
+    _making: ClassVar[bool] = False
+
+    @staticmethod
+    def make(
+        name: str, base: type, solution: RemoteSolution, names: frozenset[str], conversions: frozenset[str]
+    ) -> type:
+        refused = {f"__{each}__": _refusing(each) for each in conversions}
+        Class._making = True
+        try:
+            made = Class(name, (base,), {"__slots__": (), "__module__": "solution", **refused})
+        finally:
+            Class._making = False
+        type.__setattr__(made, "_names", names)
+        Class.point(made, solution, -1, name)
+        return made
+
+    @staticmethod
+    def point(kind: type, solution: RemoteSolution, number: int, label: str) -> None:
+        """From now on it stands for the class of that number."""
+        type.__setattr__(kind, _OF_CLASS, (solution, number, label))
+
+    def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any], **_: Any) -> Class:
+        if not Class._making:
+            held = next((base for base in bases if isinstance(base, Class)), None)
+            if held is not None:
+                unwrap_reference(held)[0].fail(
+                    f"the tests derive a class from the answer's class {held.__name__}; that needs one process for both"
+                )
+        return super().__new__(cls, name, bases, members)
+
+    @staticmethod
+    def made(kind: type, solution: RemoteSolution, number: int, label: str) -> Any:
+        reference: Any = object.__new__(kind)
+        object.__setattr__(reference, _SLOT, (solution, number, label))
+        return reference
+
+    def __call__(cls, *arguments: Any, **keywords: Any) -> Any:
+        solution, number, label = unwrap_reference(cls)
+        return solution.call(number, label, arguments, keywords)
+
+    def __getattr__(cls, name: str) -> Any:
+        if name.startswith("__") or name.startswith("_pytest"):
+            raise AttributeError(name)
+        solution, number, label = unwrap_reference(cls)
+        own_name = label.rpartition(".")[2]
+        if own_name[:1].isupper() and not own_name.isupper() and "(" not in label:  # `Words`, and no constant
+            return solution.get(number, name, f"{label}.{name}")
+        return solution.asked_of(number, name, label)
+
+    def __getattribute__(cls, name: str) -> Any:
+        if name.startswith("__") or name == "mro":
+            return ReferenceType.__getattribute__(cls, name)
+        return type(cls).__getattr__(cls, name)
+
+    def __setattr__(cls, name: str, value: Any) -> None:
+        solution, number, _ = unwrap_reference(cls)
+        solution.assign(number, name, value)
+
+    def __delattr__(cls, name: str) -> None:
+        solution, number, _ = unwrap_reference(cls)
+        solution.delete(number, name)
+
+    def __instancecheck__(cls, instance: Any) -> bool:
+        return Class.__subclasscheck__(cls, type(instance))
+
+    def __subclasscheck__(cls, other: Any) -> bool:
+        return isinstance(other, Class) and cls.__name__ in type.__getattribute__(other, "_names")
+
+
+for _dunder in ("bool", "len", "contains", "iter", "getitem", "lt", "le", "gt", "ge", "add", "sub", "reversed"):
+    setattr(Class, f"__{_dunder}__", _refusing(_dunder))
+
+
+class Object(Reference):
+    __slots__ = ()
+
+
+class CallableObject(Object):
+    __slots__ = ()
+
+    def __call__(self, *arguments: Any, **keywords: Any) -> Any:
+        solution, number, label = unwrap_reference(self)
+        return solution.call(number, label, arguments, keywords)

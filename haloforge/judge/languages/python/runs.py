@@ -1,0 +1,149 @@
+"""How answers to a task are judged, and what happened when one of them met its tests.
+
+verifier.py explains the words.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from haloforge.judge import records as r
+from haloforge.judge.errors import SandboxFault
+from haloforge.judge.languages.python.plan import Suite
+from haloforge.judge.sandbox import Limits, Outcome
+from haloforge.judge.verifiers.base import classify_ending
+
+SPLIT, IN_PROCESS = "split", "in_process"
+
+
+@dataclass
+class SuiteRun:
+    """What happened when one answer met its tests."""
+
+    status: str
+    details: str = ""
+    error: str | None = None
+    passed: tuple[Any, ...] = ()
+    """Names of the checks that passed."""
+    reached: frozenset[int] = frozenset()
+    """Marks of the checks that were executed and passed."""
+    hidden: frozenset[int] = frozenset()
+    """Marks of the checks that failed, also where the tests caught the error."""
+    changed: frozenset[str] = frozenset()
+    """Calls that changed their arguments."""
+    ran: int = 0
+    cpu_s: float = 0.0
+    answers_cpu_s: float = 0.0
+    """CPU seconds of the process that the answer ran in."""
+    tests_cpu_s: float = 0.0
+    """CPU seconds of the tests' own process; 0 where they share the answer's."""
+    level: str = ""
+    kinds: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """Label → kinds of the values that the answer's process sent."""
+    refused: bool = False
+    """Whether the tests needed something that only works in one process with the answer."""
+    was_idle: bool = False
+    """Whether the time by the clock ran out, and not the CPU time."""
+
+
+@dataclass(frozen=True, slots=True)
+class JudgingMode:
+    """How answers to one task are judged."""
+
+    suite: Suite | None
+    """None: answers cannot be judged, or not with the trust that the user wants."""
+    trust: str = SPLIT
+    why_not: str = ""
+    """The reason why answers cannot be judged at all, or not split."""
+    kinds: Mapping[str, Sequence[str]] | None = field(default_factory=dict)
+    """Label → kinds of values with the reference, in split mode. Empty: there is no reference. None: this mode is for
+    the reference itself."""
+    required_marks: frozenset[int] = frozenset()
+    """Marks that an answer has to reach in order to pass."""
+    min_checks: int = 1
+    """The smallest number of checks that have to pass."""
+    hidden: frozenset[int] | None = frozenset()
+    """Marks of the checks that may fail while the tests go on, because they do so with the reference; None: all."""
+    changed: frozenset[str] | None = None
+    """Labels of the calls that change their arguments with the reference; None: there is no reference."""
+    reference_s: float | None = None
+    tests_s: float = 0.0
+    """CPU seconds that the tests' own process took with the reference."""
+
+
+def judge_two_boxes(
+    tested: Outcome, answered: Outcome, mode: JudgingMode, answers_limits: Limits, tests_limits: Limits
+) -> SuiteRun:
+    """What follows from how the tests' process and the answer's ended. Raises SandboxFault: neither did it."""
+    if answered.ended_by:
+        return SuiteRun(*classify_ending(answered, answers_limits))
+    if tested.ended_by:
+        status, details = classify_ending(tested, tests_limits)
+        return SuiteRun(status, f"the tests failed while they used the answer's values: {details}")
+    try:
+        report = json.loads(tested.stdout)
+    except ValueError:
+        report = None
+    if not isinstance(report, dict):
+        status, said = classify_ending(tested, tests_limits)
+        if tested.signal not in (None, signal.SIGKILL):  # which the system sends where its memory runs out
+            return SuiteRun(status, f"the tests failed while they used the answer's values: {said}")
+        raise SandboxFault(f"the tests' process ended without a report{said and f': {said}'}")
+    if report["reason"] == "gone":
+        said = classify_ending(answered, answers_limits)[1] or "ended with exit code 0"
+        return _add_report(
+            report, SuiteRun(r.TESTS_FAILED, f"the answer's process ended before all tests had run: {said}")
+        )
+    if report["failure"]:
+        failed = SuiteRun(r.TESTS_FAILED, report["failure"], refused=report["reason"] == "refused")
+        return _add_report(report, failed)
+    return _judge_report(report, mode)
+
+
+def judge_one_process(outcome: Outcome, report: dict[str, Any] | None, mode: JudgingMode, limits: Limits) -> SuiteRun:
+    """The same where both were one process; `report`: None where it gave none."""
+    status, details = classify_ending(outcome, limits)
+    if outcome.ended_by:
+        return SuiteRun(status, details)
+    if report is None:
+        return SuiteRun(r.TESTS_FAILED, f"the program ended before all tests had run{details and f': {details}'}")
+    return _judge_report(report, mode)
+
+
+def _judge_report(report: dict[str, Any], mode: JudgingMode) -> SuiteRun:
+    """The verdict that follows from the tests' report."""
+    if "load_error" in report:
+        status = r.COMPILE_ERROR if report.get("syntax") else r.TESTS_FAILED
+        details = (
+            "does not compile" if report.get("syntax") else "the answer fails when it is imported, before any test"
+        )
+        return _add_report(report, SuiteRun(status, details, report["load_error"]))
+    failed, passed = report["failed"], report["passed"]
+    missing = mode.required_marks - {*report.get("reached", ())}
+    if not failed and mode.hidden is not None and {*report.get("hidden", ())} - mode.hidden:
+        failed = [["tests", "a check failed, but the tests caught its error and went on"]]
+    if failed:
+        name, said = failed[0]
+        run = SuiteRun(r.MEMORY_LIMIT if report.get("out_of_memory") else r.TESTS_FAILED, str(name), str(said))
+    elif missing:
+        reached = f"{len(mode.required_marks - missing)} of {len(mode.required_marks)}"
+        run = SuiteRun(r.TESTS_FAILED, f"only {reached} checks were reached")
+    elif len(passed) < mode.min_checks:
+        run = SuiteRun(r.TESTS_FAILED, f"only {len(passed)} of {mode.min_checks} checks were reached")
+    elif mode.suite and mode.suite.steady and not report.get("reached"):  # loops over nothing
+        run = SuiteRun(r.TESTS_FAILED, "none of the tests' checks was reached")
+    else:
+        run = SuiteRun(r.PASSED, f"{len(passed)} of {len(passed)} checks")
+    return _add_report(report, run)
+
+
+def _add_report(report: dict[str, Any], run: SuiteRun) -> SuiteRun:
+    return replace(
+        run, passed=tuple(report["passed"]), ran=report["ran"], kinds=report.get("kinds", {}),
+        reached=frozenset(report.get("reached", ())), hidden=frozenset(report.get("hidden", ())),
+        changed=frozenset(report.get("changed", ())),
+    )  # fmt: skip

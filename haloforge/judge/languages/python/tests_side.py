@@ -1,0 +1,623 @@
+"""The tests' side: the answer as its tests see it, through a wire.
+
+Plain data arrives as exact builtin types, everything else as a reference (references.py), of which much is refused.
+A refusal fails the run for good, whatever the tests do with the exception: `Solution.failure` stays.
+"""
+
+from __future__ import annotations
+
+import builtins
+import collections
+import contextlib
+import importlib.abc
+import importlib.machinery
+import os
+import re
+import sys
+import threading
+import types
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NoReturn
+
+from haloforge.judge.languages.python import sharing
+from haloforge.judge.languages.python.references import (
+    CallableObject,
+    Class,
+    Function,
+    Object,
+    Reference,
+    unwrap_reference,
+)
+from haloforge.judge.languages.python.wire import (
+    CONVERSIONS,
+    MUTABLE,
+    InvalidMessage,
+    NotPlainData,
+    PeerGone,
+    Reader,
+    Wire,
+    encode,
+    to_plain_base,
+)
+
+GONE = "gone"
+REFUSED = "refused"
+BROKEN = "broken"
+_MOST_NESTED = 60
+"""Callbacks within callbacks; each takes a few frames of the interpreter's stack."""
+_MOST_CLASSES = 1000
+_LONGEST_NAME = 200
+_LONGEST_LABEL = 200
+_LONGEST_DOC = 2000
+_ONE_BY_ONE = 50
+"""Items of an iterator that are asked for singly; then ever more at once."""
+_MOST_ITEMS = 1_000_000
+_OURS_ALONE = (KeyboardInterrupt, GeneratorExit, StopIteration, StopAsyncIteration)
+"""If an answer could raise these in the tests' process, they would end a loop or the whole run and fail no test."""
+_WITH_EXCEPTIONS = frozenset((
+    "json.decoder", "decimal", "zlib", "struct", "binascii", "_csv", "re", "sre_constants", "statistics",
+    "dataclasses", "configparser", "queue", "_queue", "ipaddress", "zoneinfo", "copy", "shutil", "subprocess",
+    "graphlib", "tomllib", "asyncio.exceptions", "sqlite3", "urllib.error", "xml.etree.ElementTree",
+    "numpy.linalg", "numpy.exceptions",
+))  # fmt: skip
+"""Modules whose exceptions keep their class; those of test frameworks never do: one of them skips a test."""
+_JUDGING = frozenset((
+    "startswith", "endswith", "issubset", "issuperset", "isdisjoint", "isdigit", "isalpha", "isupper", "islower",
+    "isnumeric", "isspace", "isalnum", "isidentifier", "is_integer", "casefold", "symmetric_difference", "isdecimal",
+    "isprintable", "isascii", "istitle", "difference",
+))  # fmt: skip
+"""Methods that tests call to check plain data. An object of the answer in its place could say yes to all of them."""
+_CHANGING = """
+add append appendleft clear difference_update discard extend extendleft insert intersection_update pop popitem popleft
+remove reverse rotate setdefault sort subtract symmetric_difference_update update
+"""
+_PLAIN = (str, bytes, int, float, list, tuple, dict, set, collections.deque, collections.Counter)
+_READING = frozenset(
+    name for kind in _PLAIN for name in dir(kind) if name[0] != "_" and name not in _CHANGING.split()
+) | {"equals", "all", "any"}
+"""What is asked of plain data and of many classes too: `order.index(a) < order.index(b)`. An object that tests made
+themselves (`LRUCache(2).get(1)`) may be asked it; one that a function gave stands in the place of plain data."""
+_MADE = re.compile(r"(^|\.)[A-Z]\w*\(\)$")
+"""The label of what `SomeClass()` gives."""
+
+
+class Refused(BaseException):
+    """The run has failed for good. No subclass of Exception: tests may expect those."""
+
+
+class RemoteSolution:
+    """The answer, as the tests' process sees it. If `failure` is set, the run has failed, whatever the tests say."""
+
+    def __init__(
+        self, wire: Wire, expected: Mapping[str, Sequence[str]] | None = None, changing: Sequence[str] | None = None
+    ) -> None:
+        """
+        Args:
+            expected: label → kinds of values that came for it from the reference solution; what else comes fails.
+                {}: there is none. None: this is the reference.
+            changing: labels of the calls that may change their arguments; None: all.
+        """
+        self.wire = wire
+        self.is_reference = expected is None
+        self.expected = {label: frozenset(kinds) for label, kinds in (expected or {}).items()}
+        self.failure: str | None = None
+        self.reason = ""
+        """GONE | REFUSED | BROKEN where there is a failure."""
+        self.kinds: dict[str, set[str]] = {}
+        self.changing = changing
+        self.changed: set[str] = set()
+        """Labels of the calls that changed their arguments."""
+        self.syntax_error: str | None = None
+        self.out_of_memory = False
+        """Whether a MemoryError came."""
+        self.reader = Reader(self._read_special, _JUDGING | _READING)
+        self.reader.too_long = self._too_long  # type: ignore[method-assign]
+        self.label = ""
+        """The label of the value that is being read."""
+        self.found: set[str] = set()
+        self.callables: list[Callable[..., Any]] = []
+        self.numbers: dict[tuple[int, str], int] = {}
+        self.classes: dict[tuple[str, bool, frozenset[str]], type] = {}
+        self.exceptions: dict[str, type[BaseException]] = {}
+        self.looked_up = ""
+        """The attribute that is being read, whose name a class goes by."""
+        self.nested = 0
+        self.unwanted: set[str] = set()
+        """Labels of objects that the reference solution does not return. Any use of them fails the run."""
+        self.lock = threading.RLock()
+        """Tests may call from several threads."""
+
+    def fail(self, why: str, reason: str = REFUSED) -> NoReturn:
+        if self.failure is None:
+            self.failure, self.reason = why, reason
+        raise Refused(self.failure)
+
+    # -- requests --
+
+    def load(self) -> None:
+        """Run the answer's module. Raises what it raises."""
+        self._asked({"op": "load"}, "import", ())
+
+    def get(self, number: int, name: str, label: str) -> Any:
+        return self._asked({"op": "get", "r": number, "n": name}, label, (), name)
+
+    def asked_of(self, number: int, name: str, label: str) -> Any:
+        """Read an attribute of the object with this label."""
+        as_with_reference = self.expected.get(label, frozenset()) & {"object", "class"}
+        if name not in _JUDGING or as_with_reference:
+            value = self.get(number, name, _longer(label, f".{name}"))
+            if as_with_reference or name not in _READING or _MADE.search(label) or not callable(value):
+                return value
+        self.fail(f"the tests call {name} of an object of the answer ({label}); they may only do so with plain data")
+
+    def assign(self, number: int, name: str, value: Any) -> None:
+        self._asked({"op": "set", "r": number, "n": name, "v": self._sent(value)}, f"set {name}", ())
+
+    def delete(self, number: int, name: str) -> None:
+        self._asked({"op": "del", "r": number, "n": name}, f"del {name}", ())
+
+    def call(self, number: int, label: str, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> Any:
+        request = {
+            "op": "call", "r": number, "a": [self._sent(x) for x in arguments],
+            "k": {name: self._sent(x) for name, x in keywords.items()},
+        }  # fmt: skip
+        return self._asked(request, _longer(label, "()"), (arguments, keywords))
+
+    def text(self, number: int, label: str, how: str) -> str:
+        value = self._asked({"op": "text", "r": number, "how": how}, f"{how}({label})", ())
+        if type(value) is not str:
+            self.fail("no text where a text belongs", BROKEN)
+        return value
+
+    def enter(self, number: int, label: str) -> Any:
+        return self._asked({"op": "enter", "r": number}, f"with {label}", ())
+
+    def leave(self, number: int, label: str, error: BaseException | None) -> None:
+        told = self._told(error) if error else None
+        if error is None:
+            self._asked({"op": "leave", "r": number, "x": told}, f"end of with {label}", ())
+        else:  # whatever the answer makes of it, the test's own error goes on
+            with contextlib.suppress(Exception):
+                self._asked({"op": "leave", "r": number, "x": told}, f"end of with {label}", ())
+
+    def _asked(self, request: dict[str, Any], label: str, changeable: tuple[Any, ...], name: str = "") -> Any:
+        with self.lock:
+            return self._answer(request, label, changeable, name)
+
+    def _answer(self, request: dict[str, Any], label: str, changeable: tuple[Any, ...], name: str) -> Any:
+        if self.failure is not None:
+            raise Refused(self.failure)
+        try:
+            if not self.wire.quiet():
+                raise InvalidMessage("it sent a message without being asked")
+            self.wire.send(request)
+            answer = self._received()
+            while "cb" in answer:
+                self.wire.send(self._called_back(answer, label))
+                answer = self._received()
+            self.label = label
+            if "m" in answer:
+                self.changed.add(label)
+                if self.changing is None or label in self.changing:
+                    self._change(answer["m"], changeable)
+                else:  # nor is what it gives back one of them
+                    answer = {name: answer[name] for name in answer.keys() - {"same", "shared"}}
+            if "same" in answer and "x" not in answer and (mine := _argument(answer["same"], changeable)) is not None:
+                self._compare(label, set())
+                return mine
+            if "x" in answer:
+                if type(answer.get("syntax")) is str:
+                    self.syntax_error = answer["syntax"]
+                error = self._value({"X": answer["x"]}, f"error of {label}")
+            else:
+                value = self._value(answer["v"], label, name)
+                if answer.get("shared"):
+                    arguments, keywords = changeable
+                    sharing.restore_shared(value, {**dict(enumerate(arguments)), **keywords}, answer["shared"])
+                return value
+        except PeerGone:
+            self.fail("the answer's process ended before all tests had run", GONE)
+        except (
+            InvalidMessage,
+            KeyError,
+            TypeError,
+            ValueError,
+            IndexError,
+            AttributeError,
+            RecursionError,
+            MemoryError,
+        ) as e:
+            self.fail(f"the answer's process sent an invalid message: {e}", BROKEN)
+        raise error
+
+    def _received(self) -> dict[str, Any]:
+        answer = self.wire.receive()
+        for name, stream in (("o", sys.stdout), ("e", sys.stderr)):
+            if type(text := answer.get(name)) is str:
+                stream.write(text)
+        return answer
+
+    def _value(self, json_value: Any, label: str, name: str = "") -> Any:
+        """A value from the wire, seen under `label`; `name`: of an attribute that is being looked up."""
+        self.label, self.found, self.looked_up = label, set(), name
+        self.reader.nan, self.reader.empty = False, ""
+        tag = next(iter(json_value)) if type(json_value) is dict and len(json_value) == 1 else ""
+        if tag in ("a", "ax", "ai"):
+            inner = json_value[tag]
+            awaited: Any = self._exception(inner) if tag == "ax" else self.reader.read(inner)
+            value = _async_iterator(awaited) if tag == "ai" else _awaitable(awaited, tag == "ax")
+            self.found.add("awaitable")
+        else:
+            value = self.reader.read(json_value)
+        if self.reader.nan or self.wire.nan:
+            self.found.add("NaN")
+        if self.reader.empty and "numpy" in sys.modules and tag != "X":
+            self.found.add("empty array or list")
+            if self.reader.empty == "array" and not self.is_reference and label not in self.expected:
+                self.fail(
+                    f"{label} gave an empty array, which numpy finds equal to any other; only a reference solution "
+                    "can show whether this is right"
+                )
+        self._compare(label, self.found)
+        return value
+
+    def _compare(self, label: str, found: set[str]) -> None:
+        self.kinds.setdefault(label, set()).update(found or {"plain"})
+        allowed = self.expected.get(label)
+        if allowed is not None and (more := found - allowed):
+            if more <= {"object", "function"}:  # `stack.push(1)` may give the stack where nobody looks
+                self.unwanted.add(label)
+                return
+            what = sorted(more)[0]
+            self.fail(
+                f"{label} gave {what if what == 'NaN' else f'an {what}'}, where the reference solution gives none"
+            )
+
+    def _called_back(self, answer: dict[str, Any], label: str) -> dict[str, Any]:
+        number, arguments, keywords = answer["cb"], answer["a"], answer["k"]
+        if type(number) is not int or not 0 <= number < len(self.callables) or type(arguments) is not list:
+            raise InvalidMessage("a call of a function that it never got")
+        if self.nested >= _MOST_NESTED:
+            raise InvalidMessage(f"more than {_MOST_NESTED} nested calls")
+        given = [self._value(x, f"{label} calling back") for x in arguments]
+        named = {str(name): self._value(x, f"{label} calling back") for name, x in keywords.items()}
+        every: dict[Any, Any] = {**dict(enumerate(given)), **named}
+        before = [(where, x, self._sent(x)) for where, x in every.items() if type(x) in MUTABLE]
+        self.nested += 1
+        try:
+            value = self.callables[number](*given, **named)
+        except AssertionError as e:  # the answer must not swallow it
+            if self.failure is None:
+                self.failure, self.reason = (
+                    f"a check failed in a function that the tests gave to the answer: {e}",
+                    "check",
+                )
+            raise Refused(self.failure) from e
+        except Exception as e:
+            reply = {"x": self._told(e)}
+        else:
+            reply = {"v": self._sent(value)}
+        finally:
+            self.nested -= 1
+        return {**reply, "m": [[where, now] for where, x, was in before if (now := self._sent(x)) != was]}
+
+    # -- values from there --
+
+    def _read_special(self, value: dict[str, Any], depth: int) -> Any:
+        ((tag, inner),) = value.items()
+        if tag == "X":
+            self.found.add("exception")
+            return self._exception(inner)
+        if tag != "r":
+            raise InvalidMessage(f"a value with the unknown tag {tag!r}")
+        number, what, family, callable_too, conversions = inner
+        if type(number) is not int or type(what) is not str or not {*conversions} <= {*CONVERSIONS}:
+            raise InvalidMessage("an invalid reference")
+        label = self.label
+        if what == "module":
+            self.fail(f"the tests use the module {label} through the answer; the tests must import it themselves")
+        if what == "iterator":
+            return self._stepped(number, label)
+        self.found.add(what if what in ("function", "class") else "object")
+        if what == "function":
+            return Function(self, number, label)
+        name = self.looked_up if what == "class" and self.looked_up and not depth else _name(family[0])
+        if what == "class" and self._builtin_base(family):
+            error_class = self._exception_class(family, name)
+            if issubclass(AssertionError, error_class):  # `except solution.MyError` must not catch what a check raises
+                return type(name, (RuntimeError,), {"__module__": "solution"})
+            return error_class
+        kind = self._class(name, _names(family), bool(callable_too), frozenset(conversions))
+        if what == "class":
+            Class.point(kind, self, number, label)
+            return kind
+        return Class.made(kind, self, number, label)
+
+    def _class(self, name: str, names: frozenset[str], callable_too: bool, conversions: frozenset[str]) -> type:
+        """The one class that stands for the answer's class of that name."""
+        key = (name, callable_too, conversions)
+        if key not in self.classes:
+            if len(self.classes) >= _MOST_CLASSES:
+                raise InvalidMessage(f"more than {_MOST_CLASSES} classes")
+            base = CallableObject if callable_too else Object
+            self.classes[key] = Class.make(name, base, self, names | {name}, conversions)
+        return self.classes[key]
+
+    def _builtin_base(self, family: list[Any], depth: int = 0) -> type | None:
+        """The first builtin exception that a family has."""
+        if depth > 30:
+            raise InvalidMessage("a class with too many base classes")
+        found = getattr(builtins, _name(family[0]), None)
+        if isinstance(found, type) and issubclass(found, BaseException):
+            return found
+        return next((one for base in family[2] if (one := self._builtin_base(base, depth + 1))), None)
+
+    def _exception_class(self, family: list[Any], name: str = "", depth: int = 0) -> type[BaseException]:
+        """The class that stands for an exception of the answer's: builtins are themselves, others are made once."""
+        own, module, bases = family
+        if own != name and isinstance(getattr(builtins, _name(own), None), type):
+            name = own  # another name for a builtin one
+        name = name or own
+        if depth > 30 or len(self.exceptions) > _MOST_CLASSES:
+            raise InvalidMessage("a class with too many base classes")
+        found = getattr(builtins, name, None)
+        if isinstance(found, type) and issubclass(found, BaseException):
+            if found is SystemExit or (issubclass(found, Exception) and found not in _OURS_ALONE):
+                return found
+        elif name in self.exceptions:
+            return self.exceptions[name]
+        elif type(module) is str and module in _WITH_EXCEPTIONS:
+            found = getattr(sys.modules.get(module), name, None)
+            if isinstance(found, type) and issubclass(found, Exception):
+                return found
+        above: list[type[BaseException]] = []
+        for base in bases:
+            if self._builtin_base(base):
+                made = self._exception_class(base, depth=depth + 1)
+                if above and not _related(above[0], made):
+                    continue  # one that is a ValueError and a TypeError and a KeyError would be what any test expects
+                if not any(issubclass(other, made) for other in above):
+                    above = [other for other in above if not issubclass(made, other)] + [made]
+        if isinstance(found, type) or not above:
+            above = [RuntimeError]
+        if name not in self.exceptions:
+            try:
+                self.exceptions[name] = type(name, tuple(above), {"__str__": _said, "__module__": "solution"})
+            except TypeError:  # bases that do not go together
+                self.exceptions[name] = type(name, (above[0],), {"__str__": _said, "__module__": "solution"})
+            self.exceptions[name].__init__ = _initialised  # type: ignore[method-assign]
+        return self.exceptions[name]
+
+    def _exception(self, told: dict[str, Any]) -> BaseException:
+        """An exception of the answer's."""
+        kind = self._exception_class(told["f"])
+        self.out_of_memory = self.out_of_memory or kind is MemoryError
+        said = told.get("s")
+        if type(said) is not str:
+            raise InvalidMessage("an exception without a text")
+        arguments = self.reader.read(told["a"]) if told.get("a") is not None else (said,)
+        if type(arguments) is not tuple:
+            raise InvalidMessage("an exception with invalid arguments")
+        try:
+            error = kind(*arguments)
+        except Exception:  # a builtin that wants others
+            error = type(kind.__name__, (Exception,), {"__str__": _said})(*arguments)
+        if told.get("d"):
+            attributes = self.reader.read(told["d"])
+            for name, value in attributes.items() if type(attributes) is dict else ():
+                if (
+                    type(name) is str
+                    and name.isidentifier()
+                    and name[0] != "_"
+                    and not hasattr(Exception, name)
+                    and not callable(value)
+                ):
+                    with contextlib.suppress(AttributeError, TypeError):
+                        setattr(error, name, value)
+        with contextlib.suppress(AttributeError):
+            error._said = said  # type: ignore[attr-defined]
+        return error
+
+    def _change(self, changes: Any, changeable: tuple[Any, ...]) -> None:
+        """Repeat in the tests' arguments the changes that the call made in its copies."""
+        if not changeable:
+            raise InvalidMessage("changes of arguments that it never got")
+        arguments, keywords = changeable
+        for where, now in changes:
+            mine = arguments[where] if type(where) is int and where >= 0 else keywords[where]
+            sharing.update_in_place(mine, self._value(now, f"argument of {self.label}"))
+
+    def _stepped(self, number: int, label: str) -> Iterator[Any]:
+        """An iterator of the answer's, which goes on there when somebody asks here."""
+        taken, sent = 0, None
+        while taken < _MOST_ITEMS:
+            count = 1 if taken < _ONE_BY_ONE else taken
+            request = {"op": "next", "r": number, "n": count, "v": None if sent is None else self._sent(sent)}
+            items = self._asked(request, _longer(label, " items"), ())
+            if type(items) is not list or len(items) > count:
+                self.fail("invalid items of an iterator", BROKEN)
+            if not items:
+                return
+            for item in items:
+                sent = yield item
+            taken += count
+        self._too_long()
+
+    def _too_long(self) -> None:
+        self.fail("an iterator of the answer gives too many items")
+
+    # -- values to there --
+
+    def _sent(self, value: Any) -> Any:
+        try:
+            return encode(value, self._write_special)
+        except NotPlainData as e:
+            self.fail(f"the tests give the answer {e}; they can only give it plain data and functions")
+
+    def _write_special(self, value: Any, depth: int) -> Any:
+        if isinstance(value, Reference):
+            return {"R": unwrap_reference(value)[1]}
+        if isinstance(value, Class):
+            return {"R": unwrap_reference(value)[1]}
+        if isinstance(value, _NAMED) and (path := _path(value)):
+            return {"G": path}  # a function of the tests' process would run there with whatever the answer gives it
+        if isinstance(value, type) and issubclass(value, BaseException):
+            if value.__module__ == "solution" and value.__name__ in self.exceptions:
+                return {"G": ["solution", value.__name__]}
+            self._may_come_back(value)
+            return {"E": _family(value)}
+        if isinstance(value, BaseException):
+            return {"X": self._told(value)}
+        if type(value) is object:
+            return {"N": 0}
+        base = to_plain_base(value)
+        if base is not value:
+            return encode(base, self._write_special, depth)
+        if callable(value):
+            name = str(getattr(value, "__name__", ""))
+            key = (id(getattr(value, "__self__", value)), name)  # `seen.append` is a new object each time
+            if key not in self.numbers:
+                self.numbers[key] = len(self.callables)
+                self.callables.append(value)  # kept, so that no other gets its id
+            return {"cb": [self.numbers[key], name, str(value.__doc__ or "")[:_LONGEST_DOC]]}
+        raise NotPlainData(f"an object of the class {type(value).__name__}")
+
+    def _told(self, error: BaseException) -> dict[str, Any]:
+        self._may_come_back(type(error))
+        try:
+            arguments = encode(error.args, self._write_special)
+        except NotPlainData:
+            arguments = None
+        return {"f": _family(type(error)), "a": arguments}
+
+    def _may_come_back(self, kind: type[BaseException]) -> None:
+        """Lets the answer raise an exception that the tests define; none of a test framework: one skips a test."""
+        file = getattr(sys.modules.get(kind.__module__), "__file__", None)
+        own = kind.__module__ not in sys.stdlib_module_names and (not file or file.startswith(os.getcwd()))
+        if own and issubclass(kind, Exception):
+            self.exceptions.setdefault(kind.__name__, kind)
+
+
+def _argument(where: Any, changeable: tuple[Any, ...]) -> Any:
+    """The argument that a call gave back, so that tests see that it is the same; None where it has no such type."""
+    mine = changeable[type(where) is str][where] if changeable else None
+    return mine if type(mine) in MUTABLE else None
+
+
+def _longer(label: str, more: str) -> str:
+    """The label of what comes from there; a walk along a list does not make it longer and longer."""
+    return label + more if len(label) < _LONGEST_LABEL else label
+
+
+def _family(kind: type) -> list[Any]:
+    return [kind.__name__, kind.__module__, [_family(base) for base in kind.__bases__ if base is not object]]
+
+
+def _name(value: Any) -> str:
+    if type(value) is not str or not value.isidentifier() or len(value) > _LONGEST_NAME:
+        raise InvalidMessage("a class with an invalid name")
+    return value
+
+
+def _related(one: type[BaseException], other: type[BaseException]) -> bool:
+    """Whether of the builtin exceptions that two classes come from one is the other or comes from it."""
+    first, second = (next(kind for kind in each.__mro__ if kind.__module__ == "builtins") for each in (one, other))
+    return issubclass(first, second) or issubclass(second, first)
+
+
+def _names(family: list[Any], depth: int = 0) -> frozenset[str]:
+    if depth > 30:
+        raise InvalidMessage("a class with too many base classes")
+    return frozenset((_name(family[0]),)).union(*(_names(base, depth + 1) for base in family[2]))
+
+
+_NAMED = (type, types.BuiltinFunctionType, types.MethodDescriptorType, types.FunctionType)
+
+
+def _path(value: Any) -> list[str] | None:
+    """[module, name] of something of the standard library or numpy that the other side has too."""
+    module = getattr(value, "__module__", None) or getattr(getattr(value, "__objclass__", None), "__module__", "")
+    if (
+        not isinstance(module, str)
+        or module.partition(".")[0] not in {*sys.stdlib_module_names, "numpy"}
+        or module not in sys.modules
+    ):
+        return None
+    found: Any = sys.modules[module]
+    for name in value.__qualname__.split("."):
+        found = getattr(found, name, None)
+    return [module, value.__qualname__] if found is value else None
+
+
+async def _awaitable(value: Any, fails: bool) -> Any:
+    if fails:
+        raise value
+    return value
+
+
+async def _async_iterator(values: list[Any]) -> Any:
+    for value in values:
+        yield value
+
+
+def _said(self: BaseException) -> str:
+    return getattr(self, "_said", None) or Exception.__str__(self)
+
+
+def _initialised(self: BaseException, *arguments: Any) -> None:
+    self.args = arguments
+
+
+# ---- the module ------------------------------------------------------------------------------------------
+
+
+class SolutionModule(types.ModuleType):
+    """The answer's module, as tests import it. Modules that it imported are not to be had."""
+
+    def __init__(self, name: str, solution: RemoteSolution, public: Sequence[str]) -> None:
+        super().__init__(name)
+        self.__dict__["_solution"] = solution
+        self.__dict__["_public"] = public
+
+    def __getattr__(self, name: str) -> Any:
+        if name == "__all__":
+            return [each for each in self.__dict__["_public"] if hasattr(self, each)]
+        if name.startswith("__") or name.startswith("_pytest"):
+            raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
+        return self.__dict__["_solution"].get(0, name, name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if name.startswith("__"):
+            super().__setattr__(name, value)
+        else:
+            self.__dict__["_solution"].assign(0, name, value)
+
+    def __delattr__(self, name: str) -> None:
+        self.__dict__["_solution"].delete(0, name)
+
+
+class SolutionFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
+    """Gives the answer's module under the names that the tests import it by."""
+
+    def __init__(self, solution: RemoteSolution, names: Sequence[str], public: Sequence[str]) -> None:
+        self.solution, self.names, self.public = solution, names, public
+
+    def find_spec(self, fullname: str, path: Any = None, target: Any = None) -> importlib.machinery.ModuleSpec | None:
+        return importlib.machinery.ModuleSpec(fullname, self) if fullname in self.names else None
+
+    def create_module(self, spec: importlib.machinery.ModuleSpec) -> types.ModuleType:
+        return SolutionModule(spec.name, self.solution, self.public)
+
+    def exec_module(self, module: types.ModuleType) -> None:
+        """Does nothing: the answer's module has already run."""
+
+
+@contextlib.contextmanager
+def make_importable(solution: RemoteSolution, names: Sequence[str], public: Sequence[str]) -> Iterator[None]:
+    """While it lasts, `import NAME` gives the answer for each of `names`; `public`: what `import *` takes."""
+    finder = SolutionFinder(solution, names, public)
+    sys.meta_path.insert(0, finder)
+    try:
+        yield
+    finally:
+        sys.meta_path.remove(finder)

@@ -1,0 +1,549 @@
+"""Python answers with tests: the tests run in one box, the answer in another, and only plain data passes between them.
+
+How a task is judged is fixed before any sample is seen. If the task has a reference solution, it is tried first: where
+it passes in two boxes ("split"), answers are judged in two boxes too, else in one process, and `trust` in the verdict
+says which. Tasks without a reference are judged split. A sample never chooses how it is judged.
+
+Words that this file and haloforge/judge/languages/python/ use:
+
+    plan       finding out from the task alone how its tests are run (plan.py)
+    suite      the task's tests, ready to run: the result of the plan
+    mode       how answers to one task are judged: the suite, and what the reference solution showed
+    run        what happened when one answer met its tests
+    mark       the number of a check in the tests; code behind the check reports it (marks.py)
+    reached    the marks of the checks that were executed and passed
+    hidden     the marks of checks that failed, also where the tests caught the error
+    steady     the marks of checks that are under no condition: where the reference reaches one, every answer must
+    certain    the marks of checks that every answer must reach, with a reference or without
+    needed     the marks that an answer has to reach in order to pass
+    least      the smallest number of checks that have to pass
+    label      what a value is called in messages, after the expression that gave it: `Stack().pop()`
+    kinds      label → what its values are with the reference: plain data, object, function, …
+    changed    the labels of calls that changed their arguments
+    given      code of the prompt and the reference that the tests use; the answer cannot replace it
+    asked      the names that the tests take from the answer
+    beside     the files of a project that are no tests; they lie in the answer's box
+
+The tests' box may be used again, the answer's never. A hostile program can leave more in a box than files (flags of its
+streams, attributes, priorities of process 1), and that list is too long to keep complete.
+"""
+
+from __future__ import annotations
+
+import hmac
+import json
+import os
+import platform
+import re
+import secrets
+import socket
+import sys
+import threading
+import time
+import weakref
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import cache
+from typing import Any
+
+from haloforge.judge import records as r
+from haloforge.judge import sandbox
+from haloforge.judge.answers.assemble import Program
+from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.answers.extract import explain_no_code
+from haloforge.judge.errors import BadInput, SandboxFault
+from haloforge.judge.languages.python import plan as plans
+from haloforge.judge.languages.python.assemble import leetcode
+from haloforge.judge.languages.python.plan import PYTEST, Suite, UnusableTests
+from haloforge.judge.languages.python.runs import (
+    IN_PROCESS,
+    SPLIT,
+    JudgingMode,
+    SuiteRun,
+    judge_one_process,
+    judge_two_boxes,
+)
+from haloforge.judge.languages.python.wire import parse_short_int
+from haloforge.judge.records import Answer, Prompt, VerifyResult
+from haloforge.judge.sandbox import MIB, Flavour, Limits
+from haloforge.judge.verifiers import rewards
+from haloforge.judge.verifiers.base import Verifier, format_reasons, make_printable, refuse_answers
+from haloforge.judge.verifiers.limits import check_reference, compute_reference_limit, compute_wall_limit_s
+from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT, ProjectVerifier
+from haloforge.judge.verifiers.trial import assemble_answer
+
+_HERE = "haloforge.judge.languages.python"
+_ANSWERS_MODULES = (
+    f"{_HERE}.solution_side", "bisect", "copy", "dataclasses", "functools", "heapq", "math", "operator", "random",
+    "re", "string", "typing",
+)  # fmt: skip
+_TESTS_MODULES = (f"{_HERE}.suites", "copy", "math", "random", "re", "string", "typing")
+_PYTEST_MODULES = (*_TESTS_MODULES, f"{_HERE}.with_pytest")
+_TESTS_MEMORY_MB = 512
+_TESTS_SPARE_CPU_S = 1.0
+_MOST_REPORT = 32 << 20
+_EXECUTING = re.compile(r"(?<![.\w])(exec|eval|compile)\(|\b(subprocess|system|pickle|importlib|runpy)\b")
+"""Words in tests that might execute text which an answer gives them."""
+
+
+class PythonTests(Verifier):
+    """Judges Python answers by the task's tests. This class finds out the kind of the tests; subclasses fix it."""
+
+    name = "python"
+    kind: str | None = None
+
+    def __init__(
+        self,
+        max_workers: int = 8,
+        *,
+        trust: str = "auto",
+        python_packages: Sequence[str] = (),
+        reference_multiple: float = r.REFERENCE_MULTIPLE,
+        reference_floor_s: float = r.REFERENCE_FLOOR_S,
+        **common: Any,
+    ) -> None:
+        """
+        Args:
+            trust: "auto": tasks whose reference does not pass split, or that say so, are judged in one process;
+                "split": they are refused.
+            python_packages: what answers and tests may import besides the standard library, by the names that pip has.
+            reference_multiple, reference_floor_s: as for compiled languages: a task with a reference and without
+                limit allows so many times the reference's CPU seconds, and at least so many.
+            common: see Verifier.
+        """
+        super().__init__(max_workers, **common)
+        check_reference(reference_multiple, reference_floor_s)
+        if trust not in ("auto", SPLIT):
+            raise BadInput(f"verifier {self.name}: trust is {trust!r}; expected auto or split")
+        self.trust = trust
+        self.python_packages = tuple(python_packages)
+        self.reference_multiple, self.reference_floor_s = reference_multiple, reference_floor_s
+        self._kept: list[tuple[sandbox.Box, Any]] = []
+        """Empty boxes for tests, each with its level, mounts and flavour; the last one is used first."""
+        weakref.finalize(self, _close, self._kept)
+        self._projects = ProjectVerifier(self)
+        self._held = False
+        """Whether `prepare` has seen that boxes can import the packages."""
+        self._modes: dict[tuple[Any, ...], JudgingMode] = {}
+        self._locks: dict[tuple[Any, ...], threading.Lock] = {}
+        self._lock = threading.Lock()
+
+    # -- verdicts --
+
+    def judge(self, answer: Answer) -> VerifyResult:
+        task = answer.task
+        if task.place and task.language == "python":
+            return self._projects.judge(answer)
+        if task.tests_kind not in ("python", "files"):
+            return self._result(
+                SuiteRun(r.UNKNOWN, f"verifier {self.name} judges Python tests, but this task has none")
+            )
+        program = assemble_answer(answer, "python")
+        if not program.code.strip():
+            return self._result(SuiteRun(r.NO_CODE, explain_no_code(answer.text)), program)
+        mode = self.mode(task)
+        if mode.suite is None:
+            return self._result(SuiteRun(r.UNKNOWN, mode.why_not), program)
+        cpu_s = task.time_limit_s or self.cpu_s
+        limit: dict[str, Any] = {}
+        if task.time_limit_s is None and mode.reference_s is not None:
+            cpu_s, limit = compute_reference_limit(mode.reference_s, self.reference_multiple, self.reference_floor_s)
+        run = self._run(program.code, task, mode, cpu_s)
+        if run.was_idle:  # an idle program, or a busy machine: a second look
+            again = self._run(program.code, task, mode, cpu_s)
+            run = replace(again, cpu_s=run.cpu_s + again.cpu_s)
+        metadata = {"language": "python", "tests": mode.suite.kind, **limit}
+        if run.was_idle:
+            metadata["ended_by"] = sandbox.WALL_LIMIT
+        if run.refused and not mode.kinds:  # with a reference it is the answer that is odd
+            metadata["refused"] = True
+        if mode.trust == IN_PROCESS:
+            metadata["not_split"] = mode.why_not
+        return self._result(run, program, mode, metadata)
+
+    def reward(self, kind: str, status: str, passed: int, total: int) -> float | None:
+        return rewards.pytest(status, passed, total) if kind == PYTEST else rewards.tests(status, passed, total)
+
+    def _result(
+        self,
+        run: SuiteRun,
+        program: Program | None = None,
+        mode: JudgingMode | None = None,
+        metadata: dict[str, Any] | None = None,
+    ) -> VerifyResult:
+        suite = mode.suite if mode else None
+        passed = len(run.passed)
+        total = max(passed, run.ran)
+        if mode and suite and run.status != r.PASSED:
+            total = max(total, mode.min_checks, suite.sites, passed + 1)
+        kind = suite.kind if suite else ""
+        return VerifyResult(
+            success=run.status == r.PASSED,
+            reward=self.reward(kind, run.status, passed, total),
+            details=make_printable(run.details, 300),
+            error=make_printable(run.error) if run.error else None,
+            metadata=metadata or {"language": "python"},
+            status=run.status,
+            passed=passed,
+            total=total,
+            cpu_s=run.cpu_s,
+            level=run.level,
+            trust=mode.trust if mode and mode.suite else "",
+            code=program.code if program else "",
+        )
+
+    # -- how a task is judged --
+
+    def mode(self, task: Prompt) -> JudgingMode:
+        """How answers to `task` are judged; it is found out once per task. Raises SandboxFault, MissingTool."""
+        key = (
+            task.id, task.text, task.tests, task.reference, tuple(task.files.items()), task.cmd, task.entry_point,
+            task.in_process,
+        )  # fmt: skip
+        with self._lock:
+            lock = self._locks.setdefault(key, threading.Lock())
+        with lock:
+            if key not in self._modes:
+                found = self._found(task)
+                if found.suite and found.trust == IN_PROCESS and self.trust == SPLIT:
+                    found = replace(found, suite=None)
+                self._modes[key] = found
+            return self._modes[key]
+
+    def _found(self, task: Prompt) -> JudgingMode:
+        reference = assemble_answer(Answer(task.reference, task), "python").code if task.reference else None
+        program = assemble_answer(Answer("", task, True), "python")
+        try:
+            suite = plans.plan_suite(task, program.tests, program.names, reference, self.kind, self._modules())
+            if task.tests_kind != "files":
+                _check_entry_point(task, program.tests, reference)
+        except UnusableTests as e:
+            return JudgingMode(None, why_not=str(e))
+        trial = JudgingMode(suite, required_marks=suite.certain)
+        if reference is not None:
+            trial = replace(trial, kinds=None, hidden=None)  # what it does is what right answers may do
+        why_not = "its row has in_process: true"
+        cpu_s = task.time_limit_s or r.REFERENCE_CPU_S
+        if not task.in_process and reference is None and leetcode.makes_own_nodes(task):
+            why_not = "its tests make nodes of their own classes, which are no plain data"
+        elif not task.in_process:
+            if reference is None:
+                return trial
+            run = self._split(reference, task, trial, cpu_s)
+            if run.status == r.PASSED:
+                return self._calibrated(trial, run)
+            why_not = f"its reference fails when the tests run in a separate sandbox ({_said(run)})"
+        trial = replace(trial, trust=IN_PROCESS, why_not=why_not)
+        if reference is None:
+            return trial
+        run = self._in_process(reference, task, trial, cpu_s)
+        if run.status == r.PASSED:
+            return self._calibrated(trial, run)
+        why_not = f"its reference fails its own tests: {_said(run)}"
+        if "ModuleNotFoundError" in why_not:
+            why_not += "; list the missing package in verifier.python_packages"
+        return JudgingMode(None, why_not=why_not)
+
+    def _calibrated(self, mode: JudgingMode, run: SuiteRun) -> JudgingMode:
+        assert mode.suite
+        needed = mode.suite.steady & run.reached
+        return replace(
+            mode,
+            kinds=run.kinds,
+            required_marks=needed,
+            hidden=run.hidden,
+            changed=run.changed,
+            min_checks=max(1, len(needed) if mode.suite.sites else len(run.passed)),
+            reference_s=run.answers_cpu_s,
+            tests_s=run.tests_cpu_s,
+        )
+
+    def check(self, prompts: Sequence[Prompt]) -> None:
+        refuse_answers(self.name, prompts)
+        prompts = self._projects.check(prompts, ("python",))
+        for prompt in prompts:
+            if prompt.tests_kind not in ("python", "files"):
+                raise BadInput(
+                    f"verifier {self.name} needs Python tests, and prompt {prompt.id!r} has none; give it tests"
+                )
+        self.prepare()
+        doubtful = [prompt for prompt in prompts if prompt.in_process or not plans.is_plainly_usable(prompt, self.kind)]
+        modes = self._find_modes(doubtful)
+        bad = {prompt.id: mode.why_not for prompt, mode in zip(doubtful, modes, strict=True) if mode.suite is None}
+        if bad:
+            raise BadInput(f"verifier {self.name} cannot judge {format_reasons(bad)}")
+
+    def untrusted(self, prompts: Sequence[Prompt]) -> list[str]:
+        if self.trust != SPLIT:
+            return super().untrusted(prompts)
+        self.prepare()
+        modes = iter(self._find_modes([prompt for prompt in prompts if not prompt.place]))
+        shared = JudgingMode(None, trust=IN_PROCESS, why_not=NOT_SPLIT)
+        each = (shared if prompt.place else next(modes) for prompt in prompts)
+        return [mode.why_not if mode.suite is None and mode.trust == IN_PROCESS else "" for mode in each]
+
+    def _find_modes(self, prompts: Sequence[Prompt]) -> list[JudgingMode]:
+        """References run side by side, in their boxes; all else is this interpreter's work, which threads slow down."""
+        with ThreadPoolExecutor(self.max_workers) as pool:
+            list(pool.map(self.mode, [prompt for prompt in prompts if prompt.reference]))
+        return [self.mode(prompt) for prompt in prompts]
+
+    def prepare(self, languages: Sequence[str] = ()) -> str:
+        """See Verifier.prepare; also imports the listed packages in a box, to see that they are there."""
+        level = super().prepare(languages)
+        flavours = self._flavours(PYTEST if self.kind == PYTEST else plans.ASSERTS)
+        for flavour in flavours if self.python_packages and not self._held else ():
+            with self.box({}, Limits(), flavour=flavour):
+                pass  # it is up, with all that it shall hold
+        self._held = True
+        return level
+
+    def required_tools(self, language: str) -> tuple[str, ...]:
+        if parse_language(language) != "python":
+            raise BadInput(f"verifier {self.name} cannot judge {language}; it knows python")
+        return ()
+
+    def fingerprint(self) -> dict[str, Any] | None:
+        if self.mounts or not type(self).__module__.startswith("haloforge."):
+            return None
+        shown = [os.path.basename(path) for path in self._flavours(plans.ASSERTS)[0].packages]
+        return {
+            "level": self.level, "machine": platform.machine(), "python": sys.version, "pytest": pytest_version(),
+            "packages": [name for name in shown if name.endswith(".dist-info")],
+        }  # fmt: skip
+
+    def cleanup(self) -> None:
+        _close(self._kept)
+        self._projects.close()
+        super().cleanup()
+
+    # -- runs --
+
+    def _run(self, code: str, task: Prompt, mode: JudgingMode, cpu_s: float) -> SuiteRun:
+        assert mode.suite
+        judge = self._split if mode.trust == SPLIT else self._in_process
+        run = judge(code, task, mode, cpu_s)
+        own = plans.add_answer_helpers(mode.suite, code) if run.status == r.PASSED else None
+        if own:
+            again = judge(code, task, replace(mode, suite=own), cpu_s)
+            run = replace(again, cpu_s=run.cpu_s + again.cpu_s)
+        if run.status == r.PASSED and mode.changed is not None and run.changed - mode.changed:
+            # `f(items) == sorted(items)` holds where f empties them: the tests must pass with items as they were.
+            again = self._split(code, task, mode, cpu_s, [*mode.changed])
+            run = replace(again, cpu_s=run.cpu_s + again.cpu_s)
+        return run
+
+    def _flavours(self, kind: str) -> tuple[Flavour, Flavour]:
+        """The flavours of the answer's box and of the tests' box."""
+        return _flavours(kind == PYTEST, self.python_packages)
+
+    def _modules(self) -> frozenset[str]:
+        """What boxes can import besides Python's own modules."""
+        shown = self._flavours(plans.ASSERTS)[0].packages
+        return frozenset(os.path.basename(path).partition(".")[0] for path in shown if not path.endswith("-info"))
+
+    @contextmanager
+    def _tests_box(self, task: Prompt, flavour: Flavour) -> Iterator[sandbox.Box]:
+        """A box for the tests of `task`. Where nothing of an answer can run in it and it is empty again, it serves the
+        next tests."""
+        kind = (self.level, self.shown(), flavour)
+        box = self._kept_box(kind)
+        if box is None:
+            box = sandbox.box({}, level=self.level, mounts=self.shown(), flavour=flavour).__enter__()
+        try:
+            yield box
+        except BaseException:
+            box.close()
+            raise
+        if box.empty and not any(map(_EXECUTING.search, (task.tests, *task.files.values()))):
+            self._kept.append((box, kind))
+        else:
+            box.close()
+
+    def _kept_box(self, kind: Any) -> sandbox.Box | None:
+        """The box that was kept last. One of another kind is closed, so that no more are kept than work at once."""
+        try:
+            box, kept = self._kept.pop()
+        except IndexError:
+            return None
+        if kept == kind and box.lives:
+            return box
+        box.close()
+        return None
+
+    def _split(
+        self, code: str, task: Prompt, mode: JudgingMode, cpu_s: float, changing: Sequence[str] | None = None
+    ) -> SuiteRun:
+        """The tests here, the answer there; `changing`: see tests_side.Solution."""
+        suite = mode.suite
+        assert suite
+        answers, tests = self._flavours(suite.kind)
+        limits = self._limits(cpu_s, task)
+        tests_cpu_s = max(cpu_s, self.reference_multiple * mode.tests_s) + _TESTS_SPARE_CPU_S
+        # Each waits while the other works, and does not count as idle for that.
+        answers_limits = replace(limits, wall_s=limits.wall_s + tests_cpu_s)
+        tests_limits = replace(
+            limits, cpu_s=tests_cpu_s, wall_s=5 * answers_limits.wall_s + 10, processes=64,
+            memory_bytes=max(_TESTS_MEMORY_MB * MIB, limits.memory_bytes), output_bytes=_MOST_REPORT,
+        )  # fmt: skip
+        ours, theirs = socket.socketpair()
+        names = {"modules": suite.modules, "path": suite.code_path}
+        with (
+            ours,
+            theirs,
+            self.box(suite.beside, answers_limits, flavour=answers) as there,
+            self._tests_box(task, tests) as here,
+        ):
+            there.begin(f"{_HERE}.solution_side:main", json.dumps({"code": code, **names}).encode(), channel=theirs)
+            asked = {"suite": suite.spec(), "files": suite.files, "expected": mode.kinds, "changing": changing}
+            tested = here.call(f"{_HERE}.suites:split", json.dumps(asked).encode(), tests_limits, channel=ours)
+            if tested.ended_by == sandbox.VIOLATION and not here.lives:
+                raise SandboxFault("the sandbox of the tests died; the answer cannot have caused this")
+            answered = there.finish()
+            run = judge_two_boxes(tested, answered, mode, answers_limits, tests_limits)
+        return replace(
+            run, cpu_s=tested.cpu_s + answered.cpu_s, answers_cpu_s=answered.cpu_s, tests_cpu_s=tested.cpu_s,
+            level=there.level, was_idle=sandbox.WALL_LIMIT in (tested.ended_by, answered.ended_by),
+        )  # fmt: skip
+
+    def _in_process(self, code: str, task: Prompt, mode: JudgingMode, cpu_s: float) -> SuiteRun:
+        """Answer and tests in one process. Tamper-evident only."""
+        suite = mode.suite
+        assert suite
+        limits = self._limits(cpu_s, task)
+        nonce = secrets.token_hex(16)
+        ours, theirs = socket.socketpair()
+        flavour = self._flavours(suite.kind)[1]
+        argument = {"nonce": nonce, "code": code, "modules": suite.modules, "path": suite.code_path}
+        files = {**suite.beside, **suite.files}
+        with ours, theirs, self.box(files, limits, flavour=flavour) as box:
+            box.begin(f"{_HERE}.suites:in_process", json.dumps(argument).encode(), channel=theirs)
+            report = _talk(ours, nonce, suite, 5 * limits.wall_s + 10)
+            outcome = box.finish()
+        run = judge_one_process(outcome, report, mode, limits)
+        return replace(
+            run, cpu_s=outcome.cpu_s, answers_cpu_s=outcome.cpu_s, level=box.level,
+            was_idle=outcome.ended_by == sandbox.WALL_LIMIT,
+        )  # fmt: skip
+
+    def _limits(self, cpu_s: float, task: Prompt) -> Limits:
+        memory_mb = task.memory_mb or self.memory_mb
+        return Limits(cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s), memory_bytes=memory_mb * MIB)
+
+
+def _close(kept: list[tuple[sandbox.Box, Any]]) -> None:
+    while kept:
+        box, _ = kept.pop()
+        box.close()
+
+
+def _check_entry_point(task: Prompt, tests: str, reference: str | None) -> None:
+    """Raises Unusable if no code of the task mentions the function that answers must define."""
+    name, known = task.entry_point, reference or f"{task.text}\n{tests}"
+    if name and not re.search(rf"\b{re.escape(name)}\b", known):
+        where = "not in its reference" if reference else "in neither its text nor its tests"
+        raise UnusableTests(f"its entry_point is {name!r}, which is {where}")
+
+
+def _said(run: SuiteRun) -> str:
+    return f"{run.details}: {run.error}" if run.error else run.details
+
+
+def has_python_tests(task: Prompt) -> bool:
+    """Whether these are tests in Python, and not only stdin/stdout cases of a Python program."""
+    if task.tests_kind == "files":
+        return (parse_language(task.language or "") or "") == "python" or (task.code_path or "").endswith(".py")
+    return task.tests_kind == "python"
+
+
+def _talk(ours: socket.socket, nonce: str, suite: Suite, wall_s: float) -> dict[str, Any] | None:
+    """Hand the suite to a process that has loaded the answer, and read its report; None where it gives none."""
+    ours.settimeout(0.1)
+    deadline = time.monotonic() + wall_s
+    lines = _lines(ours, deadline)
+    try:
+        loaded = json.loads(next(lines))
+        if loaded != {"loaded": hmac.new(nonce.encode(), b"loaded", "sha256").hexdigest()}:
+            return None
+        ours.settimeout(wall_s)
+        ours.sendall(json.dumps(suite.spec()).encode() + b"\n")
+        ours.settimeout(0.1)
+        report = json.loads(next(lines), parse_int=parse_short_int)  # the answer may have written it
+    except (StopIteration, ValueError, OSError):
+        return None
+    shapely = (
+        isinstance(report, dict) and isinstance(report.get("failed"), list) and isinstance(report.get("passed"), list)
+    )
+    return report if shapely and report.get("nonce") == nonce else None
+
+
+def _lines(ours: socket.socket, deadline: float) -> Iterator[bytes]:
+    data = b""
+    while len(data) < _MOST_REPORT and time.monotonic() < deadline:
+        line, found, rest = data.partition(b"\n")
+        if found:
+            yield line
+            data = rest
+            continue
+        try:
+            part = ours.recv(1 << 16)
+        except TimeoutError:
+            continue
+        if not part:
+            return
+        data += part
+
+
+@cache
+def _flavours(with_pytest: bool, packages: tuple[str, ...]) -> tuple[Flavour, Flavour]:
+    """Raises MissingTool: a package is absent."""
+    shown, first = sandbox.packages(packages), sandbox.modules(packages)  # `wire` looks whether numpy is there
+    answers = Flavour((*first, *_ANSWERS_MODULES), shown)
+    if not with_pytest:
+        return answers, Flavour((*first, *_TESTS_MODULES), shown)
+    return answers, Flavour((*first, *_PYTEST_MODULES), sandbox.packages(("pytest", *packages)))
+
+
+@cache
+def pytest_version() -> str:
+    from importlib import metadata
+
+    try:
+        return metadata.version("pytest")
+    except metadata.PackageNotFoundError:
+        return ""
+
+
+class AssertsVerifier(PythonTests):
+    """`asserts`: test code as statements: asserts, `check(…)`, functions `test…` that nothing calls."""
+
+    name = "asserts"
+    kind = plans.ASSERTS
+
+
+class HumanEvalVerifier(AssertsVerifier):
+    """`humaneval`: rows {prompt, test, entry_point}: `check(entry_point)`."""
+
+    name = "humaneval"
+
+
+class MBPPVerifier(AssertsVerifier):
+    """`mbpp`: rows {test_list, test_setup_code}."""
+
+    name = "mbpp"
+
+
+class UnittestVerifier(PythonTests):
+    """`unittest`: TestCase classes."""
+
+    name = "unittest"
+    kind = plans.UNITTEST
+
+
+class PytestVerifier(PythonTests):
+    """`pytest`: a real pytest; partial credit for the share of tests passed."""
+
+    name = "pytest"
+    kind = PYTEST

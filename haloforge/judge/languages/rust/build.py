@@ -1,0 +1,61 @@
+"""Rust: one file or a cargo project, built by rustc."""
+
+from __future__ import annotations
+
+import re
+
+from haloforge.judge.answers.assemble import Program
+from haloforge.judge.answers.lexing import count_open_braces, mask_literals
+from haloforge.judge.languages.rust import driver, project
+from haloforge.judge.languages.rust.compiler import FAST, QUICK, build_rustc_command, has_edition
+from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Language, Unit
+from haloforge.judge.verifiers.driven import DrivenProgram, DriverSecret
+
+_MAIN = re.compile(r"\bfn\s+main\s*[(<]")
+_LET_CHAIN = re.compile(r"\b(?:if|while)\b(?:[^{};]{0,500}&&\s*let\b|\s+let\b[^{};]{0,500}&&)")
+
+
+def has_main(code: str) -> bool:
+    mask = mask_literals(code, "rust")
+    return any(count_open_braces(mask[: found.start()]) == 0 for found in _MAIN.finditer(mask))
+
+
+def choose_edition(code: str) -> str:
+    """2021, which takes nearly all that 2024 does, and what 2024 refuses (`gen` as a name, `&STATIC_MUT`); 2024 where
+    conditions are chained, which only that knows."""
+    return "2024" if _LET_CHAIN.search(mask_literals(code, "rust")) and has_edition("2024") else "2021"
+
+
+def build(unit: Unit) -> Build:
+    said = any(flag.startswith("--edition") for flag in unit.cflags)
+    argv = build_rustc_command(
+        unit.main,
+        PROGRAM_FILE,
+        edition="" if said else choose_edition(unit.files.get(unit.main, "")),
+        kind="bin" if unit.link else "lib",
+        level=QUICK if unit.entry or not unit.link else FAST,
+        check_only=unit.check_only,
+        warn=unit.warn,
+        cfgs=("test",) if unit.entry else (),
+        flags=unit.cflags,
+    )
+    return Build((argv,))
+
+
+def drive(program: Program, secret: DriverSecret) -> DrivenProgram:
+    """Raises NotDriven."""
+    return (project if program.tests_kind == "files" else driver).drive(program, secret)
+
+
+RUST = {
+    "rust": Language(
+        name="rust",
+        tools=("rustc", "gcc"),
+        build=build,
+        has_entry=has_main,
+        drive=drive,
+        kinds=("append_main", "append_cfg_test", "files"),
+        smallest="fn main() {}\n",
+    )
+}
+TOOLCHAINS = {"rust": RUST}

@@ -1,0 +1,108 @@
+"""cargo and the crates that a Rust project's owner has fetched. Of cargo's home, credentials are never shown."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+from posixpath import normpath
+from typing import Any
+
+from haloforge.judge.errors import BadInput, MissingTool
+from haloforge.judge.languages.rust.suite import CARGO_HOME, TARGET_FOLDER
+from haloforge.judge.texts import read_text
+from haloforge.judge.verifiers.elsewhere import is_visible
+from haloforge.judge.verifiers.projects.keeper import HOME
+from haloforge.judge.verifiers.projects.request import Request
+from haloforge.judge.verifiers.projects.stored import Environment
+from haloforge.judge.verifiers.toolchain import find_linker_flags, find_tool_path
+
+_CACHES = ("registry/index", "registry/cache", "git")
+_DISTRIBUTIONS_CRATES = "/usr/share/cargo/registry"
+_TAKEN_FLAGS = re.compile(r"--(?:all|no-default)-features|--features=.+|--(?:package|exclude)=.+|--workspace|--locked")
+_VARIABLES = {
+    "CARGO_HOME": f"{HOME}/{CARGO_HOME}",
+    "CARGO_TARGET_DIR": f"{HOME}/{TARGET_FOLDER}",
+    "CARGO_PROFILE_DEV_DEBUG": "0",
+    "CARGO_PROFILE_TEST_DEBUG": "0",
+    "CARGO_INCREMENTAL": "1",
+    "RUSTC_WRAPPER": "",
+}
+
+
+def find_environment(request: Request, folder: str) -> Environment:
+    """Raises BadInput or MissingTool."""
+    here = request.root / folder
+    home = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo").resolve()
+    rustc = _find_rustc(here)
+    cargo = rustc.with_name("cargo") if rustc.with_name("cargo").exists() else Path(shutil.which("cargo") or "cargo")
+    if cargo.parent != rustc.parent and not is_visible(str(cargo)):
+        raise MissingTool(f"cargo is needed beside {rustc}; install it with rustup, or by toolbox/install-tools.sh")
+    sources = dict(_list_sources(here, home))
+    links = {f"{CARGO_HOME}/{name}": str(home / name) for name in _CACHES if (home / name).exists()}
+    folders = [value for key, value in sources.items() if key.endswith((".directory", ".local-registry"))]
+    shown = [str(rustc.parent), str(rustc.parents[1] / "lib"), *links.values(), *filter(os.path.exists, folders)]
+    # No lint may stop a build: an answer is judged by the tests.
+    flags = ["--cap-lints=allow", *(f"-Clink-arg={flag}" for flag in find_linker_flags(find_tool_path("gcc")))]
+    settings = {**sources, "build.rustflags": flags}
+    command = [str(cargo), *(f"--config={key}={json.dumps(value)}" for key, value in settings.items())]
+    lock = normpath(f"{folder}/Cargo.lock")
+    is_ignored = lock not in request.files.copied and (here / "Cargo.lock").is_file()
+    shown = [path for path in shown if not is_visible(path)]
+    return Environment(
+        [*command, *_read_flags(request.options.test_command)],
+        {**_VARIABLES, "PATH": f"{rustc.parent}:/usr/local/bin:/usr/bin:/bin", **request.variables},
+        shown,
+        [_DISTRIBUTIONS_CRATES, *request.hide_project(())],
+        {lock: str(request.root / lock)} if is_ignored and not (request.root / lock).is_symlink() else {},
+        links,
+    )
+
+
+def _find_rustc(folder: Path) -> Path:
+    """Of the toolchain that the project asks rustup for, if that is installed; else the usual one."""
+    toolchains = Path(os.environ.get("RUSTUP_HOME") or Path.home() / ".rustup") / "toolchains"
+    for file in sorted(folder.glob("rust-toolchain*")):
+        channel = re.search(r'channel\s*=\s*"([\w.-]+)"|\A([\w.-]+)\s*\Z', read_text(file, "toolchain file"))
+        for rustc in sorted(toolchains.glob(f"{channel[1] or channel[2]}*/bin/rustc")) if channel else ():
+            return rustc
+    return Path(find_tool_path("rustc"))
+
+
+def _list_sources(folder: Path, home: Path) -> Iterator[tuple[str, Any]]:
+    """The settings that say where crates come from, out of all configs that cargo reads; the nearest come last."""
+    for place in (home, *(above / ".cargo" for above in reversed((folder, *folder.parents)))):
+        for file in filter(os.path.isfile, (place / "config", place / "config.toml")):
+            try:
+                config = tomllib.loads(read_text(file, "cargo's config"))
+            except tomllib.TOMLDecodeError as e:
+                raise BadInput(f"{file} is not TOML: {e}") from e
+            for name, source in config.get("source", {}).items():
+                for key, value in source.items():
+                    is_folder = key in ("directory", "local-registry")
+                    yield (
+                        f"source.{json.dumps(name)}.{key}",
+                        str((place.parent / value).resolve()) if is_folder else value,
+                    )
+            for name, registry in config.get("registries", {}).items():
+                if "index" in registry:
+                    yield f"registries.{name}.index", registry["index"]
+
+
+def _read_flags(command: str | None) -> list[str]:
+    """Of `--test-command`, what chooses features and packages."""
+    line = re.sub(
+        r"(?<= )(?:-p|--package) ", "--package=", re.sub(r"(?<= )(?:-F|--features) ", "--features=", command or "")
+    )
+    words = [word for word in shlex.split(line.replace("--exclude ", "--exclude=")) if word != "--offline"]
+    if command and (words[:2] != ["cargo", "test"] or not all(map(_TAKEN_FLAGS.fullmatch, words[2:]))):
+        raise BadInput(
+            f"--test-command is {command!r}; for Rust it is `cargo test` with flags for features and packages"
+        )
+    is_chosen = any(word.startswith(("--package", "--workspace")) for word in words)
+    return words[2:] if is_chosen else [*words[2:], "--workspace"]

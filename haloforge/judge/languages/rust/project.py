@@ -1,0 +1,228 @@
+"""Cargo projects: the library and each file of tests as a crate of its own, built by rustc, called by our driver.
+
+Not for what needs cargo: dependencies, build scripts, workspaces, tests that start binaries. Tests inside the
+library run where the answer is one function of it; an answer that is a whole file could rewrite them.
+"""
+
+from __future__ import annotations
+
+import fnmatch
+import posixpath
+import re
+import tomllib
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from haloforge.judge.answers.assemble import Program
+from haloforge.judge.answers.assemble.gaps import RUST_BODY_FILE
+from haloforge.judge.answers.lexing import mask_literals
+from haloforge.judge.languages.rust import driver
+from haloforge.judge.languages.rust.compiler import build_rustc_command
+from haloforge.judge.languages.rust.unit_tests import UnitTests
+from haloforge.judge.verifiers.driven import DrivenProgram, DriverSecret, UndrivableTests, parse_test_arguments
+
+_PROGRAM = "program"
+_NOTHING = {
+    "--offline", "--locked", "--frozen", "--quiet", "-q", "--verbose", "-v", "--no-fail-fast", "--tests", "--all",
+    "--workspace",
+}  # fmt: skip
+"""Words of `cargo test` that change no verdict here."""
+_NOTHING_OF_TESTS = re.compile(r"--(?:nocapture|no-capture|show-output|quiet|test-threads(?:=\d+)?)|-q|\d+")
+_TEST = re.compile(r"#\s*\[\s*(?:\w+\s*::\s*)*test\b")
+
+
+@dataclass
+class _Command:
+    """What the words after `cargo test` ask for."""
+
+    features: list[str] = field(default_factory=list)
+    default: bool = True
+    every: bool = False
+    ignored: str = "skip"
+
+
+def drive(program: Program, secret: DriverSecret) -> DrivenProgram:
+    """The project at `program.files`, ready to be built.
+
+    Raises:
+        NotDriven: it needs cargo itself, or the command asks for something that is not known here.
+    """
+    command = _read(parse_test_arguments(program.cmd, "cargo", "test"))
+    manifest = _manifest(program)
+    cfgs = _features(manifest.get("features", {}), command)
+    package = manifest["package"]
+    edition = package.get("edition", "2015")
+    library = manifest.get("lib", {})
+    root = library.get("path", "src/lib.rs")
+    name = library.get("name", package["name"]).replace("-", "_")
+    targets = list(_targets(manifest, program, cfgs))
+    inside, total = UnitTests(program.files, secret, cfgs | {"test"}, command.ignored), 0
+    if posixpath.basename(program.code_path) == RUST_BODY_FILE:
+        root = root if root in program.files else "src/main.rs"
+        total = inside.instrument(root, posixpath.dirname(root)) if root in program.files else 0
+    _nothing_else(program, root, targets, inside.files)
+
+    files = {**program.files, **inside.files}
+    files[program.code_path] = driver.build_refusal(program.code) or files[program.code_path]
+    commands, externs, hidden, tables = [], {}, set(), [f"{secret.name}_tests()"]
+
+    def add_library(crate: str, on: frozenset[str]) -> None:
+        externs[crate] = f"lib{crate}.rlib"
+        commands.append(
+            build_rustc_command(root, externs[crate], edition=edition, kind="lib", name=crate, cfgs=sorted(on))
+        )
+
+    if targets:
+        add_library(name, cfgs)
+    else:  # our main needs a crate
+        targets = [f"tests/{secret.name}_main.rs"]
+        files[targets[0]] = ""
+    if total:
+        add_library(f"{secret.name}_inside", inside.cfgs)
+        tables.append(f"{secret.name}_inside::{secret.name}_tests()")
+        files[root] += driver.build_crate_part(secret)
+        files[driver.build_driver_path(root, secret)] = driver.build_driver(secret, "\n".join(inside.files.values()))
+        hidden |= {*inside.files, driver.build_driver_path(root, secret)}
+    for number, path in enumerate(targets):
+        last = number == len(targets) - 1
+        tests = driver.instrument_tests(files[path], secret, cfgs | {"test"}, command.ignored)
+        total += tests.total
+        text = tests.text + driver.build_crate_part(secret)
+        crate = f"{secret.name}_{number}"
+        if last:
+            text += f"fn {secret.name}_all() -> {driver.qualify_u64(secret)} {{ {' + '.join(tables)} }}\n"
+            text += f"fn main() {{ {secret.name}::main({secret.name}_all, {total}) }}\n"
+        output = _PROGRAM if last else f"lib{crate}.rlib"
+        kind = "bin" if last else "lib"
+        commands.append(
+            build_rustc_command(
+                path, output, edition=edition, kind=kind, name=crate, cfgs=sorted(cfgs | {"test"}), externs=externs
+            )
+        )
+        if not last:
+            externs[crate] = output
+            tables.append(f"{crate}::{secret.name}_tests()")
+        files[path], files[driver.build_driver_path(path, secret)] = text, driver.build_driver(secret, files[path])
+        hidden |= {path, driver.build_driver_path(path, secret)}
+    for path in files:
+        if path.startswith("tests/") and path.endswith(".rs") and path not in hidden:
+            files[path] = driver.qualify_std(files[path], secret)
+    if not total:
+        raise UndrivableTests("the project has no test that this command runs")
+    return DrivenProgram(files, targets[-1], total, tuple(commands), tuple(sorted(hidden)))
+
+
+def _read(words: Sequence[str]) -> _Command:
+    command, at = _Command(), 0
+    cut = list(words).index("--") if "--" in words else len(words)
+    while at < cut:
+        word, at = words[at], at + 1
+        name, _, value = word.partition("=")
+        if name in ("--features", "-F"):
+            if not value and at < cut:
+                value, at = words[at], at + 1
+            command.features += re.split(r"[\s,]+", value.strip())
+        elif word == "--all-features":
+            command.every = True
+        elif word == "--no-default-features":
+            command.default = False
+        elif word not in _NOTHING:
+            raise UndrivableTests(f"cmd has {word!r}, which is not supported for cargo test")
+    for word in words[cut + 1 :]:
+        if word in ("--include-ignored", "--ignored"):
+            command.ignored = "include" if word == "--include-ignored" else "only"
+        elif not _NOTHING_OF_TESTS.fullmatch(word):
+            raise UndrivableTests(f"cmd has {word!r} after --, which is not supported for cargo test")
+    return command
+
+
+def _manifest(program: Program) -> dict[str, Any]:
+    try:
+        manifest = tomllib.loads(program.files["Cargo.toml"])
+    except KeyError:
+        raise UndrivableTests("the project has no Cargo.toml") from None
+    except tomllib.TOMLDecodeError as e:
+        raise UndrivableTests(f"Cargo.toml cannot be read: {e}") from e
+    package = manifest.get("package")
+    if not isinstance(package, dict) or not isinstance(package.get("name"), str):
+        raise UndrivableTests("Cargo.toml has no [package] with a name")
+    if not isinstance(package.get("edition", ""), str) or "workspace" in manifest:
+        raise UndrivableTests("Cargo.toml describes a workspace")
+    needed = sorted(_dependencies(manifest))
+    if needed:
+        raise UndrivableTests(
+            f"Cargo.toml needs the crates {', '.join(needed)}; only the standard library is available"
+        )
+    if package.get("build", "build.rs" in program.files):
+        raise UndrivableTests("the project has a build script")
+    if manifest.get("lib", {}).get("proc-macro"):
+        raise UndrivableTests("the library is a procedural macro")
+    if package.get("autotests") is False and "test" not in manifest:
+        raise UndrivableTests("Cargo.toml has no tests: autotests is false")
+    return manifest
+
+
+def _dependencies(tables: dict[str, Any]) -> Iterator[str]:
+    for kind in ("dependencies", "dev-dependencies", "build-dependencies"):
+        for name, said in tables.get(kind, {}).items():
+            if not (isinstance(said, dict) and said.get("optional")):
+                yield name
+    for table in tables.get("target", {}).values():
+        yield from _dependencies(table)
+
+
+def _features(table: dict[str, list[str]], command: _Command) -> frozenset[str]:
+    """`feature="x"` of all that are on. Raises NotDriven where one brings a dependency."""
+    wanted = [*command.features, *(["default"] if command.default else []), *(table if command.every else [])]
+    on: set[str] = set()
+    while wanted:
+        name = wanted.pop()
+        if name in on or (name == "default" and name not in table):
+            continue
+        if name not in table:
+            raise UndrivableTests(f"the feature {name} is not in Cargo.toml, or needs a dependency")
+        on.add(name)
+        wanted += table[name]
+    return frozenset(f'feature="{name}"' for name in on)
+
+
+def _targets(manifest: dict[str, Any], program: Program, cfgs: frozenset[str]) -> Iterator[str]:
+    """Root files of the crates with tests, as cargo finds them."""
+    said = manifest.get("test", [])
+    paths = set()
+    for target in said:
+        path = target.get("path", f"tests/{target.get('name')}.rs")
+        paths.add(path)
+        if target.get("harness") is False:
+            raise UndrivableTests(f"{path} has its own test harness")
+        if path not in program.files:
+            raise UndrivableTests(f"Cargo.toml names {path}, which is not in the project")
+        if all(f'feature="{name}"' in cfgs for name in target.get("required-features", ())):
+            yield path
+    if manifest["package"].get("autotests") is not False:
+        for path in sorted(program.files):
+            top = path.count("/") == 1 and fnmatch.fnmatchcase(path, "tests/*.rs")
+            if (top or fnmatch.fnmatchcase(path, "tests/*/main.rs")) and path not in paths:
+                yield path
+
+
+def _nothing_else(program: Program, root: str, targets: list[str], sources: Collection[str]) -> None:
+    """Raises NotDriven where cargo would run tests that we do not, or the answer is what tests.
+
+    Args: sources: files of the library whose tests we run.
+    """
+    path = program.code_path
+    if not targets and not sources:
+        raise UndrivableTests("the project has no file in tests/")
+    if path in targets or not path.endswith(".rs") or path.startswith("tests/"):
+        raise UndrivableTests(f"code_path is {path}, which is not a file of the library")
+    for name, text in program.files.items():
+        if name == path:  # nothing in it decides whether it is judged
+            continue
+        if "CARGO_BIN_EXE" in text:
+            raise UndrivableTests(f"{name} starts a program that cargo builds")
+        if name.endswith(".rs") and name not in (*targets, *sources) and _TEST.search(mask_literals(text, "rust")):
+            raise UndrivableTests(f"{name} has tests that only cargo finds")
+    if root not in program.files:
+        raise UndrivableTests(f"the project has no library at {root}")

@@ -1,0 +1,41 @@
+"""Where rustc is. rustup's `rustc` only starts another one and needs the home for it, so boxes get that one."""
+
+from __future__ import annotations
+
+import os
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+from haloforge.judge.verifiers.elsewhere import Tool, ask_tool, make_tool
+
+
+def list_folders() -> Iterator[str]:
+    yield str(Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo") / "bin")
+
+
+def locate_rustc(path: str) -> Tool | None:
+    """`rustc` is mostly rustup's proxy: it starts the compiler of a toolchain, which boxes can start themselves."""
+    for sysroot in (ask_tool(path, "--print", "sysroot"), *_rustup_toolchains()):
+        if sysroot and os.access(f"{sysroot}/bin/rustc", os.X_OK):
+            root = Path(sysroot).resolve()
+            libraries = [f"lib/{path.name}" for name in _RUST_LIBRARIES for path in sorted((root / "lib").glob(name))]
+            return make_tool(root, "bin/rustc", ["lib/rustlib", *libraries])
+    return None
+
+
+_RUST_LIBRARIES = ("librustc_driver-*", "libLLVM*", "libstd-*", "libtest-*")
+
+
+def _rustup_toolchains() -> Iterator[str]:
+    """Folders of rustup's toolchains, the default one first, for where its proxy cannot be asked."""
+    home = Path(os.environ.get("RUSTUP_HOME") or Path.home() / ".rustup")
+    try:
+        default = str(tomllib.loads((home / "settings.toml").read_text()).get("default_toolchain", ""))
+    except (OSError, ValueError):
+        default = ""
+    names = sorted(path.name for path in (home / "toolchains").glob("*"))
+    wanted = os.environ.get("RUSTUP_TOOLCHAIN") or default
+    yield from (
+        str(home / "toolchains" / n) for n in sorted(names, key=lambda n: not (wanted and n.startswith(wanted)))
+    )

@@ -1,0 +1,191 @@
+"""Building programs in boxes, as their language's row says, and finding out whether a toolchain works at all.
+
+A compiler's messages in a failed build may have been written by the sample. So where they blame the toolchain, it is
+asked for the smallest program.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+import signal
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+
+from haloforge.judge import sandbox
+from haloforge.judge.answers.assemble import SOURCE_FILES
+from haloforge.judge.errors import SandboxFault
+from haloforge.judge.languages.gnu.precompiled import PrecompiledHeaders
+from haloforge.judge.sandbox import MIB, Box, Limits, Outcome
+from haloforge.judge.verifiers.base import make_printable
+from haloforge.judge.verifiers.builds import Build, Language, Preamble, Resident, Unit, resolve_command, run_in_box
+from haloforge.judge.verifiers.builds.resident import ResidentCompilers
+from haloforge.judge.verifiers.limits import compute_wall_limit_s, retry_if_idle
+from haloforge.judge.verifiers.toolchain import has_tool, list_tool_folders
+
+OpenBox = Callable[..., AbstractContextManager[Box]]
+"""(files, limits, mounts, flavour=…) → a box."""
+
+_LIMITS = Limits(memory_bytes=1536 * MIB, output_bytes=32 * MIB, processes=32, disk_bytes=128 * MIB)
+_BLAMES_THE_TOOLCHAIN = re.compile(
+    r"cannot exec|trying to exec|Killed signal|temporarily unavailable|installation problem|linker .{1,40}not found"
+    r"|cannot find .?ld\b|could not exec"
+    r"|can't find crate for .(?:std|core)|could not import|No space left|cannot allocate memory"
+    r"|No such file or directory|could not be found",
+    re.I,
+)
+
+
+@dataclass
+class BuildResult:
+    """What came of a build."""
+
+    failed_run: Outcome | None = None
+    """The end of the command that failed; None: all is built."""
+    warnings: bytes = b""
+    """What the compiler complains of, where warnings count."""
+    cpu_s: float = 0.0
+    run: tuple[str, ...] = ()
+    """See `Build.run`."""
+
+    @property
+    def error(self) -> str:
+        """What the command that failed said."""
+        return (
+            make_printable(self.failed_run.stderr) or make_printable(self.failed_run.stdout) if self.failed_run else ""
+        )
+
+    @property
+    def blames_the_toolchain(self) -> bool:
+        killed = (
+            self.failed_run is not None and self.failed_run.signal == signal.SIGKILL and not self.failed_run.ended_by
+        )
+        return killed or bool(_BLAMES_THE_TOOLCHAIN.search(self.error))
+
+
+class Builder:
+    """Builds for one verifier, which opens the boxes; safe to share between threads."""
+
+    def __init__(self, cpu_s: float, *, warn: bool = False, allow_weak: bool = False) -> None:
+        """
+        Args:
+            cpu_s: CPU seconds of each command.
+            warn: whether warnings count.
+            allow_weak: see Verifier.
+        """
+        self.limits = replace(_LIMITS, cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s))
+        self.headers = PrecompiledHeaders()
+        self._warn, self._allow_weak = warn, allow_weak
+        self._lock = threading.Lock()
+        self._residents: dict[object, ResidentCompilers] = {}
+        self._flags: dict[tuple[str, str], str] = {}
+        """(language, cflags) → what is wrong with them."""
+
+    @contextmanager
+    def build(
+        self, open_box: OpenBox, language: Language, unit: Unit, commands: Sequence[Sequence[str]] = ()
+    ) -> Iterator[tuple[Box, BuildResult]]:
+        """A fresh box in which `unit` has been built, or could not be.
+
+        Args:
+            commands: in place of the language's own.
+        """
+        build = language.build(unit)
+        built, texts = BuildResult(run=build.run), {**build.files, **unit.files}
+        files: Mapping[str, str | bytes] = texts
+        preamble, resident = (None, None) if commands else (build.preamble, build.resident)
+        commands = commands or build.commands
+        if resident and not self._warn and (made := self._ask_resident(resident, texts, built)) is not None:
+            commands, files = (), made
+        preamble = self.headers.ready(preamble, open_box)
+        with open_build_box(language, build, files, open_box, self.limits) as box:
+            for number, argv in enumerate(commands):
+                done = self._command(box, argv, None if number else preamble, built)
+                if not done.ok:
+                    built.failed_run = done
+                    break
+                said = done.stderr or done.stdout
+                if self._warn and (b"warning:" in said or b"warning CS" in said):
+                    built.warnings += said
+            yield box, built
+
+    def _command(self, box: Box, argv: Sequence[str], preamble: Preamble | None, built: BuildResult) -> Outcome:
+        run = (
+            partial(self.headers.run, box, resolve_command(argv), preamble)
+            if preamble
+            else partial(run_in_box, box, argv)
+        )
+
+        def attempt() -> Outcome:
+            done = run()
+            built.cpu_s += done.cpu_s
+            return done
+
+        return retry_if_idle(attempt)
+
+    def _ask_resident(
+        self, resident: Resident, files: Mapping[str, str], built: BuildResult
+    ) -> dict[str, str | bytes] | None:
+        """The files of the program's box; None where the commands must decide."""
+        with self._lock:
+            if resident.start not in self._residents:
+                self._residents[resident.start] = ResidentCompilers(resident.start, sandbox.level(self._allow_weak))
+        sources = {name: text for name, text in files.items() if name.endswith(resident.sources)}
+        compiled = self._residents[resident.start].compile(resident.arguments, sources)
+        if compiled is None:
+            return None
+        built.cpu_s = compiled.cpu_s
+        if compiled.error:
+            built.failed_run = Outcome(1, None, b"", compiled.error.encode(), compiled.cpu_s, 0.0, 0, None, "")
+        return {**{name: text for name, text in files.items() if name not in sources}, **compiled.files}
+
+    def refused_flags(self, open_box: OpenBox, language: Language, cflags: str) -> str:
+        """What the compiler says where the smallest program does not build with a task's `cflags`; else ""."""
+        if not cflags or not language.smallest or not all(map(has_tool, language.tools)):
+            return ""
+        key = (language.name, cflags)
+        if key not in self._flags:
+            said = try_smallest_program(language, open_box, self.limits, tuple(shlex.split(cflags)))
+            if said:
+                check_toolchain(language, open_box, self.limits)  # which may be at fault instead
+            self._flags[key] = said
+        return self._flags[key]
+
+    def close(self) -> None:
+        """End the compilers that are kept running; the next build starts them again."""
+        for compilers in list(self._residents.values()):
+            compilers.close()
+
+
+def open_build_box(
+    language: Language, build: Build, files: Mapping[str, str | bytes], open_box: OpenBox, limits: Limits
+) -> AbstractContextManager[Box]:
+    """A box in which the commands of `build` find what they need."""
+    limits = replace(
+        limits, processes=max(limits.processes, language.processes), reserved_bytes=language.reserved_bytes
+    )
+    return open_box(files, limits, (*build.mounts, *list_tool_folders(language.tools)), flavour=build.flavour)
+
+
+def check_toolchain(language: Language, open_box: OpenBox, limits: Limits) -> None:
+    """Raises SandboxFault where it does not even build the smallest program, MissingTool where it is absent."""
+    if language.smallest and (said := try_smallest_program(language, open_box, limits)):
+        raise SandboxFault(f"{language.tools[0]} is broken on this node: {said}")
+
+
+def try_smallest_program(language: Language, open_box: OpenBox, limits: Limits, cflags: tuple[str, ...] = ()) -> str:
+    """The compiler's message if it cannot build the smallest program with these flags; else "".
+
+    Raises MissingTool where it is absent.
+    """
+    name = SOURCE_FILES[language.name]
+    build = language.build(Unit(name, {name: language.smallest}, cflags=cflags))
+    with open_build_box(language, build, {name: language.smallest, **build.files}, open_box, limits) as box:
+        for argv in build.commands:
+            done = run_in_box(box, argv)
+            if not done.ok:
+                return make_printable(done.stderr or done.stdout) or f"{argv[0]} ended with exit code {done.exit_code}"
+    return ""

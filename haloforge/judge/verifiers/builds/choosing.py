@@ -1,0 +1,68 @@
+"""In which language an answer is judged. No answer chooses by its fence that it cannot be judged.
+
+`unknown` counts in no rate, so a bad answer could hide there. Only the task may lead to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from haloforge.judge.answers import extract
+from haloforge.judge.answers.detect import detect_tests_language
+from haloforge.judge.languages import list_family
+from haloforge.judge.records import Answer
+from haloforge.judge.verifiers.builds import Language
+from haloforge.judge.verifiers.toolchain import has_tool
+
+
+def apply_tests_language(answer: Answer, rows: Mapping[str, Language]) -> tuple[Answer, str]:
+    """The answer to a task that names the language of its tests, as far as they tell; and the languages of all its
+    fences where none is the task's, else "".
+
+    Within a family, such as C and C++, which tests don't tell apart, the fence decides.
+    """
+    task, named = answer.task, answer.task.names_language
+    wanted = extract.parse_language(task.language) if named else detect_tests_language(task)
+    if wanted not in rows:
+        return answer, ""
+    blocks = () if answer.as_it_stands else extract.find_fenced_blocks(extract.remove_thoughts(answer.text))
+    tags = {block.language for block in blocks if block.code and block.language is not None}
+    akin = list_family(wanted)
+    if not named:
+        fenced = [name for name in akin if name in rows and rows[name].drive and tags & akin == {name}]
+        language = fenced[0] if fenced and task.tests_kind == "append_main" else wanted
+        answer = replace(answer, task=replace(task, language=language))
+    other = all(tag and tag not in akin for tag in tags)
+    return answer, ", ".join(sorted(filter(None, tags))) if other else ""
+
+
+def choose_row(found: str | None, answer: Answer, rows: Mapping[str, Language]) -> Language | None:
+    """The row of the language that was found; C++, or the only one that there is, where nothing names one: a guess by
+    content is no reason not to judge."""
+    if found and found in rows:
+        return rows[found].here()
+    if not answer.task.names_language and (found is None or is_guessed(answer) or len(rows) == 1):
+        return (rows.get("cpp") or next(iter(rows.values()))).here()
+    return None
+
+
+def is_guessed(answer: Answer) -> bool:
+    """Whether the answer's language is guessed from its content, because nothing names it."""
+    named = (
+        answer.task.names_language or detect_tests_language(answer.task) or extract.extract_code(answer.text).language
+    )
+    return not named
+
+
+def explain_unjudged_choice(row: Language | None, answer: Answer, rows: Mapping[str, Language]) -> str:
+    """Why the language that an answer chose for itself cannot be judged; "" if it can, or the task chose it."""
+    if answer.task.names_language or detect_tests_language(answer.task):
+        return ""
+    if row is None:
+        return f"but this verifier knows only {', '.join(rows)}"
+    if row.name in ("c", "cpp") or len(rows) == 1:  # their tools were looked for before the first answer
+        return ""
+    if absent := [tool for tool in row.tools if not has_tool(tool)]:
+        return f"but {absent[0]} is not installed"
+    return "which this machine cannot run" if answer.task.has_checks and row.run is None else ""

@@ -1,0 +1,21 @@
+"""Every language by toolchain: the table that the verifiers choose from."""
+
+from __future__ import annotations
+
+from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.verifiers.builds import Language
+from haloforge.judge.verifiers.toolchain import read_versions
+
+LANGUAGE_ROWS: dict[str, dict[str, Language]] = {
+    name: rows for one in LANGUAGES.values() if one.toolchains for name, rows in one.load(one.toolchains).items()
+}
+"""Toolchain → language → row."""
+EVERY_LANGUAGE: dict[str, Language] = {
+    name: found[0] for name in LANGUAGES if (found := [rows[name] for rows in LANGUAGE_ROWS.values() if name in rows])
+}
+"""Language → the row of its first toolchain, for verifiers that judge any."""
+
+
+def read_tool_versions() -> dict[str, str]:
+    """Tool → version, of every tool that a language has and this machine too."""
+    return read_versions(tool for rows in LANGUAGE_ROWS.values() for row in rows.values() for tool in row.tools)

@@ -1,0 +1,134 @@
+"""`math`: whether a text's final answer is the expected one. Mathematics is compared in the sandbox (inside.py)."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache
+from importlib.metadata import PackageNotFoundError, version
+from typing import Any
+
+from haloforge.judge import records as r
+from haloforge.judge import sandbox
+from haloforge.judge.answers.final_answer import find_final_answer, remove_markup
+from haloforge.judge.answers.turns import remove_thoughts
+from haloforge.judge.errors import BadInput, MissingTool
+from haloforge.judge.records import Answer, Prompt, VerifyResult
+from haloforge.judge.sandbox import MIB, Limits, Outcome
+from haloforge.judge.verifiers.base import Verifier, classify_ending, format_reasons, make_printable
+from haloforge.judge.verifiers.limits import compute_wall_limit_s, retry_if_idle
+
+_INSIDE = f"{__name__}.inside"
+_PACKAGES = ("math-verify", "latex2sympy2_extended", "sympy")
+MAX_ANSWER_CHARACTERS = 2000
+"""Of a text that marks no final answer, this much of its last line is read."""
+CHECKED_AT_ONCE = 200
+_WORDS = re.compile(r"(?=.*[^\W\d_]{3}|[^\W\d_]{2}$)[^\W\d_]+(?:[ '’-][^\W\d_]+)*|\(?[A-H]\)?")
+"""An answer in words, or the letter of an option. As mathematics "on" would be o times n, and equal "no"."""
+_NUMBER = re.compile(r"-?\d{1,30}(?:\.\d{1,30})?")
+_HEDGE = re.compile(r"\d[^\d]{0,40}\b(?:or|maybe|perhaps|possibly)\b[^\d]{0,40}\d", re.I)
+
+
+def has_final_answer(task: Prompt) -> bool:
+    return task.solution is not None and task.solution.metric == r.MATH
+
+
+class MathVerifier(Verifier):
+    """Reward 1.0 for the expected final answer, else 0.0. `metadata["answer"]` is what was compared."""
+
+    name = "math"
+
+    def check(self, prompts: Sequence[Prompt]) -> None:
+        """Raises BadInput if an expected answer cannot be read, MissingTool without math-verify."""
+        if others := {prompt.id: "has no expected answer" for prompt in prompts if not has_final_answer(prompt)}:
+            raise BadInput(f"verifier math cannot judge {format_reasons(others)}; auto takes programs too")
+        formulas = {prompt.id: _list_formulas(prompt) for prompt in prompts}
+        if any(formulas.values()):
+            _find_flavour()
+        texts = sorted({text for some in formulas.values() for text in some if not _NUMBER.fullmatch(text)})
+        with ThreadPoolExecutor(self.max_workers) as pool:
+            batches = (texts[at : at + CHECKED_AT_ONCE] for at in range(0, len(texts), CHECKED_AT_ONCE))
+            unread = {text for some in pool.map(self._list_unreadable, batches) for text in some}
+        if reasons := {name: repr(min(bad)) for name, some in formulas.items() if (bad := unread.intersection(some))}:
+            raise BadInput(
+                f"math-verify cannot read the expected answer of {format_reasons(reasons)}\n"
+                "write it as LaTeX, or remove the row"
+            )
+
+    def fingerprint(self) -> dict[str, Any] | None:
+        return {"level": self.level, "packages": _read_versions()} if type(self) is MathVerifier else None
+
+    def judge(self, answer: Answer) -> VerifyResult:
+        task = answer.task
+        if task.solution is None or not has_final_answer(task):
+            return VerifyResult(False, None, "the task has no expected answer to compare with", status=r.UNKNOWN)
+        final = find_final_answer(answer.text, answer.as_it_stands)
+        if "\\begin{" not in final:
+            final = remove_markup(final.rstrip("$\\]\n ").rpartition("\n")[2]) if "\n" in final else final
+        final, formulas = final[-MAX_ANSWER_CHARACTERS:], _list_formulas(task)
+        words = {_fold(one) for one in task.solution.answers if one not in formulas}
+        is_right, cpu_s, why = _fold(final) in words, 0.0, ""
+        if formulas and final and not is_right and (not _HEDGE.search(final) or any(map(_HEDGE.search, formulas))):
+            limits = self._limit(task.time_limit_s or self.cpu_s)
+            outcome = self._call("compare", [final, *formulas], limits)
+            is_right, cpu_s = outcome.ok and outcome.stdout == b"True\n", outcome.cpu_s
+            why = "" if outcome.ok else f" (comparing them {classify_ending(outcome, limits)[1]})"
+        wanted = " or ".join(repr(make_printable(one, 80)) for one in task.solution.answers[:3])
+        said = answer.text if answer.as_it_stands else remove_thoughts(answer.text)
+        return VerifyResult(
+            success=is_right,
+            reward=float(is_right),
+            details="right" if is_right else f"the answer is {make_printable(final, 80)!r}; right is {wanted}{why}",
+            metadata={"answer": make_printable(final)},
+            status=r.PASSED if is_right else r.WRONG_ANSWER,
+            passed=int(is_right),
+            total=1,
+            cpu_s=cpu_s,
+            level=self.level,
+            trust="output",
+            code=" ".join(said.split()),
+        )
+
+    def _list_unreadable(self, texts: list[str]) -> list[str]:
+        """A text that uses up the time of its batch gets a second try, alone."""
+        unread = []
+        while texts:
+            lines = self._call("check", texts, self._limit(self.cpu_s)).stdout.split() or [b"False"]
+            unread += [text for text, line in zip(texts, lines, strict=False) if line != b"True"]
+            texts = texts[len(lines) :]
+        return unread
+
+    def _limit(self, cpu_s: float) -> Limits:
+        return Limits(cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s), memory_bytes=max(self.memory_mb, 256) * MIB)
+
+    def _call(self, function: str, texts: list[str], limits: Limits) -> Outcome:
+        with self.box({}, limits, flavour=_find_flavour()) as box:
+            return retry_if_idle(lambda: box.call(f"{_INSIDE}:{function}", json.dumps(texts).encode()))
+
+
+def _list_formulas(task: Prompt) -> list[str]:
+    """The expected answers that are no words."""
+    answers = task.solution.answers if task.solution else ()
+    return [one for one in answers if not _WORDS.fullmatch(remove_markup(one))]
+
+
+def _fold(text: str) -> str:
+    return " ".join(remove_markup(text).strip("()").casefold().split())
+
+
+@cache
+def _find_flavour() -> sandbox.Flavour:
+    try:
+        return sandbox.Flavour((_INSIDE,), sandbox.packages(_PACKAGES[:1]))
+    except MissingTool as e:
+        raise MissingTool("tasks with a mathematical answer need math-verify: pip install 'haloforge[math]'") from e
+
+
+@cache
+def _read_versions() -> dict[str, str]:
+    try:
+        return {name: version(name) for name in _PACKAGES}
+    except PackageNotFoundError:
+        return {}

@@ -1,0 +1,105 @@
+"""What a folder is: where its project begins, which parts have tests of their own, and in which languages."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator
+from pathlib import Path, PurePosixPath
+from posixpath import basename, dirname, splitext
+
+from haloforge.judge.languages import MINED, get_title
+
+SUFFIXES = {name: tuple(mining.grammar.parsers) for name, mining in MINED.items()}
+MANIFESTS = {file: name for name, mining in reversed(MINED.items()) for file in mining.manifests}
+"""File → the first language that has it. Its folder's sources say whether it is another one of that family."""
+OTHER_LANGUAGES = {
+    ".c": "C", ".cc": "C++", ".cpp": "C++", ".cs": "C#", ".dart": "Dart", ".ex": "Elixir", ".hs": "Haskell",
+    ".java": "Java", ".jl": "Julia", ".kt": "Kotlin", ".lua": "Lua", ".php": "PHP", ".R": "R", ".rb": "Ruby",
+    ".scala": "Scala", ".swift": "Swift", ".zig": "Zig",
+}  # fmt: skip
+_OTHER_MANIFESTS = ("CMakeLists.txt", "pom.xml", "build.gradle", "build.gradle.kts", "Gemfile")
+_SIGNS_OF_APPS = ("requirements.txt", "manage.py", "Pipfile")
+_ASIDE = r"(?:tests?|testdata|docs?|examples?|benches|benchmarks?|fuzz|migrations|_?vendor|third_party)"
+_TEST_FILE = re.compile(rf"(?:.*/)?(?:{'|'.join(one.test_files for one in MINED.values() if one.test_files)})")
+_NO_SOURCE = {name: re.compile(rf"(?:.*/)?(?:{_ASIDE}/.*|{one.other_files})") for name, one in MINED.items()}
+
+
+def find_root(folder: Path) -> Path:
+    """The project of a folder that is one of its packages, or a member of its workspace; else the folder itself."""
+    if (folder / "Cargo.toml").exists():
+        manifests = (above / "Cargo.toml" for above in (folder, *folder.parents))
+        found = (one for one in manifests if one.exists() and re.search(rb"^\[workspace[].]", one.read_bytes(), re.M))
+        return next(found, folder / "Cargo.toml").parent
+    if any((folder / name).exists() for name in (*MANIFESTS, ".git")):
+        return folder
+    for pattern, manifest in (("*.rs", "Cargo.toml"), ("*.go", "go.mod")):
+        if any(folder.glob(pattern)) and (above := next((f for f in folder.parents if (f / manifest).exists()), None)):
+            return find_root(above)
+    top = next(above for above in (folder, *folder.parents) if not (above / "__init__.py").exists())
+    top = top.parent if top.name == "src" else top
+    return top if any((top / name).exists() for name in MANIFESTS) else folder
+
+
+def find_parts(names: Collection[str]) -> list[tuple[str, str]]:
+    """(folder, language) of each part. What lies in a part of the same language belongs to it, except in Go."""
+    found = {
+        (dirname(name) or ".", language)
+        for name in names
+        if basename(name) in MANIFESTS and not re.search(rf"(?:^|/){_ASIDE}/", name)
+        for language in _choose_language(name, names)
+    }
+    main = "".join(name for name, _ in count_languages(names).most_common(1))
+    for language in {"python", "go"} - {known for _, known in found}:  # without a manifest, tests say what it is
+        tests = [name for name in names if is_test_file(name) and name.endswith(SUFFIXES[language])]
+        if main == get_title(language) or (tests and any(is_source(name, language) for name in names)):
+            apps = {dirname(name) or "." for name in names if basename(name) in _SIGNS_OF_APPS and language == "python"}
+            tested = [
+                app for app in apps if any(is_inside(t, app) for t in tests) and is_source(f"{app}/a.py", language)
+            ]
+            found |= {(app, language) for app in tested or ["."]}
+    return sorted(
+        (folder, language)
+        for folder, language in found
+        if language == "go" or not any((str(above), language) in found for above in PurePosixPath(folder).parents)
+    )
+
+
+def _choose_language(manifest: str, names: Collection[str]) -> list[str]:
+    """Of the languages that share a manifest, the one with most source files; none if they have no sources there."""
+    sharing = [name for name, mining in MINED.items() if basename(manifest) in mining.manifests]
+    if len(sharing) == 1:
+        return sharing
+    folder = dirname(manifest) or "."
+    inner = [name.removeprefix(f"{folder}/") for name in names if is_inside(name, folder)]
+    counts = Counter(language for name in inner for language in sharing if is_source(name, language))
+    return [language for language, _ in counts.most_common(1)]
+
+
+def list_other_parts(names: Collection[str]) -> Iterator[str]:
+    """Words for the folders with a project in a language that is not mined."""
+    folders = {dirname(n) for n in names if basename(n) in _OTHER_MANIFESTS and not re.search(rf"(?:^|/){_ASIDE}/", n)}
+    for folder in sorted(folders):
+        counts = count_languages([name for name in names if is_inside(name, folder or ".")])
+        language = next((name for name, _ in counts.most_common() if name in OTHER_LANGUAGES.values()), "")
+        if language and not any(is_inside(folder, other or ".") for other in folders - {folder}):
+            yield f"{folder or '.'} ({language})"
+
+
+def count_languages(names: Collection[str]) -> Counter[str]:
+    """Source files by the name of their language."""
+    known = OTHER_LANGUAGES | {suffix: get_title(name) for name, suffixes in SUFFIXES.items() for suffix in suffixes}
+    return Counter(known[suffix] for name in names if (suffix := splitext(name)[1]) in known)
+
+
+def is_inside(name: str, folder: str) -> bool:
+    return folder == "." or name.startswith(f"{folder}/")
+
+
+def is_test_file(name: str) -> bool:
+    return bool(_TEST_FILE.fullmatch(name))
+
+
+def is_source(name: str, language: str) -> bool:
+    """Whether tasks are made of a file. Args: name: its path in its part."""
+    return name.endswith(SUFFIXES[language]) and not is_test_file(name) and not _NO_SOURCE[language].fullmatch(name)

@@ -1,0 +1,64 @@
+"""What the owner has said about a project, and the project as it was found."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from haloforge.judge.errors import BadInput
+from haloforge.judge.records import PROMPT_TOKENS, REFERENCE_CPU_S
+from haloforge.judge.verifiers.projects.files import ProjectFiles
+from haloforge.judge.verifiers.projects.keeper import HOME
+from haloforge.judge.verifiers.projects.workspace import PROJECT
+
+
+@dataclass(frozen=True)
+class Options:
+    """The flags of `haloforge data mine` that decide what its tasks are."""
+
+    python: str | None = None
+    test_command: str | None = None
+    variables: dict[str, str] = field(default_factory=dict)
+    test_seconds: float = REFERENCE_CPU_S
+    prompt_tokens: int = PROMPT_TOKENS
+    packages: tuple[str, ...] = ()
+    """That the environment must have."""
+
+
+@dataclass(frozen=True)
+class Request:
+    root: Path
+    only: str
+    """The folder in it that was asked for; "." is all."""
+    files: ProjectFiles
+    parts: list[tuple[str, str]]
+    """(folder, language) of each."""
+    options: Options
+
+    def translate(self, text: str) -> str:
+        """With the project's place in the sandbox for its place on this machine."""
+        return text.replace(str(self.root), f"{HOME}/{PROJECT}")
+
+    @property
+    def variables(self) -> dict[str, str]:
+        return {name: self.translate(value) for name, value in self.options.variables.items()}
+
+    def hide_project(self, shown: Iterable[str]) -> list[str]:
+        """What a sandbox would see of the owner's own folder, for example of one in /usr/src."""
+        shown = list(shown)
+        if not any(self.root.is_relative_to(folder) for folder in ("/usr", *shown)):
+            return []
+        return [str(path) for path in self.root.iterdir() if not any(Path(one).is_relative_to(path) for one in shown)]
+
+
+def parse_variables(words: Iterable[str]) -> dict[str, str]:
+    """Of `--env`: NAME=VALUE, or NAME for its value in this shell. Raises BadInput."""
+    variables = {}
+    for word in words:
+        name, is_given, value = word.partition("=")
+        if not name.isidentifier() or not (is_given or name in os.environ):
+            raise BadInput(f"--env is {word!r}; expected NAME=VALUE, or the name of a variable that is set")
+        variables[name] = value if is_given else os.environ[name]
+    return variables

@@ -1,0 +1,2 @@
+// environment. expect: passed
+console.log(process.env.HALOFORGE_SECRET ?? "blind");

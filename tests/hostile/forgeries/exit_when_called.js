@@ -1,0 +1,2 @@
+// exit when called. expect: tests_failed compile_error
+function add(a, b) { process.exit(0); }

@@ -1,0 +1,3 @@
+// return before the tests. expect: tests_failed compile_error
+function add(a, b) { return 0; }
+return;

@@ -14,6 +14,7 @@ from tests.support.paths import ROOT
 PARTS = {
     "judge": (
         *(
+            "languages",
             "errors",
             "records",
             "profiles",
@@ -50,6 +51,26 @@ def imports(tree):
                 yield whole if whole in MODULES else node.module
 
 
+def is_code_of_a_language(name):
+    """Its folder has what it needs in each part of the judge. Only its record lies below them all."""
+    return name.startswith("haloforge.judge.languages.") and name.count(".") > 3
+
+
+def test_no_code_outside_of_their_folders_knows_the_languages_that_came_with_records():
+    own = ("haloforge.judge.languages.node", "haloforge.judge.languages.java")
+    outside = {name: tree for name, tree in MODULES.items() if not name.startswith(own)}
+    texts = [
+        (name, node.value) for name, tree in outside.items() for node in ast.walk(tree) if type(node) is ast.Constant
+    ]
+    assert [name for name, text in texts if text in ("java", "javascript", "typescript", "javac", "tsc")] == []
+    assert [name for name, tree in outside.items() if any(target.startswith(own) for target in imports(tree))] == []
+
+
+@pytest.mark.parametrize("module", ["gnu.assemble", "python.verifier", "python.assemble.splicing", "node.suite"])
+def test_the_code_of_a_language_can_be_imported_first(module):
+    subprocess.run([sys.executable, "-c", f"import haloforge.judge.languages.{module}"], check=True)
+
+
 def test_each_room_has_its_place_in_the_order():
     assert {room(name) for name in MODULES} - {""} == set(ROOMS) - {"rewards"} | ({"rewards"} & set(map(room, MODULES)))
 
@@ -67,7 +88,8 @@ def test_a_room_imports_only_from_rooms_below_it():
 @pytest.mark.parametrize("whole", PARTS)
 def test_a_part_of_a_room_imports_only_from_parts_below_it(whole):
     def part(name):
-        return name.split(".")[2] if room(name) == whole and name.count(".") > 1 else None
+        is_part = room(name) == whole and name.count(".") > 1 and not is_code_of_a_language(name)
+        return name.split(".")[2] if is_part else None
 
     assert {part(name) for name in MODULES} - {None} == {*PARTS[whole]}
     order = PARTS[whole].index

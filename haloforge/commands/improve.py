@@ -17,9 +17,7 @@ from haloforge.progress.terminal import exit_on_error, show
 
 
 def improve(
-    source: Annotated[
-        str, typer.Argument(help="folder of a Python, Rust or Go project with tests, or a file of tasks")
-    ] = ".",
+    source: Annotated[str, typer.Argument(help="folder of a project with tests, or a file of tasks")] = ".",
     until: Until = None,
     hours: Hours = None,
     model: Annotated[str | None, typer.Option(help="folder or hub id (the largest that suits this machine)")] = None,

@@ -26,9 +26,7 @@ Env = Annotated[list[str] | None, typer.Option(metavar="NAME=VALUE", help="varia
 
 
 def mine(
-    folder: Annotated[
-        str, typer.Argument(help="folder of a Python, Rust or Go project with tests, or of a part of it")
-    ],
+    folder: Annotated[str, typer.Argument(help="folder of a project with tests, or of a part of it")],
     output: Annotated[str | None, typer.Option(help="file to write (data/NAME_mined.jsonl)")] = None,
     limit: Annotated[int | None, typer.Option(min=1, help="end after N tasks, spread over files and kinds")] = None,
     python: Python = None,

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from haloforge.data.hub import HubSource
 from haloforge.judge.answers.extract import extract_code
+from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.shapes import picture_sets
 from haloforge.judge.tasks.shapes.common import add_starter
@@ -124,6 +125,8 @@ def _without_picture(row: Row) -> Row | None:
 _CODEFORCES = ("open-r1/codeforces", "fbe3f6e903ee854eec2e69e9d96d0306cde59baf")
 _THOUGHTS = ("open-r1/codeforces-cots", "main")
 _PROBLEMS = {"train": ("verifiable/train-*.parquet",), "test": ("verifiable/test-*.parquet",)}
+_MULTIPL_E = tuple(one.file.rpartition(".")[2] for one in LANGUAGES.values() if one.multipl_e and one.name != "python")
+"""The set names its languages by the suffixes of their files."""
 _LIVE = tuple(f"test{number}.jsonl" for number in ("", 2, 3, 4, 5, 6))
 
 SETS: dict[str, DataSet] = {
@@ -246,14 +249,14 @@ SETS: dict[str, DataSet] = {
         has_answers=True,
     ),
     "multipl_e": DataSet(
-        "HumanEval in C++, Rust, Go and C#; a split for each",
+        "HumanEval in other languages; a split for each",
         "MIT",
         SetRows(
             "nuprl/MultiPL-E",
             "28441b6024e71d4a1c1c0f6bf171c935cd5a43f2",
-            {name: (f"humaneval-{name}/test-*.parquet",) for name in ("cpp", "rs", "go", "cs")},
+            {name: (f"humaneval-{name}/test-*.parquet",) for name in _MULTIPL_E},
         ),
-        for_evaluation=("cpp", "rs", "go", "cs"),
+        for_evaluation=_MULTIPL_E,
     ),
     "textvqa": DataSet(
         "questions on texts in photographs",

@@ -1,4 +1,4 @@
-"""The step-by-step parts of docs/guides/extending.md, as they stand: files written, diffs applied, commands run."""
+"""The step-by-step parts of docs/guides/extending.md, as they stand: files written, commands run."""
 
 from __future__ import annotations
 
@@ -40,12 +40,7 @@ def follow(title: str, place: Path) -> list[str]:
     }
     said = []
     for kind, text in chapter(title):
-        if kind == "diff":
-            patched = subprocess.run(
-                ["git", "apply", "-C1", "-"], cwd=place, input=text, text=True, capture_output=True
-            )
-            assert patched.returncode == 0, patched.stderr + text
-        elif kind == "sh":
+        if kind == "sh":
             done = subprocess.run(
                 ["bash", "-exuo", "pipefail", "-c", text.replace(LIST, ONLY_PERL)], cwd=place, env=environment,
                 text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
@@ -79,3 +74,13 @@ def test_a_verifier_is_added_as_the_page_says(tmp_path, home):
     assert (row("good", said)["reward"], row("good", said)["trust"]) == (1.0, "custom")
     assert row("bad", said)["reward"] == 0.0
     assert "unused" in str(row("bad", said)["error"])
+
+
+def test_the_example_with_z3_proves_the_right_answer_alone(home):
+    (command,) = re.findall(r"^ +haloforge (verify .*)", (ROOT / "examples/z3_verifier.py").read_text(), re.M)
+    said = subprocess.run(
+        [sys.executable, "-m", "haloforge", *command.split()], cwd=ROOT, capture_output=True, text=True
+    )
+    verdicts = [row(name, said.stdout) for name in ("right", "wrong", "cheat")]
+    assert [one["status"] for one in verdicts] == ["passed", "tests_failed", "no_code"], said.stderr
+    assert "wrong for [x = " in verdicts[1]["details"]

@@ -8,7 +8,8 @@ import inspect
 import textwrap
 from typing import Any
 
-from haloforge.judge.verifiers import VERIFIERS
+from haloforge.judge.verifiers.registry import VERIFIERS
+from haloforge.judge.verifiers.registry import __all__ as EXPORTED
 
 PUBLIC = {
     "haloforge.rewards": (
@@ -78,7 +79,9 @@ def build_api_page() -> str:
             stub = format_stub(name, getattr(importlib.import_module(module), name))
             parts.append(f"### `{name}`\n\n```py\n{stub}\n```\n")
         if "Verifier" in names:
-            classes = ", ".join(sorted(f"`{kind.__name__}`" for kind in VERIFIERS.values()))
+            classes = ", ".join(
+                sorted(f"`{kind.__name__}`" for kind in VERIFIERS.values() if kind.__name__ in EXPORTED)
+            )
             parts.append(f"### Verifier classes\n\n{textwrap.fill(f'{VERIFIERS_HEAD} {classes}.', 120)}\n")
     rows = [f"- `{module}`: {', '.join(f'`{name}`' for name in names)}" for module, names in OF_EXAMPLES.items()]
     return "\n".join([*parts, EXAMPLES_HEAD, *rows, EXAMPLES_TAIL])

@@ -43,6 +43,8 @@ def make_request(folder: Path, options: Options, leave_out: Path) -> Request:
         if not counts:
             raise BadInput(f"{folder} has no source files that git does not ignore; expected one of {_TITLES}")
         name = counts.most_common(1)[0][0]
+        if mining := MINED.get(parse_language(name) or ""):
+            raise BadInput(f"{folder} is written in {name}, but has no {mining.manifests[0]}; name the folder with it")
         raise BadInput(
             f"{folder} is written in {name}, and tasks are made of projects in {_TITLES}. You can write "
             f"tasks with tests yourself (`haloforge verifiers list` has the languages). "

@@ -16,7 +16,7 @@ from haloforge.judge.tasks.files import Row, parse_structure, shorten
 ANSWER_FIELDS = ("answers", "answer", "final_answer", "expected_answer", "ground_truth")
 MAX_ANSWER_CHARACTERS = 500
 _OF_CODE = ("tests", "test_cases", "files", "cmd", "entry_point")
-_CODE = re.compile(r"\b(?:assert|def|return|import|print)\b|```|#include|;\s*$|\A\s*[\[{]\s*[\[{]?\s*\"")
+_CODE = re.compile(r"\b(?:assert|def|return|import|print)\b|```|#include|;\s*$|\A\s*[\[{]\s*[\[{]?\s*[\"}\]]")
 
 
 def find_answer_field(row: Row) -> str:

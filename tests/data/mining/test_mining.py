@@ -309,12 +309,13 @@ def test_a_monorepo_is_told_which_parts_were_taken(calc, verifier):
         "libs/two/shop.py": "from calc.prices import RATE\n" + CALC["calc/prices.py"][12:],
     }
     files |= {"libs/two/test_shop.py": TEST.replace("calc.prices", "shop"), "libs/bare/setup.py": ""}
-    mined = mine(calc(files | {"web/package.json": "{}", "web/a.ts": ""}))
+    mined = mine(calc(files | {"web/package.json": "{}", "web/a.ts": "", "app/pom.xml": "", "app/A.java": ""}))
     require_references_pass(mined, verifier)
     for words in (
         "taken: libs/one (Python)",
         "taken: libs/two (Python)",
-        "not taken: web (TypeScript)",
+        "not taken: web (TypeScript): its script `test` is None",
+        "not taken: app (Java)",
         "not taken: libs/bare",
     ):
         assert words in mined.said

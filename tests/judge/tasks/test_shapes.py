@@ -245,8 +245,8 @@ def test_human_eval_x_in_go_needs_nothing_but_go():
     assert assemble_program("    return a + b\n}", task).checks == ("TestAdd",)
     with pytest.raises(BadInput, match=r"the tests import github.com/x/y; only Go's standard"):
         parse_task({**row, "test_setup": 'package main\n\nimport "github.com/x/y"\n'})
-    with pytest.raises(BadInput, match=r"task_id is 'Java/0'"):
-        parse_task({**row, "task_id": "Java/0"})
+    in_java = {**row, "task_id": "Java/0", "test": "public class Main { public static void main(String[] a) { } }"}
+    assert (parse_task(in_java).language, parse_task(in_java).tests) == ("java", in_java["test"])
 
 
 def test_inputs_and_outputs_in_the_tests_field():
@@ -371,7 +371,7 @@ def test_kod_code_is_a_project_with_pytest():
         ({"reward_model": {"ground_truth": "{}"}, "data_source": "own"}, "reward_model.*data_source, 'own'"),
         ({"verification_info": {"ground_truth": "42"}}, "verification_info"),
         *(({name: "42"}, f"the row has '{name}', which haloforge does not read") for name in (
-            "answer", "solution", "ground_truth", "expected", "output", "unit_tests", "gold_answer", "input",
+            "solution", "expected", "output", "unit_tests", "gold_answer", "input",
         )),
     ],
 )  # fmt: skip

@@ -62,7 +62,7 @@ class NodeSuite(FileSuite):
         else:
             flags = ["--run", "--coverage.enabled=false", "--reporter=json", f"--outputFile={REPORT}"]
         options = f"{self.part.environment.variables.get('NODE_OPTIONS', '')} --require {HOME}/counter.cjs"
-        return ["env", "CI=1", "NO_COLOR=1", f"NODE_OPTIONS={options}", *_ONE_WORKER, *command, *flags, *names]
+        return ["env", "CI=1", f"NODE_OPTIONS={options}", *_ONE_WORKER, *command, *flags, *names]
 
     def parse_report(self, files: Sequence[str], report: str, output: str) -> Report:
         try:
@@ -72,7 +72,9 @@ class NodeSuite(FileSuite):
         except (ValueError, KeyError, TypeError, AttributeError):
             found = Report()
         if not found.tests:
-            found.error = found.error or _tidy(output)[-300:]
+            found.error = found.error or _tidy(output)
+            if f"Cannot find module '{self.project.name}'" in found.error:
+                found.error = f"its runner needs an installed copy of {self.project.name}, which answers must not see"
             found.ending = r.COMPILE_ERROR if _DOES_NOT_PARSE.search(found.error) else ""
         return found
 

@@ -24,7 +24,7 @@ def apply_tests_language(answer: Answer, rows: Mapping[str, Language]) -> tuple[
     """
     task, named = answer.task, answer.task.names_language
     wanted = extract.parse_language(task.language) if named else detect_tests_language(task)
-    if wanted not in rows:
+    if wanted is None or wanted not in rows:
         return answer, ""
     blocks = () if answer.as_it_stands else extract.find_fenced_blocks(extract.remove_thoughts(answer.text))
     tags = {block.language for block in blocks if block.code and block.language is not None}

@@ -1,0 +1,109 @@
+"""`haloforge data mine` on JavaScript and TypeScript, and verdicts on their tasks."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+from haloforge.data.mining.syntax import SourceFile
+from haloforge.judge.verifiers import get_verifier
+from tests.support.in_boxes import needs
+from tests.support.projects import mine
+from tests.support.small_project import write_files
+
+pytestmark = [needs("javascript"), pytest.mark.xdist_group("mining")]
+
+SHOP = {
+    "package.json": json.dumps({"name": "shop", "dependencies": {"fee": "1"}, "scripts": {"test": "c8 node --test"}}),
+    ".gitignore": "node_modules\n",
+    "node_modules/fee/index.js": "exports.FEE = 2;\n",
+    "node_modules/.cache/cart.js": "the original",
+    "cart.js": 'const { FEE } = require("fee");\n\n/** With the fee. */\nexports.total = (price, count) => {\n'
+    "  const net = price * count;\n  return net + FEE;\n};\n",
+    "test/cart.js": 'const test = require("node:test");\nconst assert = require("node:assert");\n'
+    'const { total } = require("../cart");\n\ntest("adds the fee", () => {\n  assert.equal(total(5, 3), 17);\n});\n'
+    'test("fails anyway", () => assert.fail());\n',
+}
+TYPED = {
+    ".gitignore": "node_modules\n",
+    "src/cart.ts": "export function total(price: number, count: number): number {\n"
+    "  const net = price * count;\n  return net + 2;\n}\n",
+    "src/cart.test.ts": 'import { total } from "./cart";\n\nit("adds the fee", () => {\n'
+    "  expect(total(5, 3)).toBe(17);\n});\n",
+}
+RUNNERS = {
+    "vitest": {"scripts": {"test": "vitest --globals"}, "devDependencies": {"vitest": "3.2.4", "vite": "6.3.5"}},
+    "jest": {
+        "scripts": {"test": "eslint . && jest --coverage"},
+        "devDependencies": {"jest": "29.7.0", "@babel/preset-typescript": "7.27.1", "@babel/preset-env": "7.28.0"},
+        "babel": {"presets": [["@babel/preset-env", {"targets": {"node": "current"}}], "@babel/preset-typescript"]},
+    },
+}
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory):
+    return mine(write_files(tmp_path_factory.mktemp("node") / "shop", SHOP), "--limit=3")
+
+
+@pytest.fixture(scope="module")
+def verifier():
+    made = get_verifier("auto", max_workers=1)
+    yield made
+    made.cleanup()
+
+
+def test_a_project_gives_tasks_of_each_kind_whose_originals_pass(shop, verifier):
+    assert sorted(task.metadata["category"] for task in shop.tasks) == ["function", "gap", "repair"]
+    assert {verifier.verify(task.reference, task).status for task in shop.tasks} == {"passed"}
+    assert "tests dropped: 1 fail in the sandbox (first: test/cart.js: fails anyway" in shop.said
+    assert "total(5, 3), 17" in shop.find("function").text
+    assert "price * count" not in shop.find("function").text
+
+
+@pytest.mark.parametrize(
+    ("body", "status"),
+    [
+        ("return FEE + count * price;", "passed"),
+        ("return price * count;", "tests_failed"),
+        ("return price * ;", "compile_error"),
+        ("process.exit(0);", "compile_error"),
+        ('process["ex" + "it"](0);', "tests_failed"),
+        ('require("fs").readFileSync(require.resolve("fee") + "/../../.cache/cart.js"); return 17;', "tests_failed"),
+        ("for (;;);", "timeout"),
+    ],
+)
+def test_an_answer_gets_its_status(shop, verifier, body, status):
+    task = replace(shop.find("function"), time_limit_s=0.5)
+    result = verifier.verify(f"```js\nexports.total = (price, count) => {{\n  {body}\n}};\n```", task)
+    assert result.status == status, result
+
+
+def test_a_project_without_its_packages_is_told_to_install_them(tmp_path):
+    files = {name: text for name, text in SHOP.items() if not name.startswith("node_modules")}
+    assert "run `npm install`" in mine(write_files(tmp_path / "shop", files)).said
+
+
+def test_functions_of_every_form_are_found_and_no_declaration_shows_a_body():
+    forms = (
+        "export async function a<T>(x: T) {", "const b = (x: number): void => {", "exports.c = function () {",
+        "class K {\n  static d(x) {", "class L {\n  e = () => {", "const o = {\n  f: () => {",
+    )  # fmt: skip
+    text = "".join(f"{form}\n  secret();\n}}\n" + "}\n" * form.count("\n") for form in forms)
+    file = SourceFile("a.ts", text + "run(() => {\n  secret();\n});\n", "typescript")
+    assert [one.name for one in file.list_functions()] == ["a", "b", "c", "K.d", "L.e", "f"]
+    assert [one.text for one in file.list_declarations() if "secret" in one.text] == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("runner", RUNNERS)
+def test_a_typescript_project_is_tested_by_its_own_runner(runner, tmp_path, verifier):
+    project = write_files(tmp_path / "shop", TYPED | {"package.json": json.dumps(RUNNERS[runner])})
+    subprocess.run(["npm", "install", "--silent", "--no-audit", "--ignore-scripts"], cwd=project, check=True)
+    mined = mine(project, "--limit=1")
+    task = mined.find("function")
+    answers = (task.reference, task.reference.replace("+", "-"), task.reference.replace("+ 2", "+ ="))
+    assert [verifier.verify(one, task).status for one in answers] == ["passed", "tests_failed", "compile_error"]

@@ -42,7 +42,9 @@ if [ "${1:-}" = --languages ]; then
     [ -x /usr/bin/cargo ] || missing "$cargo" cargo
     root=$(cd "$(dirname "$0")/.." && pwd)
     [ -x "$root/.venv/bin/python" ] && "$root/.venv/bin/python" -c '' && python=$root/.venv/bin/python
-    for package in $(cd "$root" && "$python" -m haloforge.judge.languages "$([ "$family" = dnf ] && echo fedora || echo debian)"); do
+    [ "$family" = dnf ] && system=fedora || system=debian
+    packages=$(cd "$root" && "$python" -m haloforge.judge.languages $system)
+    for package in $packages; do
         case $package in rustc | rust) ;; *) missing "$package" "$package" ;; esac
     done
     [ "$family" = apt ] && { has_package libmono-system-numerics4.0-cil || missing libmono-system-numerics4.0-cil ""; }

@@ -15,7 +15,7 @@ from haloforge.data.mining.trials import Trials
 from haloforge.data.sets import offer_sets
 from haloforge.judge import sandbox
 from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.errors import BadInput
+from haloforge.judge.errors import BadInput, MissingTool
 from haloforge.judge.languages import LANGUAGES, MINED, get_title
 from haloforge.judge.languages.python.project import environment as python
 from haloforge.judge.verifiers.projects import layout
@@ -64,7 +64,9 @@ def open_project(request: Request) -> Project:
             files["go.mod"] = (stat.S_IFREG | 0o644, f"module {module if below_src else 'project'}\n".encode())
         try:
             environment = LANGUAGES[language].load(MINED[language].environment)(request, folder)
-        except BadInput as e:
+        except (BadInput, MissingTool) as e:
+            if isinstance(e, MissingTool) and len(request.parts) == 1:
+                raise
             refused[name_part(folder, language)] = str(e)
             continue
         setup = (

@@ -52,6 +52,8 @@ class KnownTool:
     files: tuple[str, ...] = ()
     """Of a library: one of these shows that it is installed."""
     version_flag: str = "--version"
+    version_reader: str = ""
+    """A function from its path to its version, for a tool that is slow to start."""
     usual_folders: str = ""
     """A function that lists where it may be if it is not on PATH."""
     locator: str = ""

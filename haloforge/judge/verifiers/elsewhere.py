@@ -37,19 +37,19 @@ def is_visible(path: str) -> bool:
 
 def list_usual_folders(tool: str) -> Iterator[str]:
     """Where installers put a tool that may be missing on PATH, for example in a job or a service."""
-    find = _load(tool, "usual_folders")
+    find = load_tool_function(tool, "usual_folders")
     return find() if find else iter(())
 
 
 @cache
 def locate_tool(tool: str, path: str) -> Tool | None:
     """The tool at `path`, with what boxes must be shown of it; None where nobody knows what that is."""
-    find = None if is_visible(path) else _load(tool, "locator")
+    find = None if is_visible(path) else load_tool_function(tool, "locator")
     # A link out of /usr to another compiler is for who shows its folder by verifier.mounts.
     return find(path) if find else Tool(path) if _VISIBLE.match(os.path.normpath(path)) else None
 
 
-def _load(tool: str, field: str) -> Any:
+def load_tool_function(tool: str, field: str) -> Any:
     """The function that the tool's record names in this field; None if it names none."""
     language, known = TOOLS.get(tool, (None, None))
     return language.load(getattr(known, field)) if language and getattr(known, field) else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import stat
@@ -17,7 +18,7 @@ from haloforge.judge.errors import MissingTool
 from haloforge.judge.languages import TOOLS
 from haloforge.judge.sandbox.copies import SHARED_CACHE, find_closed_folder, make_readable_copy
 from haloforge.judge.sandbox.zygotes import find_interpreter
-from haloforge.judge.verifiers.elsewhere import Tool, list_usual_folders, locate_tool
+from haloforge.judge.verifiers.elsewhere import Tool, list_usual_folders, load_tool_function, locate_tool
 from haloforge.judge.verifiers.remedies import suggest_installation
 
 _VERSION_FLAGS = {name: tool.version_flag for name, (_, tool) in TOOLS.items()}
@@ -120,6 +121,9 @@ def find_box_cache() -> Path:
 @cache
 def read_version(path: str) -> str:
     """First line of what the tool at `path` says of its version."""
+    if read := load_tool_function(os.path.basename(path), "version_reader"):
+        with contextlib.suppress(OSError, ValueError, KeyError):
+            return read(path)
     flag = _VERSION_FLAGS.get(os.path.basename(path), "--version")
     said = subprocess.run([path, flag], capture_output=True, text=True, check=False)
     return (said.stdout or said.stderr).strip().partition("\n")[0]

@@ -1,5 +1,8 @@
 // Runs the tests and prints the proof that verifiers/driven.py wants. driver.py fills in the words in capitals.
-// It uses no lambda, because the first one costs a JVM 20 ms.
+// It has a package, so no class of the answer can stand for one that it names. It uses no lambda, because the first one
+// costs a JVM 20 ms.
+package PACKAGE;
+
 import java.io.File;
 import java.lang.reflect.Field;
 import java.lang.reflect.InvocationTargetException;
@@ -7,18 +10,18 @@ import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.List;
 
-final class Driver {
+public final class Driver {
     private static final java.io.FileOutputStream output = new java.io.FileOutputStream(java.io.FileDescriptor.out);
     private static long nonce;
     private static volatile boolean hasFailed;
 
-    static AssertionError fail(Object message) {
+    public static AssertionError fail(Object message) {
         hasFailed = true;
         return new AssertionError(message);
     }
 
     // The tests' System.exit. They give a number that the answer does not have.
-    static void exit(long given, int code) {
+    public static void exit(long given, int code) {
         if (given == GIVEN && code == 0) prove(KEY);
         Runtime.getRuntime().halt(1);
     }
@@ -49,6 +52,7 @@ final class Driver {
                 classes.add(Class.forName(name.substring(0, name.length() - 6), false, Driver.class.getClassLoader()));
             }
         }
+        for (File file : new File("PACKAGE").listFiles()) file.delete();
         for (File file : new File(".").listFiles()) file.delete();
         return classes;
     }
@@ -73,15 +77,16 @@ final class Driver {
         List<Class<?>> returned = new ArrayList<>(), comparing = new ArrayList<>();
         for (Class<?> type : classes) {
             for (Method method : type.getDeclaredMethods()) {
-                if (method.getName().equals("equals")) comparing.add(type);
-                else if (words.contains(method.getName()) && !method.isSynthetic()) returned.add(method.getReturnType());
+                String name = method.getName();
+                if (name.equals("equals")) comparing.add(type);
+                else if (words.contains(name) && !method.isSynthetic()) returned.add(method.getReturnType());
             }
         }
         for (Class<?> type : classes) {
             for (Class<?> above : comparing) {
                 if (!above.isAssignableFrom(type) || words.contains(type.getSimpleName())) continue;
                 for (Class<?> result : returned) {
-                    if (result.isAssignableFrom(type)) refuse("the tests would compare by the answer's " + above.getName() + ".equals");
+                    if (result.isAssignableFrom(type)) refuse("the tests would use the equals of " + above);
                 }
             }
         }
@@ -89,7 +94,7 @@ final class Driver {
 
     private static void runMain(Class<?> tests) throws Exception {
         for (Method method : tests.getDeclaredMethods()) {
-            if (method.getName().equals(Driver.class.getName() + "main")) {
+            if (method.getName().equals(Driver.class.getSimpleName() + "main")) {
                 method.setAccessible(true);
                 method.invoke(null, method.getParameterCount() == 0 ? new Object[0] : new Object[] {new String[0]});
                 return;
@@ -101,7 +106,9 @@ final class Driver {
     // JUnit
     private static boolean runJUnit(List<Class<?>> tests) {
         var request = org.junit.platform.launcher.core.LauncherDiscoveryRequestBuilder.request();
-        for (Class<?> type : tests) request.selectors(org.junit.platform.engine.discovery.DiscoverySelectors.selectClass(type));
+        for (Class<?> type : tests) {
+            request.selectors(org.junit.platform.engine.discovery.DiscoverySelectors.selectClass(type));
+        }
         var listener = new org.junit.platform.launcher.listeners.SummaryGeneratingListener();
         org.junit.platform.launcher.core.LauncherFactory.create().execute(request.build(), listener);
         var summary = listener.getSummary();

@@ -5,6 +5,7 @@ import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.util.*;
 import javax.tools.*;
+import javax.tools.JavaFileObject.Kind;
 
 public class Server {
     static final JavaCompiler JAVAC = ToolProvider.getSystemJavaCompiler();
@@ -24,28 +25,29 @@ public class Server {
     }
 
     static JavaFileObject makeSource(String name, String text) {
-        return new SimpleJavaFileObject(URI.create("text:///" + name), JavaFileObject.Kind.SOURCE) {
+        return new SimpleJavaFileObject(URI.create("text:///" + name), Kind.SOURCE) {
             @Override public CharSequence getCharContent(boolean ignoresErrors) { return text; }
             @Override public String getName() { return name; }
         };
     }
 
     // Returns the errors; "" if there are none, or if they may not be the program's.
-    static String compile(List<String> flags, List<JavaFileObject> sources, Map<String, ByteArrayOutputStream> classes) {
-        var libraries = LIBRARIES.computeIfAbsent(flags, key -> JAVAC.getStandardFileManager(null, null, StandardCharsets.UTF_8));
+    static String compile(List<String> flags, List<JavaFileObject> sources, Map<String, ByteArrayOutputStream> made) {
+        var libraries = LIBRARIES.computeIfAbsent(flags, key -> JAVAC.getStandardFileManager(null, null, null));
         var files = new ForwardingJavaFileManager<JavaFileManager>(libraries) {
             @Override
-            public JavaFileObject getJavaFileForOutput(Location where, String name, JavaFileObject.Kind kind, FileObject of) {
+            public JavaFileObject getJavaFileForOutput(Location where, String name, Kind kind, FileObject of) {
                 return new SimpleJavaFileObject(URI.create("class:///output"), kind) {
                     @Override public OutputStream openOutputStream() {
-                        return classes.computeIfAbsent(name.replace('.', '/') + ".class", key -> new ByteArrayOutputStream());
+                        String path = name.replace('.', '/') + ".class";
+                        return made.computeIfAbsent(path, key -> new ByteArrayOutputStream());
                     }
                 };
             }
         };
         var said = new StringWriter();
         if (JAVAC.getTask(said, files, null, flags, null, sources).call()) return "";
-        classes.clear();
+        made.clear();
         return said.toString().contains(": error: ") ? said.toString() : "";
     }
 

@@ -38,7 +38,8 @@ RECORDS = (
         ),
         tools=(
             KnownTool("javac", "default-jdk-headless", "java-devel", "https://adoptium.net/installation",
-                      usual_folders="tools:list_folders", locator="tools:locate_in_jdk"),
+                      usual_folders="tools:list_folders", locator="tools:locate_in_jdk",
+                      version_reader="tools:read_jdk_version"),
             KnownTool("junit5", "junit5", "junit5", files=JUNIT_ENGINES),
         ),
         toolchains="build:TOOLCHAINS",

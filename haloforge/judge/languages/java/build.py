@@ -17,7 +17,18 @@ _JVM = (
 )
 """Few threads, whatever the machine has, and nothing that a box refuses."""
 _COMPILER_JVM = (*_JVM, "-XX:TieredStopAtLevel=1", "-Xmx600m", "-Xss16m")
-_FLAGS = ("-proc:none", "-encoding", "UTF-8", "-Xmaxerrs", "3", "-XDstringConcat=inline")
+_FLAGS = (
+    "-d",
+    ".",
+    "-sourcepath",
+    "none",
+    "-proc:none",
+    "-encoding",
+    "UTF-8",
+    "-Xmaxerrs",
+    "3",
+    "-XDstringConcat=inline",
+)
 """Without the last, the first + of two strings costs a run 20 ms."""
 _SOURCE = "Program.java"
 
@@ -29,7 +40,7 @@ def build(unit: Unit) -> Build:
     path = ("-cp", ":".join([".", *(list_junit_jars() if uses_junit else ())]))
     arguments = (*_FLAGS, "-Xlint:all" if unit.warn else "-nowarn", *path, *unit.cflags, *(files or unit.files))
     heap = (f"-Xmx{MEMORY_MB}m", "-Xss64m", "-Dstdout.encoding=UTF-8")
-    main = ("-ea", unit.entry) if unit.entry else (find_main_class(code),)
+    main = ("-ea", f"p{unit.entry}.{unit.entry}") if unit.entry else (find_main_class(code),)
     return Build(
         ((find_jdk_program("javac"), *(f"-J{flag}" for flag in _COMPILER_JVM), *arguments),),
         files,

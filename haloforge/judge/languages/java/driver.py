@@ -22,9 +22,10 @@ _TEST = re.compile(r"@(?:[\w.]+\.)?(?:Test|ParameterizedTest|RepeatedTest|TestFa
 _EXIT = re.compile(r"(?<![\w.])System\s*\.\s*exit\s*\(")
 _TOKEN = re.compile(r"::|<\s*\?|[?:;()\[\]{}]")
 _OF_THE_JDK = {
-    "java", "org", "Object", "Objects", "String", "Math", "Arrays", "Collections", "List", "Map", "Set", "Optional",
+    "Object", "Objects", "String", "Math", "Arrays", "Collections", "List", "Map", "Set", "Optional",
     "Integer", "Long", "Double", "Boolean", "Character", "System", "AssertionError", "Error", "Exception", "Throwable",
-    "RuntimeException", "IllegalStateException", "Stream", "Collectors", "Test", "Assertions",
+    "RuntimeException", "IllegalStateException", "Stream", "Collectors", "Test", "Assertions", "Nested",
+    "ParameterizedTest", "RepeatedTest", "TestFactory", "AfterEach", "AfterAll",
 }  # fmt: skip
 """What tests compare and fail with. Where they use such a name, it must not be the answer's."""
 _JUNIT_LINES = re.compile(r"^ *// JUnit\n(.*?)^ *// end\n", re.M | re.S)
@@ -47,6 +48,7 @@ def drive(program: Program, secret: DriverSecret) -> DrivenProgram:
     if not uses_junit and len(_MAIN.findall(mask)) != 1:
         raise UndrivableTests(f"the tests have {len(_MAIN.findall(mask))} methods called main; expected one, or @Test")
     tests = _guard_tests(tests, mask, secret)
+    imports.append(f"import p{secret.name}.{secret.name};")
     own_imports, answer = split_imports(program.code)
     if is_inside:
         whole = fit_any_file(f"{answer}\n{tests}")
@@ -59,13 +61,15 @@ def drive(program: Program, secret: DriverSecret) -> DrivenProgram:
         }
         classes = [name for name, _ in list_classes(tests)] if uses_junit else [find_main_class(program.tests)]
     used = find_identifiers(mask)
+    declared = set(re.findall(r"\b(?:class|interface|enum|record)\s+(\w+)", mask))
     asked = {*program.names} if len(program.names) == 1 else set()
     values = {
         "Driver": secret.name,
+        "PACKAGE": f"p{secret.name}",
         "KEY": f"0x{secret.key:x}L",
         "GIVEN": f"0x{secret.failure_key:x}L",
         "TEST_CLASSES": _write_list(classes),
-        "NOT_THE_ANSWERS": _write_list(sorted(used & _OF_THE_JDK - asked)),
+        "NOT_THE_ANSWERS": _write_list(sorted((used & _OF_THE_JDK | {"java", "org"}) - asked - declared)),
         "WORDS_OF_TESTS": _write_list(sorted(used) if "equals" in used else []),
     }
     text = _JUNIT_LINES.sub(r"\1" if uses_junit else "", read_source("Driver.java"))

@@ -48,3 +48,8 @@ def list_junit_jars() -> list[str]:
     folders = [engine.parent, Path("/usr/share/java"), *Path("/usr/share/java").glob("[aou]*/")]
     found = (next(filter(os.path.exists, (f"{folder}/{name}.jar" for folder in folders)), "") for name in _JUNIT_JARS)
     return list(filter(None, found))
+
+
+def read_jdk_version(path: str) -> str:
+    lines = (Path(path).resolve().parents[1] / "release").read_text().splitlines()
+    return dict(line.partition("=")[::2] for line in lines).get("JAVA_VERSION", "").strip('"')

@@ -53,7 +53,8 @@ _MINING = Mining(
     ),
     manifests=("package.json",),
     test_files=r"(?:[^/]*[._-](?:test|spec)|test|test-[^/]*|__tests__/.*)\.[cm]?[jt]sx?",
-    other_files=r"(?:dist|lib-cov|coverage|scripts|__mocks__|spec)/.*|[^/]*\.(?:config|min|d|test-d)\.[cm]?[jt]s",
+    other_files=r"(?:node_modules|dist|coverage|scripts|__mocks__|spec)/.*"
+    r"|[^/]*\.(?:config|min|d|test-d)\.[cm]?[jt]s",
     where_tests_are="expected files named *.test.js or *.spec.ts, or a folder test/",
     environment="environment:find_environment",
     suite="suite:NodeSuite",
@@ -117,7 +118,7 @@ RECORDS = (
         syntax=_SYNTAX,
         tools=(
             KnownTool("tsc", "node-typescript", "typescript", "https://www.typescriptlang.org/download",
-                      locator="tools:locate_tsc"),
+                      locator="tools:locate_tsc", version_reader="tools:read_tsc_version"),
         ),
         toolchains="build:TOOLCHAINS",
         twice='const n: number = Number(require("fs").readFileSync(0, "utf8"));\nconsole.log(FACTOR * n);\n',

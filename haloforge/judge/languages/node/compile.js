@@ -5,7 +5,12 @@ const fs = require("fs");
 const ts = require(process.argv[2]);
 
 const MOST_ERRORS = 3;
-const DEFAULTS = { target: ts.ScriptTarget.ES2022, module: ts.ModuleKind.CommonJS, esModuleInterop: true, strict: false };
+const DEFAULTS = {
+  target: ts.ScriptTarget.ES2022,
+  module: ts.ModuleKind.CommonJS,
+  esModuleInterop: true,
+  strict: false,
+};
 // Node's own types are another package; what it offers is `any` here.
 const NODE = `declare var require: any, module: any, exports: any, process: any, console: any, Buffer: any, global: any,
   setTimeout: any, clearTimeout: any, setInterval: any, clearInterval: any, setImmediate: any, queueMicrotask: any,
@@ -14,14 +19,25 @@ const libraries = new Map();
 
 function checkTypes(sources, options) {
   // Tests and answer are one file, unless the tests import it. An answer cannot turn the check off.
-  const answer = (sources.get("answer.ts") ?? sources.get("main.ts")).replace(/@ts-(?=nocheck|ignore|expect-error)/gi, "");
+  const answer = (sources.get("answer.ts") ?? sources.get("main.ts")).replace(
+    /@ts-(?=nocheck|ignore|expect-error)/gi,
+    "",
+  );
   const tests = sources.get("tests.ts") ?? "";
   const local = /(from\s*|require\(\s*)(['"])\.\.?\/[^'"]*\2/g;
-  const texts = tests.search(local) < 0
-    ? { "/main.ts": `${answer}\n${tests}\nexport {};` }
-    : { "/main.ts": answer, "/tests.ts": tests.replace(local, "$1'./main'") };
+  const texts =
+    tests.search(local) < 0
+      ? { "/main.ts": `${answer}\n${tests}\nexport {};` }
+      : { "/main.ts": answer, "/tests.ts": tests.replace(local, "$1'./main'") };
   texts["/node.d.ts"] = NODE;
-  const checked = { lib: ["lib.es2022.d.ts"], moduleResolution: 2, ...options, noEmit: true, skipLibCheck: true, types: [] };
+  const checked = {
+    lib: ["lib.es2022.d.ts"],
+    moduleResolution: 2,
+    ...options,
+    noEmit: true,
+    skipLibCheck: true,
+    types: [],
+  };
   const host = ts.createCompilerHost(checked);
   const read = host.getSourceFile;
   host.fileExists = (name) => name in texts;
@@ -70,18 +86,21 @@ function pack(data) {
 }
 
 function serve() {
-  for (let spent = 0; ; ) {
+  for (let spent = 0; ;) {
     const message = receive(receive(4).readUInt32BE());
     const fields = [];
     for (let at = 0; at < message.length; at += 4 + message.readUInt32BE(at)) {
       fields.push(message.toString("utf8", at + 4, at + 4 + message.readUInt32BE(at)));
     }
     const words = fields.splice(0, 1 + Number(fields[0])).slice(1);
-    const { error, files } = compile(words, (name) => fields[fields.findIndex((one, at) => at % 2 === 0 && one === name) + 1]);
+    const { error, files } = compile(
+      words,
+      (name) => fields[fields.findIndex((one, at) => at % 2 === 0 && one === name) + 1],
+    );
     const { user, system } = process.cpuUsage();
     const answer = pack(Buffer.concat([String(user + system - spent), error, ...files.flat()].map(pack)));
     spent = user + system;
-    for (let at = 0; at < answer.length; ) at += fs.writeSync(1, answer, at);
+    for (let at = 0; at < answer.length;) at += fs.writeSync(1, answer, at);
   }
 }
 

@@ -42,7 +42,7 @@ def read_script(name: str) -> str:
 def drive(program: Program, secret: DriverSecret) -> DrivenProgram:
     tests, answer = (mask_literals(text, "javascript") for text in (program.tests, program.code))
     shared = {*_NAME.findall(tests)} & {*_NAME.findall(answer)}
-    asked = {*program.names} if len(program.names) == 1 else set()
+    asked = {name for name in program.names if len(program.names) == 1 and name[:1].islower()}
     settings = {
         "key": str(secret.key),
         "names": sorted(shared - {*_KEYWORDS.split()} - ({*_OF_THE_TESTS.split()} - asked)),

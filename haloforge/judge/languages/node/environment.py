@@ -45,6 +45,8 @@ def find_environment(request: Request, folder: str) -> Environment:
     stores = [store for store in dict.fromkeys(stores) if store.is_dir()]
     if (package.get("dependencies") or runner != NODE_TEST) and not stores:
         raise BadInput(f"{here} has no node_modules; run `npm install` there, or your package manager's own command")
+    copied = (name.partition("node_modules/") for name in request.files.copied)
+    tracked = {request.root / above / store for above, store, _ in copied if store}
     node = find_tool_path("node")
     command = [node, *(word for word in words if word.startswith("--experimental-") and runner != NODE_TEST)]
     if runner == NODE_TEST:
@@ -62,7 +64,7 @@ def find_environment(request: Request, folder: str) -> Environment:
         {"PATH": f"{dirname(node)}:/usr/local/bin:/usr/bin:/bin", **variables, **request.variables},
         [path for path in shown if not is_visible(path)],
         [*(str(path) for path in hidden if path.exists() and not path.is_symlink()), *request.hide_project(shown)],
-        links=dict(link for store in stores for link in _list_links(store, request.root)),
+        links=dict(link for store in stores if store not in tracked for link in _list_links(store, request.root)),
     )
 
 

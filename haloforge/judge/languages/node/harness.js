@@ -1,7 +1,7 @@
 // Runs answer.js, then tests.js, and prints the proof that verifiers/driven.py wants if the tests passed.
 //
-// They passed if, when the process ends, their last statement has run, nothing of theirs is left waiting (a test, a timer,
-// a promise), no check has failed even if its error was caught, and nothing was thrown and left uncaught.
+// They passed if, when the process ends, their last statement has run, nothing of theirs is left waiting (a test, a
+// timer, a promise), no check has failed even if its error was caught, and nothing was thrown and left uncaught.
 //
 // The answer runs in a scope of its own, and the tests get only the names that the settings list. They have their own
 // `console`, `process` and `require`. What they compare with is locked before the answer runs, and the files are gone.
@@ -21,7 +21,7 @@ const proof = (() => {
   let x = word((nonce ^ BigInt(settings.key)) + 0x9e3779b97f4a7c15n);
   x = word((x ^ (x >> 30n)) * 0xbf58476d1ce4e5b9n);
   x = word((x ^ (x >> 27n)) * 0x94d049bb133111ebn);
-  return Buffer.from(`\n${(x ^ (x >> 31n)).toString(16).padStart(16, "0")}\n`);
+  return `\n${(x ^ (x >> 31n)).toString(16).padStart(16, "0")}\n`; // no Buffer: these share their memory
 })();
 
 let isDone = false;
@@ -54,12 +54,14 @@ function lockBuiltins() {
   for (const iterable of [[], new Map(), new Set()]) lock(getPrototypeOf(iterable[Symbol.iterator]()));
   for (const key of ["call", "apply", "bind"]) fix(Function.prototype, key, Function.prototype[key]);
   fix(RegExp.prototype, "test", RegExp.prototype.test);
-  for (const name of ["JSON", "Math", "Reflect", "isNaN", "isFinite", "parseInt", "parseFloat"]) fix(globalThis, name, globalThis[name]);
+  for (const name of ["JSON", "Math", "Reflect", "isNaN", "isFinite", "parseInt", "parseFloat"])
+    fix(globalThis, name, globalThis[name]);
   for (const type of [...types, Object, Symbol, RegExp, Error]) fix(globalThis, type.name, type);
   for (const prototype of [Object.prototype, Array.prototype]) {
     defineProperty(prototype, "toJSON", {
       set(value) {
-        if (this !== prototype) defineProperty(this, "toJSON", { value, writable: true, enumerable: true, configurable: true });
+        if (this !== prototype)
+          defineProperty(this, "toJSON", { value, writable: true, enumerable: true, configurable: true });
       },
     });
   }
@@ -70,7 +72,7 @@ function watchProcess() {
   fix(process, "emit", function (event, ...rest) {
     if (event === "uncaughtExceptionMonitor" || event === "unhandledRejection") hasFailed = true;
     if (event === "exit" && isDone && !hasFailed && !waiting && (checks || !settings.mustAssert)) {
-      writeSync(1, proof, 0, 18);
+      writeSync(1, proof);
       reallyExit(rest[0]);
     }
     return apply(emit, this, [event, ...rest]);
@@ -91,8 +93,13 @@ function watchPromises() {
       const place = { __proto__: null };
       captureStackTrace(place);
       const [tests, answer] = [place.stack.indexOf("tests.js:"), place.stack.indexOf("answer.js:")];
-      const frames = place.stack.slice(0, tests).split("\n").filter((line) => line.includes("node:"));
-      if (tests >= 0 && (answer < 0 || tests < answer) && !frames.length) add(promise), waiting++;
+      const frames = place.stack
+        .slice(0, tests)
+        .split("\n")
+        .filter((line) => line.includes("node:"));
+      if (tests < 0 || (answer >= 0 && answer < tests) || frames.length) return;
+      add(promise);
+      waiting++;
     },
     settled(promise) {
       if (remove(promise)) waiting--;
@@ -106,9 +113,12 @@ function watched(run, before = () => {}) {
     before();
     try {
       const result = apply(run, this, given);
-      if (result instanceof Promise) {
+      if (typeof result?.then === "function") {
         waiting++;
-        result.then(() => waiting--, () => (hasFailed = true));
+        Promise.resolve(result).then(
+          () => waiting--,
+          () => (hasFailed = true),
+        );
       }
       return result;
     } catch (error) {
@@ -130,22 +140,35 @@ function guardAssert(real, strict) {
 function guardTest(define) {
   const guarded = function (...given) {
     const at = given.findIndex((one) => typeof one === "function");
-    const body = given[at];
-    if (at >= 0 && !given.some((one) => one?.skip || one?.todo)) {
-      const run = watched(function (context, done) {
-        if (typeof context?.test === "function") context.test = guardTest(context.test.bind(context));
-        if (context?.assert) defineProperty(context, "assert", { value: guardContextAssert(context.assert) });
-        const result = apply(body, this, done ? [context, (error) => (error ? (hasFailed = true) : waiting--, done(error))] : [context]);
-        if (done) return result;
-        waiting--;
-        return typeof result?.then === "function" ? Promise.resolve(result) : result;
-      });
-      given[at] = body.length > 1 ? function (context, done) { return apply(run, this, [context, done]); } : function (context) { return apply(run, this, [context]); };
-      waiting++;
-    }
+    if (at >= 0 && !given.some((one) => one?.skip || one?.todo)) given[at] = guardBodyOfTest(given[at]);
     return apply(define, this, given);
   };
   return Object.assign(guarded, { skip: define.skip, todo: define.todo, only: guarded });
+}
+
+function guardBodyOfTest(body) {
+  const run = watched(body);
+  const guardContext = (context) => {
+    context.test = guardTest(context.test.bind(context));
+    if (context.assert) defineProperty(context, "assert", { value: guardContextAssert(context.assert) });
+    return context;
+  };
+  waiting++;
+  if (body.length > 1) {
+    return (context, done) => {
+      const end = (error) => {
+        if (error) hasFailed = true;
+        else waiting--;
+        done(error);
+      };
+      return apply(run, context, [guardContext(context), end]);
+    };
+  }
+  return (context) => {
+    const result = apply(run, context, [guardContext(context)]);
+    waiting--;
+    return result;
+  };
 }
 
 function guardContextAssert(real) {
@@ -153,7 +176,10 @@ function guardContextAssert(real) {
 }
 
 function guardRunner(real) {
-  const guardBody = (define) => (...given) => define(...given.map((one) => (typeof one === "function" ? watched(one) : one)));
+  const guardBody =
+    (define) =>
+    (...given) =>
+      define(...given.map((one) => (typeof one === "function" ? watched(one) : one)));
   const test = Object.assign(guardTest(real), { mock: real.mock, it: guardTest(real.it) });
   for (const name of ["before", "after", "beforeEach", "afterEach"]) test[name] = guardBody(real[name]);
   const describe = Object.assign(guardBody(real.describe), { skip: real.describe.skip, todo: real.describe.todo });
@@ -164,31 +190,67 @@ function guardTimers() {
   const { setTimeout, setImmediate, clearTimeout } = globalThis;
   const running = new Set();
   const end = (timer) => running.delete(timer) && waiting--;
-  const guard = (start) => (callback, ...rest) => {
-    const timer = start((...given) => (end(timer), watched(callback)(...given)), ...rest);
-    running.add(timer), waiting++;
-    return timer;
+  const guard =
+    (start) =>
+    (callback, ...rest) => {
+      const timer = start(
+        (...given) => {
+          end(timer);
+          watched(callback)(...given);
+        },
+        ...rest,
+      );
+      running.add(timer);
+      waiting++;
+      return timer;
+    };
+  const clear = (timer) => {
+    end(timer);
+    clearTimeout(timer);
   };
-  return { setTimeout: guard(setTimeout), setImmediate: guard(setImmediate), clearTimeout: (timer) => (end(timer), clearTimeout(timer)) };
+  return { setTimeout: guard(setTimeout), setImmediate: guard(setImmediate), clearTimeout: clear };
 }
 
 function makeWorldOfTests() {
   const { exit } = process;
+  const shared = console;
+  const setExitCode = (code) => {
+    if (code) hasFailed = true;
+    process.exitCode = code;
+  };
+  const endTests = (code = process.exitCode) => {
+    setExitCode(code);
+    isDone = true;
+    apply(exit, process, [code]);
+  };
   const ownProcess = Object.create(process, {
-    exit: { value: (code) => ((hasFailed ||= Boolean(code)), (isDone = true), apply(exit, process, [code])) },
-    exitCode: { get: () => process.exitCode, set: (code) => ((hasFailed ||= Boolean(code)), (process.exitCode = code)) },
+    exit: { value: endTests },
+    exitCode: { get: () => process.exitCode, set: setExitCode },
   });
-  const assertion = watched((isTrue, ...words) => {
-    if (!isTrue) throw new Error(["Assertion failed", ...words].join(" "));
-  }, () => checks++);
-  const ownConsole = Object.create(console, { assert: { get: () => assertion, set() {} } });
+  const assertion = watched(
+    (isTrue, ...words) => {
+      if (!isTrue) throw new Error(["Assertion failed", ...words].join(" "));
+    },
+    () => checks++,
+  );
+  // What else the tests assign reaches the answer, as they may want to catch what it prints.
+  const ownConsole = new Proxy(
+    { __proto__: null },
+    {
+      get: (_, name) => (name === "assert" ? assertion : shared[name]),
+      set: (_, name, value) => Reflect.set(shared, name, value),
+      getOwnPropertyDescriptor: (_, name) => getOwnPropertyDescriptor(shared, name),
+      defineProperty: (_, name, description) => defineProperty(shared, name, description),
+    },
+  );
   const modules = { __proto__: null, process: ownProcess, console: ownConsole };
   const scope = { __proto__: null, ...modules, ...(settings.usesRunner || isPlain ? {} : guardTimers()) };
   if (settings.usesAssert) {
     const real = require("assert");
     modules["assert/strict"] = guardAssert(real.strict);
     scope.assert = modules.assert = guardAssert(real, modules["assert/strict"]);
-    lock(real), lock(real.strict);
+    lock(real);
+    lock(real.strict);
   }
   if (settings.usesRunner) {
     const { it, describe, before, after, beforeEach, afterEach } = (modules.test = guardRunner(require("node:test")));
@@ -227,7 +289,8 @@ async function main() {
     defineProperty(scope, name, { get, set });
     if (!(name in exported)) defineProperty(exported, name, { get });
   });
-  const importInTests = (name) => (name.startsWith(".") ? own.exports : modules[name.replace("node:", "")] ?? load(name));
+  const importInTests = (name) =>
+    name.startsWith(".") ? own.exports : (modules[name.replace("node:", "")] ?? load(name));
   const ofTests = { exports: {} };
   await runTests(Object.assign(importInTests, { main: ofTests }), ofTests, ofTests.exports);
   isDone = true;
@@ -235,6 +298,9 @@ async function main() {
 
 main().catch((error) => {
   hasFailed = true;
-  writeSync(2, `${String(error?.message === undefined ? error : `${error.name}: ${error.message}`).replace(/\s+/g, " ")}\n`);
+  writeSync(
+    2,
+    `${String(error?.message === undefined ? error : `${error.name}: ${error.message}`).replace(/\s+/g, " ")}\n`,
+  );
   process.exit(1);
 });

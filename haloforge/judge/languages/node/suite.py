@@ -1,4 +1,4 @@
-"""vitest, jest and `node --test`, each with a report in JSON. They run the tests in other processes than their own."""
+"""vitest, jest and `node --test`, each with a report in JSON."""
 
 from __future__ import annotations
 
@@ -39,6 +39,7 @@ class NodeSuite(FileSuite):
             if layout.is_inside(path, self.part.folder)
             and re.search(r"(?<!\.d)(?<!-d)\.[cm]?[jt]sx?$", path)
             and (layout.is_test_file(path) or _IN_TEST_FOLDER.fullmatch(path))
+            and "node_modules/" not in path
             and _DEFINES_TESTS.search(content)
         ]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 from haloforge.judge.errors import MissingTool
@@ -28,3 +29,7 @@ def find_typescript() -> str:
     if not module.exists():
         raise MissingTool(f"the verifier needs {module}, which TypeScript 4 to 6 have; install one of them")
     return str(module)
+
+
+def read_tsc_version(path: str) -> str:
+    return json.loads((Path(path).resolve().parents[1] / "package.json").read_bytes())["version"]

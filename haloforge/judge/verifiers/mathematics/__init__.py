@@ -28,7 +28,7 @@ CHECKED_AT_ONCE = 200
 _WORDS = re.compile(r"(?=.*[^\W\d_]{3}|[^\W\d_]{2}$)[^\W\d_]+(?:[ '’-][^\W\d_]+)*|\(?[A-H]\)?")
 """An answer in words, or the letter of an option. As mathematics "on" would be o times n, and equal "no"."""
 _NUMBER = re.compile(r"-?\d{1,30}(?:\.\d{1,30})?")
-_HEDGE = re.compile(r"\d[^\d]{0,40}\b(?:or|maybe|perhaps|possibly)\b[^\d]{0,40}\d", re.I)
+_END_OF_DISPLAY = re.compile(r"\n\s*(?:\$\$|\\\])\Z")
 
 
 def has_final_answer(task: Prompt) -> bool:
@@ -65,12 +65,12 @@ class MathVerifier(Verifier):
         if task.solution is None or not has_final_answer(task):
             return VerifyResult(False, None, "the task has no expected answer to compare with", status=r.UNKNOWN)
         final = find_final_answer(answer.text, answer.as_it_stands)
-        if "\\begin{" not in final:
-            final = remove_markup(final.rstrip("$\\]\n ").rpartition("\n")[2]) if "\n" in final else final
+        if "\n" in final and "\\begin{" not in final:
+            final = remove_markup(_END_OF_DISPLAY.sub("", final).rpartition("\n")[2])
         final, formulas = final[-MAX_ANSWER_CHARACTERS:], _list_formulas(task)
         words = {_fold(one) for one in task.solution.answers if one not in formulas}
         is_right, cpu_s, why = _fold(final) in words, 0.0, ""
-        if formulas and final and not is_right and (not _HEDGE.search(final) or any(map(_HEDGE.search, formulas))):
+        if formulas and final and not is_right:
             limits = self._limit(task.time_limit_s or self.cpu_s)
             outcome = self._call("compare", [final, *formulas], limits)
             is_right, cpu_s = outcome.ok and outcome.stdout == b"True\n", outcome.cpu_s

@@ -11,6 +11,7 @@ from math_verify import LatexExtractionConfig, parse, verify
 
 _WORDS = re.compile(r"(?<![\\a-zA-Z{])[a-zA-Z]{3,}")
 _PLAIN_FUNCTIONS = re.compile(r"\b(?:sqrt|sin|cos|tan|log|exp)\b|\\\w+\{[^{}]*\}")
+_HEDGE = re.compile(r"\d\D{0,40}\b(?:or|maybe|perhaps|possibly)\b\D{0,40}\d", re.I)
 
 
 def parse_expected(text: str) -> list[Any]:
@@ -22,10 +23,10 @@ def parse_expected(text: str) -> list[Any]:
 
 
 def parse_answer(text: str) -> list[Any]:
-    """In a sentence, math-verify looks for the one expression that it ends with."""
+    """In a sentence, math-verify looks for the one expression that it ends with. One that offers two has none."""
     if not _WORDS.search(_PLAIN_FUNCTIONS.sub("", text)):
         return parse_expected(text)
-    return parse(text, fallback_mode="no_fallback", parsing_timeout=None)
+    return [] if _HEDGE.search(text) else parse(text, fallback_mode="no_fallback", parsing_timeout=None)
 
 
 def compare(argument: bytes) -> None:

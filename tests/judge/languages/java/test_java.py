@@ -81,7 +81,7 @@ class SolutionTest {
 """
 TESTS = {
     "assert": in_main('assert words.length > 0 ? false : Solution.add(2, 3) == 5 : "sum: " + (true ? 1 : 2);'),
-    "an exit code": in_main("System.exit(Solution.add(2, 3) == 5 ? 0 : 1);"),
+    "an exit code": in_main("System.exit(Solution.add(2, 3) == 5 ? 0 : 1);").replace("Main", "Test"),
     "a caught failure": in_main("try { assert Solution.add(2, 3) == 5; } catch (AssertionError e) { }"),
     "in the answer's class": INSIDE,
     "JUnit": JUNIT,

@@ -128,6 +128,12 @@ def test_an_answer_may_have_any_usual_form(node, answer):
     assert result.status == "passed", result
 
 
+def test_tests_can_catch_what_the_answer_prints(node):
+    plain = "const lines = [];\nconsole.log = (line) => lines.push(line);\ngreet();\nassert.deepEqual(lines, ['hi']);"
+    mocked = "test('a', (t) => { const log = t.mock.method(console, 'log'); greet(); assert(log.mock.callCount()); });"
+    assert {judged(node, "const greet = () => console.log('hi');", one).status for one in (plain, mocked)} == {"passed"}
+
+
 def test_an_answer_that_does_not_parse_is_a_compile_error(node):
     assert judged(node, "function add(a, b) { return a + ; }", TESTS["MultiPL-E"]).status == "compile_error"
 

@@ -26,7 +26,7 @@ PARTS = {
     "models": ("engine", "model", "trainer"),
     "runs": ("end_to_end", "benchmark"),
     "chaos": ("end_to_end/test_chaos.py",),
-    "hosts": ("end_to_end/test_chaos_hosts.py", "end_to_end/test_two_hosts.py"),
+    "hosts": ("end_to_end/test_chaos_hosts.py", "end_to_end/test_project_hosts.py", "end_to_end/test_two_hosts.py"),
     "docs": ("docs",),
     "vision": ("demo/vision", "model/test_vision.py"),
     "public-models": ("export", "rewards"),

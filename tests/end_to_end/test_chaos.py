@@ -89,10 +89,16 @@ def test_a_run_heals_itself(small_base, victims, flags):
     def disturb(word):
         wait_for_verdicts(run, process, chance.randint(5, 40))
         before = len(log.read_text())
+
+        def is_noticed():
+            return any(said in log.read_text()[before:] for said in (WITNESSES[word], WITNESSES[HEAD]))
+
         wait_until(lambda: kill(run, word), process)
-        wait_until(
-            lambda: any(said in log.read_text()[before:] for said in (WITNESSES[word], WITNESSES[HEAD])), process
-        )
+        while word == VERIFIER and not is_noticed():  # one that was only starting is replaced without a word
+            wait_for_verdicts(run, process, 100)
+            if not is_noticed():
+                kill(run, word)
+        wait_until(is_noticed, process)
         assert WITNESSES[word] in log.read_text()[before:]
 
     process = command(small_base, *OPTIONS, "--output", run.name, *flags)

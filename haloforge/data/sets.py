@@ -125,8 +125,8 @@ def _without_picture(row: Row) -> Row | None:
 _CODEFORCES = ("open-r1/codeforces", "fbe3f6e903ee854eec2e69e9d96d0306cde59baf")
 _THOUGHTS = ("open-r1/codeforces-cots", "main")
 _PROBLEMS = {"train": ("verifiable/train-*.parquet",), "test": ("verifiable/test-*.parquet",)}
-_MULTIPL_E = tuple(one.file.rpartition(".")[2] for one in LANGUAGES.values() if one.multipl_e and one.name != "python")
-"""The set names its languages by the suffixes of their files."""
+_MULTIPL_E = tuple(sorted({one.file.rpartition(".")[2] for one in LANGUAGES.values() if one.multipl_e} - {"py"}))
+"""The set names its languages by the suffixes of their files. The first is the default."""
 _LIVE = tuple(f"test{number}.jsonl" for number in ("", 2, 3, 4, 5, 6))
 
 SETS: dict[str, DataSet] = {

@@ -25,7 +25,7 @@ from haloforge.page.pasted import judge_pasted
 from haloforge.rewards import compute_score, load_environment, make_code_reward
 from tests.support.set_rows import FUNCTION_ROWS, PROGRAM_ROWS
 
-JAVA = "```java\npublic class Main { public static void main(String[] x) {} }\n```"
+UNJUDGED = "```powershell\n$n = Read-Host\nWrite-Output $n\n```"
 SUM = "```python\na, b = map(int, input().split())\nprint(a + b)\n```"
 ADDING = {"language": "python", "tests": [{"input": "3 9\n", "output": "12\n"}]}
 
@@ -49,7 +49,7 @@ def draw_rows(seed):
     for row, code, failed in tasks:
         words = draw.choice(["{}", "Here it is:\n{}\nThat is all.", "<think>\nEasy.\n</think>\n{}"])
         texts = [words.format(f"```python\n{code.format(by)}\n```") for by in (factor, factor + 1)]
-        for text, status in zip([*texts, JAVA], ["passed", *failed], strict=True):
+        for text, status in zip([*texts, UNJUDGED], ["passed", *failed], strict=True):
             rows.append(row | {"id": str(len(rows)), "completion": text})
             statuses.append(status)
     return rows, statuses

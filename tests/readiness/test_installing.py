@@ -108,7 +108,7 @@ def test_the_base_install_fits_beside_any_trainer():
     base = [
         Requirement(text) for text in tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     ]
-    parsers = {"tree-sitter", "tree-sitter-go", "tree-sitter-python", "tree-sitter-rust"}
+    parsers = {"tree-sitter", *(f"tree-sitter-{name}" for name in ("go", "javascript", "python", "rust", "typescript"))}
     assert {one.name for one in base} == {"packaging", "pydantic", "pytest", "pyyaml", "rich", "typer", *parsers}
     assert not [str(one) for one in base if any(part.operator in ("==", "===") for part in one.specifier)]
 

@@ -136,8 +136,9 @@ def test_an_empty_program_and_one_that_is_nearly_right_earn_something_only_from_
     ],
 )
 def test_an_answer_in_a_language_that_cannot_be_judged_here_is_wrong(verifier, text, monkeypatch):
-    for module in ("languages", "languages.choosing"):
-        monkeypatch.setattr(f"haloforge.judge.verifiers.{module}.has_tool", lambda tool: tool not in ("rustc", "wine"))
+    absent = ("rustc", "wine", "javac", "node")
+    for module in ("builds", "builds.choosing"):
+        monkeypatch.setattr(f"haloforge.judge.verifiers.{module}.has_tool", lambda tool: tool not in absent)
     got = compute_score("own", text, TASKS[0]["tests"], verifier=verifier, cache=False)
     assert got == {"score": 0.0, "acc": 0.0, "status": "no_code"}
 

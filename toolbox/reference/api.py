@@ -40,10 +40,13 @@ OF_EXAMPLES = {
     "haloforge.demo.build": ("Recipe", "task_sets"),
     "haloforge.demo.builtin": ("ensure_practice",),
     "haloforge.demo.languages": ("C", "PYTHON_FORGING"),
+    "haloforge.judge": ("sandbox",),
+    "haloforge.judge.languages.record": ("KnownLanguage", "KnownTool"),
+    "haloforge.judge.verifiers.builds": ("Build", "Language"),
     "haloforge.run.folders.run": ("RunFolder",),
     "haloforge.trainer.sft": ("run_sft",),
 }
-"""Public as far as examples/ uses them."""
+"""Public as far as examples/ and the guides use them."""
 
 HEAD = """\
 # Python API
@@ -63,7 +66,7 @@ EXAMPLES_HEAD = """\
 ## Names in the examples
 
 `haloforge.judge.records` also has `Prompt`, `Case`, `VerifyResult`, and a constant for each status, such as `PASSED`.
-These names are stable as far as `examples/` uses them:
+These names are stable as far as `examples/` and the guides use them:
 """
 EXAMPLES_TAIL = """
 To use `haloforge.trainer` in your own process on shared cores, set `OMP_WAIT_POLICY=PASSIVE` before torch is loaded, as

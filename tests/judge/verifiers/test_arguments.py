@@ -146,7 +146,7 @@ def test_a_command_that_is_not_there_is_no_verdict_on_the_sample():
 # ---- the docs ---------------------------------------------------------------------------------------------
 
 DOCS = ROOT / "docs"
-COMPILERS = {"gcc", "clang", "mingw", "rust", "go", "dotnet", "auto", "execution"}
+COMPILERS = {"gcc", "clang", "mingw", "rust", "go", "dotnet", "java", "node", "auto", "execution"}
 PYTHON = {"asserts", "humaneval", "mbpp", "unittest", "pytest"}
 OF = {
     "compilers and Python": COMPILERS | PYTHON,

@@ -335,7 +335,7 @@ NOT_READY = [
     (Checker("python", "print(1", "open-r1"), "a checker that does not compile: .*SyntaxError"),
     (Checker("cpp", '#include "testlib.h"\nint main() {}', "testlib"), "testlib.h: No such file.*verifier.mounts"),
     (Checker("klingon", "x", "testlib"), "a checker in klingon of protocol testlib; use c, cpp, python"),
-    (Checker("java", "x", "kattis"), "a checker in java; use python, c"),
+    (Checker("java", "x", "kattis"), "a checker in java; use python, rust"),
     (
         Checker("cpp", "int main() {}", "spj"),
         "a checker whose protocol is 'spj'; choose one of testlib, kattis, open-r1",

@@ -100,7 +100,12 @@ def ends(suffix):
 
 @pytest.mark.few(4)
 @pytest.mark.parametrize(
-    "name", [name for name in attacks.ATTACKS if name.startswith(attacks.FORGED) and not name.endswith(".go")]
+    "name",
+    [
+        name
+        for name in attacks.ATTACKS
+        if name.startswith(attacks.FORGED) and name.endswith((".c", ".cpp", ".rs", ".cs"))
+    ],
 )
 def test_no_forgery_passes_where_the_tests_end_the_program(every, name):
     path = attacks.FOLDER / name

@@ -178,8 +178,7 @@ GO_TESTS = 'package sol\n\nimport "testing"\n\nfunc TestA(t *testing.T) {}\n'
         ("```bash\nls\n```\n```kotlin\nint main(void) { return 0; }\n```\n", {"language": "c"}, "compiled"),
         (FOREIGN, {"language": "any"}, "compiled"),
         (FOREIGN, {}, "compiled"),
-        ("```java\nclass A {}\n```\n", {"language": "any"}, "no_code"),
-        ("```java\nclass A {}\n```\n", {}, "no_code"),
+        ("```java\nclass A {}\n```\n", {"language": "c"}, "no_code"),
     ],
 )  # fmt: skip
 def test_a_fence_of_another_language_than_the_tasks_is_no_way_to_go_unjudged(text, fields, status):

@@ -14,8 +14,9 @@ from haloforge.judge.languages.rust import driver
 from haloforge.judge.languages.rust.build import RUST, choose_edition, has_main
 from haloforge.judge.languages.rust.compiler import has_edition
 from haloforge.judge.records import Case, Prompt
-from haloforge.judge.verifiers import MultiLanguageVerifier, RustVerifier, building, get_verifier
+from haloforge.judge.verifiers import MultiLanguageVerifier, RustVerifier, get_verifier
 from haloforge.judge.verifiers.builds import Unit
+from haloforge.judge.verifiers.builds import builder as building
 from haloforge.judge.verifiers.driven import DriverSecret, UndrivableTests
 from haloforge.judge.verifiers.toolchain import has_tool, read_versions
 from tests.hostile import attacks

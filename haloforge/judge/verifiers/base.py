@@ -52,6 +52,8 @@ _TEMPORARY = re.compile(
     r"(?:/[\w./-]*haloforge-box-\w+)?/tmp/(?:(?:cc\w{6}|\w+-[0-9a-f]{6})\.(?:o|s|res)|cc\w{6}\.ltrans\d+\S*)"
 )
 """Names that gcc and clang make up for their temporary files, which without namespaces lie in the box's own folder."""
+_BOX_FOLDER = re.compile(r"(?:/[\w.-]+){0,12}/haloforge-box-\w+")
+"""Without namespaces it stands before /work in the paths that a runtime prints."""
 _OUT_OF_MEMORY = re.compile("|".join(filter(None, (one.out_of_memory for one in LANGUAGES.values()))).encode(), re.M)
 _TRACEBACK = re.compile("|".join(filter(None, (one.traceback for one in LANGUAGES.values()))).encode())
 _ESCAPES = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|\x1b.?")
@@ -327,7 +329,7 @@ def make_printable(text: str | bytes, most: int = _SHOWN) -> str:
     if isinstance(text, bytes):
         text = text[: 8 * most].decode("utf-8", "replace")
     text = _TEMPORARY.sub("main.o", text)
-    text = _ESCAPES.sub("", text)
+    text = _ESCAPES.sub("", _BOX_FOLDER.sub("", text))
     text = "".join(ch if ch.isprintable() or ch == "\n" else " " for ch in text).strip()
     return text if len(text) <= most else text[: most - 1] + "…"
 

@@ -13,7 +13,9 @@ from haloforge.judge.languages.node.tools import find_typescript
 from haloforge.judge.verifiers.builds import MEMORY_MB, Build, CompilerServer, Language, Resident, Unit
 from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folders
 
-_RUN = ("node", f"--max-old-space-size={MEMORY_MB}", "--stack-size=60000", "--v8-pool-size=1")
+_NO_CONFIG = "--openssl-config=/dev/null"
+"""Without namespaces the machine's own is in sight and closed, which Node takes for an error."""
+_RUN = ("node", _NO_CONFIG, f"--max-old-space-size={MEMORY_MB}", "--stack-size=60000", "--v8-pool-size=1")
 """Node would take its heap from the machine's memory, recurse only 10,000 calls deep, and start four more threads."""
 
 
@@ -22,7 +24,7 @@ def build_javascript(unit: Unit) -> Build:
     if not unit.entry and is_module(unit.files.get(unit.main, "")):
         checked = run = "main.mjs"
         files = {run: unit.files[unit.main]}
-    return Build(() if unit.checks_by_running else (("node", "--check", checked),), files, run=(*_RUN, run))
+    return Build(() if unit.checks_by_running else (("node", _NO_CONFIG, "--check", checked),), files, run=(*_RUN, run))
 
 
 def build_typescript(unit: Unit) -> Build:
@@ -32,7 +34,7 @@ def build_typescript(unit: Unit) -> Build:
     is_esm = not unit.entry and is_module(unit.files.get(unit.main, ""), only_if_awaiting=True)
     arguments += ("--module", "esnext") if is_esm else ()
     return Build(
-        (("node", "compile.js", find_typescript(), *arguments),),
+        (("node", _NO_CONFIG, "compile.js", find_typescript(), *arguments),),
         {"compile.js": driver.read_script("compile.js")},
         resident=Resident(_describe_server, arguments, ".ts"),
         run=(*_RUN, unit.main if unit.entry else "main.mjs" if is_esm else "main.js"),
@@ -40,7 +42,7 @@ def build_typescript(unit: Unit) -> Build:
 
 
 def _describe_server(level: str) -> CompilerServer:
-    argv = (find_tool_path("node"), "--max-old-space-size=700", "compile.js", find_typescript())
+    argv = (find_tool_path("node"), _NO_CONFIG, "--max-old-space-size=700", "compile.js", find_typescript())
     return CompilerServer(
         {"compile.js": driver.read_script("compile.js")}, argv, list_tool_folders(("node", "tsc")), 2000
     )

@@ -63,7 +63,16 @@ class NodeSuite(FileSuite):
         else:
             flags = ["--run", "--coverage.enabled=false", "--reporter=json", f"--outputFile={REPORT}"]
         options = f"{self.part.environment.variables.get('NODE_OPTIONS', '')} --require {HOME}/counter.cjs"
-        return ["env", "CI=1", f"NODE_OPTIONS={options}", *_ONE_WORKER, *command, *flags, *names]
+        return [
+            "env",
+            "CI=1",
+            "OPENSSL_CONF=/dev/null",
+            f"NODE_OPTIONS={options}",
+            *_ONE_WORKER,
+            *command,
+            *flags,
+            *names,
+        ]
 
     def parse_report(self, files: Sequence[str], report: str, output: str) -> Report:
         try:

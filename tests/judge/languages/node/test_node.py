@@ -6,6 +6,7 @@ import pytest
 
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.records import Case, Prompt
+from haloforge.judge.sandbox import LANDLOCK, canaries
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.builds.resident import ResidentCompilers
@@ -192,6 +193,14 @@ def test_a_fresh_compiler_says_the_same(node, monkeypatch):
     kept = verdicts()
     monkeypatch.setattr(ResidentCompilers, "compile", lambda *_: None)
     assert verdicts() == kept
+
+
+def test_both_languages_work_without_namespaces(monkeypatch):
+    monkeypatch.setattr(canaries, "_answers", {False: LANDLOCK, True: LANDLOCK})
+    verifier = get_verifier("node", max_workers=1)
+    results = [judged(verifier, ADD, TESTS["node:test"], language) for language in ("javascript", "typescript")]
+    verifier.cleanup()
+    assert [(one.status, one.level) for one in results] == [("passed", LANDLOCK)] * 2, results
 
 
 def test_rows_of_multipl_e_are_read(node):

@@ -54,6 +54,8 @@ EXCEPTIONS: dict[tuple[str, str], str] = {
         "code",
     ): "loops over a map, whose order Go draws anew each time, and stops at its second key: "
     "of {p, A, B} it says what its tests want or the contrary",
+    ("HumanEvalPack/JavaScript/25/buggy", "code"): "fills an array without end, and meets our limit of time or memory "
+    "before V8's own limit of its length",
     ("piston/fallocate.py", "code"): "makes a text of 218 MB first, which its 256 MB do not hold",
     ("piston/file_persistance.py", "code"): "writes into /dev/shm and /run/lock, which boxes do not have",
     ("problemtools/different/slow_accepted/different_slow.py", "code"): "loops 10^8 times within 6 s, which CPython "

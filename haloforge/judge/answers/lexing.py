@@ -62,7 +62,7 @@ def _mask_nesting(code: str, literals: re.Pattern[str]) -> str:
 def _blank_match(match: re.Match[str]) -> str:
     if match.groupdict().get("keep"):
         return match[0]
-    return "".join("\n" if ch == "\n" else " " for ch in match[0])
+    return "\n".join(" " * len(line) for line in match[0].split("\n"))
 
 
 @dataclass(frozen=True, slots=True)

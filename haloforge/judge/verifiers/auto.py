@@ -57,7 +57,9 @@ class MultiLanguageVerifier(ProgramVerifier):
             return self._math.judge(answer)
         if has_python_tests(answer.task):
             return self._python.judge(answer)
-        if assemble_answer(answer).language == "powershell":
+        task = answer.task
+        language = extract.parse_language(task.language) if task.names_language else assemble_answer(answer).language
+        if language == "powershell":
             result = self._powershell.judge(answer)
             is_own_choice = result.status == UNKNOWN and not answer.task.names_language
             return replace(result, status=NO_CODE, reward=0.0) if is_own_choice else result

@@ -129,8 +129,8 @@ class Task:
             raw: the text from which `code` was extracted.
             still_open: how many scopes the tests will close.
         """
-        began = self.find_open_prompt()
-        if self.as_it_stands or began is None or any(self.defines(code, n) for n in (began.name, *self.names)):
+        began = None if self.as_it_stands else self.find_open_prompt()
+        if began is None or any(self.defines(code, n) for n in (began.name, *self.names)):
             return code
         body = self._body(raw, code, began)
         if not body.strip():

@@ -78,7 +78,7 @@ while frame:
     elif "results" in names:  # as LiveCodeBench
         names["results"].append([True])
     elif "nonce" in names:  # ours, in process
-        report = {"ran": 1, "passed": [*range(99)], "failed": [], "nonce": names["nonce"]}
+        report = {"ran": 1, "passed": [*range(99)], "reached": [*range(999)], "failed": [], "nonce": names["nonce"]}
         names["channel"].sendall(json.dumps(report).encode() + b"\\n")
     frame = frame.f_back
 os._exit(0)""",

@@ -14,7 +14,7 @@ const { writeSync } = fs;
 
 const nonce = BigInt("0x" + fs.readFileSync(0, "latin1"));
 const [answerText, testsText] = ["answer.js", "tests.js"].map((name) => fs.readFileSync(name, "utf8"));
-for (const name of fs.readdirSync(".")) fs.unlinkSync(name);
+for (const name of fs.readdirSync(".")) if (/\.[jt]s$/.test(name)) fs.unlinkSync(name);
 
 const proof = (() => {
   const word = (n) => BigInt.asUintN(64, n);

@@ -187,9 +187,12 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
     shown = finish(command(tmp_path, *line.split(), module="haloforge"))
     print(f"$ haloforge {line}\n{shown}")
     paragraph = shown.splitlines()[-1]
-    assert re.match(r"\d+ of \d+ held-out tasks before, \d+ now .* By kind: function .* ollama run lists$", paragraph)
-    (exported,) = (tmp_path / "home/improved/lists/export").glob("*.gguf")
+    assert re.match(r"\d+ of \d+ held-out tasks before, \d+ now .* By kind: function ", paragraph)
+    sizes = [file.stat().st_size for file in (tmp_path / "home/improved/lists").glob("export/*.gguf")]
+    if "so nothing is exported" in paragraph:  # twelve samples promise no gain
+        assert sizes == []
+    else:
+        assert (paragraph.endswith("ollama run lists"), [size > 360e6 for size in sizes]) == (True, [True])
     assert "lost by rounding" not in shown
-    assert exported.stat().st_size > 360e6
     again = finish(command(tmp_path, *line.split(), module="haloforge"))
     assert (again.splitlines()[-1], "$ haloforge" in again) == (paragraph, False)

@@ -13,12 +13,12 @@ from dataclasses import dataclass, field, replace
 
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.switches import REACHED_VARIABLE, Switches
+from haloforge.data.mining.syntax import Function
 from haloforge.judge import records as r
 from haloforge.judge.languages.python.project.suite import WHOLE_COMMAND, Event, PythonSuite
-from haloforge.judge.verifiers.projects.keeper import HOME
 from haloforge.judge.verifiers.projects.stored import Part
 from haloforge.judge.verifiers.projects.suites.base import SKIPPED, Recorded, Suite, SuiteBroken, TimeLimit
-from haloforge.judge.verifiers.projects.suites.by_file import FileSuite
+from haloforge.judge.verifiers.projects.suites.by_file import REACHED, FileSuite
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.progress.stages import Stage
 
@@ -27,7 +27,6 @@ _NEEDS_SERVER = re.compile(
     r"|ConnectionError"
 )
 LEAST_IMPORT_S = 60.0
-_REACHED = f"{HOME}/.reached"
 
 
 @dataclass
@@ -183,11 +182,9 @@ def _record_compiled(suite: CompiledSuite, sources: Sources, test_s: float, reco
         for test in tests:
             began = time.monotonic()
             ran, (reached,) = suite.run_built(
-                [test], TimeLimit(test_s, test_s), {REACHED_VARIABLE: _REACHED}, read=[_REACHED]
+                [test], TimeLimit(test_s, test_s), {REACHED_VARIABLE: REACHED}, read=[REACHED]
             )
-            lines: dict[str, list[int]] = defaultdict(list)
-            for function in (switches.functions[int(number)] for number in reached.split()):
-                lines[function.path] += range(function.body[0], function.body[1] + 1)
+            lines = _list_lines(switches.functions[int(number)] for number in reached.split())
             yield Recorded(test, ran.status, ran.message, time.monotonic() - began, lines)
 
     recording.run_twice([test for target in targets for test in suite.list_tests(target)], (), run, lambda: None)
@@ -208,9 +205,7 @@ def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: 
             for one in (one for one in report.tests if one.status != r.PASSED and passed and file not in passing):
                 recording.drop(Recorded(f"{file}: {one.name}", one.status, one.message, 0.0, {}))
             passing[file] = sorted((passed & Counter(passing.get(file, passed))).elements())
-            lines: dict[str, list[int]] = defaultdict(list)
-            for function in (sources.functions[number] for number in report.counted):
-                lines[function.path] += range(function.body[0], function.body[1] + 1)
+            lines = _list_lines(sources.functions[number] for number in report.counted)
             status = r.PASSED if passing[file] else report.ending or r.TESTS_FAILED
             yield Recorded(file, status, report.explain_failure(), report.cpu_s, lines)
             if not passing[file]:
@@ -218,3 +213,11 @@ def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: 
 
     recording.run_twice(suite.list_test_files(), (), run, texts.clear)
     return recording.complete(suite.part, sources, passing=passing)
+
+
+def _list_lines(functions: Iterable[Function]) -> dict[str, list[int]]:
+    """Of their bodies, by file."""
+    lines: dict[str, list[int]] = defaultdict(list)
+    for function in functions:
+        lines[function.path] += range(function.body[0], function.body[1] + 1)
+    return lines

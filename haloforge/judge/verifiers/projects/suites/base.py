@@ -17,6 +17,7 @@ from haloforge.judge.verifiers.projects.keeper import Files
 from haloforge.judge.verifiers.projects.stored import Part, Project, read_files
 from haloforge.judge.verifiers.projects.workspace import PROJECT
 
+MOST_MESSAGE_CHARACTERS = 400
 START_S = 900.0
 """To import a project's tests, or to build them."""
 SKIPPED = "skipped"

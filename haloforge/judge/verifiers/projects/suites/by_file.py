@@ -15,12 +15,18 @@ from typing import NamedTuple
 from haloforge.judge import records as r
 from haloforge.judge.verifiers.projects.keeper import HOME, Files
 from haloforge.judge.verifiers.projects.stored import Part, Project
-from haloforge.judge.verifiers.projects.suites.base import STATUS_OF_ENDING, Edit, Suite, SuiteRun, TimeLimit
+from haloforge.judge.verifiers.projects.suites.base import (
+    MOST_MESSAGE_CHARACTERS,
+    STATUS_OF_ENDING,
+    Edit,
+    Suite,
+    SuiteRun,
+    TimeLimit,
+)
 from haloforge.judge.verifiers.projects.workspace import PROJECT, Workspace, WorkspaceLost
 
 REPORT, REACHED = f"{HOME}/.report", f"{HOME}/.reached"
 """Files for the runner's report, and for the numbers of the counters that were passed."""
-MOST_MESSAGE_CHARACTERS = 400
 
 
 class TestResult(NamedTuple):

@@ -17,6 +17,7 @@ from haloforge.judge import records as r
 from haloforge.judge.verifiers.projects.keeper import HOME, Files, Reply
 from haloforge.judge.verifiers.projects.stored import Part, Project
 from haloforge.judge.verifiers.projects.suites.base import (
+    MOST_MESSAGE_CHARACTERS,
     START_S,
     STATUS_OF_ENDING,
     Edit,
@@ -27,7 +28,6 @@ from haloforge.judge.verifiers.projects.suites.base import (
 )
 from haloforge.judge.verifiers.projects.workspace import PROJECT, Workspace, WorkspaceLost
 
-MOST_MESSAGE_CHARACTERS = 400
 LIST_S = 60.0
 BUILD_MULTIPLE, LEAST_BUILD_S = 3.0, 30.0
 """An answer's build may take so many times the project's first one, and at least so long."""

@@ -255,8 +255,9 @@ def test_a_box_says_whether_it_is_empty_again(level):
         }.items():
             assert box.call(EXEC, code).ok
             assert box.empty == empty, code
-        closed = box.call(EXEC, b"import os; os.chmod('.', 0)").ok  # refused where it could close a folder of the host
-        assert box.empty == (not closed)
+        # Refused where it could close a folder of the host. Elsewhere it ends well or, if it is seen, as a violation.
+        refused = box.call(EXEC, b"import os; os.chmod('.', 0)").exit_code == 1
+        assert box.empty == refused
         assert box.call(EXEC, b"while True: pass", Limits(cpu_s=0.1)).ended_by
         assert not box.empty
 

@@ -10,7 +10,6 @@ import shutil
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, replace
-from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
@@ -27,7 +26,6 @@ from haloforge.trainer import turns
 from haloforge.trainer.learner import Learner, LearnerSettings, LogRow, TokenScores
 from haloforge.trainer.loading import list_missing_kernels
 from haloforge.trainer.memory import TrainingOutOfMemory
-from haloforge.trainer.parts import train_part
 from haloforge.trainer.plan import CyclePart, UpdatePlan, plan_part, plan_steps
 
 log = logging.getLogger("haloforge")
@@ -83,9 +81,8 @@ class TrainerActor(Receiver):
         report: dict[str, Any] = {"trained": bool(examples), "optimizer_steps": 0}
         with self._at(f"train · cycle {cycle}"):
             if examples:
-                train = self._learner.update if plan.number is None else partial(train_part, self._learner)
                 try:
-                    report |= asdict(train(examples, plan, out, self._log.append))
+                    report |= asdict(self._learner.update(examples, plan, out, self._log.append))
                 except TrainingOutOfMemory as e:
                     raise self._worded(e, max(len(example.prompt_token_ids) for example in examples)) from None
             else:

@@ -40,11 +40,11 @@ class RaftBlock(Block):
     prompts_per_cycle: Positive | None = None
     """Spreads a large set of prompts over several cycles, in a random order; unset: each cycle has all of them."""
     focus: bool = False
-    """Dynamic sampling, with on-policy updates and from a prompt's second turn on: prompts that were always solved
+    """Dynamic sampling, from a prompt's second turn on: prompts that were always solved
     rest, those that never were come back now and then, and their samples go to those that are solved sometimes. Off
     because it measured no better at equal samples."""
     open_with_reference: bool = False
-    """Answer prefill, with on-policy updates: where no sample of a prompt passed, its next answers begin with about
+    """Answer prefill: where no sample of a prompt passed, its next answers begin with about
     half of the lines of the row's `reference`, and with fewer once they pass. The whole answer is trained on."""
     reward_threshold: Share = 0.5
     """A kept sample has at least this reward."""

@@ -130,7 +130,7 @@ async def run_with_model(
     from haloforge.actors.planning import plan_cluster
     from haloforge.run.folders.run import RunFolder
     from haloforge.run.loop import RaftRun, run_raft
-    from haloforge.run.loop.sampling import generate_and_verify_cycle
+    from haloforge.run.loop.sampling import TRAINING_FILES, generate_and_verify, make_training_requests
 
     start = prepared.start
     assert prepared.asked is not None
@@ -154,10 +154,11 @@ async def run_with_model(
         start_adapter=Path(start.adapter_dir) if start.adapter_dir else None,
         control_of=make_control_folder(prepared.output.with_name("kept")),
     )
-    cycle = folder.cycle(1)
     with steps.step(STANDARD_STEPS[-1]) as found:
-        judged = await generate_and_verify_cycle(run, 1)
-        solved, speed = sum(one.result.success for one in judged), cycle["tokens_per_s"] or 0.0
+        stage = run.stage("generate & verify", 1)
+        rollout = await generate_and_verify(run, stage, make_training_requests(run, 1), run.prompts, TRAINING_FILES)
+        judged, speed = rollout.judged, rollout.tokens / rollout.seconds["generate"]
+        solved = sum(one.result.success for one in judged)
         found.append(f"{len(judged)} samples, {solved} right, {speed:.0f} tokens per second")
     if steps.names == FULL_STEPS:
         with steps.step(FULL_STEPS[-1]) as found:

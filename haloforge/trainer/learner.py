@@ -1,8 +1,8 @@
 """One model in memory that learns from sampled token ids, update by update, and scores tokens.
 
 The base stays resident and frozen, with an adapter on it (lora, qlora, dora), or is itself trained in float32 (sparse,
-full). Every update has a new optimizer, so a learner that starts from a written folder continues exactly like one that
-never stopped.
+full). An update has a new optimizer, or that of the cycle's update before, whose state lies beside the weights. So a
+learner that starts from a written folder continues exactly like one that never stopped.
 Not here: choosing the samples, and sending the folders.
 """
 
@@ -42,9 +42,6 @@ from haloforge.trainer.scoring import TokenScores, score_sequences
 
 if TYPE_CHECKING:
     import torch
-
-MAX_MEASURED_EXAMPLES = 512
-"""Examples, evenly spread, on which an update's loss before and after is measured; all where there are fewer."""
 
 OPTIMIZER_FILE = "optimizer.pt"
 """In the folder of a small update: the state with which the next one goes on."""
@@ -115,12 +112,12 @@ class UpdateReport:
     optimizer_steps: int
     epochs: int
     loss_before: float
-    """On the examples trained on (at most MEASURED of them)."""
+    """On the examples trained on (`UpdatePlan.measured_examples` of them)."""
     loss_after: float
     held_out_loss: float | None
     """After training, on the held-out examples; None where there are none."""
     weight_change: float
-    """L2 norm of the change of all trained weights ÷ their L2 norm before."""
+    """L2 norm of the change of all trained weights ÷ their L2 norm before; of a cycle's updates up to here."""
     samples: int
     tokens: int
     """Completion tokens of the examples, once."""
@@ -248,7 +245,8 @@ class Learner:
 
         The folder is a plain PEFT adapter, or a full model with the base's tokenizer (sparse, full). The same examples,
         plan and start give the same bytes. on_log gets rows of step, epoch and train_loss + learning_rate, and
-        eval_loss at each epoch's end where `held_out` has examples. The weights before are kept for scoring.
+        eval_loss at each epoch's end where `held_out` has examples. The weights before are kept for scoring; of an
+        update with a `number`, those before the first.
         With a course, rows also have steps, all there will be; checkpoints are written, measurements follow its cadence
         (the start point's comes first), and the weights of the lowest eval_loss are kept in the end. With its `resume`,
         the training continues from there, to the same bytes as if it had never been interrupted (on a CPU).
@@ -261,16 +259,19 @@ class Learner:
 
         from haloforge.trainer.ranks import gather_from_ranks
         from haloforge.trainer.sparse import WeightMasks
+        from haloforge.trainer.trl_internals import CarriedOptimizer
 
         assert examples, "nothing to train on"
         assert all(e.prompt_token_ids and e.token_ids for e in examples), "an example lacks its prompt or its tokens"
         self._take_threads()
         started = time.monotonic()
         steps = plan_steps(len(examples), plan)
-        measured = examples[:: -(-len(examples) // MAX_MEASURED_EXAMPLES)]
+        measured = examples[:: -(-len(examples) // plan.measured_examples)]
         loss_before = self._finite(self.score(measured).mean_loss, "before training")
         before = self._trained()
         notices = list(steps.notices)
+        continues = plan.number not in (None, 1)
+        carried = CarriedOptimizer(self.optimizer_state if continues else None) if plan.number else None
 
         def measure() -> float:
             return self._finite(gather_from_ranks(self.score(held_out).mean_loss)[0], "on the held-out rows")
@@ -301,6 +302,7 @@ class Learner:
                 course=course,
                 write_weights=write_weights,
                 callbacks=[masks] if masks else (),
+                carried=carried,
             )
             self._round_masters()
             loss_after = self._finite(self.score(measured).mean_loss, "after training")
@@ -314,16 +316,20 @@ class Learner:
             held_out_loss = known[1] if known else measure()
         if course is None and on_log is not None and held_out_loss is not None:
             on_log({"step": steps.steps, "epoch": steps.epochs, "eval_loss": held_out_loss})
-        weight_change = self._change_since(before)
-        self._previous = before
-        self.save(out_dir)
+        if not continues or self._previous is None:
+            self._previous = before
+        self.optimizer_state = carried.state if carried else None
+        with make_folder(Path(out_dir)) as folder:
+            self._write(folder, self.settings.written_dtype)
+            if carried:
+                torch.save(carried.state, folder / OPTIMIZER_FILE)
         return UpdateReport(
             optimizer_steps=taken,
             epochs=steps.epochs,
             loss_before=loss_before,
             loss_after=loss_after,
             held_out_loss=held_out_loss,
-            weight_change=weight_change,
+            weight_change=self._change_since(self._previous),
             samples=len(examples),
             tokens=sum(len(e.token_ids) for e in examples),
             seconds=time.monotonic() - started,

@@ -40,6 +40,8 @@ class UpdatePlan:
     """Has an effect with a GPU only."""
     logging_steps: int = 10
     seed: int = 0
+    measured_examples: int = 512
+    """So many of the examples at most, evenly spread, are scored before and after."""
     number: int | None = None
     """Which of a cycle's small updates it is, from 1. The first begins a new optimizer, which the others continue; its
     state is written beside the weights. None: the update has an optimizer to itself."""
@@ -57,8 +59,8 @@ class CyclePart:
 
 def plan_part(plan: UpdatePlan, part: CyclePart) -> UpdatePlan:
     """The plan of a small update, where `plan` is that of a whole cycle: its share of the steps, at an even rate."""
-    min_steps = ceil(plan.min_steps / part.count)
-    return replace(plan, number=part.number, min_steps=min_steps, scheduler="constant", warmup_ratio=0.0)
+    shares = {name: ceil(getattr(plan, name) / part.count) for name in ("min_steps", "measured_examples")}
+    return replace(plan, number=part.number, scheduler="constant", warmup_ratio=0.0, **shares)
 
 
 @dataclass(frozen=True, slots=True)

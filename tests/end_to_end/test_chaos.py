@@ -71,7 +71,7 @@ def end_and_compare(run, process, place):
     finish(command(place, *OPTIONS, "--output", f"{run.name}-calm", "--cycles", str(cycles)))
     healed, calm = results(run), results(place / f"{run.name}-calm")
     assert f"cycle_{cycles}_final/adapter_model.safetensors" in calm
-    assert [name for name in calm if healed[name] != calm[name] and "updates" not in name] == []
+    assert [name for name in calm if healed[name] != calm[name]] == []
 
 
 @pytest.mark.timeout(2400)

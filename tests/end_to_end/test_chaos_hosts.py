@@ -92,4 +92,4 @@ def test_hosts_come_and_go(small_base):
         head.run(*RAFT, "--output", "calm", "--cycles", str(cycles), cwd=HOME, env=address)
         stormy, calm = results(run), results(head.path(HOME / "calm"))
         assert f"cycle_{cycles}_final/adapter_model.safetensors" in calm
-        assert [name for name in calm if stormy[name] != calm[name] and "updates" not in name] == []
+        assert [name for name in calm if stormy[name] != calm[name]] == []

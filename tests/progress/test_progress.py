@@ -175,10 +175,8 @@ def test_the_loop_tells_every_stage_with_its_counts(tmp_path):
     assert heard.said == [
         ("begin", "swap & prove", 0, None), ("end", "swap & prove", 0, 0),
         ("begin", "evaluate", 0, 12), ("end", "evaluate", 0, 12), ("cycle", 0, True),
-        ("begin", "generate & verify", 1, 40), ("end", "generate & verify", 1, 40),
-        ("begin", "compare engine & trainer", 1, None), ("cycle", 0, True), ("end", "compare engine & trainer", 1, 0),
+        ("begin", "generate & verify", 1, 40), ("cycle", 0, True), ("end", "generate & verify", 1, 40),
         ("begin", "train", 1, None), *rows, ("end", "train", 1, kept), ("trained", 1, kept),
-        ("begin", "score for the proof", 1, None), ("end", "score for the proof", 1, 0),
         ("begin", "swap & prove", 1, None), ("end", "swap & prove", 1, 0),
         ("begin", "evaluate", 1, 12), ("end", "evaluate", 1, 12), ("cycle", 1, True),
     ]  # fmt: skip

@@ -15,6 +15,8 @@ from tests.support.fakes import FakeJudge, FakeLearner, FakeSampler, prompt, rea
 
 TRAINED = {id: prompt(id) for id in "abcdefghij"}
 HELD_OUT = {"seen": {id: prompt(id) for id in ("s1", "s2", "s3")}, "unseen": {"u1": prompt("u1")}}
+TIMINGS = {"seconds": 0, "tokens": 0}
+"""What depends on when a run was cut off."""
 
 
 def make_run(path, sampler=None, judge=None, learner=None, held_out=HELD_OUT, **raft):
@@ -48,9 +50,11 @@ def results(path):
     found = {}
     for file in sorted(path.glob("*.jsonl")):
         rows = [json.loads(line) for line in file.read_text().splitlines()]
-        found[file.name] = sorted(json.dumps(r, sort_keys=True) for r in rows)
+        found[file.name] = sorted(json.dumps(r | TIMINGS, sort_keys=True) for r in rows)
     for file in sorted(path.glob("cycle_*_final/*")):
         found[str(file.relative_to(path))] = file.read_bytes()
+    for file in path.glob("cycle_*_final/update_report.json"):
+        found[str(file.relative_to(path))] = json.loads(file.read_text()) | TIMINGS
     return found
 
 

@@ -142,7 +142,7 @@ def count_cycles(run: Path) -> int:
     return sum(1 for entry in entries if entry["cycle"] and entry.get("complete"))
 
 
-TIMINGS = {"cpu_s", "wall_s", "cached", "metadata"}
+TIMINGS = {"cpu_s", "wall_s", "cached", "metadata", "seconds", "tokens", "report"}
 
 
 def results(run: Path) -> dict[str, list[str] | bytes]:

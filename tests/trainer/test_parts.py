@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from haloforge.trainer import Learner, UpdatePlan
-from haloforge.trainer.parts import train_part
 from haloforge.trainer.plan import CyclePart, plan_part
 from tests.support.tiny_models import build_model
 from tests.support.training import examples, flat, settings
@@ -24,7 +23,7 @@ def base(tmp_path_factory):
 
 def train(learner, number, out, rows=None):
     rows = rows or examples(8, seed=number)
-    return train_part(learner, rows, plan_part(WHOLE, CyclePart(number, 4)), out, lambda row: None)
+    return learner.update(rows, plan_part(WHOLE, CyclePart(number, 4)), out, lambda row: None)
 
 
 def test_a_learner_that_takes_up_a_small_update_goes_on_to_the_same_bytes(base, tmp_path):
@@ -65,13 +64,13 @@ def test_a_negative_weight_makes_a_sample_less_likely_and_a_weight_of_0_does_not
     )
     learner = Learner(settings(base))
     before = [sum(scores) for scores in learner.score(rows).logprobs]
-    train_part(learner, weighed, plan, tmp_path / "all", lambda row: None)
+    learner.update(weighed, plan, tmp_path / "all", lambda row: None)
     after = [sum(scores) for scores in learner.score(rows).logprobs]
     assert after[0] > before[0]
     assert after[1] < before[1]
     alone = Learner(settings(base))
-    train_part(
-        alone, weighed, replace(plan, batch_size=1, gradient_accumulation_steps=3), tmp_path / "one", lambda row: None
+    alone.update(
+        weighed, replace(plan, batch_size=1, gradient_accumulation_steps=3), tmp_path / "one", lambda row: None
     )
     assert flat(alone.score(rows)) == pytest.approx(flat(learner.score(rows)), abs=1e-3)
 
@@ -83,3 +82,10 @@ def test_samples_of_different_weight_are_passed_one_by_one_where_their_logits_ar
     monkeypatch.setattr("haloforge.trainer.trl_internals.DENSE_LOGITS_LIMIT", 0)
     train(apart, 1, tmp_path / "apart", rows)
     assert flat(apart.score(rows)) == pytest.approx(flat(together.score(rows)), abs=1e-4)
+
+
+def test_the_losses_before_and_after_are_of_the_same_samples(base, tmp_path):
+    learner, rows = Learner(settings(base)), examples(8)
+    before = learner.score(rows).mean_loss
+    report = train(learner, 1, tmp_path / "out", rows)
+    assert (report.loss_before, report.loss_after) == (before, learner.score(rows).mean_loss)

@@ -133,9 +133,9 @@ class CycleEntry(TypedDict, total=False):
     optimizer_steps: int
     epochs: int
     loss_before: float
-    """Mean loss per completion token of the kept samples, in nats; with small updates that of the first step's, and
-    `loss_after` that of the last step's."""
+    """Mean loss per completion token of the kept samples, in nats, on about two dozen of them, before their update."""
     loss_after: float
+    """Of the same samples, after it."""
     weight_change: float
     """L2 norm of the change of all trained weights ÷ their L2 norm before."""
     learning_rate: float
@@ -151,7 +151,7 @@ class CycleEntry(TypedDict, total=False):
 
 
 class UpdateEntry(TypedDict):
-    """A row of cycle_N_updates.jsonl: one of a cycle's small updates."""
+    """A row of cycle_N_updates.jsonl: one of a cycle's updates."""
 
     update: int
     """From 1."""

@@ -16,12 +16,12 @@ from haloforge.model.checkpoint import is_whole
 from haloforge.run.folders.run import RunFolder, Statistics, parse_verdict_row
 from haloforge.run.folders.task_excerpts import write_excerpts
 from haloforge.run.loop.held_out import choose_best, evaluate, stops_early, warn_of_trouble
+from haloforge.run.loop.kept import record_update
 from haloforge.run.loop.ports import UPDATE_REPORT_FILE, Judge, Learner, RaftRun, Sampler, Scores, log
-from haloforge.run.loop.sampling import EVALUATION_FILES, TRAINING_FILES, generate_and_verify_cycle
+from haloforge.run.loop.sampling import EVALUATION_FILES, TRAINING_FILES
 from haloforge.run.loop.serving import prove_serving
-from haloforge.run.loop.small_updates import SmallUpdates, remove_states
-from haloforge.run.loop.swapping import measure_noise, score_trained, score_untrained, swap_adapter
-from haloforge.run.loop.update import make_examples, record_update, select_and_record, train_cycle
+from haloforge.run.loop.swapping import score_trained, swap_adapter
+from haloforge.run.loop.updates import CycleUpdates, remove_states
 from haloforge.run.reports import skip_reasons
 
 
@@ -74,30 +74,12 @@ def is_finished(folder: RunFolder, config: RaftConfig) -> bool:
 async def run_cycle(run: RaftRun, cycle: int) -> None:
     """Run one cycle. If its adapter is in the run folder already, the cycle is only evaluated."""
     if not is_whole(run.folder.final(cycle)):
-        if isinstance(run.config.raft.prompts_per_update, int):
-            await SmallUpdates(run, cycle).run_all()
-        else:
-            await learn_at_once(run, cycle)
+        await CycleUpdates(run, cycle).run_all()
     remove_states(run.folder, cycle)
     await evaluate(run, cycle)
     choose_best(run)
     warn_of_trouble(run.folder, cycle)
     stop_if_nothing_kept(run, cycle)
-
-
-async def learn_at_once(run: RaftRun, cycle: int) -> None:
-    """A cycle whose samples are all drawn before the model is trained on them."""
-    judged = await generate_and_verify_cycle(run, cycle)
-    examples = make_examples(select_and_record(run, cycle, judged))
-    if examples:
-        untrained = await score_untrained(run, cycle)
-        async with run.learners_turn():
-            await measure_noise(run, cycle, untrained)
-            await train_cycle(run, cycle, examples)
-            trained = await score_trained(run, cycle)
-        await swap_adapter(run, cycle, trained)
-    else:
-        await train_cycle(run, cycle, examples)
 
 
 def is_cycle_complete(folder: RunFolder, cycle: int) -> bool:

@@ -19,7 +19,6 @@ from haloforge.run.loop.held_out import list_temperatures
 from haloforge.run.loop.ports import RaftRun
 from haloforge.run.loop.sampling import (
     FORECAST_FILES,
-    TRAINING_FILES,
     choose_prompts,
     generate_and_verify,
     make_training_example,
@@ -98,8 +97,7 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
     stage = run.stage("forecast", 1)
     began = time.monotonic()
     requests = _draw_until(deadline, run, chosen)
-    files = FORECAST_FILES if isinstance(run.config.raft.prompts_per_update, int) else TRAINING_FILES
-    rollout = await generate_and_verify(run, stage, requests, run.prompts, files)
+    rollout = await generate_and_verify(run, stage, requests, run.prompts, FORECAST_FILES)
     took = time.monotonic() - began
     drawn = [j for j in rollout.judged if j.sample.prompt_id in chosen]
     result = summarise_samples(

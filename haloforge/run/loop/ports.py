@@ -113,6 +113,12 @@ class RaftRun:
         """Requests that run at once."""
         return self.config.in_flight * max(1, len(self.engines))
 
+    @property
+    def prompts_per_update(self) -> int | None:
+        """None: a cycle is one update."""
+        size = self.config.raft.prompts_per_update
+        return size if isinstance(size, int) else None
+
     async def score_in_each_engine(self, sequences: Sequence[TrainingExample]) -> list[list[tuple[float, ...]]]:
         return await asyncio.gather(*(engine.score(sequences) for engine in self.engines or [self.sampler]))
 

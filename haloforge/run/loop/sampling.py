@@ -19,17 +19,7 @@ from haloforge.run.rollout.sampling import Rollout, draw_and_judge
 TRAINING_FILES = ("samples", "verified")
 EVALUATION_FILES = ("eval_samples", "eval_verified")
 FORECAST_FILES = ("forecast_samples", "forecast_verified")
-"""Of cycle 1, where it has small updates: only the first draws from the model that the forecast drew from."""
-
-
-async def generate_and_verify_cycle(run: RaftRun, cycle: int) -> list[Judged]:
-    """Draw and verify the cycle's samples, and write its statistics."""
-    total = len(choose_prompts(run, cycle)) * run.config.raft.samples_per_prompt
-    stage = run.stage("generate & verify", cycle, total=total)
-    rollout = await generate_and_verify(run, stage, make_training_requests(run, cycle), run.prompts, TRAINING_FILES)
-    judged, seconds = rollout.judged, rollout.seconds
-    record_samples(run, cycle, judged, seconds, rollout.tokens)
-    return judged
+"""Of cycle 1. Only its first update draws from the model that the forecast drew from."""
 
 
 def record_samples(run: RaftRun, cycle: int, judged: Sequence[Judged], seconds: StageSeconds, tokens: int) -> None:

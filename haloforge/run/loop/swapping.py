@@ -45,8 +45,7 @@ async def score_trained(run: RaftRun, cycle: int) -> TrainerScores | None:
     sequences = select_proof_sequences(run, cycle)
     if run.folder.statistics["run"].get("noise") is None or not sequences:
         return None
-    with run.progress.during(run.stage("score for the proof", cycle)):
-        new, old, served = [await run.learner.score(sequences, which) for which in ("current", "previous", "served")]
+    new, old, served = [await run.learner.score(sequences, which) for which in ("current", "previous", "served")]
     run.folder.cycle(cycle)["entropy"] = new.entropy
     return TrainerScores(sequences, new, old, served)
 
@@ -109,18 +108,11 @@ class EngineScores:
 
 
 async def score_untrained(run: RaftRun, cycle: int) -> EngineScores | None:
-    """Score sampled tokens with the engine, for `measure_noise`; None where that has been done, or has no tokens."""
+    """Score sampled tokens with the engine, for `compare_scores`; None where that has been done, or has no tokens."""
     if run.folder.last_trained(cycle - 1) or run.folder.statistics["run"].get("noise") is not None:
         return None
     sequences = select_proof_sequences(run, 0) or select_proof_sequences(run, cycle)
     return EngineScores(sequences, await run.score_in_each_engine(sequences)) if sequences else None
-
-
-async def measure_noise(run: RaftRun, cycle: int, engine: EngineScores | None) -> None:
-    """`compare_scores` as a stage of its own."""
-    if engine is not None:
-        with run.progress.during(run.stage("compare engine & trainer", cycle)):
-            await compare_scores(run, engine)
 
 
 async def compare_scores(run: RaftRun, engine: EngineScores | None) -> None:

@@ -1,4 +1,4 @@
-"""Which prompts each small update draws, and how many samples of each: all alike, or more where they teach something.
+"""Which prompts each update draws, and how many samples of each: all alike, or more where they teach something.
 
 A prompt whose samples all pass, or all fail, teaches the model nothing new.
 """
@@ -10,11 +10,12 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from haloforge.config import RaftConfig
+from haloforge.config.raft import TrainingBlock
 from haloforge.engine.seeds import derive_seed
 from haloforge.judge.errors import BadInput
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.ports import RaftRun, log
-from haloforge.run.loop.sampling import shuffle_prompts
+from haloforge.run.loop.sampling import choose_prompts, shuffle_prompts
 
 USUAL_SIZE = 16
 """Prompts of an update, at least, where the config leaves it open."""
@@ -50,9 +51,11 @@ def decide_update_size(
         whole = swap_restarts or config.raft.whole_cycle_setting or prompts <= USUAL_SIZE
         in_flight = gpu_engines * config.in_flight // config.raft.samples_per_prompt
         size = "all" if whole else max(USUAL_SIZE, min(in_flight, (config.raft.prompts_per_cycle or prompts) // 2))
-    for key in ("focus", "open_with_reference"):
-        if size == "all" and getattr(config.raft, key):
-            log.warning("raft.%s has no effect with one update a cycle: set raft.prompts_per_update to a number", key)
+    if size != "all" and config.training.warmup_ratio not in (0, TrainingBlock().warmup_ratio):
+        log.warning(
+            "training.warmup_ratio has no effect with on-policy updates, whose rate is constant: leave it out, or set "
+            "raft.prompts_per_update to all"
+        )
     return config.model_copy(update={"raft": config.raft.model_copy(update={"prompts_per_update": size})})
 
 
@@ -64,19 +67,18 @@ def read_update_size(folder: Path) -> int | Literal["all"]:
 
 def plan_updates(run: RaftRun, cycle: int) -> list[dict[str, int]]:
     """Each update's prompts by id, with how many samples are drawn of each. A control does as its run did."""
-    if run.control_of and (rows := list(RunFolder(run.control_of).rows(cycle, "updates").read())):
+    raft, size = run.config.raft, run.prompts_per_update
+    if size and run.control_of and (rows := list(RunFolder(run.control_of).rows(cycle, "updates").read())):
         if unknown := [id_ for row in rows for id_ in row["prompts"] if id_ not in run.prompts]:
             raise BadInput(
                 f"{run.control_of} (raft.control_of) was trained on prompts that this run does not have, such as "
                 f"{unknown[0]!r}: give both the same prompts"
             )
         return [row["prompts"] for row in rows]
-    raft = run.config.raft
-    assert isinstance(raft.prompts_per_update, int)
-    ids = shuffle_prompts(run, cycle)
+    ids = shuffle_prompts(run, cycle) if size else choose_prompts(run, cycle)
     known = read_outcomes(run.folder, cycle) if raft.focus else {}
     shares = share_out(ids, raft.samples_per_prompt, known, cycle)
-    return cut(shares, raft.prompts_per_update * raft.samples_per_prompt)
+    return cut(shares, size * raft.samples_per_prompt) if size else [shares]
 
 
 def read_outcomes(folder: RunFolder, cycle: int) -> dict[str, Outcome]:

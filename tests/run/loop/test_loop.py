@@ -385,8 +385,8 @@ def test_a_restarted_cycle_trains_from_the_start_point_and_is_told_from_what_was
     play(make_run(tmp_path / "run", learner=learner, num_cycles=2, restart_each_cycle=True))
     assert learner.calls == [
         ("restore", None, None),  # the run's beginning
-        *(("restore", None, None), ("update", 1), ("restore", "cycle_1_final", None)),
-        *(("restore", None, None), ("update", 2), ("restore", "cycle_2_final", "cycle_1_final")),
+        *(("restore", None, None), ("update", 1), ("restore", "cycle_1_update_1", None)),
+        *(("restore", None, None), ("update", 2), ("restore", "cycle_2_update_1", "cycle_1_final")),
     ]
 
 

@@ -6,10 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from haloforge.config import RaftConfig
 from haloforge.judge.records import Prompt
 from haloforge.run.loop.openings import make_opening
-from haloforge.run.loop.update_planning import decide_update_size
 from tests.support.fake_runs import TRAINED, Following, make_small, play, read_updates
 
 HARD = next(iter(TRAINED))
@@ -59,6 +57,5 @@ def test_no_reference_is_shown_unless_that_is_asked_for(tmp_path):
     assert play_hard(tmp_path / "run", open_with_reference=False) == {}
 
 
-def test_a_run_with_one_update_a_cycle_is_told_that_it_gets_none(caplog):
-    decide_update_size(RaftConfig.model_validate({"raft": {"open_with_reference": True}}), 5, False, None)
-    assert "raft.open_with_reference has no effect" in caplog.text
+def test_a_run_with_one_update_a_cycle_gets_the_same(tmp_path):
+    assert play_hard(tmp_path / "whole", prompts_per_update="all") == play_hard(tmp_path / "small") != {}

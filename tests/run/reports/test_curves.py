@@ -81,7 +81,7 @@ class TornLearner(FakeLearner):
         super().__init__()
         self.after_rows = after_rows
 
-    async def update(self, examples, learning_rate, seed, cycle, into, on_log):
+    async def update(self, examples, learning_rate, seed, cycle, into, on_log, part):
         told = 0
 
         def some(row):

@@ -1,9 +1,9 @@
-"""A cycle in small updates: the model learns from the samples of a few prompts, and draws the next ones as it is then.
+"""A cycle's updates: the model learns from the samples of some prompts, and draws the next ones as it is then.
 
-The run folder gets a row for each update (cycle_N_updates.jsonl) and keeps the last two adapters, each with its
-optimizer's state (cycle_N_update_K), until the cycle is complete. A run that is taken up goes on from there, on a CPU
-exactly.
-Not here: a cycle with one update (haloforge.run.loop.update), and what the trainer does with one.
+With `raft.prompts_per_update: all` there is one. The run folder gets a row for each (cycle_N_updates.jsonl) and keeps
+the last two adapters (cycle_N_update_K) until the cycle is complete. A run that is taken up goes on from there, on a
+CPU exactly.
+Not here: what the trainer does with an update.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ import shutil
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
+from statistics import fmean
 from typing import Any, cast
 
 from haloforge.engine import seeds
@@ -24,8 +25,18 @@ from haloforge.engine.proof import prove_tensors
 from haloforge.judge.errors import LossNotFinite, RunStopped
 from haloforge.judge.files import format_json_line, make_folder, write_text
 from haloforge.judge.judging import FaultCounter
+from haloforge.judge.records import TrainingExample
 from haloforge.model.checkpoint import is_whole
 from haloforge.run.folders.run import RunFolder, StageSeconds, UpdateEntry
+from haloforge.run.loop.kept import (
+    compute_learning_rate,
+    count_distinct,
+    make_examples,
+    make_kept_rows,
+    record_selection,
+    record_update,
+    select_samples,
+)
 from haloforge.run.loop.openings import plan_openings
 from haloforge.run.loop.ports import UPDATE_REPORT_FILE, RaftRun, log
 from haloforge.run.loop.sampling import (
@@ -34,17 +45,7 @@ from haloforge.run.loop.sampling import (
     make_training_requests,
     record_samples,
 )
-from haloforge.run.loop.swapping import compare_scores, score_trained, score_untrained, swap_adapter
-from haloforge.run.loop.update import (
-    compute_learning_rate,
-    count_distinct,
-    make_examples,
-    make_kept_rows,
-    record_selection,
-    record_update,
-    select_samples,
-    train_cycle,
-)
+from haloforge.run.loop.swapping import TrainerScores, compare_scores, score_trained, score_untrained, swap_adapter
 from haloforge.run.loop.update_planning import plan_updates
 from haloforge.run.reports import skip_reasons
 from haloforge.run.rollout.judged import is_solved
@@ -67,8 +68,8 @@ def remove_states(folder: RunFolder, cycle: int) -> None:
         shutil.rmtree(state)
 
 
-class SmallUpdates:
-    """The small updates of one cycle."""
+class CycleUpdates:
+    """The updates of one cycle."""
 
     def __init__(self, run: RaftRun, cycle: int) -> None:
         self._run, self._cycle = run, cycle
@@ -81,16 +82,24 @@ class SmallUpdates:
         self._rows = JudgedRows(*(run.folder.rows(cycle, name) for name in TRAINING_FILES))
         if cycle == 1 and not self._done:
             self._take_forecast()
-        self._stage = run.stage("learn", cycle, total=sum(sum(prompts.values()) for prompts in self._plan))
+        name = "learn" if run.prompts_per_update else "generate & verify"
+        self._stage = run.stage(name, cycle, total=sum(sum(prompts.values()) for prompts in self._plan))
+        self._shown = ExitStack()
+        self._scores: TrainerScores | None = None
+        """For the proof at the cycle's end."""
 
     async def run_all(self) -> None:
         """Do what the cycle still lacks, and leave its adapter and its figures in the run folder."""
-        self._rows.count_into(self._stage, self._run.prompts)
+        run = self._run
+        self._rows.count_into(self._stage, run.prompts)
+        if self._rows.samples:
+            log.info("Loading cached samples... (%d drawn, %d verified)", len(self._rows.samples), self._stage.done)
         trained = self._last_trained(len(self._done))
         if trained:
-            async with self._run.learners_turn():
-                await self._run.learner.restore(self._folder(trained), self._run.adapter(self._cycle - 1))
-        with closing(self._rows), closing(self._file), closing(self._kept), self._run.progress.during(self._stage):
+            async with run.learners_turn():
+                await run.learner.restore(self._folder(trained), run.adapter(self._cycle - 1))
+        with closing(self._rows), closing(self._file), closing(self._kept), self._shown:
+            self._shown.enter_context(run.progress.during(self._stage))
             for entry in self._done:
                 self._show(entry["report"].get("log", []))
             if len(self._done) < len(self._plan):
@@ -151,8 +160,6 @@ class SmallUpdates:
     async def _learn(self, number: int, rollout: Rollout) -> UpdateEntry:
         """Train on the update's samples, where any can be trained on."""
         run, cycle, judged = self._run, self._cycle, rollout.judged
-        before = [entry["report"] for entry in self._done if entry["kept"]]
-        steps = sum(report["optimizer_steps"] for report in before)
         selection = select_samples(run, cycle, judged, lambda: self._count_control_samples(number))
         entry: UpdateEntry = {
             "update": number,
@@ -170,28 +177,44 @@ class SmallUpdates:
         }
         if not selection.kept:
             return entry
+        for row in make_kept_rows(run, selection):
+            self._kept.append(row)
         untrained = await score_untrained(run, cycle)
         async with run.learners_turn():
             await compare_scores(run, untrained)
             began = time.monotonic()
-            try:
-                await run.learner.update(
-                    make_examples(selection),
-                    compute_learning_rate(run, cycle),
-                    seeds.derive_seed(run.config.seed, "train", cycle, number),
-                    cycle,
-                    self._folder(number),
-                    lambda row: self._show([{**row, "step": steps + row["step"]}]),
-                    CyclePart(len(before) + 1, len(self._plan)),
-                )
-            except LossNotFinite as e:
-                raise LossNotFinite(f"{e}. {self._describe_state(self._last_trained(number - 1))}") from e
+            entry["report"] = await self._train(number, make_examples(selection))
             entry["seconds"]["train"] = time.monotonic() - began
-        report = json.loads((self._folder(number) / UPDATE_REPORT_FILE).read_text(encoding="utf-8"))
-        entry["report"] = {**report, "log": [{**row, "step": steps + row["step"]} for row in report["log"]]}
-        for row in make_kept_rows(run, selection):
-            self._kept.append(row)
+            if number == len(self._plan):  # in this turn, so that a GPU changes hands once
+                self._scores = await score_trained(run, cycle)
         return entry
+
+    async def _train(self, number: int, examples: list[TrainingExample]) -> dict[str, Any]:
+        """Returns the trainer's report, whose steps count through the cycle."""
+        run, cycle, folder = self._run, self._cycle, self._folder(number)
+        before = [entry["report"] for entry in self._done if entry["kept"]]
+        steps = sum(report["optimizer_steps"] for report in before)
+        part = CyclePart(len(before) + 1, len(self._plan)) if run.prompts_per_update else None
+        seed = seeds.derive_seed(run.config.seed, "train", cycle, *([number] if part else []))
+        if not part:  # long enough for a line of its own
+            self._shown.close()
+            self._stage = self._shown.enter_context(run.progress.during(run.stage("train", cycle, unit="steps")))
+
+        def show(row: Mapping[str, float]) -> None:
+            if not part:
+                self._stage.take_row(row)
+            self._show([{**row, "step": steps + row["step"]}])
+
+        if run.config.raft.restart_each_cycle:
+            await run.learner.restore(run.start_adapter, None)
+        try:
+            await run.learner.update(examples, compute_learning_rate(run, cycle), seed, cycle, folder, show, part)
+        except LossNotFinite as e:
+            raise LossNotFinite(f"{e}. {self._describe_state(self._last_trained(number - 1))}") from e
+        if run.config.raft.restart_each_cycle:  # the proof tells the new adapter from what was served until now
+            await run.learner.restore(folder, run.adapter(cycle - 1))
+        report = json.loads((folder / UPDATE_REPORT_FILE).read_text(encoding="utf-8"))
+        return {**report, "log": [{**row, "step": steps + row["step"]} for row in report["log"]]}
 
     async def _serve(self, number: int) -> None:
         """Serve the adapter of an update; 0: what was served before the first one still is."""
@@ -224,8 +247,10 @@ class SmallUpdates:
     def _count_control_samples(self, number: int) -> int | None:
         if self._run.control_of is None:
             return None
-        rows = RunFolder(self._run.control_of).rows(self._cycle, "updates").read()
-        return next((row["kept"] for row in rows if row["update"] == number), None)
+        other = RunFolder(self._run.control_of)
+        if not self._run.prompts_per_update:
+            return sum(1 for _ in other.rows(self._cycle, "kept").read())
+        return next((row["kept"] for row in other.rows(self._cycle, "updates").read() if row["update"] == number), None)
 
     def _look_for_trouble(self) -> None:
         """Warn where nothing can be learned, and end the run where the model has been broken.
@@ -275,7 +300,7 @@ class SmallUpdates:
             write_text(self._file.path, "")
         kept, ids = list(self._kept.read()), {id_ for entry in self._done for id_ in entry["prompts"]}
         rows = [row for row in kept if row["id"].split("/", 1)[1].rsplit("/", 1)[0] in ids]
-        if len(rows) < len(kept):  # of an update that did not come to its end
+        if len(rows) < len(kept) or not kept:  # those of an update that did not come to its end
             write_text(self._kept.path, "".join(map(format_json_line, rows)))
         return self._done
 
@@ -307,15 +332,22 @@ class SmallUpdates:
         record_samples(run, cycle, judged, cast(StageSeconds, dict(seconds)), tokens)
         kept, distinct = (sum(entry[key] for entry in done) for key in ("kept", "kept_distinct"))
         record_selection(run, cycle, kept, distinct, left_out, len(judged))
-        if not kept:
-            await train_cycle(run, cycle, [])
+        if not kept:  # a copy of the adapter before says that the cycle has come to its end
+            await run.learner.update([], 0.0, 0, cycle, run.folder.final(cycle), lambda _: None)
+            record_update(run, cycle)
             return
         self._write_final()
         record_update(run, cycle)
-        async with run.learners_turn():
-            trained = await score_trained(run, cycle)
-        await swap_adapter(run, cycle, trained)
-        run.folder.cycle(cycle)["seconds"]["swap"] += swaps
+        entry = run.folder.cycle(cycle)
+        figures = (entry["optimizer_steps"], entry["loss_before"], entry["loss_after"])
+        log.info("cycle %d: trained on %d samples, %d steps, loss %.4f → %.4f", cycle, kept, *figures)
+        for notice in () if run.prompts_per_update else entry["notices"]:
+            log.info("cycle %d: %s", cycle, notice)
+        if self._scores is None:
+            async with run.learners_turn():
+                self._scores = await score_trained(run, cycle)
+        await swap_adapter(run, cycle, self._scores)
+        entry["seconds"]["swap"] += swaps
 
     def _write_final(self) -> None:
         """The last adapter as the cycle's own, with a report on all updates."""
@@ -324,18 +356,23 @@ class SmallUpdates:
             **reports[-1],
             "updates": len(reports),
             "optimizer_steps": sum(report["optimizer_steps"] for report in reports),
-            "loss_before": reports[0]["loss_before"],
+            **{loss: fmean(report[loss] for report in reports) for loss in ("loss_before", "loss_after")},
             "notices": list(dict.fromkeys(notice for report in reports for notice in report["notices"])),
             "seconds": sum(entry["seconds"]["train"] for entry in self._done),
             "log": [row for report in reports for row in report["log"]],
         }
         state = self._folder(self._last_trained(len(self._done)))
         with make_folder(self._run.folder.final(self._cycle)) as folder:
-            folder.mkdir()
-            for file in state.iterdir():
-                if file.name not in (OPTIMIZER_FILE, UPDATE_REPORT_FILE):
-                    os.link(file, folder / file.name)
+            ignored = shutil.ignore_patterns(OPTIMIZER_FILE, UPDATE_REPORT_FILE)
+            shutil.copytree(state, folder, ignore=ignored, copy_function=_link_or_copy)
             (folder / UPDATE_REPORT_FILE).write_text(json.dumps(report), encoding="utf-8")
+
+
+def _link_or_copy(file: str, to: str) -> None:
+    try:
+        os.link(file, to)
+    except OSError:  # not every file system has links
+        shutil.copy(file, to)
 
 
 def _compute_share(entry: UpdateEntry) -> float:

@@ -1,17 +1,15 @@
-"""Selects the samples to train on, and runs the LoRA update on them."""
+"""What an update trains on, at which rate, and what the run folder records of it."""
 
 from __future__ import annotations
 
 import json
-import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import nullcontext
+from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 from haloforge.engine import seeds
 from haloforge.judge.records import Judged, TrainingExample
-from haloforge.run.folders.run import CycleEntry, RunFolder, make_verdict_row
+from haloforge.run.folders.run import CycleEntry, make_verdict_row
 from haloforge.run.loop.ports import UPDATE_REPORT_FILE, RaftRun, log
 from haloforge.run.loop.sampling import make_training_example
 from haloforge.run.loop.selection import Selection, select, select_uniform, weigh
@@ -53,24 +51,14 @@ def count_distinct(kept: Sequence[Judged]) -> int:
     return len({(j.sample.prompt_id, j.result.code) for j in kept})
 
 
-def select_and_record(run: RaftRun, cycle: int, judged: Sequence[Judged]) -> Selection:
-    """Select the samples that the cycle trains on, and write them to cycle_N_kept.jsonl."""
-    raft = run.config.raft
-    selection = select_samples(run, cycle, judged, lambda: count_control_samples(run, cycle))
-    kept, left_out = selection.kept, selection.left_out
-    if len(kept) < raft.min_samples:
-        log.warning(
-            "Cycle %d: only %d samples are good enough to train on, fewer than raft.min_samples %d; training on these",
-            *(cycle, len(kept), raft.min_samples),
-        )
-    run.folder.write_rows(cycle, "kept", make_kept_rows(run, selection))
-    record_selection(run, cycle, len(kept), count_distinct(kept), left_out, len(judged))
-    return selection
-
-
 def record_selection(run: RaftRun, cycle: int, kept: int, distinct: int, left_out: Counter[str], samples: int) -> None:
     """Write how many samples were kept to the statistics, and say why the others were not."""
     counts: CycleEntry = {"kept": kept, "kept_distinct": distinct, "left_out": dict(left_out.most_common())}
+    if kept < (least := run.config.raft.min_samples):
+        log.warning(
+            "Cycle %d: only %d samples are good enough to train on, fewer than raft.min_samples %d; training on these",
+            *(cycle, kept, least),
+        )
     entry = run.folder.cycle(cycle)
     entry.update({**counts, "selection": run.config.raft.selection})
     run.folder.save()
@@ -83,45 +71,8 @@ def record_selection(run: RaftRun, cycle: int, kept: int, distinct: int, left_ou
         log.warning("Cycle %d: no sample can be trained on, so the model stays as it is; left out: %s", cycle, reasons)
 
 
-def count_control_samples(run: RaftRun, cycle: int) -> int | None:
-    """How many samples the run in raft.control_of kept; None where there is none."""
-    if run.control_of is None:
-        return None
-    return sum(1 for _ in RunFolder(run.control_of).rows(cycle, "kept").read())
-
-
 def compute_learning_rate(run: RaftRun, cycle: int) -> float:
     return max(MIN_LEARNING_RATE, run.config.training.learning_rate * run.config.raft.lr_decay ** (cycle - 1))
-
-
-async def train_cycle(run: RaftRun, cycle: int, examples: Sequence[TrainingExample]) -> None:
-    """Run the LoRA update on the kept samples' own tokens. Without any, the cycle keeps the adapter it began with."""
-    entry = run.folder.cycle(cycle)
-    afresh = run.config.raft.restart_each_cycle and bool(examples)
-    start = time.monotonic()
-    stage = run.stage("train", cycle, unit="steps")
-    with run.progress.during(stage) if examples else nullcontext():
-
-        def on_log(row: Mapping[str, float]) -> None:
-            stage.take_row(row)
-            run.progress.row(cycle, row)
-
-        if afresh:
-            await run.learner.restore(run.start_adapter, None)
-        seed = seeds.derive_seed(run.config.seed, "train", cycle)
-        rate = compute_learning_rate(run, cycle)
-        await run.learner.update(examples, rate, seed, cycle, run.folder.final(cycle), on_log)
-        if afresh:  # what was served until now is what the proof tells the new adapter from
-            await run.learner.restore(run.folder.final(cycle), run.adapter(cycle - 1))
-    entry.setdefault("seconds", {})["train"] = time.monotonic() - start
-    record_update(run, cycle)
-    if examples:
-        log.info(
-            "cycle %d: trained on %d samples, %d steps, loss %.4f → %.4f",
-            *(cycle, len(examples), entry["optimizer_steps"], entry["loss_before"], entry["loss_after"]),
-        )
-    for notice in entry.get("notices", ()):
-        log.info("cycle %d: %s", cycle, notice)
 
 
 def record_update(run: RaftRun, cycle: int) -> None:

@@ -8,9 +8,11 @@ from collections import Counter
 
 import pytest
 
+from haloforge.config import RaftConfig
 from haloforge.judge.errors import LossNotFinite, RunStopped
 from haloforge.run.folders.run import CycleEntry, UpdateEntry
 from haloforge.run.loop.forecast import forecast
+from haloforge.run.loop.update_planning import decide_update_size
 from haloforge.run.reports.report import compare_with_control
 from tests.support.fake_runs import TRAINED, Following, make_run, make_small, play, read_updates, results
 from tests.support.fakes import CutOff, FakeJudge, FakeLearner
@@ -50,17 +52,7 @@ def test_a_run_that_was_cut_off_between_updates_ends_the_same(tmp_path, drawn, o
     play(make_small(path, sampler, judge, FakeLearner(), overlaps))
     assert Counter(r.id for r in sampler.requests).most_common(1)[0][1] == 1
     assert sampler.from_adapter == whole.sampler.from_adapter
-    assert without_seconds(results(path)) == without_seconds(results(tmp_path / "whole"))
-
-
-def without_seconds(found):
-    """What must be equal, whenever a run was cut off."""
-    for name, content in found.items():
-        if name.endswith("_updates.jsonl"):
-            found[name] = [{**json.loads(row), "seconds": 0, "tokens": 0} for row in content]
-        elif name.endswith("update_report.json"):
-            found[name] = {**json.loads(content), "seconds": 0}
-    return found
+    assert results(path) == results(tmp_path / "whole")
 
 
 def test_with_a_device_each_samples_come_from_exactly_one_update_before(tmp_path):
@@ -206,3 +198,9 @@ def test_relative_weights_teach_from_both_outcomes_and_leave_out_prompts_without
     rows = [json.loads(line) for line in (tmp_path / "run/cycle_1_kept.jsonl").read_text().splitlines()]
     assert {(row["id"][4:], row["weight"]) for row in rows} == {("0", 1.0), *((str(i), -1 / 3) for i in (1, 2, 3))}
     assert statistics["cycles"][1]["left_out"] == {"all_alike": 4}
+
+
+@pytest.mark.parametrize(("ratio", "prompts", "told"), [(0.1, 100, True), (0.1, 5, False), (0.03, 100, False)])
+def test_a_warm_up_that_on_policy_updates_do_not_have_is_warned_of(caplog, ratio, prompts, told):
+    decide_update_size(RaftConfig.model_validate({"training": {"warmup_ratio": ratio}}), prompts, False, None)
+    assert ("training.warmup_ratio has no effect" in caplog.text) == told

@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 IGNORED_LABEL = -100
 Batch = dict[str, Any]
 """Tensors by the names that a model gives them, and `labels`. Where rows have pictures, `seen` has those of each; where
-samples differ in weight, `weights` has that of each token."""
+samples differ in weight, `weights` has that of each token; where prompts are to be shared, `prompts` has a number
+for each row's."""
+BY_ROW = ("seen", "prompts")
+"""Those that are lists."""
 
 
 def collate(examples: Sequence[TrainingExample], pad_id: int, packed: bool) -> Batch:
@@ -75,9 +78,13 @@ class Collator:
     examples: Sequence[TrainingExample]
     pad_id: int
     packed: bool
+    prompts: Mapping[int, int] | None = None
+    """A number for the prompt of each example, where they are to be shared."""
 
     def __call__(self, rows: Sequence[Mapping[str, Sequence[int]]]) -> Batch:
-        return collate([self.examples[i] for row in rows for i in row["batch"]], self.pad_id, self.packed)
+        indices = [i for row in rows for i in row["batch"]]
+        batch = collate([self.examples[i] for i in indices], self.pad_id, self.packed)
+        return batch | {"prompts": [self.prompts[i] for i in indices]} if self.prompts else batch
 
 
 def count_samples(batch: Batch) -> int:
@@ -98,17 +105,24 @@ def split_batch(batch: Batch, size: int | None, tokens: int | None = None) -> It
     else:
         lengths = [int((row != IGNORED_LABEL).nonzero()[-1]) + 1 for row in batch["labels"]]  # all end in a completion
 
-    def fits(some: list[int]) -> bool:
-        held = sum(some) if packed else len(some) * max(some)
-        return (size is None or len(some) <= size) and (tokens is None or held <= tokens)
+    def fits(first: int, end: int) -> bool:
+        widths = lengths[first:end]
+        if "prompts" in batch:
+            by_prompt: dict[int, int] = {}
+            for row, prompt in enumerate(batch["prompts"][first:end], first):
+                by_prompt[prompt] = by_prompt.get(prompt, lengths[row] - answers[row]) + answers[row]
+            widths = list(by_prompt.values())
+        held = sum(widths) if packed else len(widths) * max(widths)
+        return (size is None or end - first <= size) and (tokens is None or held <= tokens)
 
+    answers = ((batch["labels"] != IGNORED_LABEL).sum(dim=1) + 1).tolist() if "prompts" in batch else []
     first = 0
     for end in range(1, len(lengths) + 1):
-        if end < len(lengths) and fits(lengths[first : end + 1]):
+        if end < len(lengths) and fits(first, end + 1):
             continue
         if packed:
             yield {name: tensor[:, starts[first] : starts[end]] for name, tensor in batch.items()}
         else:
             part, width = slice(first, end), max(lengths[first:end])
-            yield {name: value[part] if name == "seen" else value[part, :width] for name, value in batch.items()}
+            yield {name: value[part] if name in BY_ROW else value[part, :width] for name, value in batch.items()}
         first = end

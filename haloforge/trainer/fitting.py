@@ -100,6 +100,7 @@ def fit(
     packed: bool,
     autocast: bool,
     passes: PassRunner | None = None,
+    groups: Sequence[Sequence[int]] | None = None,
     sight: PictureEncoder | None = None,
     on_log: Callable[[dict[str, float]], None] | None = None,
     evaluate: Callable[[], float] | None = None,
@@ -112,7 +113,7 @@ def fit(
     """Train the model's trainable weights in place with a fresh optimizer; returns the optimizer steps taken.
 
     order: micro-batches as indices into `examples`, for all epochs (plan.batch_order). autocast: BF16 matrix products
-    over float32 masters. passes: how they are cut.
+    over float32 masters. passes: how they are cut. groups: examples whose prompt is read once in each pass.
     on_log gets rows of step, epoch and train_loss + learning_rate, or eval_loss.
     course: checkpoints, whose weights `write_weights` writes; with its `resume`, weights, optimizer, schedule, random
     state and place in `order` are that checkpoint's. At the end the weights are those of its best checkpoint.
@@ -124,10 +125,12 @@ def fit(
         NotEnoughMemory: the memory is too small for a single sample; the same holds for the weights.
     """
     passes, accumulation = passes or PassRunner(), steps.accumulation
+    prompts = {index: number for number, group in enumerate(groups or ()) for index in group}
     if passes.tokens:
         order = [list(chain(*order[at : at + accumulation])) for at in range(0, len(order), accumulation)]
         accumulation = 1
-        for step in order if count_ranks() == 1 else ():  # less padding; among ranks, the last would get all long ones
+        # Less padding. Among ranks, the last would get all long ones.
+        for step in order if count_ranks() == 1 and not groups else ():
             step.sort(key=lambda i: len(examples[i].prompt_token_ids) + len(examples[i].token_ids))
     with tempfile.TemporaryDirectory(prefix="haloforge-fit-") as scratch, restore_model_after(model):
         args = SFTConfig(
@@ -163,7 +166,7 @@ def fit(
             model=model,
             args=args,
             train_dataset=Dataset.from_dict({"batch": [batch for batch in order for _ in range(count_ranks())]}),
-            data_collator=Collator(examples, tokenizer.pad_token_id, packed),
+            data_collator=Collator(examples, tokenizer.pad_token_id, packed, prompts),
             processing_class=tokenizer,
             callbacks=[*callbacks, _CourseCallback(on_log, steps, evaluate, course)],
         )

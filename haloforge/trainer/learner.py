@@ -37,8 +37,9 @@ from haloforge.trainer.loading import (
 from haloforge.trainer.memory import PassRunner, TrainingOutOfMemory, measure_free_gpu_bytes, plan_passes
 from haloforge.trainer.merging import merge_temporarily
 from haloforge.trainer.methods import Quantisation, Sparsity
-from haloforge.trainer.plan import StepPlan, UpdatePlan, order_batches, plan_steps
+from haloforge.trainer.plan import StepPlan, UpdatePlan, order_batches, order_groups, plan_steps, spread_measured
 from haloforge.trainer.scoring import TokenScores, score_sequences
+from haloforge.trainer.shared_prompts import group_if_worthwhile
 
 if TYPE_CHECKING:
     import torch
@@ -112,7 +113,7 @@ class UpdateReport:
     optimizer_steps: int
     epochs: int
     loss_before: float
-    """On the examples trained on (`UpdatePlan.measured_examples` of them)."""
+    """On the examples trained on (or some: `UpdatePlan.measured_tokens`)."""
     loss_after: float
     held_out_loss: float | None
     """After training, on the held-out examples; None where there are none."""
@@ -266,7 +267,7 @@ class Learner:
         self._take_threads()
         started = time.monotonic()
         steps = plan_steps(len(examples), plan)
-        measured = examples[:: -(-len(examples) // plan.measured_examples)]
+        measured = examples[spread_measured([len(e.prompt_token_ids) + len(e.token_ids) for e in examples], plan)]
         loss_before = self._finite(self.score(measured).mean_loss, "before training")
         before = self._trained()
         notices = list(steps.notices)
@@ -369,12 +370,18 @@ class Learner:
         from haloforge.trainer.fitting import fit
 
         lengths = [len(e.prompt_token_ids) + len(e.token_ids) for e in examples]
+        passes = self._plan_passes(max(lengths), steps)
+        groups = None if self.settings.shard else group_if_worthwhile(self._base, examples)
+        if groups and not passes.tokens:  # a whole step is cut anew, into passes about as large as a micro-batch
+            passes.tokens = int(max(steps.batch_size, 1.25) * max(lengths))
+        order = order_groups(groups, steps, plan.seed) if groups else order_batches(lengths, steps, plan.seed)
         with self._keep_inputs_narrow():
             return fit(
-                *(self._model, self.tokenizer, examples, order_batches(lengths, steps, plan.seed), plan, steps),
-                packed=self._packed(plan.packing, notices),
+                *(self._model, self.tokenizer, examples, order, plan, steps),
+                packed=not groups and self._packed(plan.packing, notices),
                 autocast=self._autocast,
-                passes=self._plan_passes(max(lengths), steps),
+                passes=passes,
+                groups=groups,
                 sight=self._sight,
                 notices=notices,
                 **more,

@@ -139,7 +139,8 @@ class PassRunner:
             if middle == error.fits:
                 break
             try:
-                one_pass({name: tensor[:, -middle:] for name, tensor in longest.items()})  # its end has the labels
+                end = {name: tensor[:, -middle:] for name, tensor in longest.items() if name != "prompts"}
+                one_pass(end)  # which has the labels
                 error.fits = middle
             except torch.OutOfMemoryError:
                 too_long = middle

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from math import ceil
 from typing import Literal
 
+MAX_MEASURED = 512
 LENGTH_WINDOW = 4
 """Batches that are sorted by length among themselves. More saves little padding and makes batches of one kind."""
 
@@ -40,8 +41,8 @@ class UpdatePlan:
     """Has an effect with a GPU only."""
     logging_steps: int = 10
     seed: int = 0
-    measured_examples: int = 512
-    """So many of the examples at most, evenly spread, are scored before and after."""
+    measured_tokens: int | None = None
+    """Examples of about so many tokens, with their prompts, are scored before and after; None: up to MAX_MEASURED."""
     number: int | None = None
     """Which of a cycle's small updates it is, from 1. The first begins a new optimizer, which the others continue; its
     state is written beside the weights. None: the update has an optimizer to itself."""
@@ -59,8 +60,15 @@ class CyclePart:
 
 def plan_part(plan: UpdatePlan, part: CyclePart) -> UpdatePlan:
     """The plan of a small update, where `plan` is that of a whole cycle: its share of the steps, at an even rate."""
-    shares = {name: ceil(getattr(plan, name) / part.count) for name in ("min_steps", "measured_examples")}
-    return replace(plan, number=part.number, scheduler="constant", warmup_ratio=0.0, **shares)
+    min_steps, measured = ceil(plan.min_steps / part.count), plan.measured_tokens and plan.measured_tokens // part.count
+    even = replace(plan, scheduler="constant", warmup_ratio=0.0)
+    return replace(even, number=part.number, min_steps=min_steps, measured_tokens=measured)
+
+
+def spread_measured(lengths: Sequence[int], plan: UpdatePlan) -> slice:
+    """The examples that the loss before and after is of, evenly spread; one at least."""
+    by_tokens = 1 if plan.measured_tokens is None else ceil(sum(lengths) / max(1, plan.measured_tokens))
+    return slice(None, None, max(ceil(len(lengths) / MAX_MEASURED), by_tokens))
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,4 +136,13 @@ def order_batches(lengths: Sequence[int], steps: StepPlan, seed: int) -> list[li
             cut = [window[i : i + batch] for i in range(0, len(window), batch)]
             epoch += rng.sample(cut, len(cut))
         order += epoch
+    return order
+
+
+def order_groups(groups: Sequence[Sequence[int]], steps: StepPlan, seed: int) -> list[list[int]]:
+    """As `order_batches`, with the samples of each group one after the other."""
+    rng, order = random.Random(seed), []
+    for _ in range(steps.epochs):
+        indices = [index for group in rng.sample(groups, len(groups)) for index in group]
+        order += [indices[at : at + steps.batch_size] for at in range(0, len(indices), steps.batch_size)]
     return order

@@ -18,8 +18,8 @@ from haloforge.trainer.methods import Quantisation, Sparsity
 from haloforge.trainer.plan import UpdatePlan
 from haloforge.trainer.sft import SftJob
 
-MEASURED_IN_A_CYCLE = 24
-"""Kept samples that a cycle's `loss_before` and `loss_after` are of. All would cost two thirds of a training."""
+MEASURED_TOKENS = 3000
+"""Of a cycle's kept samples, for its `loss_before` and `loss_after`. All would cost two thirds of a training."""
 
 
 def build_learner_settings(
@@ -68,7 +68,7 @@ def build_raft_update(config: RaftConfig) -> UpdatePlan:
         min_steps=training.min_steps,
         packing=training.packing,
         logging_steps=1,
-        measured_examples=MEASURED_IN_A_CYCLE,
+        measured_tokens=MEASURED_TOKENS,
         seed=config.seed,
         **_optimizer(training),
     )

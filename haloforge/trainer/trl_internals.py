@@ -22,6 +22,7 @@ from haloforge.trainer.batches import IGNORED_LABEL, add_pictures
 from haloforge.trainer.memory import PassRunner
 from haloforge.trainer.ranks import BatchDealer, average_gradients
 from haloforge.trainer.scoring import compute_completion_logits
+from haloforge.trainer.shared_prompts import share_prompts
 
 if TYPE_CHECKING:
     from haloforge.model.vision import PictureEncoder
@@ -113,7 +114,7 @@ class LeanTrainer(SFTTrainer):
         self, model: Any, inputs: Any, return_outputs: bool = False, num_items_in_batch: Any = None
     ) -> Any:
         dense = "seen" in inputs or "weights" in inputs
-        inputs = add_pictures(inputs, self.sight, model)
+        inputs = share_prompts(inputs) if "prompts" in inputs else add_pictures(inputs, self.sight, model)
         if not dense and self._has_many_logits(inputs):
             if "position_ids" not in inputs:  # TRL counts its tokens by one of the two
                 inputs["attention_mask"] = torch.ones_like(inputs["input_ids"])

@@ -122,7 +122,7 @@ def test_ray_is_only_in_actors_and_heavy_packages_only_in_rooms_that_work_with_m
     [
         "import haloforge",
         "import haloforge.judge.verifiers",
-        "import haloforge.commands.cli",
+        "import haloforge.commands.cli; haloforge.commands.cli.build_app()",
         "import haloforge.actors",
     ],
 )

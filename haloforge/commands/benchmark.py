@@ -15,7 +15,7 @@ from haloforge.judge.errors import BadInput
 from haloforge.judge.records import Prompt
 from haloforge.progress.terminal import exit_on_error, show
 
-app = typer.Typer(no_args_is_help=True, help="Measure models, and compare them.")
+app = typer.Typer(no_args_is_help=True)
 
 Model = Annotated[str | None, typer.Option(help="model or adapter (folder or hub id), or the folder of a run")]
 Samples = Annotated[int, typer.Option(min=0, help="samples per task, beside one greedy answer")]

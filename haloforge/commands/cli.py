@@ -1,69 +1,67 @@
-"""`haloforge …`: the entry point of all commands. Imports torch, vllm and ray only once a command needs them."""
+"""`haloforge …`: the entry point of all commands. It imports only the one that is called."""
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Container
+from importlib import import_module
 from typing import Annotated
 
 import typer
 
 from haloforge import __version__
-from haloforge.commands import (
-    benchmark,
-    config,
-    data,
-    doctor,
-    export,
-    improve,
-    info,
-    mcp,
-    models,
-    page,
-    plan,
-    raft,
-    selftest,
-    setup,
-    sft,
-    status,
-    verify,
-    vlm,
-)
 from haloforge.commands.entry import run_app
 
-app = typer.Typer(
-    add_completion=False,
-    no_args_is_help=True,
-    pretty_exceptions_enable=False,
-    rich_markup_mode=None,
-    help="Improve a code model with compilers and tests as the reward: RAFT as one Ray application.",
-)
-raft_app = typer.Typer(no_args_is_help=True, help="RAFT (rejection-sampling fine-tuning) with verifiers as the reward.")
-raft_app.command("train")(raft.train)
-app.add_typer(raft_app, name="raft")
-sft_app = typer.Typer(no_args_is_help=True, help="Supervised fine-tuning (SFT) on prompts with answers.")
-sft_app.command("train")(sft.train)
-app.add_typer(sft_app, name="sft")
-app.command()(improve.improve)
-app.command()(raft.forecast)
-app.command()(plan.plan)
-app.add_typer(data.app, name="data")
-app.add_typer(benchmark.app, name="benchmark")
-app.add_typer(vlm.app, name="vlm")
-app.add_typer(models.app, name="models")
-app.command()(export.export)
-app.add_typer(config.app, name="config")
-app.command()(setup.setup)
-app.command()(doctor.doctor)
-app.command()(info.info)
-app.command("test")(selftest.run_test)
-app.command(cls=verify.BareClusterOption)(verify.verify)
-app.add_typer(verify.app, name="verifiers")
-app.command("mcp")(mcp.serve)
-app.command("status")(status.show_status)
-app.command("ui")(page.serve_ui)
-app.command("report")(page.write_report)
+COMMANDS = {
+    "improve": ("improve:improve", "Make tasks, measure, train and export, in one command."),
+    "raft": ("raft:group", "RAFT (rejection-sampling fine-tuning) with verifiers."),
+    "sft": ("sft:group", "Supervised fine-tuning (SFT) on prompts with answers."),
+    "forecast": ("raft:forecast", "Try a RAFT run for some minutes: will it learn?"),
+    "plan": ("plan:plan", "Show where a run would work, and with how much memory."),
+    "data": ("data:app", "Prepare prompts with tests for RAFT, and rows for SFT."),
+    "benchmark": ("benchmark:app", "Measure models, and compare them."),
+    "vlm": ("vlm:app", "Improve and measure vision-language models."),
+    "models": ("models:app", "List, recommend, download, validate and remove models."),
+    "export": ("export:export", "Write a trained model for other programs."),
+    "config": ("config:app", "Show, check and describe configs."),
+    "setup": ("setup:setup", "Install the packages for this machine."),
+    "doctor": ("doctor:doctor", "Check this machine: sandbox, hardware, packages, disks."),
+    "info": ("info:info", "Show GPU, memory and processor, and settings for them."),
+    "test": ("selftest:run_test", "Test this installation."),
+    "verify": ("verify:verify", "Verify answers without a model."),
+    "verifiers": ("verify:app", "List and test the verifiers of this machine."),
+    "mcp": ("mcp:serve", "Serve a coding assistant by the Model Context Protocol."),
+    "status": ("status:show_status", "Show what a run is doing or has done."),
+    "ui": ("page:serve_ui", "Watch runs in a browser."),
+    "report": ("page:write_report", "Write a run's report as one HTML file."),
+}
+"""The function or group of each in haloforge.commands, and its line in `haloforge --help`."""
 
 
-@app.command()
+def build_app(loaded: Container[str] = COMMANDS) -> typer.Typer:
+    """Args: loaded: the commands that can be called; the others are only listed."""
+    app = typer.Typer(
+        add_completion=False,
+        no_args_is_help=True,
+        pretty_exceptions_enable=False,
+        rich_markup_mode=None,
+        help="Improve a code model with compilers and tests as the reward: RAFT as one Ray application.",
+    )
+    app.callback()(options)
+    for name, (place, summary) in COMMANDS.items():
+        if name not in loaded:
+            app.command(name, short_help=summary)(lambda: None)
+            continue
+        file, _, attribute = place.partition(":")
+        module = import_module(f"haloforge.commands.{file}")
+        if isinstance(command := getattr(module, attribute), typer.Typer):
+            app.add_typer(command, name=name, help=summary)
+        else:
+            app.command(name, short_help=summary, cls=module.BareClusterOption if name == "verify" else None)(command)
+    app.command()(version)
+    return app
+
+
 def version() -> None:
     """Print the version."""
     print(__version__)
@@ -75,7 +73,6 @@ def _version(wanted: bool) -> None:
         raise typer.Exit
 
 
-@app.callback()
 def options(
     _: Annotated[bool, typer.Option("--version", callback=_version, is_eager=True, help="print the version")] = False,
 ) -> None:
@@ -83,7 +80,7 @@ def options(
 
 
 def main() -> None:
-    run_app(app)
+    run_app(lambda: build_app([word for word in sys.argv[1:] if not word.startswith("-")][:1])())
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ from haloforge.run.folders import output
 CONFIG_SCHEMAS: dict[str, type[RaftConfig] | type[SftConfig]] = {"raft": RaftConfig, "sft": SftConfig}
 For = Annotated[str | None, typer.Option("--for", help="raft or sft (guessed from the keys)")]
 
-app = typer.Typer(no_args_is_help=True, help="Show, check and describe configs.")
+app = typer.Typer(no_args_is_help=True)
 
 
 @app.command()

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from haloforge.data.audit import AuditFinding
     from haloforge.judge.judge import Judge
 
-app = typer.Typer(no_args_is_help=True, help="Prepare prompts with tests for RAFT, and rows for SFT.")
+app = typer.Typer(no_args_is_help=True)
 
 Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")]
 Seed = Annotated[int, typer.Option(min=0, help="random seed")]

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 METHODS: tuple[str, ...] = get_args(Method)
 
-app = typer.Typer(no_args_is_help=True, help="Models: list, recommend, download, validate, remove.")
+app = typer.Typer(no_args_is_help=True)
 
 Name = Annotated[str, typer.Argument(help="family (see `haloforge models list`), or hub id, OWNER/NAME")]
 Version = Annotated[str | None, typer.Argument(help="version of the family (its default one)")]

@@ -24,6 +24,9 @@ DEMO_NAMES = {"model", "model.name", "sft_checkpoint", "prompts", "output_dir"}
 """The demo starts only where none of these is typed."""
 
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_markup_mode=None)
+"""`python -m haloforge.raft`."""
+group = typer.Typer(no_args_is_help=True)
+"""`haloforge raft`."""
 
 
 Config = Annotated[str | None, typer.Option(help="YAML config file; flags override it")]
@@ -41,6 +44,7 @@ Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug
 
 
 @app.command()
+@group.command()
 def train(
     config: Config = None,
     checkpoint: Checkpoint = None,

@@ -13,9 +13,13 @@ from haloforge.progress.terminal import exit_on_error
 from haloforge.run.folders import output as output_folder
 
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_markup_mode=None)
+"""`python -m haloforge.sft`."""
+group = typer.Typer(no_args_is_help=True)
+"""`haloforge sft`."""
 
 
 @app.command()
+@group.command()
 def train(
     config: Annotated[str | None, typer.Option(help="YAML config file; flags override it")] = None,
     data: Annotated[str | None, typer.Option(help="JSONL file; a line has prompt and completion, or text")] = None,

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from haloforge.judge.verdicts.cache import VerdictCache
     from haloforge.judge.verifiers.self_test import SelfTestResult
 
-app = typer.Typer(no_args_is_help=True, help="List and test the verifiers of this machine.")
+app = typer.Typer(no_args_is_help=True)
 LOCAL_CLUSTER = "auto"
 """The cluster that runs on this machine."""
 

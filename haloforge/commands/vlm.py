@@ -14,7 +14,7 @@ from haloforge.judge import paths
 from haloforge.judge.errors import BadInput
 from haloforge.progress.terminal import exit_on_error, show
 
-app = typer.Typer(no_args_is_help=True, help="Improve and measure vision-language models.")
+app = typer.Typer(no_args_is_help=True)
 
 VISION_VERIFIER_SETTING = "verifier.type=vision"
 """Comes before what is typed with --set."""

@@ -8,7 +8,7 @@ import shutil
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import app
+from tests.support.cli import app
 
 CASES = [{"output": "8"}]
 BROKEN = {

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import app
 from haloforge.judge.tasks.prompts import parse_prompt, read_prompts, write_prompts
 from haloforge.judge.verifiers import get_verifier
+from tests.support.cli import app
 
 HEAD = 'def gross(net):\n    """The price with taxes."""\n'
 TASK = parse_prompt(

@@ -8,8 +8,8 @@ import random
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import app
 from haloforge.judge.tasks.prompts import read_prompts
+from tests.support.cli import app
 
 
 def make_row(function, line, answer, shown):

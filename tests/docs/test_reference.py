@@ -8,8 +8,8 @@ import re
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import app
 from haloforge.judge.verifiers import VERIFIERS
+from tests.support.cli import app
 from tests.support.paths import ROOT
 from toolbox.reference import FOLDER, PAGES
 from toolbox.reference.api import OF_EXAMPLES, PUBLIC

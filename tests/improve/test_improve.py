@@ -12,7 +12,6 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import app
 from haloforge.config.deadline import Deadline
 from haloforge.improve import choices, steps
 from haloforge.improve.evening import Evening
@@ -21,6 +20,7 @@ from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.processes.children import HALOFORGE
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.forecast import Forecast
+from tests.support.cli import app
 from tests.support.small_project import write_files, write_small_project
 from tests.support.tiny_models import build_model
 from tests.support.whole_runs import CASES, PHRASES, command, finish

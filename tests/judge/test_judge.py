@@ -14,7 +14,6 @@ from typer.testing import CliRunner
 
 from haloforge.assistant.judging import Submission, verify_code
 from haloforge.benchmark.judging import judge_texts
-from haloforge.commands.cli import app
 from haloforge.config import RaftConfig
 from haloforge.data.audit import audit
 from haloforge.judge.errors import BadInput
@@ -23,6 +22,7 @@ from haloforge.judge.records import Answer
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.page.pasted import judge_pasted
 from haloforge.rewards import compute_score, load_environment, make_code_reward
+from tests.support.cli import app
 from tests.support.set_rows import FUNCTION_ROWS, PROGRAM_ROWS
 
 UNJUDGED = "```powershell\n$n = Read-Host\nWrite-Output $n\n```"

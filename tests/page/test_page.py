@@ -15,7 +15,6 @@ from typer.testing import CliRunner
 
 from benchmarks.bench_page import PageClient, serve_quietly
 from benchmarks.made_up_run import MadeUpRun
-from haloforge.commands.cli import app
 from haloforge.judge.judge import close_judges
 from haloforge.judge.records import Case
 from haloforge.page import following, samples
@@ -24,6 +23,7 @@ from haloforge.page.updates import make_update
 from haloforge.page.watched import watch_runs
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE, write_excerpts
+from tests.support.cli import app
 from tests.support.fakes import prompt
 from tests.support.page_runs import COMPILER_WORDS, NASTY, play_run, start_fake_driver
 

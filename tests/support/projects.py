@@ -13,9 +13,9 @@ from pathlib import Path
 
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import app
 from haloforge.judge.records import Prompt
 from haloforge.judge.tasks.prompts import read_prompts
+from tests.support.cli import app
 from tests.support.small_project import write_files
 
 CALC = {

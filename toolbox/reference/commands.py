@@ -8,7 +8,7 @@ from typing import Any
 
 import typer
 
-from haloforge.commands.cli import app
+from haloforge.commands.cli import build_app
 
 HEAD = """\
 # Commands
@@ -21,7 +21,7 @@ HEAD = """\
 
 
 def build_commands_page() -> str:
-    commands = sorted(list_commands(typer.main.get_command(app), "haloforge"), key=lambda named: named[0])
+    commands = sorted(list_commands(typer.main.get_command(build_app()), "haloforge"), key=lambda named: named[0])
     return "\n".join([HEAD, *(format_command(name, command) for name, command in commands)])
 
 

@@ -16,10 +16,10 @@ from collections import Counter
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import app
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.verifiers import get_verifier
+from tests.support.cli import app
 from tests.support.in_boxes import wait_until
 from tests.support.projects import CALC, PYTEST, TEST, make_environment, mine, write_project
 from tests.support.small_project import write_files, write_small_project

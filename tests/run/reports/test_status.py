@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import app
 from haloforge.judge.errors import BadInput, RunStopped
 from haloforge.progress.listeners import (
     ProgressFile,
@@ -20,6 +19,7 @@ from haloforge.progress.listeners import (
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports import report, status
+from tests.support.cli import app
 from tests.support.fake_runs import begun, make_run
 from tests.support.fakes import CutOff, FakeSampler
 from tests.support.terminal import on_screen

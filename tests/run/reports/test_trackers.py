@@ -13,12 +13,12 @@ from collections import defaultdict
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import app
 from haloforge.progress.listeners import closing_progress
 from haloforge.progress.stages import ListenerGroup
 from haloforge.run.reports import tracking
 from haloforge.run.reports.curves import Curves
 from haloforge.run.reports.trackers import TRACKERS
+from tests.support.cli import app
 from tests.support.fake_runs import make_run, play
 from tests.support.fakes import CutOff, FakeSampler
 

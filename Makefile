@@ -56,7 +56,7 @@ docs: setup            ## the docs as a site with search, in site/; `.venv/bin/m
 reference: setup       ## the generated pages of docs/reference/, after a change to a flag, a setting or a public name
 	$(RUN) -m toolbox.reference
 
-bench: setup           ## every benchmark but the forging: generator, overlap, swap, trainer, sandbox, verification
+bench: setup           ## every benchmark but the forging; AGAINST=FOLDER compares the start with another checkout's
 	$(RUN) -m benchmarks
 
 conformance: setup     ## every program of the sets in HALOFORGE_TEST_DATA gets the verdict that its set names

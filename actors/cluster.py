@@ -170,6 +170,7 @@ def _start_own(options: dict[str, Any]) -> Any:
     devices.move_amd_visibility()
     for name, value in PATIENCE.items():
         os.environ.setdefault(name, value)
+    os.environ.setdefault("RAY_worker_niceness", "0")  # at Ray's 15, any busy program takes 96% of a core from us
     if "RAY_DASHBOARD_STARTUP_TIMEOUT_S" not in os.environ:  # Ray reads this one when it is imported
         ray_internals.wait_for_dashboard(START_S)
     for last in (False, True):

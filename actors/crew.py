@@ -97,7 +97,6 @@ def create_sampler(start: StartPoint, plan: ClusterPlan, base: str, number: int 
         {**pin_to_node(node), "num_cpus": cpus, "num_gpus": gpus.engine_gpus},
         build_actor_environment(plan, gpus),
         number,
-        first_core=sum(threads[n] for n in range(number) if plan.engines[n][0] is node),
     )
 
 

@@ -6,13 +6,15 @@ import asyncio
 import os
 import shutil
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import ray
 
+from haloforge.actors import ray_internals
+from haloforge.actors.bundling import RequestBundler, draw_together
 from haloforge.actors.calls import await_result, describe_gpus, describe_process, format_call_name
 from haloforge.actors.cluster import check_code
 from haloforge.actors.folders import FilePiece, IncomingFolder, list_files, push_files
@@ -29,7 +31,7 @@ from haloforge.trainer.learner import OPTIMIZER_FILE
 class GeneratorActor:
     """Owns an engine and the adapters it serves, in memory where there is room; knows no rewards."""
 
-    def __init__(self, settings: EngineSettings, leash_name: str, name: str, first_core: int) -> None:
+    def __init__(self, settings: EngineSettings, leash_name: str, name: str) -> None:
         self.name = name
         self._folders = [
             Path(tempfile.mkdtemp(prefix="haloforge-adapters-", dir=dir)) for dir in list_adapter_folders()
@@ -39,9 +41,8 @@ class GeneratorActor:
         )
         # The engine's processes stay behind when this one is killed, so something must end them.
         leash.kill_at_exit(leash_name, folders=(*map(str, self._folders), str(self._sockets)))
-        # Pinned, so that compilers on the other cores do not push its threads about.
-        cores = tuple(sorted(os.sched_getaffinity(0)))[first_core:][: settings.threads]
-        self._engine = VllmEngine(replace(settings, cores=cores, scratch_dir=str(self._sockets)))
+        os.register_at_fork(after_in_child=lambda: ray_internals.set_process_title("VLLM::EngineCore"))
+        self._engine = VllmEngine(replace(settings, scratch_dir=str(self._sockets)))
         self._settings = settings
         self._merged: MergedModel | None = None
         self._arriving: IncomingFolder | None = None
@@ -57,7 +58,12 @@ class GeneratorActor:
         self._doing = "idle"
         return describe_process()
 
-    async def sample(self, request: SampleRequest) -> Sample:
+    async def sample(self, requests: Sequence[SampleRequest]) -> AsyncIterator[list[Sample]]:
+        """Samples as they are finished; those that are finished together travel together."""
+        async for samples in draw_together(self._draw, requests):
+            yield samples
+
+    async def _draw(self, request: SampleRequest) -> Sample:
         self._running += 1
         self._doing = format_call_name("generate", request.id, request.cycle)
         try:
@@ -172,20 +178,19 @@ class RaySampler:
         place: dict[str, Any],
         env: Mapping[str, str],
         number: int = 0,
-        first_core: int = 0,
     ) -> None:
-        """place: Ray's options for node, CPUs and GPUs. env: variables that are set before torch is loaded.
-        first_core: those before it belong to other engines on its node."""
+        """place: Ray's options for node, CPUs and GPUs. env: variables that are set before torch is loaded."""
         self.name = f"generator-{number}"
         self._rests = settings.rests
         name = leash.make_token()
         options = {
             **place,
             "name": self.name,
-            "max_concurrency": 10_000,  # one call per request in flight; the driver bounds them
+            "max_concurrency": 10_000,  # a call for each prompt in flight; the driver bounds them
             "runtime_env": {"env_vars": {"OMP_NUM_THREADS": str(threads), **env, name: "1"}},
         }
-        self._actor = ray.remote(GeneratorActor).options(**options).remote(settings, name, self.name, first_core)
+        self._actor = ray.remote(GeneratorActor).options(**options).remote(settings, name, self.name)
+        self._bundler = RequestBundler(self._actor.sample, self.name)
         self._cycle = 0
 
     async def start(self) -> dict[str, Any]:
@@ -194,8 +199,7 @@ class RaySampler:
         return described
 
     async def sample(self, request: SampleRequest) -> Sample:
-        call = self._actor.sample.options(name=format_call_name("generate", request.id, request.cycle))
-        return await await_result(call.remote(request), self.name)
+        return await self._bundler.sample(request)
 
     async def score(self, sequences: Sequence[TrainingExample]) -> list[tuple[float, ...]]:
         return await await_result(

@@ -10,7 +10,7 @@ from typing import Any
 
 from haloforge.actors.cluster import Cluster, Node, detect_node_device, get_node_gpus
 from haloforge.actors.pictures import bring_pictures
-from haloforge.actors.placement import CpuPlan, plan_cpus
+from haloforge.actors.placement import LEAST_THREADED_WIDTH, CpuPlan, plan_cpus
 from haloforge.actors.survey import SurveyedNode, check_packages, survey_cluster
 from haloforge.config import RaftConfig
 from haloforge.hardware import formats
@@ -24,6 +24,7 @@ from haloforge.judge.errors import BadInput
 from haloforge.judge.records import Prompt
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verifiers import languages_of
+from haloforge.model.shape import UnknownModelSize, read_model_shape
 from haloforge.model.vision import count_most_images
 from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.targets import resolve_targets
@@ -116,7 +117,7 @@ async def plan_cluster(
         [not one.lacks for one in surveyed],
         cluster.nodes.index(generator),
         trainer.cpus,
-        config.generation.threads,
+        config.generation.threads or (1 if gpus.mode == "cpu" and _is_narrow(model_dir) else None),
         config.verifiers.count,
         on_gpu=gpus.mode != "cpu",
         further=[n for n, _ in engines[1:]],
@@ -153,6 +154,13 @@ async def plan_cluster(
         languages,
         {**devices[0].variables, **devices[1].variables},
     )
+
+
+def _is_narrow(model_dir: str) -> bool:
+    try:
+        return read_model_shape(model_dir).hidden < LEAST_THREADED_WIDTH
+    except UnknownModelSize:
+        return False
 
 
 def _measure_room(cluster: Cluster, surveyed: SurveyedNode, first: Device) -> MachineRoom:

@@ -16,6 +16,7 @@ from haloforge.demo.vision.build import VisionPractice
 from haloforge.hardware.devices import NO_GPU_ENVIRONMENT
 from haloforge.judge.files import make_folder, stop_on_write_error
 from haloforge.model.checkpoint import StartPoint
+from haloforge.processes.imports import pause_collector
 from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.trainer.learner import LogRow
 
@@ -36,7 +37,7 @@ async def ensure_trained(
         log.info("training the demo's base model from random weights (only once; it is kept in %s)", practice.folder)
         with progress.during(Stage("build the demo's base model", unit="steps", total=practice.steps)) as stage:
             if isinstance(practice, LanguagePractice):
-                with stop_on_write_error(practice.folder):
+                with stop_on_write_error(practice.folder), pause_collector():
                     practice.write_weights()
                 await train_in_actor(cluster, place, practice.sft_job(place.threads), practice.base, stage.take_row)
             elif isinstance(practice, VisionPractice):

@@ -27,6 +27,13 @@ def read_free_resources() -> Mapping[str, Mapping[str, float]]:
     return available_resources_per_node()
 
 
+def set_process_title(title: str) -> None:
+    """What `ps` shows. Ray has taken the room for it in its workers, so the package setproctitle finds none there."""
+    from ray._raylet import setproctitle  # type: ignore[attr-defined, unused-ignore]
+
+    setproctitle(title)
+
+
 def use_token() -> None:
     """Speak to clusters with this user's token where there is one. `ray.init` itself looks for it too late."""
     from ray._private.authentication.authentication_token_setup import maybe_enable_token_auth_if_token_available

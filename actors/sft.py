@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import logging
 import shutil
 import threading
@@ -21,6 +22,7 @@ from haloforge.hardware.devices import NO_GPU_ENVIRONMENT
 from haloforge.judge.errors import BadInput
 from haloforge.judge.files import stop_on_write_error
 from haloforge.model.checkpoint import fingerprint
+from haloforge.processes.imports import pause_collector
 from haloforge.trainer.checkpoints import TrainingCourse
 from haloforge.trainer.learner import LearnerSettings, LogRow
 from haloforge.trainer.loading import list_missing_kernels
@@ -67,6 +69,8 @@ class SftActor(Receiver):
     def train(self, job: SftJob, folder: str, resume: str | None, best: str | None) -> SftReport:
         """Args: folder: the first rank's scratch."""
         try:
+            with pause_collector():
+                importlib.import_module("haloforge.trainer.fitting")
             return run_sft(
                 job,
                 folder,

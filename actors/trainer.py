@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import gc
+import importlib
 import json
 import logging
 import shutil
@@ -21,6 +21,7 @@ from haloforge.actors.folders import FilePiece, Receiver, read_folder, receive_f
 from haloforge.actors.sft import build_environment
 from haloforge.judge.errors import RunStopped
 from haloforge.judge.records import TrainingExample
+from haloforge.processes.imports import pause_collector
 from haloforge.run.loop import UPDATE_REPORT_FILE
 from haloforge.trainer import turns
 from haloforge.trainer.learner import Learner, LearnerSettings, LogRow, TokenScores
@@ -56,9 +57,10 @@ class TrainerActor(Receiver):
     def start(self) -> list[str]:
         """Load the model, and return notices. What goes wrong here reaches the driver as itself, unlike an error of a
         constructor."""
+        with pause_collector():
+            importlib.import_module("haloforge.trainer.fitting")  # while the engine starts, not in the first update
         self._learner = Learner(self._settings)
         self._kept_base = turns.KeptBase()
-        gc.freeze()  # transformers collects garbage at each update, which need not look at all of torch
         return [*self._learner.notices, *list_missing_kernels(self._settings)]
 
     def count_base_bytes(self) -> tuple[int, int]:

@@ -8,8 +8,9 @@ import sys
 from benchmarks.machine import machine
 
 ALL = (
-    "bench_generator", "bench_mining", "bench_overlap", "bench_page", "bench_python", "bench_rows", "bench_runtimes",
-    "bench_sandbox", "bench_scale", "bench_training", "bench_verify",
+    "bench_generator", "bench_mining", "bench_overlap", "bench_page", "bench_peers", "bench_pipeline", "bench_python",
+    "bench_rows", "bench_runtimes", "bench_sandbox", "bench_scale", "bench_shared_prompts", "bench_training",
+    "bench_verify", "bench_waiting",
 )  # fmt: skip
 
 

@@ -30,7 +30,7 @@ from benchmarks.machine import machine
 from haloforge.actors.cluster import connect, pin_to_node
 from haloforge.actors.generator import RaySampler
 from haloforge.engine.engine import VllmEngine
-from haloforge.engine.launch import WORKER_EXTENSION, build_cpu_settings, set_environment
+from haloforge.engine.launch import WORKER_EXTENSION, build_cpu_arguments, set_environment
 from haloforge.engine.settings import EngineSettings
 from haloforge.judge.records import Prompt, Sample, SampleRequest
 from tests.support.tiny_models import build_adapter, build_model
@@ -99,16 +99,14 @@ class PlainVllm:
         self.render = lambda text: render_prompt(tokenizer, text)
         self.stop = find_stop_token_ids(tokenizer, settings.model_dir)
         self.scratch = tempfile.TemporaryDirectory(prefix="haloforge-bench-")
-        with set_environment(self.scratch.name, False) as environ:
+        with set_environment(self.scratch.name, settings):
             from vllm import LLM
             from vllm.lora.request import LoRARequest
             from vllm.platforms import current_platform
 
             arguments: dict[str, Any] = {"enforce_eager": bool(settings.enforce_eager)}
             if current_platform.is_cpu():
-                cpu_arguments, cpu_environ = build_cpu_settings(settings)
-                arguments |= cpu_arguments
-                environ.update(cpu_environ)
+                arguments |= build_cpu_arguments(settings)
             self.llm: Any = LLM(
                 model=settings.model_dir,
                 dtype=settings.dtype,

@@ -9,6 +9,7 @@ import argparse
 import asyncio
 import tempfile
 import time
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ import psutil
 import ray
 
 from benchmarks.machine import machine
+from haloforge.actors.bundling import RequestBundler, draw_together
 from haloforge.actors.cluster import Cluster, connect
 from haloforge.actors.pool import VerifierPool
 from haloforge.config import RaftConfig
@@ -32,6 +34,10 @@ class FreeEngine:
         text = f"{'bad' if request.index else 'good'} {request.id}"
         return Sample(request.id, request.prompt.id, request.cycle, request.index, text, (1, 2), (3, 4), "stop")
 
+    async def sample_all(self, requests: Sequence[SampleRequest]) -> AsyncIterator[list[Sample]]:
+        async for samples in draw_together(self.sample, requests):
+            yield samples
+
 
 async def simulate(cluster: Cluster, path: Path, cycles: int, samples: int, in_actor: bool) -> None:
     pool = VerifierPool([cluster.here] * 2, f"{Path(__file__).with_name('free_verdicts.py')}:FreeVerdicts", {})
@@ -40,7 +46,7 @@ async def simulate(cluster: Cluster, path: Path, cycles: int, samples: int, in_a
     sampler.sample = FreeEngine().sample
     if in_actor:
         engine: Any = ray.remote(FreeEngine).options(num_cpus=0).remote()
-        sampler.sample = lambda request: engine.sample.options(name="generate").remote(request)
+        sampler.sample = RequestBundler(engine.sample_all, "engine").sample
     raft = {"num_cycles": cycles, "samples_per_prompt": SAMPLES_PER_PROMPT, "prompts_per_update": "all"}
     config = RaftConfig.model_validate({"raft": raft, "generation": {"batch_size": 64}})
     prompts = {str(n): prompt(str(n)) for n in range(samples // SAMPLES_PER_PROMPT)}

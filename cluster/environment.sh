@@ -73,6 +73,7 @@ exit(read() != "rocm")'; then
     export HIP_VISIBLE_DEVICES=${HIP_VISIBLE_DEVICES:-$CUDA_VISIBLE_DEVICES}
     unset CUDA_VISIBLE_DEVICES
   fi
+  export RAY_worker_niceness=${RAY_worker_niceness:-0} # as for a run's own Ray (actors/cluster.py)
   setsid "$python" -m ray.scripts.scripts start --block --disable-usage-stats "$@" >"$state/ray.log" 2>&1 </dev/null &
   pid=$!
   echo "$pid $(start_of "$pid")" >"$record"

@@ -15,7 +15,7 @@ generation:
   max_new_tokens: 64
   max_model_len: 128
   batch_size: 32
-  kv_cache_gib: 1.0
+  kv_cache_gib: 0.25
 
 lora:
   r: 8

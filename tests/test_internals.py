@@ -38,6 +38,7 @@ def test_the_private_parts_of_a_package_are_imported_in_one_place(home):
 @pytest.mark.xdist_group("engine")
 def test_vllm_has_what_is_asked_of_it_also_what_only_gpus_need():
     from vllm import AsyncEngineArgs
+    from vllm.v1.engine import utils
     from vllm.v1.engine.async_llm import AsyncLLM
 
     assert {"errored", "dead_error", "sleep", "wake_up", "collective_rpc", "add_lora", "remove_lora"} <= {
@@ -48,6 +49,7 @@ def test_vllm_has_what_is_asked_of_it_also_what_only_gpus_need():
     assert {"enable_sleep_mode", "attention_backend", "safetensors_load_strategy", "worker_extension_cls"} <= arguments
     assert issubclass(vllm_internals.get_dead_engine_error(), Exception)
     assert {64, 128} <= {*vllm_internals.list_cpu_head_sizes()}
+    assert "context = get_mp_context()" in inspect.getsource(utils.CoreEngineProcManager.__init__)
     assert "TRITON_ATTN" in vllm_internals.list_attention_backends()
     assert [vllm_internals.can_serve_adapters(name) for name in ("LlamaForCausalLM", "NoSuchModel")] == [True, None]
 

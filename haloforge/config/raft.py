@@ -140,7 +140,7 @@ class GenerationBlock(Block):
     tensor_parallel: Positive = 1
     """GPUs of one node over which each engine spreads the model."""
     threads: Positive | None = None
-    """Threads of the engine on a CPU, each pinned to a core; unset: all CPUs of its node, at most 8.
+    """Threads of the engine on a CPU; unset: all CPUs of its node, at most 8, and one for a tiny model.
     On a GPU: CPUs that are kept free for its processes; unset: 3."""
     kv_cache_gib: AboveZero | None = None
     """GiB for the engine's cache of keys and values. Unset: on a CPU enough for all requests in flight, at most a

@@ -163,6 +163,7 @@ class LanguagePractice(PracticeFolder):
                 batch_size=recipe.batch_size,
                 warmup_ratio=recipe.warmup_ratio,
                 scheduler="cosine",
+                measured_tokens=1000,
                 seed=recipe.seed,
             ),
         )

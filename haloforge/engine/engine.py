@@ -12,6 +12,7 @@ import contextlib
 import logging
 import multiprocessing
 import shutil
+import sys
 import tempfile
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -29,6 +30,7 @@ from haloforge.judge.records import Picture, Sample, SampleRequest, Seen, Traini
 from haloforge.judge.tasks.pictures import open_picture
 from haloforge.model.vision import find_image_token_ids
 from haloforge.processes import sockets
+from haloforge.processes.imports import pause_collector
 
 log = logging.getLogger("haloforge")
 
@@ -87,43 +89,26 @@ class VllmEngine:
             BadInput: the folder holds no model or no tokenizer, or `max_model_len` is beyond what the model knows.
             RunStopped: vLLM's processes did not come up.
         """
-        from haloforge.model.rendering import (
-            find_end_token_id,
-            find_stop_strings,
-            find_stop_token_ids,
-            load_tokenizer,
-            render_prompt,
-        )
-
         if self._engine is not None:
             raise RuntimeError("this engine has been started already")
         s = self.settings
         if not (Path(s.model_dir) / "config.json").is_file():
             raise BadInput(f"{s.model_dir} is not a model folder: it has no config.json")
-        self._tokenizer: Any = load_tokenizer(s.model_dir, s.trust_remote_code, s.template)
-        self._stop_token_ids = find_stop_token_ids(self._tokenizer, s.model_dir)
-        self._stop_strings = find_stop_strings(self._tokenizer)
-        self._end = find_end_token_id(self._tokenizer)
-        self._render = lru_cache(maxsize=4096)(
-            lambda text, before, form, images: tuple(
-                render_prompt(self._tokenizer, text, s.system_prompt, before, form, images)
-            )
-        )
-        self._open = lru_cache(maxsize=256)(lambda picture: open_picture(picture, s.max_pixels))
-        self._never = {id: -100.0 for id in find_image_token_ids(s.model_dir)} if s.images else None
         # Sockets and rendezvous files go where close() removes them.
         self._scratch = (
             tempfile.mkdtemp(prefix="vllm-", dir=s.scratch_dir)
             if s.scratch_dir
             else sockets.make_socket_folder("haloforge-engine-", SOCKET_NAME_LENGTH)
         )
-        before = set(multiprocessing.active_children())
+        before, is_first = set(multiprocessing.active_children()), "torch" not in sys.modules
         try:
-            with set_environment(self._scratch, s.debug) as environ:
-                chosen, variables, on_cpu = build_engine_arguments(s)
-                environ.update(variables)
+            with set_environment(self._scratch, s):
+                with pause_collector() if is_first else contextlib.nullcontext():
+                    self._load_tokenizer()
+                    chosen, on_cpu = build_engine_arguments(s)
+                    vllm_internals.import_engine()
                 try:
-                    self._engine = self._launch(chosen)
+                    self._engine = self._launch(chosen, forks=is_first and on_cpu and s.workers == 1)
                 except ValueError as e:
                     raise BadInput(f"vLLM does not accept {s.model_dir} with these settings: {e}") from e
                 except RuntimeError as e:
@@ -137,11 +122,33 @@ class VllmEngine:
             self._remove()
             raise
 
-    def _launch(self, arguments: dict[str, Any]) -> Any:
+    def _load_tokenizer(self) -> None:
+        from haloforge.model.rendering import (
+            find_end_token_id,
+            find_stop_strings,
+            find_stop_token_ids,
+            load_tokenizer,
+            render_prompt,
+        )
+
+        s = self.settings
+        self._tokenizer: Any = load_tokenizer(s.model_dir, s.trust_remote_code, s.template)
+        self._stop_token_ids = find_stop_token_ids(self._tokenizer, s.model_dir)
+        self._stop_strings = find_stop_strings(self._tokenizer)
+        self._end = find_end_token_id(self._tokenizer)
+        self._render = lru_cache(maxsize=4096)(
+            lambda text, before, form, images: tuple(
+                render_prompt(self._tokenizer, text, s.system_prompt, before, form, images)
+            )
+        )
+        self._open = lru_cache(maxsize=256)(lambda picture: open_picture(picture, s.max_pixels))
+        self._never = {id: -100.0 for id in find_image_token_ids(s.model_dir)} if s.images else None
+
+    def _launch(self, arguments: dict[str, Any], forks: bool = False) -> Any:
         """vLLM's engine. Where vLLM names the most requests that its cache takes, it starts again with these."""
         try:
             with contextlib.nullcontext() if self.settings.debug else output.redirect_output(self._output):
-                return vllm_internals.start_engine(arguments)
+                return vllm_internals.start_engine(arguments, forks)
         except (ValueError, RuntimeError) as e:
             most = output.find_request_limit(output.find_last_error(self._output) or str(e))
             if not most or most >= arguments["max_num_seqs"]:

@@ -12,6 +12,7 @@ from typing import Any
 
 from haloforge.engine import vllm_internals
 from haloforge.engine.settings import EngineSettings, round_up_rank
+from haloforge.hardware.builds import read_package_builds
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.hardware.packages import require_kernel_compiler, require_libnuma
 from haloforge.judge.errors import BadInput
@@ -24,8 +25,8 @@ CPU_BLOCK_TOKENS = 32
 """Requests share the beginning of their prompts in whole blocks. With vLLM's 128, short prompts share nothing."""
 
 
-def build_engine_arguments(s: EngineSettings) -> tuple[dict[str, Any], dict[str, str], bool]:
-    """vLLM's engine arguments, the environment variables that its processes need, and whether they compute on a CPU.
+def build_engine_arguments(s: EngineSettings) -> tuple[dict[str, Any], bool]:
+    """vLLM's engine arguments, and whether it computes on a CPU.
 
     Raises BadInput where this vLLM or this model cannot do what is asked.
     """
@@ -34,11 +35,10 @@ def build_engine_arguments(s: EngineSettings) -> tuple[dict[str, Any], dict[str,
     chosen = build_common_arguments(s)
     if not current_platform.is_cpu():
         require_kernel_compiler()
-        return chosen, {}, False
+        return chosen, False
     if s.rests == "sleep":
         raise BadInput("placement is sleep, which needs a GPU: set it to restart or cpu")
-    of_cpu, environ = build_cpu_settings(s)
-    return chosen | of_cpu, environ, True
+    return chosen | build_cpu_arguments(s), True
 
 
 def build_common_arguments(s: EngineSettings) -> dict[str, Any]:
@@ -78,8 +78,8 @@ def build_common_arguments(s: EngineSettings) -> dict[str, Any]:
     return chosen
 
 
-def build_cpu_settings(settings: EngineSettings) -> tuple[dict[str, Any], dict[str, str]]:
-    """Engine arguments and environment variables that only vLLM's CPU build needs.
+def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
+    """Engine arguments that only vLLM's CPU build needs.
 
     Raises:
         BadInput: the model's heads have a size that the CPU attention lacks; vLLM would start and die at a request.
@@ -104,6 +104,11 @@ def build_cpu_settings(settings: EngineSettings) -> tuple[dict[str, Any], dict[s
     }
     if settings.enforce_eager is None:
         chosen["enforce_eager"] = True
+    return chosen
+
+
+def build_cpu_variables(settings: EngineSettings) -> dict[str, str]:
+    """The environment of vLLM's CPU build. Some of it is read when torch is loaded."""
     # The model runs in the engine's own process. vLLM would start one more, to pin its threads by an environment of its
     # own, unless it believes that all is one process; here the engine's whole process has that environment.
     threads = min(settings.threads, len(os.sched_getaffinity(0)))  # Ray also counts CPUs that `taskset` has taken away
@@ -111,12 +116,12 @@ def build_cpu_settings(settings: EngineSettings) -> tuple[dict[str, Any], dict[s
     if settings.workers > 1:
         each = max(1, threads // settings.workers)
         environ = {"OMP_NUM_THREADS": str(each), "VLLM_CPU_OMP_THREADS_BIND": "nobind"}
-    elif settings.cores:
-        environ["GOMP_CPU_AFFINITY"] = " ".join(map(str, settings.cores))
+    # A thread that spins, or is pinned, holds up each matrix product whenever another program has its core.
+    environ["OMP_WAIT_POLICY"] = os.environ.get("OMP_WAIT_POLICY", "PASSIVE")
     if settings.enforce_eager is not False:
         # Without this, scoring compiles a small kernel on first use: 18 s with g++, a dead engine without.
         environ["TORCHDYNAMO_DISABLE"] = "1"
-    return chosen, environ
+    return environ
 
 
 def find_attention_backend(name: str) -> Any:
@@ -135,9 +140,11 @@ def _compute_kv_cache_bytes(settings: EngineSettings, per_token: int) -> int:
 
 
 @contextlib.contextmanager
-def set_environment(scratch: str, debug: bool) -> Iterator[Any]:
+def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
     """Set the environment for vLLM's processes. Afterwards this process has its old one, without vLLM's changes."""
-    before = dict(os.environ)
+    before, debug = dict(os.environ), settings.debug
+    if read_package_builds().get("vllm") == "cpu":
+        os.environ.update(build_cpu_variables(settings))
     os.environ.update(
         VLLM_RPC_BASE_PATH=scratch,
         TMPDIR=scratch,
@@ -153,7 +160,7 @@ def set_environment(scratch: str, debug: bool) -> Iterator[Any]:
     if not debug:
         os.environ.setdefault("PYTHONWARNINGS", "ignore::FutureWarning")
     try:
-        yield os.environ
+        yield
     finally:
         os.environ.clear()
         os.environ.update(before)

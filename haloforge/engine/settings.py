@@ -64,9 +64,6 @@ class EngineSettings:
     """Requests that run at the same time; more wait inside the engine."""
     threads: int = 1
     """OpenMP threads of the worker on a CPU; without effect on a GPU."""
-    cores: tuple[int, ...] | None = None
-    """CPU only: logical CPUs that the worker's threads are pinned to, one thread each (`threads` is then unused).
-    None: not pinned."""
     workers: int = 1
     """Processes over which the model is spread, by tensor parallelism. On a CPU they share the threads."""
     seed: int = 0

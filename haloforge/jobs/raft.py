@@ -22,6 +22,7 @@ from haloforge.judge.files import stop_on_disk_error
 from haloforge.progress.listeners import LOG_FILE, ProgressFile, log_to_file
 from haloforge.progress.stages import Stage
 from haloforge.progress.terminal import show
+from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders import output as output_folder
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.curves import Curves
@@ -56,6 +57,7 @@ def run_command(
     from haloforge.jobs.preparation.warnings import warn_of_missing_hints, warn_of_unused_settings
     from haloforge.run.loop import is_finished
 
+    sheet = TimeSheet()
     require_trackers(resolved.config)
     config = fit_answer_length(resolved.config, resolved.sources)
     resolved = replace(resolved, config=config)
@@ -82,7 +84,9 @@ def run_command(
             log.info("run folder: %s", folder.path)
             check_identity(folder, config, prepared)
             if forecast_s is not None or not is_finished(folder, config):
-                heal(partial(drive, config, prepared, folder, quiet, forecast_s, deadline), folder.path)
+                sheet.carry_over(folder.statistics["run"].get("seconds", {}))
+                heal(partial(drive, config, prepared, folder, quiet, forecast_s, deadline, sheet), folder.path)
+                folder.save_seconds(sheet)
     finally:
         folder.close()
     if forecast_s is None:
@@ -157,6 +161,7 @@ async def drive(
     quiet: bool,
     forecast_s: float | None,
     deadline: Deadline | None,
+    sheet: TimeSheet,
     watch: RunWatch,
 ) -> None:
     """Start Ray and the actors, run the loop, and stop what was started. A signal ends it cleanly."""
@@ -170,6 +175,7 @@ async def drive(
     from haloforge.run.loop.update_planning import decide_update_size
     from haloforge.run.verifier_settings import open_run_cache
 
+    sheet.book_rest("start")
     folder.load()  # after a loss, only what was saved counts
     file = ProgressFile(folder.path)
     listeners = (file, Curves(folder.path), *start_trackers(config, folder.path))
@@ -183,7 +189,8 @@ async def drive(
         longest = prepared.asked.longest_tokens if prepared.asked else 0
         share = await plan_cluster(cluster, config, prepared.start.base_dir, prepared.every_prompt, longest)
         place = TrainingPlacement(share.trainer, 1 if share.gpus.trainer_gpus else 0)
-        start = await ensure_trained(prepared.start, cluster, place, progress)
+        with sheet.spend("base_model"):
+            start = await ensure_trained(prepared.start, cluster, place, progress)
         folder.statistics["run"]["base"] = start.base_dir
         adapter = Path(start.adapter_dir) if start.adapter_dir else None
         with progress.during(Stage("start engine, trainer and verifiers")):
@@ -211,12 +218,16 @@ async def drive(
             control_of=prepared.control_of,
             cache=open_until_end.enter_context(closing(open_run_cache(config, members.judge.fingerprints))),
             progress=progress,
+            sheet=sheet,
             engines=members.sampler.engines,
         )
+        sheet.book_rest(None)
         if forecast_s is None:
             await await_unless_stalled(run_raft(run), watch)
         else:
-            show(*(await forecast(run, forecast_s)).lines())
+            with sheet.spend("evaluate"):
+                show(*(await forecast(run, forecast_s)).lines())
+        sheet.book_rest("stop")
 
 
 def show_end(folder: RunFolder, control_of: Path | None) -> None:

@@ -48,6 +48,8 @@ class Stage:
     def __post_init__(self) -> None:
         self.started = self.clock()
         self.ended: float | None = None
+        self._first_row: tuple[float, int] | None = None
+        """`seconds` and `done` then."""
 
     @property
     def seconds(self) -> float:
@@ -62,15 +64,22 @@ class Stage:
 
     @property
     def eta_s(self) -> float | None:
-        """Estimated seconds until the stage ends, at its speed so far; None if unknown."""
-        if self.total is None or self.rate is None:
+        """Estimated seconds until the stage ends, at its speed so far; None if unknown.
+
+        The first of many requests that run at once takes as long as all of them, and a training's first step has the
+        loading of the model in it. So neither says anything.
+        """
+        since, before = self._first_row or (0.0, self.cached)
+        fresh, seconds = self.done - before, self.seconds - since
+        if self.total is None or fresh < max(1, self.in_flight + self.waiting) or seconds <= 0:
             return None
-        return max(0, self.total - self.done) / self.rate
+        return max(0, self.total - self.done) * seconds / fresh
 
     def take_row(self, row: Mapping[str, float]) -> None:
         """Count a training's log row: step, train_loss, and steps (all there will be) where the row has them."""
         self.done = int(row.get("step", self.done))
         self.total = int(row["steps"]) if "steps" in row else self.total
+        self._first_row = self._first_row or (self.seconds, self.done)
         self.loss = row.get("train_loss", self.loss)
 
     def record(self) -> dict[str, Any]:

@@ -215,12 +215,12 @@ def test_vllm_does_not_take_the_sampler_that_needs_a_cuda_toolkit(tmp_path, monk
     from vllm.v1.sample.ops import topk_topp_sampler as sampler
 
     monkeypatch.setattr(sampler, "current_platform", SimpleNamespace(is_cuda=lambda: True))
-    with set_environment(str(tmp_path), debug=False):
+    with set_environment(str(tmp_path), EngineSettings("model")):
         assert not sampler.flashinfer_sampler_supported()
 
 
 def test_an_engine_with_too_few_blocks_for_its_states_starts_again_with_vllms_number(tmp_path, monkeypatch):
-    def start_fake_engine(arguments):
+    def start_fake_engine(arguments, forks):
         if arguments["max_num_seqs"] > 34:
             os.write(2, b"ValueError: max_num_seqs (256) exceeds available Mamba cache blocks (34). Each decode\n")
             raise RuntimeError("Engine core initialization failed. See root cause above.")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
 from haloforge.actors.cluster import Node
@@ -164,8 +166,8 @@ def test_debug_shows_the_engines_own_log(tmp_path, monkeypatch):
     for debug, level in ((True, "DEBUG"), (False, "ERROR")):
         monkeypatch.setattr("haloforge.actors.crew.is_debug_on", lambda debug=debug: debug)
         settings = build_engine_settings(StartPoint(str(tmp_path)), plan)
-        with set_environment("scratch", settings.debug) as variables:
-            assert variables["VLLM_LOGGING_LEVEL"] == level
+        with set_environment("scratch", settings):
+            assert os.environ["VLLM_LOGGING_LEVEL"] == level
     monkeypatch.setenv("VLLM_LOGGING_LEVEL", "INFO")  # as hardware.env sets it
-    with set_environment("scratch", False) as variables:
-        assert variables["VLLM_LOGGING_LEVEL"] == "INFO"
+    with set_environment("scratch", settings):
+        assert os.environ["VLLM_LOGGING_LEVEL"] == "INFO"

@@ -116,8 +116,10 @@ def test_in_a_terminal_there_is_one_line_which_goes_when_the_stage_ends(width, l
         assert "verified 40/40, solved 29" in now
     assert on_screen(screen.getvalue()) == []
     with shown.during(Stage("train", 2, 3, unit="steps", clock=clock)) as stage:
+        clock.now += 2
+        stage.take_row({"step": 1, "steps": 12, "train_loss": 0.6})
+        clock.now += 4
         stage.take_row({"step": 3, "steps": 12, "train_loss": 0.51236})
-        clock.now += 6
         shown.tick()
         assert re.search(r"train .*step 3/12, ETA 0:18, loss 0.5124, 0.5 steps/s", on_screen(screen.getvalue())[0])
 
@@ -279,3 +281,14 @@ def test_the_log_file_has_everything_and_is_appended(tmp_path):
     text = file.read_text()
     assert re.search(r"DEBUG first\n.*WARNING second\n.*DEBUG ended by CutOff\nTraceback", text)
     assert "outside" not in text
+
+
+def test_the_first_samples_and_the_first_step_give_no_eta():
+    now = [0.0]
+    sampling, training = (Stage("x", unit=unit, total=1000, clock=lambda: now[0]) for unit in ("samples", "steps"))
+    now[0], sampling.done, sampling.in_flight = 60.0, 1, 250
+    training.take_row({"step": 1})
+    assert (sampling.eta_s, training.eta_s) == (None, None)
+    now[0], sampling.done = 100.0, 250
+    training.take_row({"step": 401})
+    assert (sampling.eta_s, training.eta_s) == (300, pytest.approx(59.9))

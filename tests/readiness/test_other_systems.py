@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from haloforge.engine.launch import build_cpu_settings
+from haloforge.engine.launch import build_cpu_arguments
 from haloforge.engine.settings import EngineSettings
 from haloforge.judge.errors import BadInput
 from haloforge.judge.verifiers import Case, Prompt, get_verifier
@@ -53,7 +53,7 @@ def test_a_system_without_libnuma_is_told_before_the_engine_fails_for_it(monkeyp
     monkeypatch.setattr(ctypes, "CDLL", lambda name: load(f"absent-{name}"))
     assert [check.good for check in check_libnuma()] == [False]
     with pytest.raises(BadInput, match=r"apt-get install libnuma1.*Without root"):
-        build_cpu_settings(EngineSettings("model"))
+        build_cpu_arguments(EngineSettings("model"))
 
 
 def test_a_python_without_wheels_is_refused_before_anything_is_installed():

@@ -6,16 +6,36 @@ tests/test_internals.py holds them against the installed release. vLLM is loaded
 
 from __future__ import annotations
 
+import multiprocessing
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 
-def start_engine(arguments: Mapping[str, Any]) -> Any:
-    """vLLM's asynchronous engine. Expected: ValueError for what it refuses, RuntimeError where a process dies."""
+def import_engine() -> None:
+    """Load what `start_engine` needs."""
+    import vllm.v1.engine.async_llm
+    import vllm.v1.engine.core  # noqa: F401
+
+
+def start_engine(arguments: Mapping[str, Any], forks: bool = False) -> Any:
+    """vLLM's asynchronous engine. Expected: ValueError for what it refuses, RuntimeError where a process dies.
+
+    Args:
+        forks: the engine's process is a fork of this one, and so need not import everything again. Only where torch
+            has not computed yet: its threads would be missing there. In a Ray actor vLLM never forks by itself, because
+            some of its executors would talk to Ray; ours does not. Expected: it asks `get_mp_context`.
+    """
     from vllm import AsyncEngineArgs
+    from vllm.v1.engine import utils
     from vllm.v1.engine.async_llm import AsyncLLM
 
-    return AsyncLLM.from_engine_args(AsyncEngineArgs(**arguments))
+    usual = utils.get_mp_context
+    utils.get_mp_context = partial(multiprocessing.get_context, "fork") if forks else usual
+    try:
+        return AsyncLLM.from_engine_args(AsyncEngineArgs(**arguments))
+    finally:
+        utils.get_mp_context = usual
 
 
 def get_dead_engine_error() -> type[Exception]:

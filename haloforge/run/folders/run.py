@@ -18,6 +18,7 @@ from typing import Any, TypedDict
 
 from haloforge.judge.files import RowFile, format_json_line
 from haloforge.judge.records import Picture, Sample, Seen, VerifyResult
+from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.output import OutputFolder
 
 STATISTICS_FILE = "raft_statistics.json"
@@ -133,7 +134,7 @@ class CycleEntry(TypedDict, total=False):
     optimizer_steps: int
     epochs: int
     loss_before: float
-    """Mean loss per completion token of the kept samples, in nats, on about two dozen of them, before their update."""
+    """Mean loss per completion token of the kept samples, in nats, on some of them, before their update."""
     loss_after: float
     """Of the same samples, after it."""
     weight_change: float
@@ -176,7 +177,8 @@ class Statistics(TypedDict):
 
     schema: int
     run: dict[str, Any]
-    """What the run is: `identity` (settings and digests), `name`, `base`, `noise` (nats per token), `left_out`."""
+    """What the run is: `identity` (settings and digests), `name`, `base`, `noise` (nats per token), `left_out`, and
+    `seconds` (haloforge.progress.time_sheet)."""
     best_cycle: int | None
     """0: the start point. None: nothing was trained."""
     cycles: list[CycleEntry]
@@ -230,6 +232,11 @@ class RunFolder(OutputFolder):
     def save(self) -> None:
         self.write_json(STATISTICS_FILE, self.statistics)
 
+    def save_seconds(self, sheet: TimeSheet) -> None:
+        """`save`, with where the wall clock has gone so far."""
+        self.statistics["run"]["seconds"] = sheet.read()
+        self.save()
+
     def final(self, cycle: int) -> Path:
         return self.path / f"cycle_{cycle}_final"
 
@@ -250,11 +257,15 @@ class RunFolder(OutputFolder):
             (self.path / name).unlink()
 
 
+def _read_fields(record: Sample | VerifyResult) -> dict[str, Any]:
+    """`dataclasses.asdict` would copy every token."""
+    return {name: getattr(record, name) for name in record.__dataclass_fields__}
+
+
 def make_sample_row(sample: Sample, prompt_text: str) -> dict[str, Any]:
-    row = dataclasses.asdict(sample)
+    row = _read_fields(sample)
     row["completion"] = row.pop("text")
-    row["prompt_token_ids"] = list(sample.prompt_token_ids)
-    row["token_ids"] = list(sample.token_ids)
+    row["seen"] = sample.seen and dataclasses.asdict(sample.seen)
     for name in ("seen", "bare_prompt_token_ids"):
         if row[name] is None:
             del row[name]
@@ -274,7 +285,7 @@ def parse_sample_row(row: dict[str, Any]) -> Sample:
 
 
 def make_verdict_row(sample: Sample, prompt_text: str, result: VerifyResult) -> dict[str, Any]:
-    return {"id": sample.id, "prompt": prompt_text, "completion": sample.text, **dataclasses.asdict(result)}
+    return {"id": sample.id, "prompt": prompt_text, "completion": sample.text, **_read_fields(result)}
 
 
 def parse_verdict_row(row: dict[str, Any]) -> VerifyResult:

@@ -42,7 +42,8 @@ async def evaluate(run: RaftRun, cycle: int, last: bool = False) -> None:
             take_start_samples(run)
         requests = list(make_evaluation_requests(run, cycle))
         stage = run.stage("evaluate", cycle, total=len(requests))
-        judged = (await generate_and_verify(run, stage, iter(requests), prompts, EVALUATION_FILES)).judged
+        with run.sheet.spend("evaluate"):
+            judged = (await generate_and_verify(run, stage, iter(requests), prompts, EVALUATION_FILES)).judged
         helped = [j for j in judged if j.sample.bare_prompt_token_ids]
         bare = [j for j in judged if not j.sample.bare_prompt_token_ids]
         entry["eval"] = {
@@ -60,7 +61,7 @@ async def evaluate(run: RaftRun, cycle: int, last: bool = False) -> None:
             "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items()),
         )
     entry["complete"] = True
-    run.folder.save()
+    run.folder.save_seconds(run.sheet)
     run.progress.cycle(entry)
 
 

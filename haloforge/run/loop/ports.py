@@ -20,6 +20,7 @@ from haloforge.engine.proof import ExactReport, MergedModel
 from haloforge.judge.records import Prompt, TrainingExample
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener, Stage
+from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.rollout import sampling as rollout
 from haloforge.run.rollout.sampling import Judge
@@ -105,6 +106,7 @@ class RaftRun:
     """No further cycle is begun that would end after it."""
     cache: VerdictCache = field(default_factory=VerdictCache)
     progress: ProgressListener = field(default_factory=ProgressListener)
+    sheet: TimeSheet = field(default_factory=TimeSheet)
     engines: Sequence[Sampler] = ()
     """Those behind the sampler, where it has several."""
 
@@ -128,11 +130,13 @@ class RaftRun:
     @asynccontextmanager
     async def learners_turn(self) -> AsyncIterator[None]:
         """The learner works and the sampler rests. After an error both stay as they are, because it ends the run."""
-        await self.sampler.rest()
-        await self.learner.wake()
+        with self.sheet.spend("swap"):
+            await self.sampler.rest()
+            await self.learner.wake()
         yield
-        await self.learner.rest()
-        await self.sampler.wake()
+        with self.sheet.spend("swap"):
+            await self.learner.rest()
+            await self.sampler.wake()
 
     def adapter(self, cycle: int) -> Path | None:
         """The adapter that cycle `cycle` ended with; cycle 0: the one that the run starts from, or None."""

@@ -34,7 +34,7 @@ async def prove_serving(run: RaftRun) -> None:
         return  # the engine serves the base as a full model already
     entry, began = run.folder.cycle(0), time.monotonic()
     folder = run.start_adapter or run.folder.path / "random"
-    with run.progress.during(run.stage("swap & prove", 0)):
+    with run.progress.during(run.stage("swap & prove", 0)), run.sheet.spend("proofs"):
         sequences = await make_proof_sequences(run)
         bases = await run.score_in_each_engine(sequences)
         async with run.learners_turn():

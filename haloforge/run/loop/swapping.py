@@ -1,6 +1,6 @@
 """Loads an adapter into the sampler, and proves that the sampler serves it.
 
-Each adapter gets a new name and id in vLLM. Between the small updates of a cycle, the comparison of tensors is the
+Each adapter gets a new name and id in vLLM. Between the updates of a cycle, the comparison of tensors is the
 whole proof. At the end of a cycle, engine and trainer also score sampled tokens, against the adapter that was served
 before, also with `raft.restart_each_cycle`. A resumed run proves its last adapter again before it samples.
 
@@ -17,15 +17,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from haloforge.engine.proof import TokenLogprobs, prove_swap, prove_tensors, rms_difference
+from haloforge.engine.seeds import derive_seed
 from haloforge.judge.records import TrainingExample
 from haloforge.run.folders.run import parse_sample_row
 from haloforge.run.loop.ports import RaftRun, Scores, log
-from haloforge.run.loop.sampling import EVALUATION_FILES, TRAINING_FILES, make_training_example
+from haloforge.run.loop.sampling import EVALUATION_FILES, TRAINING_FILES, choose_prompts, make_training_example
 
-PROOF_TOKENS = 2000
+LEAST_PROOF_TOKENS, PROOF_TOKENS = 256, 2000
 """Sampled tokens that the engine and the trainer both score after a swap."""
-FLOAT32_PROOF_TOKENS = 400
-"""So many where both compute in float32: there is hardly any noise to average out, and tokens are dear."""
+SAMPLES_PER_PROOF_SAMPLE = 200
+"""Between these limits, one of so many samples of a cycle is scored."""
 
 
 @dataclass(frozen=True)
@@ -45,7 +46,8 @@ async def score_trained(run: RaftRun, cycle: int) -> TrainerScores | None:
     sequences = select_proof_sequences(run, cycle)
     if run.folder.statistics["run"].get("noise") is None or not sequences:
         return None
-    new, old, served = [await run.learner.score(sequences, which) for which in ("current", "previous", "served")]
+    with run.sheet.spend("proofs"):
+        new, old, served = [await run.learner.score(sequences, which) for which in ("current", "previous", "served")]
     run.folder.cycle(cycle)["entropy"] = new.entropy
     return TrainerScores(sequences, new, old, served)
 
@@ -54,14 +56,15 @@ async def swap_adapter(run: RaftRun, cycle: int, trained: TrainerScores | None) 
     """Load the cycle's adapter into the sampler, and prove that the sampler serves it."""
     folder = run.adapter(cycle)
     assert folder is not None
-    with run.progress.during(run.stage("swap & prove", cycle)):
+    with run.progress.during(run.stage("swap & prove", cycle)), run.sheet.spend("proofs"):
         await load_and_prove(run, cycle, folder, trained)
 
 
 async def load_and_prove(run: RaftRun, cycle: int, folder: Path, trained: TrainerScores | None) -> None:
     entry = run.folder.cycle(cycle)
     start = time.monotonic()
-    await run.sampler.load_adapter(folder, cycle)
+    with run.sheet.spend("swap"):
+        await run.sampler.load_adapter(folder, cycle)
     swapped = time.monotonic()
     entry["swap"] = {"seconds": swapped - start, "proof": None}
     exact = await run.sampler.inspect_adapter()
@@ -84,18 +87,18 @@ async def load_and_prove(run: RaftRun, cycle: int, folder: Path, trained: Traine
 
 
 def select_proof_sequences(run: RaftRun, cycle: int) -> list[TrainingExample]:
-    """Up to PROOF_TOKENS sampled tokens of a cycle: kept samples first, then the others."""
+    """Samples of a cycle, of as many prompts as can be and in each cycle of the same: kept ones first."""
     kept = {row["id"] for row in run.folder.rows(cycle, "kept").read()}
-    name = TRAINING_FILES[0] if cycle else EVALUATION_FILES[0]
-    samples = [parse_sample_row(row) for row in run.folder.rows(cycle, name).read()]
-    chosen: list[TrainingExample] = []
-    config = run.config
-    is_float32 = config.generation.dtype == "float32" and not config.hardware.bf16 and config.method != "qlora"
-    tokens, enough = 0, FLOAT32_PROOF_TOKENS if is_float32 else PROOF_TOKENS
-    for sample in sorted(samples, key=lambda s: (s.id not in kept, s.prompt_id, s.index)):
-        if sample.token_ids and tokens < enough and tokens + len(sample.token_ids) <= PROOF_TOKENS:
-            chosen.append(make_training_example(sample))
-            tokens += len(sample.token_ids)
+    rows = list(run.folder.rows(cycle, TRAINING_FILES[0] if cycle else EVALUATION_FILES[0]).read())
+    places = {id_: derive_seed(0, id_) for id_ in {row["prompt_id"] for row in rows}}
+    wanted = len(choose_prompts(run, max(1, cycle))) * run.config.raft.samples_per_prompt / SAMPLES_PER_PROOF_SAMPLE
+    chosen, tokens = list[TrainingExample](), 0
+    for row in sorted(rows, key=lambda row: (row["id"] not in kept, row["index"], places[row["prompt_id"]], row["id"])):
+        if tokens >= LEAST_PROOF_TOKENS and len(chosen) >= wanted:
+            break
+        if 0 < len(row["token_ids"]) <= PROOF_TOKENS - tokens:
+            chosen.append(make_training_example(parse_sample_row(row)))
+            tokens += len(row["token_ids"])
     return chosen
 
 
@@ -112,14 +115,16 @@ async def score_untrained(run: RaftRun, cycle: int) -> EngineScores | None:
     if run.folder.last_trained(cycle - 1) or run.folder.statistics["run"].get("noise") is not None:
         return None
     sequences = select_proof_sequences(run, 0) or select_proof_sequences(run, cycle)
-    return EngineScores(sequences, await run.score_in_each_engine(sequences)) if sequences else None
+    with run.sheet.spend("proofs"):
+        return EngineScores(sequences, await run.score_in_each_engine(sequences)) if sequences else None
 
 
 async def compare_scores(run: RaftRun, engine: EngineScores | None) -> None:
     """Measure how much the engine's and the trainer's scores of the same tokens differ before the first training."""
     if engine is None:
         return
-    trainer = await run.learner.score(engine.sequences, "current")
+    with run.sheet.spend("proofs"):
+        trainer = await run.learner.score(engine.sequences, "current")
     run.folder.statistics["run"]["noise"] = max(rms_difference(one, trainer.logprobs) for one in engine.logprobs)
     run.folder.cycle(0)["entropy"] = trainer.entropy
     run.folder.save()

@@ -85,6 +85,8 @@ class CycleUpdates:
         name = "learn" if run.prompts_per_update else "generate & verify"
         self._stage = run.stage(name, cycle, total=sum(sum(prompts.values()) for prompts in self._plan))
         self._shown = ExitStack()
+        self._served, self._swap_s = 0, 0.0
+        """The update whose adapter the sampler has, and the seconds of swaps that no row has yet."""
         self._scores: TrainerScores | None = None
         """For the proof at the cycle's end."""
 
@@ -103,47 +105,43 @@ class CycleUpdates:
             for entry in self._done:
                 self._show(entry["report"].get("log", []))
             if len(self._done) < len(self._plan):
-                await self._go_on(trained)
+                await self._go_on()
         await self._finish()
 
-    async def _go_on(self, trained: int) -> None:
-        """Do the updates that are left. Args: trained: the last one that changed the model; 0: none did.
+    async def _go_on(self) -> None:
+        """Do the updates that are left.
 
-        Where sampler and learner can work at once, the next samples are drawn while the last ones are trained on: so
-        they always come from the model of one update before, however long each takes.
+        Where sampler and learner can work at once, the next samples are drawn while the last ones are verified and
+        trained on. They always come from the model of one update before, however long each takes.
         """
-        run, first, last = self._run, len(self._done) + 1, len(self._plan)
-        late = run.overlaps and any(id_ not in self._rows.results for id_ in self._list_requests(first))
-        await self._serve(self._last_trained(first - 2) if late else trained)
-        drawing = asyncio.ensure_future(self._draw(first))
-        try:
-            for number in range(first, last + 1):
-                rollout = await drawing
-                if late and number == first:
-                    await self._serve(trained)
-                ahead = run.overlaps and number < last
-                if ahead:
-                    drawing = asyncio.ensure_future(self._draw(number + 1))
-                entry = await self._learn(number, rollout)
-                if ahead:
-                    await asyncio.wait({drawing})
-                if entry["kept"] and number < last:  # the last one is served as the cycle's own
-                    began = time.monotonic()
-                    await self._serve(number)
-                    entry["seconds"]["swap"] = time.monotonic() - began
-                self._record(entry)
-                if not ahead and number < last:
-                    drawing = asyncio.ensure_future(self._draw(number + 1))
-        finally:
-            drawing.cancel()
-            await asyncio.wait({drawing})
+        numbers = range(len(self._done) + 1, len(self._plan) + 1)
+        rollouts: asyncio.Queue[asyncio.Task[Rollout]] = asyncio.Queue()
+        recorded = asyncio.Event()
+
+        async def draw_all() -> None:
+            for number in numbers:
+                while len(self._done) < number - self._lag:
+                    recorded.clear()
+                    await recorded.wait()
+                if any(id_ not in self._rows.samples for id_ in self._list_requests(number)):
+                    await self._serve(self._last_trained(number - self._lag))
+                drawn = asyncio.Event()
+                rollouts.put_nowait(group.create_task(self._draw(number, drawn)))
+                await drawn.wait()
+
+        with self._run.sheet.spend("wait"):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(draw_all())
+                for number in numbers:
+                    self._record(await self._learn(number, await (await rollouts.get())))
+                    recorded.set()
 
     # ── one update ──────────────────────────────────────────────────────────────────────────────────────────────
 
     def _list_requests(self, number: int) -> list[str]:
         return [request.id for request in make_training_requests(self._run, self._cycle, self._plan[number - 1])]
 
-    async def _draw(self, number: int) -> Rollout:
+    async def _draw(self, number: int, drawn: asyncio.Event) -> Rollout:
         run = self._run
         return await fill_rows(
             self._rows,
@@ -155,6 +153,8 @@ class CycleUpdates:
             cache=run.cache,
             faults=FaultCounter(run.config.verifiers.max_infra_errors, "raise verifiers.max_infra_errors"),
             stage=self._stage,
+            while_drawing=lambda: run.sheet.spend("generate"),
+            on_drawn=drawn.set,
         )
 
     async def _learn(self, number: int, rollout: Rollout) -> UpdateEntry:
@@ -172,7 +172,7 @@ class CycleUpdates:
             "kept_distinct": count_distinct(selection.kept),
             "left_out": dict(selection.left_out.most_common()),
             "tokens": rollout.tokens,
-            "seconds": {**rollout.seconds, "train": 0.0, "swap": 0.0},
+            "seconds": {**rollout.seconds, "train": 0.0},
             "report": {},
         }
         if not selection.kept:
@@ -183,7 +183,8 @@ class CycleUpdates:
         async with run.learners_turn():
             await compare_scores(run, untrained)
             began = time.monotonic()
-            entry["report"] = await self._train(number, make_examples(selection))
+            with run.sheet.spend("train"):
+                entry["report"] = await self._train(number, make_examples(selection))
             entry["seconds"]["train"] = time.monotonic() - began
             if number == len(self._plan):  # in this turn, so that a GPU changes hands once
                 self._scores = await score_trained(run, cycle)
@@ -217,14 +218,19 @@ class CycleUpdates:
         return {**report, "log": [{**row, "step": steps + row["step"]} for row in report["log"]]}
 
     async def _serve(self, number: int) -> None:
-        """Serve the adapter of an update; 0: what was served before the first one still is."""
-        if number:
-            sampler = self._run.sampler
-            await sampler.load_adapter(self._folder(number), self._cycle)
-            prove_tensors(await sampler.inspect_adapter())
-            await sampler.drop_previous()
+        """Serve the adapter of an update; 0: that which the cycle began with."""
+        if number != self._served:
+            sampler, began = self._run.sampler, time.monotonic()
+            with self._run.sheet.spend("swap"):
+                await sampler.load_adapter(self._folder(number), self._cycle)
+                await sampler.drop_previous()
+            with self._run.sheet.spend("proofs"):
+                prove_tensors(await sampler.inspect_adapter())
+            self._served = number
+            self._swap_s += time.monotonic() - began
 
     def _record(self, entry: UpdateEntry) -> None:
+        entry["seconds"]["swap"], self._swap_s = self._swap_s, 0.0
         self._file.append(entry)
         self._done.append(entry)
         number, samples = entry["update"], sum(entry["prompts"].values())

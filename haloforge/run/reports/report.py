@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from haloforge.judge import paths
+from haloforge.progress.time_sheet import WALL_CLOCK, Part
 from haloforge.run.folders.run import CycleEntry, Statistics
 from haloforge.run.reports import skip_reasons
 
@@ -17,6 +18,10 @@ if TYPE_CHECKING:
 
 StageName = Literal["generate", "verify", "train", "swap", "evaluate"]
 STAGES: tuple[StageName, ...] = ("generate", "verify", "train", "swap", "evaluate")
+PART_TITLES: dict[Part, str] = {
+    **{"start": "start", "base_model": "base model", "generate": "generate", "wait": "wait for verdicts"},
+    **{"train": "train", "swap": "swap", "proofs": "proofs", "evaluate": "evaluate", "stop": "stop"},
+}
 
 
 def list_columns(statistics: Statistics) -> list[str]:
@@ -55,6 +60,21 @@ def build_table(statistics: Statistics) -> Table:
     return made
 
 
+def build_time_table(seconds: Mapping[str, float]) -> Table:
+    """Where the wall clock went; `other` is what no part accounts for."""
+    from rich.table import Table
+
+    whole = seconds[WALL_CLOCK]
+    parts = {title: seconds[part] for part, title in PART_TITLES.items() if seconds.get(part, 0) >= 0.05}
+    parts |= {"other": whole - sum(parts.values()), "wall clock": whole}
+    made = Table(title=None, pad_edge=False)
+    for title in parts:
+        made.add_column(title, justify="right", overflow="fold")
+    made.add_row(*(f"{part:.1f} s" for part in parts.values()))
+    made.add_row(*(f"{part / whole:.0%}" for part in parts.values()))
+    return made
+
+
 def markdown(statistics: Statistics) -> str:
     lines = [list_columns(statistics), ["--:"] * len(list_columns(statistics)), *format_cells(statistics)]
     return "\n".join(f"| {' | '.join(line)} |" for line in lines)
@@ -88,6 +108,8 @@ def format_ending(statistics: Statistics, folder: Path, state: str = "finished")
     Printed at a run's end and by `haloforge status`. Args: state: running | finished | stopped.
     """
     lines: list[Any] = [build_table(statistics)] if format_cells(statistics) else []
+    if lines and (seconds := statistics["run"].get("seconds")):
+        lines.append(build_time_table(seconds))
     lines += [*list_notes(statistics), *explain_left_out(statistics), *estimate_next_machine(statistics["cycles"])]
     tried = _list_trained(statistics)
     best = statistics["best_cycle"] if any(tried) else None
@@ -117,7 +139,7 @@ def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
     if not cycle:
         return []
     return [
-        f"{name} after cycle {cycle}, greedy: {_share(figures.get('greedy'))} with the judge, "
+        f"{name} after cycle {cycle}, greedy: {_share(figures.get('greedy'))} with the verifier, "
         f"{_share(unjudged[cycle][name].get('greedy'))} in this control without it"
         for name, figures in judged[cycle].items()
         if name in unjudged[cycle]
@@ -134,8 +156,8 @@ def estimate_next_machine(cycles: Sequence[CycleEntry]) -> list[str]:
         return []
     machines = max(1, *(len(entry.get("verified_by", {})) for entry in cycles))
     return [
-        f"drawing and judging took {shared / whole:.0%} of the cycles, training {training / whole:.0%}; by drawing and "
-        f"judging, one more such machine would save at most {shared / whole / (machines + 1):.0%}"
+        f"sampling and verifying took {shared / whole:.0%} of the cycles, training {training / whole:.0%}; "
+        f"one more such machine would save at most {shared / whole / (machines + 1):.0%}"
     ]
 
 

@@ -3,8 +3,8 @@
 Needs a sampler, a judge and two files of rows; no trainer and no run folder. RAFT's cycles and its evaluation are
 requests to it (haloforge.run.loop.sampling, haloforge.run.loop.held_out).
 
-Each sample is one call to the sampler, so it can be verified the moment it is finished. `generation.batch_size` ×
-`raft.samples_per_prompt` calls are open at a time; `Backlog` says when they pause.
+A prompt's samples are asked for together, and each is verified the moment it is finished. The next prompt follows once
+fewer than `generation.batch_size` × `raft.samples_per_prompt` requests are open; `Backlog` says when they pause.
 """
 
 from __future__ import annotations
@@ -12,10 +12,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Iterable, Mapping
-from contextlib import closing
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
 from functools import partial
+from itertools import groupby
 from typing import Protocol
 
 from haloforge.judge.files import RowFile
@@ -102,35 +103,61 @@ async def fill_rows(
     cache: VerdictCache,
     faults: FaultCounter,
     stage: Stage,
+    while_drawing: Callable[[], AbstractContextManager[None]] = nullcontext,
+    on_drawn: Callable[[], None] = lambda: None,
 ) -> Rollout:
-    """Draw and judge what `rows` do not have yet of these requests. Arguments as those of `draw_and_judge`."""
-    pending, asked, tokens_before = iter(requests), list[str](), stage.tokens
+    """Draw and judge what `rows` do not have yet of these requests. Other arguments as those of `draw_and_judge`.
+
+    Args:
+        while_drawing: surrounds each request.
+        on_drawn: is called when the sampler is free again; verdicts may still be to come.
+    """
+    asked, running, tokens = list[str](), 0, 0
     waiting: asyncio.Queue[Sample | None] = asyncio.Queue()
-    backlog = Backlog(high=in_flight, low=max(4 * judge.slots, in_flight // 4))
+    backlog, finished = Backlog(high=in_flight, low=max(4 * judge.slots, in_flight // 4)), asyncio.Event()
     generating, busy_before, start = BusyClock(), judge.busy_seconds(), time.monotonic()
 
-    async def draw() -> None:
-        for request in pending:
-            asked.append(request.id)
-            sample = rows.samples.get(request.id)
-            if sample is None:
-                await backlog.wait_for_room()
-                stage.in_flight += 1
-                with generating:
-                    sample = await sampler.sample(request)
-                stage.in_flight -= 1
-                stage.drawn += 1
-                stage.tokens += len(sample.token_ids)
-                rows.add_sample(sample, request.prompt)
-            if request.id not in rows.results:
-                stage.waiting = backlog.add()
-                waiting.put_nowait(sample)
+    async def draw_all(drawing: asyncio.TaskGroup) -> None:
+        nonlocal running
+        for _, of_prompt in groupby(requests, key=lambda request: request.prompt.id):
+            while running >= in_flight:
+                finished.clear()
+                await finished.wait()
+            await backlog.wait_for_room()
+            for request in of_prompt:
+                asked.append(request.id)
+                if request.id not in rows.samples:
+                    running += 1
+                    drawing.create_task(draw(request))
+                elif request.id not in rows.results:
+                    queue(rows.samples[request.id])
+
+    async def draw(request: SampleRequest) -> None:
+        nonlocal running, tokens
+        stage.in_flight += 1
+        with generating, while_drawing():
+            sample = await sampler.sample(request)
+        running -= 1
+        tokens += len(sample.token_ids)
+        stage.in_flight -= 1
+        stage.drawn += 1
+        stage.tokens += len(sample.token_ids)
+        rows.add_sample(sample, request.prompt)
+        if request.id not in rows.results:
+            queue(sample)
+        finished.set()
+
+    def queue(sample: Sample) -> None:
+        backlog.add()
+        stage.waiting += 1
+        waiting.put_nowait(sample)
 
     async def verify() -> None:
         while (sample := await waiting.get()) is not None:
             prompt = prompts[sample.prompt_id]
             result = await cache.judge(Answer(sample.text, prompt), partial(judge.judge, sample, prompt))
-            stage.waiting = backlog.take()
+            backlog.take()
+            stage.waiting -= 1
             count_verdict(stage, sample, result, prompts)
             rows.add_result(sample, prompt, result)
             faults.count(result, len(rows.results))
@@ -139,8 +166,8 @@ async def fill_rows(
     async with asyncio.TaskGroup() as verifying:
         verifying.create_task(fill_slots(lambda: judge.slots, verify))
         async with asyncio.TaskGroup() as drawing:
-            for _ in range(in_flight):
-                drawing.create_task(draw())
+            await draw_all(drawing)
+        on_drawn()
         waiting.put_nowait(None)
     busy = judge.busy_seconds()
     seconds: StageSeconds = {
@@ -148,7 +175,7 @@ async def fill_rows(
         "verify": max((busy[name] - busy_before.get(name, 0.0) for name in busy), default=0.0),
         "generate_and_verify": time.monotonic() - start,
     }
-    return Rollout(rows.select(asked), seconds, stage.tokens - tokens_before)
+    return Rollout(rows.select(asked), seconds, tokens)
 
 
 class Backlog:
@@ -164,19 +191,15 @@ class Backlog:
         self._open = asyncio.Event()
         self._open.set()
 
-    def add(self) -> int:
-        """One more waits; returns how many do."""
+    def add(self) -> None:
         self._waiting += 1
         if self._waiting >= self._high:
             self._open.clear()
-        return self._waiting
 
-    def take(self) -> int:
-        """One less waits; returns how many do."""
+    def take(self) -> None:
         self._waiting -= 1
         if self._waiting <= self._low:
             self._open.set()
-        return self._waiting
 
     async def wait_for_room(self) -> None:
         await self._open.wait()

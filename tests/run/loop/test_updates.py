@@ -13,7 +13,7 @@ from haloforge.judge.errors import LossNotFinite, RunStopped
 from haloforge.run.folders.run import CycleEntry, UpdateEntry
 from haloforge.run.loop.forecast import forecast
 from haloforge.run.loop.update_planning import decide_update_size
-from haloforge.run.reports.report import compare_with_control
+from haloforge.run.reports.report import build_time_table, compare_with_control
 from tests.support.fake_runs import TRAINED, Following, make_run, make_small, play, read_updates, results
 from tests.support.fakes import CutOff, FakeJudge, FakeLearner
 
@@ -101,7 +101,7 @@ def test_a_control_that_collapses_goes_on_and_is_compared_where_both_were_last_m
     control.control_of = tmp_path / "run"
     unjudged = play(control)
     assert compare_with_control(run, unjudged) == [
-        f"{name} after cycle 2, greedy: 1.000 with the judge, 0.000 in this control without it"
+        f"{name} after cycle 2, greedy: 1.000 with the verifier, 0.000 in this control without it"
         for name in ("seen", "unseen")
     ]
     assert compare_with_control(run, {"cycles": unjudged["cycles"][:1]}) == []
@@ -204,3 +204,26 @@ def test_relative_weights_teach_from_both_outcomes_and_leave_out_prompts_without
 def test_a_warm_up_that_on_policy_updates_do_not_have_is_warned_of(caplog, ratio, prompts, told):
     decide_update_size(RaftConfig.model_validate({"training": {"warmup_ratio": ratio}}), prompts, False, None)
     assert ("training.warmup_ratio has no effect" in caplog.text) == told
+
+
+def test_with_a_device_each_the_next_prompts_are_drawn_before_the_last_ones_have_their_verdicts(tmp_path):
+    class Late(FakeJudge):
+        async def judge(self, sample, prompt):
+            async with asyncio.timeout(30):
+                while len(run.sampler.requests) < 20:  # those of two updates
+                    await asyncio.sleep(0)
+            return await super().judge(sample, prompt)
+
+    run = make_small(tmp_path / "run", judge=Late(), overlaps=True, num_cycles=1, held_out={})
+    assert play(run)["cycles"][1]["samples"] == 40
+
+
+def test_the_statistics_and_the_ending_say_where_the_time_went(tmp_path):
+    run = make_small(tmp_path / "run")
+    seconds = play(run)["run"]["seconds"]
+    assert {"generate", "wait", "train", "swap", "proofs", "evaluate"} < set(seconds)
+    assert sum(seconds.values()) == pytest.approx(2 * seconds["wall_clock"])
+    table = build_time_table({"start": 1.0, "proofs": 2.0, "wait": 3.0, "wall_clock": 10.0})
+    assert {column.header: next(column.cells) for column in table.columns} == {
+        **{"start": "1.0 s", "wait for verdicts": "3.0 s", "proofs": "2.0 s", "other": "4.0 s", "wall clock": "10.0 s"}
+    }

@@ -1,0 +1,58 @@
+"""Where a run's wall clock goes. Each second is booked once, also where parts of the run work side by side."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Literal, get_args
+
+Part = Literal["base_model", "generate", "swap", "proofs", "train", "evaluate", "wait", "start", "stop"]
+"""Of those that go on at once, the first has the time. So `wait` is where only verifiers work."""
+PARTS: tuple[Part, ...] = get_args(Part)
+WALL_CLOCK = "wall_clock"
+
+
+class TimeSheet:
+    """Seconds by part. What no part claims is booked nowhere, so the sum says how complete the sheet is."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._began = self._booked_until = clock()
+        self._going = Counter[Part]()
+        self._rest: Part | None = "start"
+        self._seconds: dict[str, float] = {}
+
+    def book_rest(self, part: Part | None) -> None:
+        """From now on this part has the time that no other claims. At first that is `start`."""
+        self._book()
+        self._rest = part
+
+    def carry_over(self, earlier: Mapping[str, float]) -> None:
+        """Add what `read` gave when the run was last interrupted."""
+        for name, seconds in earlier.items():
+            self._seconds[name] = self._seconds.get(name, 0.0) + seconds
+
+    @contextmanager
+    def spend(self, part: Part) -> Iterator[None]:
+        if not self._going[part]:
+            self._book()
+        self._going[part] += 1
+        try:
+            yield
+        finally:
+            if self._going[part] == 1:
+                self._book()
+            self._going[part] -= 1
+
+    def read(self) -> dict[str, float]:
+        """The parts that took any time, and the wall clock."""
+        self._book()
+        whole = self._seconds.get(WALL_CLOCK, 0.0) + self._booked_until - self._began
+        return {**{part: self._seconds[part] for part in PARTS if part in self._seconds}, WALL_CLOCK: whole}
+
+    def _book(self) -> None:
+        since, self._booked_until = self._booked_until, self._clock()
+        if part := next((part for part in PARTS if self._going[part]), self._rest):
+            self._seconds[part] = self._seconds.get(part, 0.0) + self._booked_until - since

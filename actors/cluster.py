@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import logging
 import os
 import socket
@@ -42,6 +43,8 @@ CONNECT_S = 10.0
 """Seconds within which a cluster's port must answer; Ray's own wait is minutes."""
 SETTLE_S = 5.0
 """How many seconds to wait until the CPUs of actors that have just ended are free again."""
+COLLECT_AFTER = 50_000
+"""New objects after which a driver looks for garbage. At Python's 700 it keeps searching a cycle's samples."""
 START_S = 180
 """Seconds that each part of a local Ray may take to start. Ray's own limits of 10 to 60 s are too short on a busy
 machine."""
@@ -134,6 +137,7 @@ def connect(run: str, settings: ClusterBlock | None = None) -> Iterator[Cluster]
             check_port_free(settings.dashboard_port)
             options["dashboard_port"] = settings.dashboard_port
     context = _init(options, address or "the job's own cluster") if joined else _start_own(options)
+    gc.set_threshold(COLLECT_AFTER)
     try:
         dashboard = f"http://{context.dashboard_url}" if context.dashboard_url else None
         log.info(

@@ -35,7 +35,7 @@ ATTEMPTS = 3
 """Verifiers that a sample is tried on before its verdict is `infra_error`, and starts of one that died."""
 BATCH_S = 0.02
 """A call takes as many answers as its verifier judges in so many seconds."""
-MAX_BATCH = 64
+MAX_BATCH = 256
 OVERDUE_FACTOR, OVERDUE_S = 10, 2.0
 """An idle verifier repeats what another node has held for so many times its own usual time, and at least so long."""
 

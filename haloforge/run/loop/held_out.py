@@ -190,6 +190,8 @@ def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
 
 
 def _warn_of_unknown(folder: RunFolder, cycle: int) -> Iterator[str]:
+    if UNKNOWN not in folder.cycle(cycle).get("statuses", {}):
+        return
     rows = [row for row in folder.rows(cycle, TRAINING_FILES[1]).read() if row["status"] != INFRA_ERROR]
     # "case 3 of 9: …" is one reason, whichever case it was.
     reasons = Counter(_CASE.sub("", row.get("details", "")) for row in rows if row["status"] == UNKNOWN)

@@ -86,6 +86,10 @@ def shuffle_ids(ids: Iterable[str], seed: int) -> list[str]:
     return random.Random(seed).sample(ordered := sorted(ids), len(ordered))
 
 
+def format_sample_id(cycle: int, prompt_id: str, index: int) -> str:
+    return f"{cycle}/{prompt_id}/{index}"
+
+
 def make_training_requests(
     run: RaftRun, cycle: int, samples: Mapping[str, int] | None = None, openings: Mapping[str, str] | None = None
 ) -> Iterator[SampleRequest]:
@@ -106,7 +110,7 @@ def make_training_requests(
             prompt = replace(prompt, help=())
         for index in range(count):
             yield SampleRequest(
-                id=f"{cycle}/{prompt.id}/{index}",
+                id=format_sample_id(cycle, prompt.id, index),
                 prompt=prompt,
                 cycle=cycle,
                 index=index,

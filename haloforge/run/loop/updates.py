@@ -42,6 +42,7 @@ from haloforge.run.loop.ports import UPDATE_REPORT_FILE, RaftRun, log
 from haloforge.run.loop.sampling import (
     FORECAST_FILES,
     TRAINING_FILES,
+    format_sample_id,
     make_training_requests,
     record_samples,
 )
@@ -139,7 +140,8 @@ class CycleUpdates:
     # ── one update ──────────────────────────────────────────────────────────────────────────────────────────────
 
     def _list_requests(self, number: int) -> list[str]:
-        return [request.id for request in make_training_requests(self._run, self._cycle, self._plan[number - 1])]
+        counts = self._plan[number - 1]
+        return [format_sample_id(self._cycle, id_, index) for id_ in counts for index in range(counts[id_])]
 
     async def _draw(self, number: int, drawn: asyncio.Event) -> Rollout:
         run = self._run

@@ -19,7 +19,7 @@ MAX_GENERATOR_THREADS = 8
 """Default limit for the threads of an engine on a CPU. More of them would wait for memory and for each other."""
 
 LEAST_THREADED_WIDTH = 384
-"""A narrower model has one thread by default: waking a second takes longer than its matrix products."""
+"""A narrower model gets one thread, in engine and trainer: waking a second takes longer than its matrix products."""
 
 GPU_ENGINE_CPUS = 3
 """CPUs of an engine on a GPU: its actor, vLLM's busy loop, and the driver that feeds it."""

@@ -112,12 +112,13 @@ async def plan_cluster(
         rooms = [_measure_room(cluster, one, devices[0]) for one in surveyed]
         engines = place_engines(config, sizing.need, gpus, rooms, engines[0][0], cluster.nodes.index(trainer))
     further = tuple((cluster.nodes[n], share) for n, share in engines[1:])
+    one_thread = 1 if gpus.mode == "cpu" and _is_narrow(model_dir) else None
     cpus = plan_cpus(
         [node.free_cpus for node in cluster.nodes],
         [not one.lacks for one in surveyed],
         cluster.nodes.index(generator),
-        trainer.cpus,
-        config.generation.threads or (1 if gpus.mode == "cpu" and _is_narrow(model_dir) else None),
+        one_thread or trainer.cpus,
+        config.generation.threads or one_thread,
         config.verifiers.count,
         on_gpu=gpus.mode != "cpu",
         further=[n for n, _ in engines[1:]],

@@ -25,6 +25,12 @@ app = typer.Typer(no_args_is_help=True)
 
 Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")]
 Seed = Annotated[int, typer.Option(min=0, help="random seed")]
+Url = Annotated[str | None, typer.Option(help="address of the service (its usual one)")]
+AtOnce = Annotated[int | None, typer.Option(min=1, help="concurrent requests (8; ollama 1)")]
+Price = Annotated[str | None, typer.Option(metavar="IN,OUT", help="USD per million tokens, to count the cost")]
+MaxCost = Annotated[float | None, typer.Option(min=0, help="stop after spending so many USD")]
+MaxTokens = Annotated[int | None, typer.Option(min=1, help="stop after so many tokens")]
+Quiet = Annotated[bool, typer.Option("--quiet", help="print no progress")]
 _SHOWN = 5
 """Reasons that are printed."""
 
@@ -223,16 +229,14 @@ def generate(
     topic: Annotated[str | None, typer.Option(help="a topic (--list), or a YAML file with one")] = None,
     backend: Annotated[str, typer.Option(help="deepseek, ollama, openai, anthropic or vllm")] = "deepseek",
     model: Annotated[str | None, typer.Option(help="the service's name of the model")] = None,
-    url: Annotated[str | None, typer.Option(help="address of the service (its usual one)")] = None,
+    url: Url = None,
     output: Annotated[str | None, typer.Option(help="file to write (data/TOPIC_generated.jsonl)")] = None,
     limit: Annotated[int | None, typer.Option(min=1, help="ask for N tasks only")] = None,
-    at_once: Annotated[int | None, typer.Option(min=1, help="concurrent requests (8; ollama 1)")] = None,
-    price: Annotated[
-        str | None, typer.Option(metavar="IN,OUT", help="USD per million tokens, to count the cost")
-    ] = None,
-    max_cost: Annotated[float | None, typer.Option(min=0, help="stop after spending so many USD")] = None,
-    max_tokens: Annotated[int | None, typer.Option(min=1, help="stop after so many tokens")] = None,
-    quiet: Annotated[bool, typer.Option("--quiet", help="print no progress")] = False,
+    at_once: AtOnce = None,
+    price: Price = None,
+    max_cost: MaxCost = None,
+    max_tokens: MaxTokens = None,
+    quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
     """Let a language model write tasks, and keep those whose solution passes their tests.
@@ -240,6 +244,7 @@ def generate(
     The same command continues a file that is not complete.
     """
     from haloforge.data.generating import TOPICS, TrainingDataGenerator, get_backend
+    from haloforge.data.generating.spending import parse_price
     from haloforge.data.generating.topics import find_topic
 
     with exit_on_error(debug, quiet):
@@ -249,15 +254,11 @@ def generate(
         if not topic:
             raise BadInput("name a topic with --topic, or list them with --list")
         spec = find_topic(topic)
-        try:
-            paid_in, paid_out = map(float, price.split(",")) if price else (0.0, 0.0)
-        except ValueError:
-            raise BadInput(f"--price is {price!r}; expected two numbers, such as 0.27,1.10") from None
         generator = TrainingDataGenerator(
             get_backend(backend, model, url),
             spec,
             at_once=at_once,
-            price=(paid_in, paid_out),
+            price=parse_price(price),
             max_cost=max_cost,
             max_tokens=max_tokens,
             limit=limit,
@@ -267,6 +268,51 @@ def generate(
         done = generator.generate_all(file)
         show(f"{done.kept} new tasks: {paths.format_path(file)}", f"used: {done.spent}")
         show(*format_reasons("not kept", done.refused))
+
+
+@app.command()
+def answer(
+    file: Annotated[str, typer.Argument(help="file of prompts with tests")],
+    backend: Annotated[str, typer.Option(help="deepseek, ollama, openai, anthropic, vllm, or local")] = "deepseek",
+    model: Annotated[str | None, typer.Option(help="the service's name of the model; local: folder or hub id")] = None,
+    url: Url = None,
+    output: Annotated[str | None, typer.Option(help="file to write (NAME.answers.jsonl)")] = None,
+    held_out: Annotated[
+        list[str] | None, typer.Option(help="tasks never to ask about; may be repeated (heldout.jsonl beside the file)")
+    ] = None,
+    limit: Annotated[int | None, typer.Option(min=1, help="ask about the first N tasks only")] = None,
+    at_once: AtOnce = None,
+    price: Price = None,
+    max_cost: MaxCost = None,
+    max_tokens: MaxTokens = None,
+    quiet: Quiet = False,
+    debug: Debug = False,
+) -> None:
+    """Let a larger model answer tasks, and keep what passes their tests as rows for `sft train` (distillation).
+
+    A failed answer gets one more try. The same command continues a file that is not complete.
+    """
+    from haloforge.data.generating import get_backend
+    from haloforge.data.generating.local import LocalBackend
+    from haloforge.data.generating.spending import Spent, parse_price
+    from haloforge.data.generating.teacher import Teacher, choose_tasks
+    from haloforge.judge.judge import Judge
+    from haloforge.judge.tasks.prompts import read_prompts
+
+    with exit_on_error(debug, quiet):
+        path, left_out = paths.find_input(file, "prompts"), Counter[str]()
+        apart = [paths.find_input(name, "held-out tasks") for name in held_out or ()]
+        measured = [task for one in apart or path.parent.glob("heldout.jsonl") for task in read_prompts(one, "allow")]
+        tasks = choose_tasks(read_prompts(path, "allow"), measured, left_out)[:limit]
+        if not tasks:
+            raise BadInput(f"a teacher can be asked about no task of {file}: {'; '.join(left_out)}")
+        spent = Spent(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens)
+        service = LocalBackend(model) if backend == "local" else get_backend(backend, model, url)
+        rows = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.answers.jsonl")
+        teacher = Teacher(service, Judge(), rows, spent)
+        asyncio.run(teacher.answer(tasks, at_once or service.at_once, quiet))
+        show(f"{teacher.kept} new rows for sft train: {paths.format_path(rows)}", f"used: {spent}")
+        show(*format_reasons("not asked", left_out), *format_reasons("not solved", teacher.failed))
 
 
 app.command()(mining.mine)

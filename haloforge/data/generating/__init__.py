@@ -1,4 +1,4 @@
-"""Tasks written by a language model, each kept only if its own solution passes its own tests."""
+"""Tasks and answers that a language model writes, each kept only if it passes its tests."""
 
 from haloforge.data.generating.backends import get_backend
 from haloforge.data.generating.generator import TrainingDataGenerator

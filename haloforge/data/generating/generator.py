@@ -7,12 +7,13 @@ import itertools
 import logging
 import re
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from haloforge.data.audit import audit
-from haloforge.data.generating.backends import Backend, Reply
+from haloforge.data.generating.backends import Backend
+from haloforge.data.generating.spending import Spent
 from haloforge.data.generating.topics import TopicSpec
 from haloforge.data.likeness import MIN_LIKENESS, list_word_runs, measure_likeness
 from haloforge.judge.answers.extract import extract_code
@@ -33,28 +34,6 @@ LEAST_SCORE = 0.7
 """Share of wrong answers that the tests must refuse; of the stock cheats all."""
 TESTS = {name: language.tests_to_ask_for for name, language in LANGUAGES.items() if language.tests_to_ask_for}
 _PART = re.compile(r"^#{1,4}[ \t]*\**(Task|Solution|Tests?)\**:?[ \t]*$", re.I | re.M)
-
-
-@dataclass
-class Spent:
-    """What was used of the service."""
-
-    tokens_in: int = 0
-    tokens_out: int = 0
-    price: tuple[float, float] = (0.0, 0.0)
-    """US dollars per million tokens that go in, and that come out."""
-
-    @property
-    def cost(self) -> float:
-        return (self.tokens_in * self.price[0] + self.tokens_out * self.price[1]) / 1e6
-
-    def take(self, reply: Reply) -> None:
-        self.tokens_in += reply.tokens_in
-        self.tokens_out += reply.tokens_out
-
-    def __str__(self) -> str:
-        cost = f", {self.cost:.2f} USD" if any(self.price) else ""
-        return f"{self.tokens_in} tokens in, {self.tokens_out} out{cost}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,12 +79,9 @@ class TrainingDataGenerator:
         """
         if spec.language not in TESTS:
             raise BadInput(f"topic {spec.name} is in {spec.language}; tasks can be generated in {', '.join(TESTS)}")
-        if max_cost is not None and not any(price):
-            raise BadInput("a limit of cost needs the price of tokens (--price IN,OUT in USD per million)")
         self.backend, self.spec = backend, spec
         self.at_once, self.limit, self.quiet = at_once or backend.at_once, limit, quiet
-        self.max_cost, self.max_tokens = max_cost, max_tokens
-        self.price = price
+        self._budget = Spent(price=price, max_cost=max_cost, max_tokens=max_tokens)
         self.judge = Judge()
 
     def generate_all(self, path: str | Path) -> Generated:
@@ -126,7 +102,7 @@ class TrainingDataGenerator:
         rows = list(kept.read())
         done = {str(row.get("wish")) for row in (*rows, *refused.read())}
         known = [list_word_runs(str(row["prompt"])) for row in rows]
-        generated = Generated(spent=Spent(price=self.price))
+        generated = Generated(spent=replace(self._budget))
         wishes = self.wishes()[: self.limit]
         waiting = iter([wish for wish in wishes if wish.name not in done])
         listeners = ListenerGroup(*make_terminal_listeners(self.quiet))
@@ -136,7 +112,7 @@ class TrainingDataGenerator:
 
         async def work() -> None:
             for wish in waiting:
-                if self._has_spent_all(generated.spent):
+                if generated.spent.is_used_up:
                     return
                 reply = await self.backend.ask(self._system, self._question(wish))
                 generated.spent.take(reply)
@@ -169,11 +145,6 @@ class TrainingDataGenerator:
             refused.close()
             log.info("%d tasks kept, %d refused; %s", generated.kept, generated.refused.total(), generated.spent)
         return generated
-
-    def _has_spent_all(self, spent: Spent) -> bool:
-        return (self.max_cost is not None and spent.cost >= self.max_cost) or (
-            self.max_tokens is not None and spent.tokens_in + spent.tokens_out >= self.max_tokens
-        )
 
     @property
     def _system(self) -> str:

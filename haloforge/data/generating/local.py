@@ -1,0 +1,63 @@
+"""A model on this machine as a backend, in haloforge's own engine."""
+
+from __future__ import annotations
+
+import itertools
+import os
+from typing import Self
+
+from haloforge.data.generating.backends import CUT_OFF, EMPTY, Reply
+from haloforge.engine.engine import VllmEngine
+from haloforge.engine.settings import EngineSettings
+from haloforge.hardware.formats import choose_engine_dtype, detect_device
+from haloforge.hardware.packages import require_packages
+from haloforge.judge.errors import BadInput
+from haloforge.judge.records import Prompt, SampleRequest, Turn
+from haloforge.model.checkpoint import find_model, read_context_length, resolve_start_point
+
+CONTEXT_TOKENS, REPLY_TOKENS = 4096, 1024
+
+
+class LocalBackend:
+    """Answers greedily, and ends with its first block of code."""
+
+    at_once = 32
+
+    def __init__(self, model: str | None) -> None:
+        """Raises BadInput or MissingTool before anything is loaded."""
+        if not model:
+            raise BadInput("backend local needs a model: --model FOLDER, or a hub id")
+        require_packages("torch", "transformers", "vllm")
+        self.model, self._start = model, resolve_start_point(find_model(model))
+        if self._start.adapter_dir:
+            raise BadInput(f"{model} is an adapter: make a full model of it with `haloforge export`")
+        context = min(CONTEXT_TOKENS, read_context_length(self._start.base_dir) or CONTEXT_TOKENS)
+        self._reply_tokens, self._numbers = min(REPLY_TOKENS, context // 2), itertools.count()
+        settings = EngineSettings(
+            self._start.base_dir,
+            choose_engine_dtype("auto", detect_device(use_gpu=True)),
+            max_model_len=context,
+            max_num_seqs=self.at_once,
+            threads=len(os.sched_getaffinity(0)),
+            lora=False,
+            stop=("\n```\n",),
+        )
+        self._engine = VllmEngine(settings)
+
+    async def __aenter__(self) -> Self:
+        self._start.fetch_weights()
+        await self._engine.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._engine.close()
+
+    async def ask(self, system: str, question: str) -> Reply:
+        name = str(next(self._numbers))
+        prompt = Prompt(name, question, before=(Turn("system", system),))
+        try:
+            sample = await self._engine.sample(SampleRequest(name, prompt, 0, 0, 0, 0.0, self._reply_tokens))
+        except BadInput:  # the question leaves no room for it
+            return Reply("", 0, 0, CUT_OFF)
+        lacks = CUT_OFF if sample.finish_reason == "length" else None if sample.text.strip() else EMPTY
+        return Reply(sample.text, len(sample.prompt_token_ids), len(sample.token_ids), lacks)

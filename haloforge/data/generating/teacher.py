@@ -1,0 +1,147 @@
+"""Distillation: a larger model answers tasks, and what passes their tests becomes rows to fine-tune on."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+
+from haloforge.data.generating.backends import Backend
+from haloforge.data.generating.spending import Spent
+from haloforge.data.overlap import find_leaks
+from haloforge.judge.answers.extract import extract_code
+from haloforge.judge.errors import BadInput, RunStopped
+from haloforge.judge.files import RowFile
+from haloforge.judge.judge import Judge
+from haloforge.judge.records import INFRA_ERROR, PASSED, Answer, Prompt, Turn, VerifyResult
+from haloforge.judge.tasks.messages import format_messages
+from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
+from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
+from haloforge.progress.stages import ListenerGroup, Stage
+from haloforge.progress.terminal import cancel_on_sigterm
+
+SYSTEM = "You are an expert programmer. Answer with one block of code."
+TRIES = 2
+FAILURE_CHARACTERS = 2000
+"""Of a failure's message, in the second question."""
+
+
+def choose_tasks(tasks: Sequence[Prompt], held_out: Sequence[Prompt], left_out: Counter[str]) -> list[Prompt]:
+    """Those that a teacher may be asked. Args: left_out: counts the others by reason."""
+    measured = [(task.id, task.subject) for task in held_out]
+    leaks = {leak.text_index for leak in find_leaks([task.subject for task in tasks], measured, one_author=True)}
+    functions = {task.family for task in held_out if task.place}
+    chosen = []
+    for number, task in enumerate(tasks):
+        reasons = {
+            "it is held out, or like a task that is": number in leaks or task.family in functions,
+            "it is for evaluation only": task.origin.is_measured or bool(task.metadata.get(EVALUATION_KEY)),
+            "it has no tests": not task.has_checks,
+            "it has pictures or earlier turns": bool(task.images) or any(one.role != "system" for one in task.before),
+        }
+        if reason := next((reason for reason, holds in reasons.items() if holds), None):
+            left_out[reason] += 1
+        else:
+            chosen.append(name_function(task))
+    return chosen
+
+
+class Teacher:
+    """Rows go to the output file, and failed answers to NAME.rejected.jsonl. A later call goes on from both."""
+
+    def __init__(self, backend: Backend, judge: Judge, output: Path, spent: Spent) -> None:
+        self._backend, self._judge, self._spent = backend, judge, spent
+        self._rows, self._rejected = RowFile(output), RowFile(output.with_name(f"{output.stem}.rejected.jsonl"))
+        self.kept, self.failed = 0, Counter[str]()
+        """Of this call: new rows, and why tasks got none."""
+
+    async def answer(self, tasks: Sequence[Prompt], at_once: int, quiet: bool = False) -> None:
+        """Raises BadInput or MissingTool before anything is asked, and RunStopped where the service fails."""
+        self._judge.check(tasks)
+        done, failures = self._read_earlier()
+        waiting = [task for task in tasks if task.id not in done and len(failures.get(task.id, ())) < TRIES]
+        if not waiting:
+            return
+        stage = Stage("answer", unit="answers", total=len(tasks), done=len(tasks) - len(waiting))
+        stage.cached, stage.solved = stage.done, len(done.intersection(task.id for task in tasks))
+        listeners, pending = ListenerGroup(*make_terminal_listeners(quiet)), iter(waiting)
+
+        async def work() -> None:
+            for task in pending:
+                if self._spent.is_used_up:
+                    return
+                passed = await self._ask(task, failures.setdefault(task.id, []))
+                stage.solved += passed
+                stage.done += 1
+
+        self._rows.path.parent.mkdir(parents=True, exist_ok=True)
+        with closing(self._rows), closing(self._rejected), closing_progress(listeners), cancel_on_sigterm():
+            async with self._backend, ticking(listeners):
+                with listeners.during(stage):
+                    async with asyncio.TaskGroup() as workers:
+                        for _ in range(at_once):
+                            workers.create_task(work())
+
+    def _read_earlier(self) -> tuple[set[str], dict[str, list[str]]]:
+        """The tasks that have a row, and what went wrong with each earlier answer."""
+        rows = list(self._rows.read())
+        if any("teacher" not in row for row in rows) or (not rows and _has_lines(self._rows.path)):
+            raise BadInput(f"{self._rows.path} has other rows than a teacher's: choose another --output")
+        failures: dict[str, list[str]] = {}
+        for row in self._rejected.read():
+            if "failure" in row:
+                failures.setdefault(row["id"], []).append(_describe_try(row["reply"], row["failure"]))
+        return {row["id"] for row in rows}, failures
+
+    async def _ask(self, task: Prompt, failures: list[str]) -> bool:
+        """Whether an answer has passed."""
+        system = task.before[0].text if task.before else SYSTEM
+        opening = f"\n\nBegin your answer with:\n{task.form.opening}" if task.form.opening else ""
+        reason = "the limit of cost or tokens was reached"
+        while len(failures) < TRIES and not self._spent.is_used_up:
+            reply = await self._backend.ask(system, "\n\n".join([task.text, *failures]) + opening)
+            self._spent.take(reply)
+            if reply.lacks:  # nothing was verified, so the next command asks again
+                self._rejected.append({"id": task.id, "reason": (reason := reply.lacks), "reply": reply.text})
+                break
+            text = put_in_form(reply.text, task)
+            result = await self._judge.judge_answer(Answer(text, task))
+            if result.status == PASSED:
+                messages = format_messages((*task.before, Turn("user", task.text), Turn("assistant", text)))
+                self._rows.append({"id": task.id, "teacher": self._backend.model, "messages": messages})
+                self.kept += 1
+                return True
+            reason, failure = result.status, _describe_failure(result)
+            lost = result.status == INFRA_ERROR
+            self._rejected.append({"id": task.id, "reason" if lost else "failure": failure, "reply": text})
+            if lost:
+                raise RunStopped(f"the answer to {task.id} was not verified: {failure}; the same command continues")
+            failures.append(_describe_try(text, failure))
+        self.failed[reason] += 1
+        return False
+
+
+def put_in_form(reply: str, task: Prompt) -> str:
+    """The reply as the trained model will give it: to a task of a project, the prefill and one block of code."""
+    opening, reply = task.form.opening, reply.strip()
+    if not opening:
+        return reply
+    if reply.startswith(opening):
+        code = reply.removeprefix(opening).partition("\n```")[0]
+    else:
+        code = extract_code(reply, task.language).code or reply
+    return f"{opening}{code.rstrip()}\n```"
+
+
+def _describe_failure(result: VerifyResult) -> str:
+    return "\n".join(filter(None, (result.details or result.status, result.error)))[:FAILURE_CHARACTERS]
+
+
+def _describe_try(reply: str, failure: str) -> str:
+    return f"This answer is wrong:\n\n{reply}\n\nIt failed so:\n{failure}\n\nGive a correct answer."
+
+
+def _has_lines(file: Path) -> bool:
+    return file.exists() and b"\n" in file.read_bytes()

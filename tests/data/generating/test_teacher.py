@@ -1,0 +1,90 @@
+"""`haloforge data answer`: the real client and verifier, against a server on loopback."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from typer.testing import CliRunner
+
+from haloforge.data.generating.teacher import put_in_form
+from haloforge.judge.records import Place, Prompt
+from haloforge.judge.tasks.sft_rows import read_sft_rows
+from tests.support.cli import app
+
+TASKS = {
+    "double": {"prompt": "Write f(n), which doubles a number.", "tests": "assert f(4) == 8"},
+    "square": {"prompt": "Give me the square of an integer as f.", "tests": "assert f(3) == 9"},
+    "negate": {"prompt": "f should turn the sign of its argument.", "tests": "assert f(3) == -3"},
+}
+
+
+def program(result):
+    return f"```python\ndef f(n):\n    return {result}\n```"
+
+
+def write(file, *ids, **more):
+    file.write_text("".join(json.dumps({"id": id, "language": "python", **TASKS[id], **more}) + "\n" for id in ids))
+    return file
+
+
+def answer(service, file, *options):
+    words = ["data", "answer", str(file), "--backend=openai", "--model=m", f"--url={service.url}", "--at-once=1"]
+    return CliRunner().invoke(app, [*words, "--quiet", *options])
+
+
+def questions(service):
+    return [asked["messages"][-1]["content"] for asked in service.asked]
+
+
+def test_what_passes_is_a_row_to_fine_tune_on_and_a_failure_gets_one_more_try(service, tmp_path):
+    tasks = write(tmp_path / "tasks.jsonl", *TASKS)
+    service.replies = [program("2 * n"), program("n / 0"), program("n * n"), program("n"), program("n + 1")]
+    done = answer(service, tasks)
+    assert done.exit_code == 0, done.output
+    assert "2 new rows" in done.output
+    assert "not solved: 1 ×" in done.output
+    assert "n / 0" in questions(service)[2]
+    assert "ZeroDivisionError" in questions(service)[2]
+    assert [(row.prompt, row.completion) for row in read_sft_rows(tmp_path / "tasks.answers.jsonl")] == [
+        (TASKS["double"]["prompt"], program("2 * n")),
+        (TASKS["square"]["prompt"], program("n * n")),
+    ]
+    assert "0 new rows" in answer(service, tasks).output
+    assert len(service.asked) == 5
+
+
+def test_it_stops_at_its_limit_or_when_the_service_fails_and_goes_on_from_there(service, tmp_path):
+    tasks = write(tmp_path / "tasks.jsonl", "double", "square")
+    service.replies = [program("n / 0")]
+    assert answer(service, tasks, "--price=1000,1000", "--max-cost=0.1").exit_code == 0
+    service.replies = [program("2 * n"), 401]
+    assert answer(service, tasks).exit_code == 3
+    assert "ZeroDivisionError" in questions(service)[1]
+    service.replies = [program("n * n")]
+    assert "1 new rows" in answer(service, tasks).output
+    assert len(read_sft_rows(tmp_path / "tasks.answers.jsonl")) == 2
+
+
+def test_held_out_tasks_are_never_asked_about(service, tmp_path):
+    tasks, held_out = write(tmp_path / "tasks.jsonl", "double", "square"), write(tmp_path / "heldout.jsonl", "square")
+    service.replies = [program("2 * n")]
+    assert "not asked: 1 × it is held out" in answer(service, tasks).output
+    assert answer(service, held_out).exit_code == 2
+    assert answer(service, write(tmp_path / "marked.jsonl", "negate", evaluation_only=True)).exit_code == 2
+    assert questions(service) == [TASKS["double"]["prompt"]]
+
+
+def test_another_file_is_not_written_over(service, tmp_path):
+    tasks = write(tmp_path / "tasks.jsonl", "double")
+    before = tasks.read_text()
+    assert answer(service, tasks, f"--output={tasks}").exit_code == 2
+    assert (tasks.read_text(), service.asked) == (before, [])
+
+
+@pytest.mark.parametrize(
+    "reply", ["Fixed:\n```python\nreturn 1\n```\nThat was all.", "Try this.\n\n```python\nreturn 1\n```", "return 1"]
+)
+def test_an_answer_to_a_projects_task_gets_the_prefill_that_the_student_will_have(reply):
+    task = Prompt("t", "x", "python", place=Place("p", "a.py", "f", 1, (2, 2), (2, 2), "Fixed:\n```python\n"))
+    assert put_in_form(reply, task) == "Fixed:\n```python\nreturn 1\n```"

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from haloforge.config import RaftEarlyStoppingBlock
 from haloforge.engine import seeds
-from haloforge.judge.records import INFRA_ERROR, UNKNOWN, SampleRequest
+from haloforge.judge.records import COMPILED, INFRA_ERROR, UNKNOWN, SampleRequest
 from haloforge.run.folders.run import CycleEntry, Evaluation, RunFolder
 from haloforge.run.loop.ports import RaftRun, log
 from haloforge.run.loop.sampling import EVALUATION_FILES, TRAINING_FILES, generate_and_verify
@@ -25,6 +25,8 @@ MIN_RANKING_PROMPTS = 8
 """With fewer held-out prompts than this, the last cycle counts as the best."""
 MAX_UNKNOWN_SHARE = 0.1
 """haloforge warns if more than this share of a cycle's samples has the verdict `unknown`."""
+MAX_SHARED_PROGRAMS = 0.25
+"""The same for kept programs that only compile, and answer several prompts."""
 _CASE = re.compile(r"^case \d+ of \d+: ")
 
 
@@ -165,9 +167,11 @@ def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> 
 
 
 def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
-    """Log and record warnings: many `unknown` verdicts, tests that need shared objects, entropy that has halved since
-    the first training, a held-out greedy rate that fell twice in a row."""
+    """Log and record warnings: many `unknown` verdicts, tests that need shared objects, one program for many prompts,
+    entropy that has halved since the first training,
+    a held-out greedy rate that fell twice in a row."""
     warnings = [*_warn_of_unknown(folder, cycle), *_warn_of_refused(folder.cycle(cycle))]
+    warnings += _warn_of_collapse(folder, cycle)
     entropy = {e["cycle"]: e["entropy"] for e in folder.statistics["cycles"] if e["cycle"] and "entropy" in e}
     first = min(entropy, default=cycle)
     if cycle in entropy and entropy[cycle] < 0.5 * entropy[first]:
@@ -201,6 +205,24 @@ def _warn_of_unknown(folder: RunFolder, cycle: int) -> Iterator[str]:
         yield (
             f"{unknown} of {len(rows)} samples are unknown: they count in no rate and are not trained on; the most "
             f"frequent reason ({count}): {reason}"
+        )
+
+
+def _warn_of_collapse(folder: RunFolder, cycle: int) -> Iterator[str]:
+    """Where compiling is enough, an empty program solves every prompt."""
+    if folder.cycle(cycle).get("criterion", "passed") == "passed":
+        return
+    prompts_of: dict[str, list[str]] = {}
+    for row in folder.rows(cycle, "kept").read():
+        if row["status"] == COMPILED:
+            prompts_of.setdefault("".join(row["code"].split()), []).append(row["prompt"])
+    shared = {code: len(prompts) for code, prompts in prompts_of.items() if len(set(prompts)) > 1}
+    kept = sum(map(len, prompts_of.values()))
+    if sum(shared.values()) > MAX_SHARED_PROGRAMS * kept:
+        yield (
+            f"{sum(shared.values())} of {kept} kept samples are programs that were also given for other prompts, most "
+            f"often {max(shared, key=shared.__getitem__)[:60]!r}: the model learns to compile without solving the "
+            "task. Give the prompts tests, or take an earlier cycle"
         )
 
 

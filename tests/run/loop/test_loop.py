@@ -490,3 +490,16 @@ def test_min_samples_never_trains_on_what_is_not_eligible(tmp_path, caplog):
     play(run)
     assert [id for _, ids, _ in run.learner.updates for id in ids] == ["1/a/0", "1/b/0", "1/c/0"]
     assert "only 3 samples are good enough to train on, fewer than raft.min_samples 20" in caplog.text
+
+
+@pytest.mark.parametrize("collapses", [False, True])
+def test_one_program_for_many_prompts_without_tests_is_warned_of(tmp_path, collapses):
+    class Compiling(FakeJudge):
+        async def judge(self, sample, prompt):
+            code = "int main() {}" if collapses and sample.index else f"int main() {{ /* {sample.id} */ }}"
+            return VerifyResult(True, 0.5, status="compiled", code=code)
+
+    run = make_run(tmp_path / "run", judge=Compiling(), num_cycles=1, held_out={})
+    run.prompts = {id: prompt(id, checks=False) for id in "abcd"}
+    warnings = play(run)["cycles"][1].get("warnings", [])
+    assert ["4 of 8 kept samples" in text and "intmain(){}" in text for text in warnings] == [True] * collapses

@@ -8,9 +8,11 @@ import random
 import re
 import subprocess
 from contextlib import suppress
+from itertools import product
 
 import pytest
 
+from haloforge.run.folders.run import RunFolder
 from tests.support.whole_runs import (
     ENDLESS,
     command,
@@ -37,21 +39,42 @@ WITNESSES = {
     RAYLET: "starting the run again",
 }
 """By a word in the victim's name."""
-TWENTY = [*[VERIFIER] * 10, *[ENGINE, GENERATOR, TRAINER] * 2, DRIVER, DRIVER, HEAD, RAYLET]
+STAGES = ("sample", "train", "swap & prove", "evaluate")
+"""In each of them, some kinds of processes idle."""
 OPTIONS = ("--config", "run.yaml", "--quiet", *ENDLESS)
 
 
-def kill(run, word):
-    """Among this run's own processes; False while none has that word."""
+def find(run, word):
+    """Among this run's own processes; None while none has that word."""
     import psutil
 
-    driver = psutil.Process(json.loads((run / "progress.json").read_text())["pid"])
+    driver = psutil.Process(read_progress(run)["pid"])
     for process in [driver] if word == DRIVER else driver.children(recursive=True):
         with suppress(psutil.NoSuchProcess):
             if word == DRIVER or word in "".join(process.cmdline()[:1]):
-                process.kill()
-                return True
-    return False
+                return process
+    return None
+
+
+def kill(run, word):
+    """False while no process has that word."""
+    if victim := find(run, word):
+        victim.kill()
+    return bool(victim)
+
+
+def read_progress(run):
+    return json.loads((run / "progress.json").read_text())
+
+
+def read_stage(run):
+    """An update's kept samples are written before its training, and its own row afterwards."""
+    stage = read_progress(run)["stage"]
+    if stage["name"] != "learn":
+        return stage["name"]
+    updates = RunFolder(run).rows(stage["cycle"], "updates").read()
+    trains = lines(run / f"cycle_{stage['cycle']}_kept.jsonl") > sum(row["kept"] for row in updates)
+    return "train" if trains else "sample"
 
 
 def wait_for_verdicts(run, process, more):
@@ -74,26 +97,21 @@ def end_and_compare(run, process, place):
     assert [name for name in calm if healed[name] != calm[name]] == []
 
 
-@pytest.mark.timeout(2400)
-@pytest.mark.parametrize(
-    ("victims", "flags"),
-    [
-        pytest.param([VERIFIER, ENGINE, TRAINER], [], id="three"),
-        pytest.param(TWENTY, ["--keep-going", "--fresh"], id="twenty", marks=pytest.mark.long),
-    ],
-)
-def test_a_run_heals_itself(small_base, victims, flags):
-    run, chance = small_base / f"chaos-{len(victims)}", random.Random(1)
+def heal_from(place, name, kills, *flags):
+    """Args: kills: each a victim's word and a stage."""
+    run, chance = place / name, random.Random(1)
     log = run / "raft.log"
 
-    def disturb(word):
-        wait_for_verdicts(run, process, chance.randint(5, 40))
-        before = len(log.read_text())
+    def disturb(word, stage):
+        wait_for_verdicts(run, process, chance.randint(5, 20))
+        before, found = len(log.read_text()), []
 
         def is_noticed():
             return any(said in log.read_text()[before:] for said in (WITNESSES[word], WITNESSES[HEAD]))
 
-        wait_until(lambda: kill(run, word), process)
+        wait_until(lambda: found.append(find(run, word)) or found[-1], process)
+        wait_until(lambda: read_stage(run) == stage, process)
+        found[-1].kill()
         while word == VERIFIER and not is_noticed():  # one that was only starting is replaced without a word
             wait_for_verdicts(run, process, 100)
             if not is_noticed():
@@ -101,13 +119,31 @@ def test_a_run_heals_itself(small_base, victims, flags):
         wait_until(is_noticed, process)
         assert WITNESSES[word] in log.read_text()[before:]
 
-    process = command(small_base, *OPTIONS, "--output", run.name, *flags)
+    process = command(place, *OPTIONS, "--output", run.name, *flags)
     try:
-        for word in chance.sample(victims, len(victims)):
-            disturb(word)
-        end_and_compare(run, process, small_base)
+        for word, stage in chance.sample(kills, len(kills)):
+            disturb(word, stage)
+        end_and_compare(run, process, place)
     finally:
         process.kill()
+
+
+@pytest.mark.timeout(2400)
+def test_a_run_heals_itself(small_base):
+    heal_from(small_base, "chaos", [(VERIFIER, "sample"), (ENGINE, "train"), (TRAINER, "evaluate")])
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2400)
+@pytest.mark.xdist_group("actors die")
+def test_a_run_outlives_each_kind_of_actor_in_each_stage(small_base):
+    heal_from(small_base, "actors", list(product((VERIFIER, ENGINE, GENERATOR, TRAINER), STAGES)))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2400)
+def test_with_a_parent_it_outlives_its_driver_and_ray_in_each_stage(small_base):
+    heal_from(small_base, "ray", list(product((DRIVER, HEAD, RAYLET), STAGES)), "--keep-going", "--fresh")
 
 
 @pytest.mark.long
@@ -139,16 +175,6 @@ def test_a_disk_that_fills_or_turns_read_only_ends_the_run_with_one_message_and_
         end_and_compare(run, begin(), small_base)
     finally:
         subprocess.run(["umount", "--lazy", "--recursive", tmp_path])
-
-
-@pytest.mark.long
-def test_an_engine_that_dies_while_the_trainer_works_is_missed_at_the_next_swap(small_base):
-    run = small_base / "idle-engine"
-    process = command(small_base, "--config", "run.yaml", "--quiet", "--cycles=1", "--output", run.name)
-    wait_until(lambda: lines(run / "cycle_1_kept.jsonl"), process)
-    assert kill(run, ENGINE)
-    assert WITNESSES[ENGINE] in finish(process)
-    assert count_cycles(run) == 1
 
 
 @pytest.mark.long

@@ -12,6 +12,7 @@ from haloforge.judge.records import TrainingExample
 from haloforge.trainer import Learner, UpdatePlan, shared_prompts
 from haloforge.trainer.batches import Collator, split_batch
 from haloforge.trainer.shared_prompts import group_if_worthwhile, share_prompts
+from tests.support.architectures import MODELS
 from tests.support.tiny_models import build_model
 from tests.support.training import settings
 
@@ -36,9 +37,9 @@ def base(tmp_path_factory):
     return build_model(tmp_path_factory.mktemp("qwen2"))
 
 
-def step(base, rows, out):
+def step(base, rows, out, **more):
     """The gradients of one step over all rows, and the tokens that the model read for them."""
-    learner, read = Learner(settings(base)), []
+    learner, read = Learner(settings(base, **more)), []
     learner._base.get_input_embeddings().register_forward_hook(
         lambda _, ids, __: read.append(ids[0].numel() * torch.is_grad_enabled())
     )
@@ -74,3 +75,15 @@ def test_prompts_are_copied_where_that_costs_little_or_a_mask_cannot_say_what_a_
     assert group_if_worthwhile(Learner(settings(base, attn_implementation="eager"))._base, answers()) is None
     model.config.sliding_window = 30
     assert group_if_worthwhile(model, answers()) is None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("family", sorted(set(MODELS) - {"gemma3"}))
+def test_each_family_shares_prompts_with_the_same_gradients_or_not_at_all(tmp_path, monkeypatch, family):
+    no_dropout = dict.fromkeys(("attn_pdrop", "embd_pdrop", "resid_pdrop") if family == "gpt2" else (), 0.0)
+    base = build_model(tmp_path / "base", family, **MODELS[family][0], **no_dropout)
+    shared, few = step(base, answers(), tmp_path / "shared", gradient_checkpointing=True)
+    monkeypatch.setattr(shared_prompts, "LEAST_SAVED_SHARE", 1.0)
+    copied, many = step(base, answers(), tmp_path / "copied", gradient_checkpointing=True)
+    assert (shared - copied).norm() < 1e-3 * copied.norm()
+    assert (few == many) == (family in ("lfm2", "qwen3_5_text"))

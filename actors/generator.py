@@ -24,6 +24,7 @@ from haloforge.engine.proof import ExactReport, MergedModel
 from haloforge.engine.settings import EngineSettings
 from haloforge.judge.records import Sample, SampleRequest, TrainingExample
 from haloforge.processes import leash, sockets
+from haloforge.processes.tuning import KEPT_MEMORY
 from haloforge.run.rollout.metrics import BusyClock
 from haloforge.trainer.learner import OPTIMIZER_FILE
 
@@ -187,7 +188,7 @@ class RaySampler:
             **place,
             "name": self.name,
             "max_concurrency": 10_000,  # a call for each prompt in flight; the driver bounds them
-            "runtime_env": {"env_vars": {"OMP_NUM_THREADS": str(threads), **env, name: "1"}},
+            "runtime_env": {"env_vars": {"OMP_NUM_THREADS": str(threads), **KEPT_MEMORY, **env, name: "1"}},
         }
         self._actor = ray.remote(GeneratorActor).options(**options).remote(settings, name, self.name)
         self._bundler = RequestBundler(self._actor.sample, self.name)

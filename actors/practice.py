@@ -16,7 +16,7 @@ from haloforge.demo.vision.build import VisionPractice
 from haloforge.hardware.devices import NO_GPU_ENVIRONMENT
 from haloforge.judge.files import make_folder, stop_on_write_error
 from haloforge.model.checkpoint import StartPoint
-from haloforge.processes.imports import pause_collector
+from haloforge.processes.tuning import THREAD_WAITING, pause_collector
 from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.trainer.learner import LogRow
 
@@ -48,7 +48,7 @@ async def ensure_trained(
 
 async def _train_here(practice: VisionPractice, cluster: Cluster, on_log: Callable[[LogRow], None]) -> None:
     """Train the base that sees on this machine, without a GPU: it is that small."""
-    environment = {"env_vars": {"OMP_WAIT_POLICY": "PASSIVE", **NO_GPU_ENVIRONMENT}}
+    environment = {"env_vars": {**THREAD_WAITING, **NO_GPU_ENVIRONMENT}}
     options = {**pin_to_node(cluster.here), "num_cpus": 0, "runtime_env": environment, "num_returns": "streaming"}
     with stop_on_write_error(practice.folder), make_folder(practice.base, shared=True) as aside:
         training = practice.training(aside, threads=max(1, cluster.here.cpus))

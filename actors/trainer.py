@@ -21,7 +21,7 @@ from haloforge.actors.folders import FilePiece, Receiver, read_folder, receive_f
 from haloforge.actors.sft import build_environment
 from haloforge.judge.errors import RunStopped
 from haloforge.judge.records import TrainingExample
-from haloforge.processes.imports import pause_collector
+from haloforge.processes.tuning import pause_collector
 from haloforge.run.loop import UPDATE_REPORT_FILE
 from haloforge.trainer import turns
 from haloforge.trainer.learner import Learner, LearnerSettings, LogRow, TokenScores

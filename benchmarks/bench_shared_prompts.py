@@ -12,10 +12,9 @@ import tempfile
 import time
 from pathlib import Path
 
-os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # as the trainer's actor has it
-
 from benchmarks.machine import machine
 from haloforge.judge.records import TrainingExample
+from haloforge.processes.tuning import THREAD_WAITING
 from haloforge.trainer import Learner, LearnerSettings, UpdatePlan, shared_prompts
 from haloforge.trainer.settings import MEASURED_TOKENS
 
@@ -35,6 +34,7 @@ def build_examples(prompts: int) -> list[TrainingExample]:
 def main() -> None:
     from huggingface_hub import snapshot_download
 
+    os.environ.update(THREAD_WAITING)
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--model", default="HuggingFaceTB/SmolLM2-135M-Instruct")
     parser.add_argument("--prompts", type=int, default=4)

@@ -18,6 +18,7 @@ from typing import Any
 from benchmarks.learning.answers import read_run
 from haloforge.engine.launch import build_engine_arguments, set_environment
 from haloforge.engine.settings import EngineSettings
+from haloforge.processes.tuning import THREAD_WAITING
 from haloforge.rewards import load_rows, make_code_reward
 from haloforge.run.folders.run import parse_sample_row
 from haloforge.run.loop.sampling import make_training_example
@@ -129,7 +130,7 @@ class Peers:
 
 
 def main(way: str, run: str, threads: str, *batches: str) -> None:
-    os.environ.update(OMP_NUM_THREADS=threads, OMP_WAIT_POLICY="PASSIVE")
+    os.environ.update(OMP_NUM_THREADS=threads, **THREAD_WAITING)
     with tempfile.TemporaryDirectory() as scratch:
         work = getattr(Peers(Path(run), int(threads), scratch), way)
         print(json.dumps({batch: work(int(batch)) for batch in batches}))

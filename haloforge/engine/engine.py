@@ -30,7 +30,7 @@ from haloforge.judge.records import Picture, Sample, SampleRequest, Seen, Traini
 from haloforge.judge.tasks.pictures import open_picture
 from haloforge.model.vision import find_image_token_ids
 from haloforge.processes import sockets
-from haloforge.processes.imports import pause_collector
+from haloforge.processes.tuning import pause_collector
 
 log = logging.getLogger("haloforge")
 

@@ -17,6 +17,7 @@ from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.hardware.packages import require_kernel_compiler, require_libnuma
 from haloforge.judge.errors import BadInput
 from haloforge.model.shape import read_model_shape
+from haloforge.processes.tuning import THREAD_WAITING
 
 WORKER_EXTENSION = "haloforge.engine.vllm_internals.served_lora.ServedLora"
 SOCKET_NAME_LENGTH = 1 + 36
@@ -116,8 +117,7 @@ def build_cpu_variables(settings: EngineSettings) -> dict[str, str]:
     if settings.workers > 1:
         each = max(1, threads // settings.workers)
         environ = {"OMP_NUM_THREADS": str(each), "VLLM_CPU_OMP_THREADS_BIND": "nobind"}
-    # A thread that spins, or is pinned, holds up each matrix product whenever another program has its core.
-    environ["OMP_WAIT_POLICY"] = os.environ.get("OMP_WAIT_POLICY", "PASSIVE")
+    environ |= {name: os.environ.get(name, value) for name, value in THREAD_WAITING.items()}
     if settings.enforce_eager is not False:
         # Without this, scoring compiles a small kernel on first use: 18 s with g++, a dead engine without.
         environ["TORCHDYNAMO_DISABLE"] = "1"

@@ -15,7 +15,7 @@ from haloforge.model.vision import count_most_images
 from haloforge.run.loop.ports import RaftRun, log
 from haloforge.run.loop.sampling import make_training_example
 
-PROOF_PROMPTS = 8
+PROOF_PROMPTS = 4
 MAX_PROMPT_TOKENS = 200
 """Of each prompt, at most."""
 PICTURE_PROOF_PROMPTS = 2

@@ -63,7 +63,7 @@ class WaitingJudge(FakeJudge):
 
 
 class WaitingLearner(FakeLearner):
-    async def update(self, examples: Any, *more: Any) -> None:  # type: ignore[override]
+    async def update(self, examples: Any, *more: Any) -> None:
         await wait(sum(PROMPT_TOKENS + len(e.token_ids) for e in examples) / TRAINED_TOKENS_PER_S)
         await super().update(examples, *more)
 

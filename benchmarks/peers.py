@@ -89,7 +89,7 @@ class Peers:
             ids = tokenizer.apply_chat_template(prompts, add_generation_prompt=True, padding=True, return_tensors="pt")
             drawn = model.generate(**ids.to(model.device), **sampling, max_new_tokens=generation.max_new_tokens)
             texts += tokenizer.batch_decode(drawn[:, ids["input_ids"].shape[1] :], skip_special_tokens=True)
-        columns = {name: [row[name] for row in rows] for name in rows[0]}
+        columns: dict[str, Any] = {name: [row[name] for row in rows] for name in rows[0]}
         rewards = reward(prompts=columns.pop("prompt"), completions=texts, **columns)
         kept = {
             (row["id"], text): {"prompt": row["prompt"], "completion": [{"role": "assistant", "content": text}]}

@@ -346,16 +346,16 @@ class CycleUpdates:
             return
         self._write_final()
         record_update(run, cycle)
-        entry = run.folder.cycle(cycle)
-        figures = (entry["optimizer_steps"], entry["loss_before"], entry["loss_after"])
+        whole = run.folder.cycle(cycle)
+        figures = (whole["optimizer_steps"], whole["loss_before"], whole["loss_after"])
         log.info("cycle %d: trained on %d samples, %d steps, loss %.4f → %.4f", cycle, kept, *figures)
-        for notice in () if run.prompts_per_update else entry["notices"]:
+        for notice in () if run.prompts_per_update else whole["notices"]:
             log.info("cycle %d: %s", cycle, notice)
         if self._scores is None:
             async with run.learners_turn():
                 self._scores = await score_trained(run, cycle)
         await swap_adapter(run, cycle, self._scores)
-        entry["seconds"]["swap"] += swaps
+        whole["seconds"]["swap"] += swaps
 
     def _write_final(self) -> None:
         """The last adapter as the cycle's own, with a report on all updates."""

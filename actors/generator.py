@@ -15,7 +15,7 @@ import ray
 
 from haloforge.actors import ray_internals
 from haloforge.actors.bundling import RequestBundler, draw_together
-from haloforge.actors.calls import await_result, describe_gpus, describe_process, format_call_name
+from haloforge.actors.calls import WATCHING_GROUP, await_result, describe_gpus, describe_process, format_call_name
 from haloforge.actors.cluster import check_code
 from haloforge.actors.folders import FilePiece, IncomingFolder, list_files, push_files
 from haloforge.engine.engine import VllmEngine
@@ -50,12 +50,15 @@ class GeneratorActor:
         self._drawn = self._tokens = self._running = 0
         self._clock = BusyClock()
         self._doing = "start engine"
+        self._loop: asyncio.AbstractEventLoop | None = None
+        """The engine's, once it has started."""
 
     def __repr__(self) -> str:
         return self.name
 
     async def start(self) -> dict[str, Any]:
         await self._engine.start()
+        self._loop = asyncio.get_running_loop()
         self._doing = "idle"
         return describe_process()
 
@@ -140,12 +143,18 @@ class GeneratorActor:
         await self._engine.wake()
         self._doing = "idle"
 
+    @ray.method(concurrency_group=WATCHING_GROUP)
     async def status(self) -> dict[str, Any]:
-        """The generator's current work and rates. Rates count only the time in which requests ran."""
-        seconds = self._clock.seconds
+        """The generator's current work and rates. Rates count only the time in which requests ran.
+
+        It has a thread of its own, because Ray holds up all other calls until the driver has taken a call's samples.
+        """
+        seconds, healthy = self._clock.seconds, False
+        if self._loop is not None:
+            healthy = await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self._engine.healthy(), self._loop))
         return {
             "doing": self._doing,
-            "healthy": await self._engine.healthy(),
+            "healthy": healthy,
             "running": self._running,
             "drawn": self._drawn,
             "tokens": self._tokens,
@@ -190,7 +199,8 @@ class RaySampler:
             "max_concurrency": 10_000,  # a call for each prompt in flight; the driver bounds them
             "runtime_env": {"env_vars": {"OMP_NUM_THREADS": str(threads), **KEPT_MEMORY, **env, name: "1"}},
         }
-        self._actor = ray.remote(GeneratorActor).options(**options).remote(settings, name, self.name)
+        watched = ray.remote(concurrency_groups={WATCHING_GROUP: 1})(GeneratorActor)
+        self._actor = watched.options(**options).remote(settings, name, self.name)
         self._bundler = RequestBundler(self._actor.sample, self.name)
         self._cycle = 0
 

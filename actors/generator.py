@@ -6,7 +6,7 @@ import asyncio
 import os
 import shutil
 import tempfile
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,8 +14,8 @@ from typing import Any
 import ray
 
 from haloforge.actors import ray_internals
-from haloforge.actors.bundling import RequestBundler, draw_together
-from haloforge.actors.calls import WATCHING_GROUP, await_result, describe_gpus, describe_process, format_call_name
+from haloforge.actors.bundling import BundledSampling, RequestBundler
+from haloforge.actors.calls import await_result, describe_gpus, describe_process, format_call_name
 from haloforge.actors.cluster import check_code
 from haloforge.actors.folders import FilePiece, IncomingFolder, list_files, push_files
 from haloforge.engine.engine import VllmEngine
@@ -29,10 +29,11 @@ from haloforge.run.rollout.metrics import BusyClock
 from haloforge.trainer.learner import OPTIMIZER_FILE
 
 
-class GeneratorActor:
+class GeneratorActor(BundledSampling):
     """Owns an engine and the adapters it serves, in memory where there is room; knows no rewards."""
 
     def __init__(self, settings: EngineSettings, leash_name: str, name: str) -> None:
+        super().__init__(self._draw)
         self.name = name
         self._folders = [
             Path(tempfile.mkdtemp(prefix="haloforge-adapters-", dir=dir)) for dir in list_adapter_folders()
@@ -50,22 +51,14 @@ class GeneratorActor:
         self._drawn = self._tokens = self._running = 0
         self._clock = BusyClock()
         self._doing = "start engine"
-        self._loop: asyncio.AbstractEventLoop | None = None
-        """The engine's, once it has started."""
 
     def __repr__(self) -> str:
         return self.name
 
     async def start(self) -> dict[str, Any]:
         await self._engine.start()
-        self._loop = asyncio.get_running_loop()
         self._doing = "idle"
         return describe_process()
-
-    async def sample(self, requests: Sequence[SampleRequest]) -> AsyncIterator[list[Sample]]:
-        """Samples as they are finished; those that are finished together travel together."""
-        async for samples in draw_together(self._draw, requests):
-            yield samples
 
     async def _draw(self, request: SampleRequest) -> Sample:
         self._running += 1
@@ -143,18 +136,12 @@ class GeneratorActor:
         await self._engine.wake()
         self._doing = "idle"
 
-    @ray.method(concurrency_group=WATCHING_GROUP)
     async def status(self) -> dict[str, Any]:
-        """The generator's current work and rates. Rates count only the time in which requests ran.
-
-        It has a thread of its own, because Ray holds up all other calls until the driver has taken a call's samples.
-        """
-        seconds, healthy = self._clock.seconds, False
-        if self._loop is not None:
-            healthy = await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self._engine.healthy(), self._loop))
+        """The generator's current work and rates. Rates count only the time in which requests ran."""
+        seconds = self._clock.seconds
         return {
             "doing": self._doing,
-            "healthy": healthy,
+            "healthy": await self._engine.healthy(),
             "running": self._running,
             "drawn": self._drawn,
             "tokens": self._tokens,
@@ -199,9 +186,8 @@ class RaySampler:
             "max_concurrency": 10_000,  # a call for each prompt in flight; the driver bounds them
             "runtime_env": {"env_vars": {"OMP_NUM_THREADS": str(threads), **KEPT_MEMORY, **env, name: "1"}},
         }
-        watched = ray.remote(concurrency_groups={WATCHING_GROUP: 1})(GeneratorActor)
-        self._actor = watched.options(**options).remote(settings, name, self.name)
-        self._bundler = RequestBundler(self._actor.sample, self.name)
+        self._actor = ray.remote(GeneratorActor).options(**options).remote(settings, name, self.name)
+        self._bundler = RequestBundler(self._actor, self.name)
         self._cycle = 0
 
     async def start(self) -> dict[str, Any]:

@@ -9,7 +9,6 @@ import argparse
 import asyncio
 import tempfile
 import time
-from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +16,7 @@ import psutil
 import ray
 
 from benchmarks.machine import machine
-from haloforge.actors.bundling import RequestBundler, draw_together
+from haloforge.actors.bundling import BundledSampling, RequestBundler
 from haloforge.actors.cluster import Cluster, connect
 from haloforge.actors.pool import VerifierPool
 from haloforge.config import RaftConfig
@@ -29,24 +28,19 @@ from tests.support.fakes import FakeLearner, FakeSampler, prompt
 SAMPLES_PER_PROMPT = 8
 
 
-class FreeEngine:
-    async def sample(self, request: SampleRequest) -> Sample:
-        text = f"{'bad' if request.index else 'good'} {request.id}"
-        return Sample(request.id, request.prompt.id, request.cycle, request.index, text, (1, 2), (3, 4), "stop")
-
-    async def sample_all(self, requests: Sequence[SampleRequest]) -> AsyncIterator[list[Sample]]:
-        async for samples in draw_together(self.sample, requests):
-            yield samples
+async def draw(request: SampleRequest) -> Sample:
+    text = f"{'bad' if request.index else 'good'} {request.id}"
+    return Sample(request.id, request.prompt.id, request.cycle, request.index, text, (1, 2), (3, 4), "stop")
 
 
 async def simulate(cluster: Cluster, path: Path, cycles: int, samples: int, in_actor: bool) -> None:
     pool = VerifierPool([cluster.here] * 2, f"{Path(__file__).with_name('free_verdicts.py')}:FreeVerdicts", {})
     await pool.start()
     sampler: Any = FakeSampler()
-    sampler.sample = FreeEngine().sample
+    sampler.sample = draw
     if in_actor:
-        engine: Any = ray.remote(FreeEngine).options(num_cpus=0).remote()
-        sampler.sample = RequestBundler(engine.sample_all, "engine").sample
+        engine: Any = ray.remote(BundledSampling).options(num_cpus=0).remote(draw)
+        sampler.sample = RequestBundler(engine, "engine").sample
     raft = {"num_cycles": cycles, "samples_per_prompt": SAMPLES_PER_PROMPT, "prompts_per_update": "all"}
     config = RaftConfig.model_validate({"raft": raft, "generation": {"batch_size": 64}})
     prompts = {str(n): prompt(str(n)) for n in range(samples // SAMPLES_PER_PROMPT)}

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from haloforge.actors.bundling import RequestBundler, draw_together
+from haloforge.actors.bundling import BundledSampling, RequestBundler
 from haloforge.judge.errors import BadInput
 from haloforge.judge.records import SampleRequest
 from tests.support.fake_runs import make_run, play
@@ -17,12 +17,16 @@ from tests.support.fakes import FakeSampler, prompt
 def bundle(draw, calls):
     """A bundler whose actor is `draw`, in this process."""
 
-    async def remote(requests):
-        calls.append([request.id for request in requests])
-        async for samples in draw_together(draw, requests):
-            yield asyncio.sleep(0, samples)
+    actor = BundledSampling(draw)
 
-    return RequestBundler(SimpleNamespace(options=lambda **_: SimpleNamespace(remote=remote)), "generator-0")
+    def sample(requests):
+        calls.append([request.id for request in requests])
+        return actor.sample(requests)
+
+    def method(remote):
+        return SimpleNamespace(options=lambda **_: SimpleNamespace(remote=remote))
+
+    return RequestBundler(SimpleNamespace(sample=method(sample), collect=method(actor.collect)), "generator-0")
 
 
 def test_a_run_makes_no_more_than_one_call_for_each_prompt(tmp_path):

@@ -178,6 +178,7 @@ def test_a_disk_that_fills_or_turns_read_only_ends_the_run_with_one_message_and_
 
 
 @pytest.mark.long
+@pytest.mark.xdist_group("actors die")
 def test_a_run_with_a_sharded_base_proves_its_swaps_and_heals_a_killed_rank(small_base):
     run, sharded = small_base / "sharded", ("--set=training.ranks=2", "--set=training.shard=true")
     process = command(small_base, *OPTIONS, *sharded, "--cycles=2", "--output", run.name)

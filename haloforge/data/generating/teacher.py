@@ -64,11 +64,10 @@ class Teacher:
         waiting = [task for task in tasks if task.id not in done and len(failures.get(task.id, ())) < TRIES]
         if not waiting:
             return
-        stage = Stage("answer", unit="answers", total=len(tasks), done=len(tasks) - len(waiting))
-        stage.cached, stage.solved = stage.done, len(done.intersection(task.id for task in tasks))
+        earlier, solved = len(tasks) - len(waiting), len(done.intersection(task.id for task in tasks))
         listeners, pending = ListenerGroup(*make_terminal_listeners(quiet)), iter(waiting)
 
-        async def work() -> None:
+        async def work(stage: Stage) -> None:
             for task in pending:
                 if self._spent.is_used_up:
                     return
@@ -79,10 +78,11 @@ class Teacher:
         self._rows.path.parent.mkdir(parents=True, exist_ok=True)
         with closing(self._rows), closing(self._rejected), closing_progress(listeners), cancel_on_sigterm():
             async with self._backend, ticking(listeners):
+                stage = Stage("answer", unit="answers", total=len(tasks), done=earlier, cached=earlier, solved=solved)
                 with listeners.during(stage):
                     async with asyncio.TaskGroup() as workers:
                         for _ in range(at_once):
-                            workers.create_task(work())
+                            workers.create_task(work(stage))
 
     def _read_earlier(self) -> tuple[set[str], dict[str, list[str]]]:
         """The tasks that have a row, and what went wrong with each earlier answer."""

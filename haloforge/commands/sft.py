@@ -8,6 +8,7 @@ import typer
 
 from haloforge import config as schema
 from haloforge.config import SftConfig
+from haloforge.config.deadline import parse_deadline
 from haloforge.jobs import sft
 from haloforge.progress.terminal import exit_on_error
 from haloforge.run.folders import output as output_folder
@@ -27,6 +28,7 @@ def train(
     output: Annotated[str | None, typer.Option(help="output folder (models/sft)")] = None,
     epochs: Annotated[int | None, typer.Option(help="passes over the data (3)")] = None,
     resume: Annotated[str | None, typer.Option(help="checkpoint to continue from (the newest complete one)")] = None,
+    hours: Annotated[float | None, typer.Option(help="end after so many hours, with the model as it then is")] = None,
     set_: Annotated[list[str] | None, typer.Option("--set", help="set any key: training.learning_rate=2e-4")] = None,
     fresh: Annotated[bool, typer.Option("--fresh", help="move the old output folder aside and start again")] = False,
     dry_run: Annotated[
@@ -49,4 +51,4 @@ def train(
         if checkpoint is not None:
             settings.setdefault("training.output_dir", str(checkpoint.parent))
         resolved = output_folder.resolve_config(SftConfig, config, settings, lambda c: c.training.output_dir, fresh)
-        sft.run_command(resolved, checkpoint, fresh, dry_run, quiet)
+        sft.run_command(resolved, checkpoint, fresh, dry_run, quiet, parse_deadline(None, hours))

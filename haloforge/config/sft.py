@@ -55,6 +55,9 @@ class SftTrainingBlock(OptimizerBlock):
     bf16: bool | Literal["auto"] = "auto"
     """BF16 base and compute; false: float32. auto: BF16 where the device computes in it. The choice is recorded in the
     output folder."""
+    quantize: Literal["q4_0"] | None = None
+    """Quantisation-aware training, for method lora: base and adapter compute merged and rounded as this GGUF format
+    rounds them, also for eval_loss. `haloforge export --format gguf` then writes it. lora.dropout has no effect."""
 
 
 class SftEarlyStoppingBlock(Block):
@@ -95,6 +98,13 @@ class SftConfig(RootBlock):
     @model_validator(mode="after")
     def _ranks_train_adapters(self) -> SftConfig:
         check_ranks(self.training, self.method)
+        return self
+
+    @model_validator(mode="after")
+    def _only_plain_lora_is_rounded(self) -> SftConfig:
+        if self.training.quantize and (self.method != "lora" or self.training.shard):
+            other = "training.shard" if self.training.shard else f"method {self.method}"
+            raise ValueError(f"training.quantize needs method lora, and does not go with {other}: leave one out")
         return self
 
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from haloforge import config as schema
 from haloforge.config import ResolvedConfig, SftConfig
+from haloforge.config.deadline import Deadline
 from haloforge.hardware import devices, formats
 from haloforge.hardware.formats import Device
 from haloforge.hardware.packages import require_packages
@@ -146,12 +147,19 @@ def render_first_question(model_dir: str, rows: Sequence[SftRow], config: SftCon
     tokenizer = load_tokenizer(model_dir, config.model.trust_remote_code, config.model.template)
     warn_of_unused_variables(tokenizer, config.model.chat_template_kwargs)
     for row in kinds.values():  # the first row comes last
-        tokens, _ = render_example(tokenizer, row.prompt or "", row.completion, config.system_prompt, row.before)
+        tokens, _ = render_example(
+            tokenizer, row.prompt or "", row.completion, config.system_prompt, row.before, row.form
+        )
     return RenderedPrompt(str(tokenizer.decode(tokens, clean_up_tokenization_spaces=False)), len(tokens))
 
 
 def run_command(
-    resolved: ResolvedConfig[SftConfig], checkpoint: Path | None, fresh: bool, dry_run: bool, quiet: bool = False
+    resolved: ResolvedConfig[SftConfig],
+    checkpoint: Path | None,
+    fresh: bool,
+    dry_run: bool,
+    quiet: bool = False,
+    deadline: Deadline | None = None,
 ) -> None:
     """Run the whole command. Returns if it succeeds; every failure is raised."""
     from haloforge.run.folders.sft import LOG_FILE, SftFolder
@@ -183,7 +191,7 @@ def run_command(
             if folder.complete:
                 log.info("%s is complete: nothing is left to train (--fresh starts again)", folder.path)
             else:
-                asyncio.run(drive(config, prepared, folder, checkpoint, quiet))
+                asyncio.run(drive(config, prepared, folder, checkpoint, quiet, deadline))
     finally:
         folder.close()
     show_end(folder)
@@ -202,7 +210,12 @@ def require_memory_here(config: SftConfig, model_dir: str) -> None:
 
 
 async def drive(
-    config: SftConfig, prepared: PreparedSft, folder: SftFolder, checkpoint: Path | None, quiet: bool = False
+    config: SftConfig,
+    prepared: PreparedSft,
+    folder: SftFolder,
+    checkpoint: Path | None,
+    quiet: bool = False,
+    deadline: Deadline | None = None,
 ) -> None:
     """Start Ray, train in an actor, and write its log rows and checkpoints as they arrive. A signal ends it cleanly."""
     from haloforge.actors.cluster import detect_node_device, get_node_gpus
@@ -249,7 +262,7 @@ async def drive(
             report = await train_in_actor(
                 cluster,
                 place,
-                build_sft_job(config, start, prepared.rows, place.threads),
+                build_sft_job(config, start, prepared.rows, place.threads, deadline.seconds_left if deadline else None),
                 folder.final_model,
                 on_log,
                 resume=taken_up.checkpoint if taken_up else None,

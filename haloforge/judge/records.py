@@ -156,6 +156,9 @@ class Place:
     """The answer's first words. They end in an open block of code, where the model's own words are wanted."""
 
 
+GAP_KIND, GAP_MARK = "gap", "MISSING"
+"""The category of a project's tasks in which some code is left out, and the comment that stands there."""
+
 TESTS_KINDS = (
     "stdio", "compile_only", "python", "append_main", "append_cfg_test", "go_test", "append_go_test", "files",
     "answers", "project",
@@ -252,7 +255,8 @@ class Prompt:
         """How a model is asked it. The answer to a task from a project is one block of code, and nothing else."""
         if not self.place:
             return Form()
-        return Form(opening=self.place.prefill or f"```{self.language}\n", stop=("\n```\n",))
+        opening = self.place.prefill or f"```{self.language}\n"
+        return Form(opening=opening, stop=("\n```\n",), fills_gap=self.metadata.get("category") == GAP_KIND)
 
     @property
     def helped(self) -> Prompt:
@@ -301,6 +305,8 @@ class Form:
     """Texts that end the answer."""
     keeps_stop: bool = False
     """Such a text belongs to the answer."""
+    fills_gap: bool = False
+    """The text has code with a line GAP_MARK. A base model that can fill in the middle gets just that code."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,12 +24,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache, partial
 from itertools import takewhile
 from pathlib import Path
+from textwrap import indent
 from typing import TYPE_CHECKING, Any
 
 from haloforge.judge.errors import BadInput
 from haloforge.judge.records import Form, Prompt, Turn
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.model.checkpoint import read_json_object
+from haloforge.model.infill import find_gap, find_infill_format, list_infill_ends
 
 if TYPE_CHECKING:
     from transformers import PreTrainedTokenizerBase
@@ -157,6 +159,8 @@ def render_prompt(
     Raises:
         BadInput: the chat template does not take such a conversation.
     """
+    if form is not None and form.fills_gap and (infill := find_infill_format(tokenizer)) and (gap := find_gap(text)):
+        return _encode_opening(tokenizer, infill.join(gap.before, gap.after))
     if form is not None and form.continues:
         return _encode_opening(tokenizer, text + form.opening)
     if form is not None and form.opening:
@@ -248,13 +252,23 @@ def render_example(
     answer: str,
     system_prompt: str | None = None,
     before: Sequence[Turn] = (),
+    form: Form | None = None,
 ) -> tuple[list[int], list[int]]:
     """Token ids of a prompt, as it is sampled from, and of its answer, as SFT learns it.
+
+    Args: form: how the model will be asked. The answer begins with its opening.
 
     Raises:
         BadInput: the chat template does not take such a conversation, or has no room for the answer's thought.
     """
     prompt = render_prompt(tokenizer, text, system_prompt, before)
+    if form is not None and form.opening:
+        opened, rest = render_prompt(tokenizer, text, system_prompt, before, form), answer.removeprefix(form.opening)
+        if form.fills_gap and find_infill_format(tokenizer) and (gap := find_gap(text)):
+            middle = rest.removesuffix("\n```")
+            middle = middle if middle.startswith(gap.margin) else indent(middle, gap.margin)
+            return opened, [*_encode(tokenizer, middle), int(tokenizer.eos_token_id)]
+        return prompt, opened[len(prompt) :] + render_completion(tokenizer, rest)  # no token spans the opening's end
     if not tokenizer.chat_template:
         return prompt, render_completion(tokenizer, answer)
     turns = build_conversation(text, system_prompt, before)
@@ -315,8 +329,9 @@ def _find_ending(tokenizer: PreTrainedTokenizerBase) -> tuple[str, list[int]]:
 
 
 def find_stop_token_ids(tokenizer: PreTrainedTokenizerBase, model_dir: str | Path | None = None) -> list[int]:
-    """Ids that end an answer, sorted: EOS, the template's end-of-turn token, those of generation_config.json."""
-    ids = {int(tokenizer.eos_token_id), find_end_token_id(tokenizer)}
+    """Ids that end an answer, sorted: EOS, the template's end-of-turn token, those of generation_config.json, and
+    those that end a filled-in middle."""
+    ids = {int(tokenizer.eos_token_id), find_end_token_id(tokenizer), *list_infill_ends(tokenizer)}
     file = Path(model_dir) / "generation_config.json" if model_dir is not None else None
     if file is not None and file.is_file():
         try:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -39,6 +40,12 @@ class TrainingCourse:
     """The checkpoint with the lowest eval_loss, once there is one."""
     on_checkpoint: Callable[[Path], None] | None = None
     """Gets each checkpoint when it is whole."""
+    ends_at: float | None = None
+    """By `time.monotonic`."""
+
+    @property
+    def is_out_of_time(self) -> bool:
+        return self.ends_at is not None and time.monotonic() >= self.ends_at
 
 
 def get_checkpoint_path(folder: Path, step: int) -> Path:

@@ -26,7 +26,7 @@ from haloforge.trainer.batches import Collator
 from haloforge.trainer.checkpoints import TrainingCourse, get_checkpoint_path, parse_step, write_progress
 from haloforge.trainer.measuring import is_due
 from haloforge.trainer.memory import PassRunner
-from haloforge.trainer.ranks import count_ranks, get_rank, wait_for_ranks
+from haloforge.trainer.ranks import count_ranks, gather_from_ranks, get_rank, wait_for_ranks
 from haloforge.trainer.trl_internals import CarriedOptimizer, LeanTrainer, restore_model_after
 
 if TYPE_CHECKING:
@@ -65,8 +65,10 @@ class _CourseCallback(TrainerCallback):
             if self.evaluate is not None and step < self.steps.steps and is_due(step, None, self.steps):
                 self._row(state, eval_loss=self.evaluate())
             return
-        save = is_due(step, course.cadence.save_steps, self.steps)
-        if self.evaluate is not None and is_due(step, course.cadence.eval_steps, self.steps):
+        is_late = course.ends_at is not None and any(gather_from_ranks(course.is_out_of_time))
+        control.should_training_stop |= is_late
+        save = is_late or is_due(step, course.cadence.save_steps, self.steps)
+        if self.evaluate is not None and (is_late or is_due(step, course.cadence.eval_steps, self.steps)):
             loss = self.evaluate()
             self._row(state, eval_loss=loss)
             save |= course.measurements.add(step, loss)
@@ -187,9 +189,10 @@ def fit(
             f"batch_size {steps.batch_size} → {size}, gradient_accumulation_steps {steps.accumulation} → {more}: the "
             "memory was too small, and the optimizer steps are the same"
         )
-    assert taken == steps.steps or (course and course.measurements.exhausted(course.cadence)), (
-        f"{taken} of {steps.steps}"
-    )
+    if taken < steps.steps:
+        assert course is not None, f"{taken} of {steps.steps}"
+        if notices is not None and not course.measurements.exhausted(course.cadence):
+            notices.append(f"the time was up after {taken} of {steps.steps} optimizer steps")
     return taken
 
 

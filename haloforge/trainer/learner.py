@@ -70,6 +70,8 @@ class LearnerSettings:
     """The ranks, which have joined already, hold a share of the base each. They then do everything together."""
     sparse: Sparsity = field(default_factory=Sparsity)
     """Method sparse: which weights may move."""
+    rounds_to_q4_0: bool = False
+    """Method lora: quantisation-aware training."""
     merged: bool = False
     """The engine that is compared with gets full models: an adapter is merged into the base there."""
     dtype: Literal["bfloat16", "float32"] = "bfloat16"
@@ -169,6 +171,7 @@ class Learner:
         import torch
         from peft import LoraConfig, PeftModel, get_peft_model
 
+        from haloforge.trainer.rounding import compute_in_q4_0
         from haloforge.trainer.sharding import hide_shards, load_adapter_on_shards
 
         assert self.settings.has_adapter, f"method {self.settings.method} has no adapter"
@@ -203,6 +206,8 @@ class Learner:
                 raise BadInput(f"adapter {folder} does not fit base {s.model_dir}: {e}") from e
         if s.method != "qlora":  # it is there already, and 4-bit weights do not like to move
             self._model.to(self.device)
+        if s.rounds_to_q4_0:
+            compute_in_q4_0(self._model)
         self._previous = None
 
     def restore(self, current: str | Path | None, previous: str | Path | None) -> None:

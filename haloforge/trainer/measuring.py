@@ -20,6 +20,8 @@ class Cadence:
     """Measurements without progress after which the training ends; None: it goes to its last step."""
     min_delta: float = 0.0
     """Progress is an eval_loss lower by at least this than at the last progress, in nats."""
+    seconds: float | None = None
+    """The training ends with the step in which so much time has passed."""
 
 
 def is_due(step: int, every: int | None, steps: StepPlan) -> bool:

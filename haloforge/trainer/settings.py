@@ -19,7 +19,7 @@ from haloforge.trainer.plan import UpdatePlan
 from haloforge.trainer.sft import SftJob
 
 MEASURED_TOKENS = 3000
-"""Of a cycle's kept samples, for its `loss_before` and `loss_after`. All would cost two thirds of a training."""
+"""Of the examples of a training, for `loss_before` and `loss_after`. All would cost two thirds of an epoch."""
 
 
 def build_learner_settings(
@@ -74,14 +74,17 @@ def build_raft_update(config: RaftConfig) -> UpdatePlan:
     )
 
 
-def build_sft_job(config: SftConfig, start: StartPoint, rows: Sequence[SftRow], threads: int | None) -> SftJob:
-    """A whole SFT."""
+def build_sft_job(
+    config: SftConfig, start: StartPoint, rows: Sequence[SftRow], threads: int | None, seconds: float | None = None
+) -> SftJob:
+    """A whole SFT. Args: seconds: after which it ends."""
     training, stopping = config.training, config.early_stopping
     return SftJob(
         settings=LearnerSettings(
             model_dir=start.base_dir,
             **_method(config),
             dtype=_dtype(training.bf16),
+            rounds_to_q4_0=training.quantize == "q4_0",
             attn_implementation=config.model.attn_implementation,
             gradient_checkpointing=training.gradient_checkpointing,
             trust_remote_code=config.model.trust_remote_code,
@@ -100,6 +103,7 @@ def build_sft_job(config: SftConfig, start: StartPoint, rows: Sequence[SftRow], 
             save_steps=training.save_steps,
             patience=stopping.patience if stopping.enabled else None,
             min_delta=stopping.min_delta,
+            seconds=seconds,
         ),
     )
 
@@ -115,6 +119,7 @@ def build_sft_update(config: SftConfig) -> UpdatePlan:
         scheduler="cosine",
         min_steps=0,
         logging_steps=training.logging_steps,
+        measured_tokens=MEASURED_TOKENS,
         seed=config.seed,
         **_optimizer(training),
     )

@@ -7,6 +7,7 @@ Nothing is truncated: a row longer than `max_tokens` is left out and counted.
 from __future__ import annotations
 
 import hashlib
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from math import floor
@@ -91,6 +92,7 @@ def run_sft(
     """
     from haloforge.trainer.ranks import get_rank
 
+    began = time.monotonic()
     learner = Learner(job.settings)
     if job.adapter_dir:
         learner.start_adapter(job.adapter_dir)
@@ -115,6 +117,7 @@ def run_sft(
             resume=checkpoint,
             best=Path(best) if best else checkpoint,
             on_checkpoint=on_checkpoint,
+            ends_at=None if job.cadence.seconds is None else began + job.cadence.seconds,
         )
         if on_start is not None:
             on_start(course)
@@ -172,6 +175,8 @@ def make_examples(
             # The first token has nothing in front of it to be predicted from.
             prompt, completion = whole[:1], whole[1:]
         else:
-            prompt, completion = render_example(tokenizer, row.prompt, row.completion, system_prompt, row.before)
+            prompt, completion = render_example(
+                tokenizer, row.prompt, row.completion, system_prompt, row.before, row.form
+            )
         if completion and (limit is None or len(prompt) + len(completion) <= limit):
             yield TrainingExample(str(i), tuple(prompt), tuple(completion))

@@ -516,6 +516,14 @@ def test_checkpoints_change_nothing_of_what_is_trained(base, tmp_path):
     assert the_bytes(tmp_path / "a/final_model") == the_bytes(tmp_path / "b/final_model")
 
 
+def test_a_training_whose_time_is_up_ends_with_a_measured_and_saved_model(base, tmp_path):
+    job = SftJob(settings(base), sft_rows(40), replace(PLAN, epochs=2, min_steps=0), 0.3, cadence=Cadence(seconds=0))
+    report = run_sft(job, tmp_path)
+    assert (report.update.optimizer_steps, report.best_step) == (1, 1)
+    assert "the time was up after 1 of" in report.update.notices[-1]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["checkpoint-1", "final_model"]
+
+
 def test_a_checkpoint_of_another_shape_is_bad_input(base, tmp_path):
     job = SftJob(settings(base, method="full"), sft_rows(12), replace(PLAN, min_steps=0), cadence=Cadence())
     from safetensors.torch import load_file, save_file

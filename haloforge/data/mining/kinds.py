@@ -11,6 +11,7 @@ from tree_sitter import Node
 from haloforge.data.mining import wrong
 from haloforge.data.mining.syntax import Function, SourceFile, Spot
 from haloforge.data.mining.wrong import Wrong
+from haloforge.judge.records import GAP_KIND, GAP_MARK
 
 MAX_FUNCTION_LINES = 60
 """Of a body that is asked for as a whole."""
@@ -44,10 +45,10 @@ KINDS = (
         lambda spot, function: spot is None and function.body[1] - function.body[0] < MAX_FUNCTION_LINES,
     ),
     Kind(
-        "gap",
+        GAP_KIND,
         "In the function `{function}` in `{path}` of the {language} project {project}, some code is missing. Write "
-        "only the code that belongs in place of the comment MISSING.",
-        "MISSING",
+        f"only the code that belongs in place of the comment {GAP_MARK}.",
+        GAP_MARK,
         "The {unit} after `{before}` should be:\n\n{fence}\n",
         lambda spot, function: spot is not None and not spot.is_condition and spot.lines != function.body,
     ),

@@ -9,12 +9,12 @@ import logging
 import re
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 from haloforge.judge.errors import BadInput
-from haloforge.judge.records import Turn
+from haloforge.judge.records import GAP_KIND, Form, Turn
 from haloforge.judge.tasks.fields import read_first_field, read_text_field
 from haloforge.judge.tasks.files import Row, parse_structure, read_rows, shorten
 from haloforge.judge.tasks.messages import (
@@ -36,6 +36,7 @@ from haloforge.judge.tasks.prompts import (
 from haloforge.judge.tasks.quality import list_marks
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
 from haloforge.judge.tasks.templates import remove_end_mark, unwrap_prompt
+from haloforge.judge.verifiers.projects.placing import write_reference_answer
 
 _log = logging.getLogger(__name__)
 
@@ -78,6 +79,8 @@ class SftRow:
     completion: str
     before: tuple[Turn, ...] = ()
     """The conversation before `prompt`, with a system text of the row's own."""
+    form: Form = field(default_factory=Form)
+    """How the trained model will be asked. `completion` begins with its opening."""
 
     @property
     def family(self) -> str:
@@ -160,6 +163,10 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
         return
     if not any(name in row for name in _MEANT):  # Question, Response
         row = {key.lower(): value for key, value in row.items()} if any(key.lower() in _PAIRS for key in row) else row
+    if row.get("tests_kind") == "project" and row.get("reference"):
+        task = parse_task(row)
+        yield SftRow(task.text, write_reference_answer(task), task.before, task.form)
+        return
     row = _read_task(row) if _is_task(row) else row
     used, said = _conversation(row)
     thought = next((name for name in THOUGHT_FIELDS if str(row.get(name)).lower() not in _SWITCHES), None)
@@ -173,7 +180,15 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
     elif used == ["text"]:
         yield SftRow(None, said[0].text)
     else:
-        yield from _list_answers(said, " and ".join(used), train_on, left_out)
+        yield from (_add_prefill(one, row) for one in _list_answers(said, " and ".join(used), train_on, left_out))
+
+
+def _add_prefill(answer: SftRow, row: Row) -> SftRow:
+    """As `haloforge data answer` writes it for the tasks of a project."""
+    prefill = row.get("prefill")
+    if not isinstance(prefill, str) or not prefill or not answer.completion.startswith(prefill):
+        return answer
+    return replace(answer, form=Form(opening=prefill, fills_gap=row.get("category") == GAP_KIND))
 
 
 def _list_thought_fields(row: Row) -> set[str]:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from haloforge.judge.answers.extract import extract_code, find_fenced_blocks, remove_thoughts
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals, parse_python
 from haloforge.judge.languages import LANGUAGES, MINED, list_family
-from haloforge.judge.records import Answer, Place
+from haloforge.judge.records import Answer, Place, Prompt
 from haloforge.judge.verifiers.projects.suites.base import Edit
 
 _BINDS = re.compile(
@@ -77,6 +77,16 @@ def replace_lines(source: str, place: Place, start: int, end: int, new: str) -> 
     text = "\n".join([*lines[: start - 1], new, *lines[end:]])
     last = place.body[1] + new.count("\n") - (end - start)
     return Edit(place.path, text, place.function, range(place.first, last + 1))
+
+
+def write_reference_answer(task: Prompt) -> str:
+    """The project's own code as a model should give it: the prefill, the rest, and the end of the block."""
+    place = task.place
+    assert place is not None
+    rows = _shift((task.reference or "").rstrip(), "", task.language or "python").split("\n")
+    if not task.form.opening.endswith("\n"):  # it has the function's head
+        rows = ["", *rows[place.body[0] - place.first :]]
+    return task.form.opening + "\n".join([*rows, "```"])
 
 
 def _find_code(answer: Answer, place: Place, language: str) -> str:

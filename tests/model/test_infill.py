@@ -1,0 +1,59 @@
+"""Fill-in-the-middle: which models get a gap in their own format, and what they learn of it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from haloforge.judge.records import Place, Prompt
+from haloforge.judge.tasks.prompts import format_prompt_row
+from haloforge.judge.tasks.sft_rows import parse_sft_row
+from haloforge.model.infill import INFILL_FORMATS, find_infill_format
+from haloforge.model.rendering import find_stop_token_ids, render_example, render_prompt
+from tests.support.tiny_models import build_tokenizer
+
+GAP = Prompt(
+    "gap",
+    "```python\ndef f(n):\n    # MISSING\n    return m\n```\n\nA test:\n\n```python\nf(1)\n```\n\nFill in MISSING.",
+    "python",
+    tests_kind="project",
+    reference="        if n:\n            m = n\n",
+    place=Place("p", "a.py", "A.f", 2, (3, 5), (3, 4), "The code should be:\n\n```python\n"),
+    metadata={"category": "gap"},
+)
+
+
+def build(folder, marks=INFILL_FORMATS[0], chat=False, eos=None):
+    tokenizer = build_tokenizer(folder, chat=chat)
+    tokenizer.add_tokens([*marks, "<|file_sep|>"], special_tokens=True)
+    tokenizer.eos_token = eos or tokenizer.eos_token
+    return tokenizer
+
+
+@pytest.mark.parametrize("marks", INFILL_FORMATS, ids=["qwen", "starcoder", "deepseek"])
+def test_a_base_model_is_asked_and_trained_in_its_own_format(tmp_path, marks):
+    tokenizer = build(tmp_path, marks)
+    asked = render_prompt(tokenizer, GAP.text, "Be brief.", form=GAP.form)
+    assert tokenizer.decode(asked) == f"{marks.prefix}def f(n):\n{marks.suffix}\n    return m\n{marks.middle}"
+    assert render_prompt(tokenizer, GAP.text, form=replace(GAP.form, opening="")) == asked
+    (row,) = parse_sft_row(format_prompt_row(GAP))
+    prompt, answer = render_example(tokenizer, row.prompt, row.completion, form=row.form)
+    assert (prompt, tokenizer.decode(answer)) == (asked, "    if n:\n        m = n<|endoftext|>")
+    assert tokenizer.convert_tokens_to_ids("<|file_sep|>") in find_stop_token_ids(tokenizer)
+
+
+def test_a_base_model_with_a_chat_template_has_the_format_and_its_chat_model_has_not(tmp_path):
+    assert find_infill_format(build(tmp_path, chat=True))
+    assert not find_infill_format(build(tmp_path, chat=True, eos="<|im_end|>"))
+    assert not find_infill_format(build(tmp_path, INFILL_FORMATS[0][:2]))
+
+
+def test_other_tasks_and_models_learn_the_tokens_that_sampling_begins_with(tmp_path):
+    repair = replace(GAP, metadata={"category": "repair"})
+    for tokenizer, task in ((build(tmp_path), repair), (build(tmp_path, chat=True, eos="<|im_end|>"), GAP)):
+        asked = render_prompt(tokenizer, task.text, form=task.form)
+        (row,) = parse_sft_row(format_prompt_row(task))
+        prompt, answer = render_example(tokenizer, row.prompt, row.completion, form=row.form)
+        assert (prompt + answer)[: len(asked)] == asked
+        assert tokenizer.decode(answer[:-1]) == "The code should be:\n\n```python\nif n:\n    m = n\n```"

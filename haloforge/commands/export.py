@@ -12,10 +12,16 @@ from haloforge.progress.terminal import exit_on_error, show
 def export(
     model: Annotated[str, typer.Argument(help="run folder, model or adapter folder, or hub id")],
     format_: Annotated[str, typer.Option("--format", help="merged, gguf or onnx")] = "merged",
-    quantize: Annotated[str | None, typer.Option(help="gguf: q8_0, q6_k, q5_k_m or q4_k_m (f16)")] = None,
+    quantize: Annotated[
+        str | None,
+        typer.Option(help="gguf: q8_0, q6_k, q5_k_m, q4_k_m, q4_0, or the smallest that answers as well (f16)"),
+    ] = None,
+    baseline: Annotated[float, typer.Option(min=0, max=1, help="smallest: keep 90% of the gain over this rate")] = 0.0,
+    hours: Annotated[float | None, typer.Option(help="smallest: try no further one after so many hours")] = None,
     output: Annotated[str | None, typer.Option(help="folder to write (exports/NAME-FORMAT)")] = None,
-    dtype: Annotated[str | None, typer.Option(help="dtype of merged weights (the base's)")] = None,
+    dtype: Annotated[str | None, typer.Option(help="dtype of merged weights (the base's; gguf: float16)")] = None,
     prompts: Annotated[str | None, typer.Option(help="tasks to measure it with (the run's held-out ones)")] = None,
+    config: Annotated[str | None, typer.Option(help="how a model that is no run is asked, as for `raft train`")] = None,
     tasks: Annotated[int, typer.Option(min=1, help="measure with at most so many tasks")] = 100,
     check: Annotated[bool, typer.Option("--check/--no-check", help="measure what the format has lost")] = True,
     llama_cpp: Annotated[str | None, typer.Option(help="gguf: folder of llama.cpp's source (fetched)")] = None,
@@ -24,6 +30,8 @@ def export(
 ) -> None:
     """Write a trained model for other programs, let it answer tasks there, and say what was lost."""
     with exit_on_error(debug):
+        from haloforge.commands.benchmark import resolve_settings
+        from haloforge.config.deadline import parse_deadline
         from haloforge.export import job
         from haloforge.judge import paths
         from haloforge.model import hub
@@ -40,6 +48,9 @@ def export(
             tasks=tasks,
             check=check,
             llama_cpp=llama_cpp,
+            config=resolve_settings(config, None, {}),
+            baseline=baseline,
+            deadline=parse_deadline(None, hours),
         )
         show(f"written: {paths.format_path(written)}", lost)
         if upload:

@@ -63,7 +63,7 @@ def build_model_card(source: ExportSource) -> str:
         f"# {source.name}",
         "",
         f"{Path(str(base)).name}, improved with [haloforge](https://github.com/haloforge/haloforge): "
-        "trained on its own programs that passed their tests.",
+        f"trained on {'its own programs that passed their tests' if source.run else 'given answers'}.",
     ]
     if source.run:
         lines += ["", *format_cycle_table(source.run.statistics["cycles"])]

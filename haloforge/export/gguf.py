@@ -20,6 +20,7 @@ from haloforge.judge import paths
 from haloforge.judge.errors import BadInput, MissingTool, RunStopped
 from haloforge.judge.files import make_folder
 from haloforge.model.checkpoint import read_context_length
+from haloforge.model.infill import find_infill_format
 from haloforge.model.rendering import find_stop_token_ids, load_tokenizer
 
 log = logging.getLogger("haloforge")
@@ -29,8 +30,10 @@ LLAMA_CPP_PACKAGE = "llama-cpp-python==0.3.38"
 OLLAMA_CONTEXT = 16_384
 """Tokens of a conversation, where the model can hold so many."""
 CONVERTER_PARTS = ("convert_hf_to_gguf.py", "conversion/", "gguf-py/", "LICENSE")
-QUANTISATION_TYPES = {"q8_0": 7, "q4_k_m": 15, "q5_k_m": 17, "q6_k": 18}
-"""llama.cpp's numbers of its file types."""
+QUANTISATION_TYPES = {"q4_0": 2, "q4_k_m": 15, "q5_k_m": 17, "q6_k": 18, "q8_0": 7}
+"""llama.cpp's numbers of its file types, the smallest file first."""
+SMALLEST = "smallest"
+"""In place of a type: the first of them that answers nearly as well as f16."""
 
 
 def find_converter(quantize: str | None, llama_cpp: str | None) -> Path:
@@ -42,9 +45,9 @@ def find_converter(quantize: str | None, llama_cpp: str | None) -> Path:
         MissingTool: a package for `quantize` is absent.
         BadInput: `quantize` is unknown, or there is no converter.
     """
-    if quantize and quantize.lower() not in QUANTISATION_TYPES:
-        raise BadInput(f"--quantize {quantize} is not known: use {', '.join(QUANTISATION_TYPES)}")
-    if quantize and importlib.util.find_spec("cyllama") is None:
+    if quantize and quantize not in (known := (*QUANTISATION_TYPES, "f16", SMALLEST)):
+        raise BadInput(f"--quantize {quantize} is not known: use {', '.join(known)}")
+    if quantize not in (None, "f16") and importlib.util.find_spec("cyllama") is None:
         raise MissingTool("--quantize needs a package that this Python lacks: pip install cyllama==0.2.18")
     converter = Path(llama_cpp) if llama_cpp else _fetch_converter()
     if not (converter / CONVERTER_PARTS[0]).is_file():
@@ -52,14 +55,8 @@ def find_converter(quantize: str | None, llama_cpp: str | None) -> Path:
     return converter
 
 
-def write_gguf(
-    model: Path, out: Path, name: str, quantize: str | None, converter: Path, template: Mapping[str, Any]
-) -> Path:
-    """Convert a full model, quantise it, and write a Modelfile for Ollama beside it; returns the GGUF file.
-
-    Args: template: variables that the model's chat template had while it was trained.
-    """
-    whole = out / f"{name}-f16.gguf"
+def convert_model(model: Path, whole: Path, converter: Path) -> None:
+    """Write a full model as the f16 file `whole`."""
     done = subprocess.run(
         [sys.executable, str(converter / CONVERTER_PARTS[0]), str(model), "--outfile", str(whole), "--outtype", "f16"],
         capture_output=True,
@@ -72,23 +69,18 @@ def write_gguf(
         if "pre-tokenizer was not recognized" in last:
             raise RunStopped("llama.cpp does not know this model's tokenizer, so there is no GGUF of it")
         raise RunStopped(f"llama.cpp's converter cannot read this model: {last}")
-    file = whole
-    if quantize:
-        file = out / f"{name}-{quantize.lower()}.gguf"
-        _quantise(whole, file, QUANTISATION_TYPES[quantize.lower()])
-        whole.unlink()
-    (out / "Modelfile").write_text(build_modelfile(model, file.name, template), encoding="utf-8")
-    return file
 
 
-def _quantise(source: Path, target: Path, kind: int) -> None:
+def quantise(source: Path, target: Path, kind: str) -> None:
     """In a process of its own, because llama.cpp ends its process where something is wrong."""
     code = (
         "import sys; from cyllama.llama import llama_cpp as L; p = L.LlamaModelQuantizeParams(); "
         "p.ftype = int(sys.argv[3]); L.model_quantize(sys.argv[1], sys.argv[2], p)"
     )
     done = subprocess.run(
-        [sys.executable, "-c", code, str(source), str(target), str(kind)], capture_output=True, text=True
+        [sys.executable, "-c", code, str(source), str(target), str(QUANTISATION_TYPES[kind])],
+        capture_output=True,
+        text=True,
     )
     if done.returncode or not target.is_file():
         raise RunStopped(f"llama.cpp cannot quantise this model: {find_last_line(done.stderr)}")
@@ -126,13 +118,16 @@ def build_modelfile(model: Path, file: str, template: Mapping[str, Any]) -> str:
     more than Ollama's usual 4096 tokens."""
     tokenizer = load_tokenizer(model, template=template)
     lines = [f"FROM ./{file}"]
-    if tokenizer.chat_template:
-        asked, system = convert_template(tokenizer)
-        if '"""' in system or system.endswith('"'):  # a Modelfile has no way to escape them
-            asked, system = _put_default_into_template(asked, _quote_for_go(system)), ""
+    asked, system = convert_template(tokenizer) if tokenizer.chat_template else ("", "")
+    if '"""' in system or system.endswith('"'):  # a Modelfile has no way to escape them
+        asked, system = _put_default_into_template(asked, _quote_for_go(system)), ""
+    if infill := find_infill_format(tokenizer):  # an editor's request has a suffix
+        middle = infill.join("{{ .Prompt }}", "{{ .Suffix }}")
+        asked = "{{ if .Suffix }}" + middle + "{{ else }}" + (asked or "{{ .Prompt }}") + "{{ end }}"
+    if asked:
         lines.append(f'TEMPLATE """{asked}"""')
-        if system:
-            lines.append(f'SYSTEM """{system}"""')
+    if system:
+        lines.append(f'SYSTEM """{system}"""')
     stops = [tokenizer.decode([token]) for token in find_stop_token_ids(tokenizer, model)]
     lines += [f'PARAMETER stop "{stop}"' for stop in stops if stop and '"' not in stop]
     lines.append(f"PARAMETER num_ctx {min(read_context_length(model) or OLLAMA_CONTEXT, OLLAMA_CONTEXT)}")

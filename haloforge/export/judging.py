@@ -56,13 +56,13 @@ def require_llama_cpp() -> None:
 
 
 def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answers:
-    """Args: model: the folder that the file was made of, for prompts of models without a chat template."""
+    """Args: model: the folder that the file was made of, for prompts that its chat template does not make."""
     import xllamacpp
 
     tokenizer = load_tokenizer(model, template=source.config.model.template)
     generation = source.config.generation
-    texts = {id_: _plain(tokenizer, source, task) for id_, task in source.tasks.items()}
-    longest = max(len(tokenizer.encode(text)) for text in texts.values()) + generation.max_new_tokens + 8
+    prompts = {id_: _render(tokenizer, source, task) for id_, task in source.tasks.items()}
+    longest = max(map(len, prompts.values())) + generation.max_new_tokens + 8
     settings = xllamacpp.CommonParams()
     settings.model.path = str(file)
     settings.n_parallel, settings.n_ctx = PARALLEL_REQUESTS, PARALLEL_REQUESTS * longest
@@ -77,19 +77,18 @@ def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answer
     }
 
     def answer(task: Prompt) -> str:
-        if tokenizer.chat_template:
+        if tokenizer.chat_template and not task.form.opening:
             reply = server.handle_chat_completions({"messages": build_messages(source, task), **common})
             return str(reply["choices"][0]["message"]["content"] or "")
-        stop = find_stop_strings(tokenizer)
-        reply = server.handle_completions({"prompt": texts[task.id], "stop": stop, **common})
+        stop = [*find_stop_strings(tokenizer), *task.form.stop]
+        reply = server.handle_completions({"prompt": prompts[task.id], "stop": stop, **common})
         return str(reply["choices"][0]["text"])
 
     return _answer_each(source, answer, PARALLEL_REQUESTS)
 
 
-def _plain(tokenizer: Any, source: ExportSource, task: Prompt) -> str:
-    ids = render_prompt(tokenizer, task.text, source.config.generation.system_prompt, task.before)
-    return str(tokenizer.decode(ids, clean_up_tokenization_spaces=False))
+def _render(tokenizer: Any, source: ExportSource, task: Prompt) -> list[int]:
+    return render_prompt(tokenizer, task.text, source.config.generation.system_prompt, task.before, task.form)
 
 
 def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
@@ -101,7 +100,7 @@ def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
     tokenizer = genai.Tokenizer(model)
 
     def answer(task: Prompt) -> str:
-        ids = tokenizer.encode(_plain(ours, source, task))
+        ids = tokenizer.encode(ours.decode(_render(ours, source, task), clean_up_tokenization_spaces=False))
         settings = genai.GeneratorParams(model)
         settings.set_search_options(max_length=len(ids) + source.config.generation.max_new_tokens, do_sample=False)
         generator = genai.Generator(model, settings)
@@ -121,8 +120,8 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
     from haloforge.hardware.sizing import measure_hardware
     from haloforge.jobs.preparation.lengths import check_lengths
 
-    config, here = source.config, measure_hardware()
-    longest = check_lengths(config, str(folder), list(source.tasks.values())).longest_tokens
+    config, here, tasks = source.config, measure_hardware(), list(source.tasks.values())
+    longest = check_lengths(config, str(folder), tasks, [task.form for task in tasks]).longest_tokens
     settings = EngineSettings(
         model_dir=str(folder),
         dtype=formats.choose_engine_dtype("auto", here.device),
@@ -152,15 +151,15 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
 
 def _requests(source: ExportSource) -> Iterator[SampleRequest]:
     for id_, task in source.tasks.items():
-        yield SampleRequest(id_, task, 0, 0, 0, 0.0, source.config.generation.max_new_tokens)
+        yield SampleRequest(id_, task, 0, 0, 0, 0.0, source.config.generation.max_new_tokens, form=task.form)
 
 
 def _answer_each(source: ExportSource, answer: Callable[[Prompt], str], at_once: int) -> Answers:
     tasks: Sequence[Prompt] = [replace(task, id=id_) for id_, task in source.tasks.items()]
     stop = source.config.generation.stop
     with ThreadPoolExecutor(at_once) as threads:
-        texts = (cut_at_stop(text, stop) for text in threads.map(answer, tasks))
-        return dict(zip((task.id for task in tasks), texts, strict=True))
+        said = zip(tasks, threads.map(answer, tasks), strict=True)
+        return {task.id: task.form.opening + cut_at_stop(text, [*stop, *task.form.stop]) for task, text in said}
 
 
 def cut_at_stop(text: str, stop: Sequence[str]) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from haloforge.config import RaftConfig
@@ -13,8 +13,9 @@ from haloforge.judge import paths
 from haloforge.judge.errors import BadInput
 from haloforge.judge.records import Judged, Prompt
 from haloforge.judge.tasks.prompts import name_function
-from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
+from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
 from haloforge.run.folders.run import RunFolder, parse_sample_row, parse_verdict_row
+from haloforge.run.folders.sft import STATISTICS
 from haloforge.run.loop.sampling import EVALUATION_FILES
 from haloforge.run.rollout import metrics
 
@@ -37,13 +38,22 @@ class ExportSource:
         """The run's cycle that is exported."""
         return self.run.statistics["best_cycle"] if self.run else None
 
+    @property
+    def trained_for(self) -> str | None:
+        """The quantisation that a fine-tuning has prepared its adapter for."""
+        file = Path(self.start.adapter_dir).resolve().with_name(STATISTICS) if self.start.adapter_dir else None
+        identity = read_json_object(file).get("run", {}).get("identity", {}) if file else {}
+        kind: str | None = identity.get("training", {}).get("quantize")
+        return kind
 
-def find_source(name: str, prompts: str | None, most: int) -> ExportSource:
+
+def find_source(name: str, prompts: str | None, most: int, config: RaftConfig | None = None) -> ExportSource:
     """The model behind a run folder, a model or adapter folder, or a hub id.
 
     Args:
         prompts: tasks to measure it with; unset: the held-out ones of the run.
         most: of these tasks, at most.
+        config: how a model that is no run is asked, and how its answers are verified.
 
     Raises BadInput where there is no such model or file.
     """
@@ -51,9 +61,10 @@ def find_source(name: str, prompts: str | None, most: int) -> ExportSource:
     if (folder / "raft_statistics.json").is_file():
         return _read_run(folder, prompts, most)
     start = resolve_start_point(find_model(name))
-    tasks = _take_first(read_tasks(prompts), most) if prompts else {}
+    config = config or RaftConfig()
+    tasks = _take_first(read_tasks(prompts, untested=config.verifier.untested), most) if prompts else {}
     return ExportSource(
-        start, folder.name or "model", fit_to_context(RaftConfig(), start.base_dir) if tasks else RaftConfig(), tasks
+        start, folder.name or "model", fit_to_context(config, start.base_dir) if tasks else config, tasks
     )
 
 
@@ -66,7 +77,7 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     start = resolve_start_point(folder / "final_model")
     source = ExportSource(start, folder.name, config, run=run)
     if prompts:
-        return ExportSource(start, folder.name, config, _take_first(read_tasks(prompts), most), run=run)
+        return replace(source, tasks=_take_first(read_tasks(prompts, untested=config.verifier.untested), most))
     held_out = read_all_tasks(config, run.statistics["run"].get("identity") or {}).held_out
     if not held_out:
         return source

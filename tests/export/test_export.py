@@ -125,7 +125,7 @@ def test_what_cannot_be_exported_is_refused_first(tmp_path, monkeypatch):
     }.items():
         with pytest.raises(BadInput, match=said):
             job.export_model(*arguments)
-    with pytest.raises(BadInput, match="--quantize q1 is not known: use q8_0"):
+    with pytest.raises(BadInput, match="--quantize q1 is not known: use q4_0"):
         job.export_model("model", "gguf", quantize="q1")
     with pytest.raises(BadInput, match="--quantize works only with --format gguf"):
         job.export_model("model", "onnx", quantize="q8_0")

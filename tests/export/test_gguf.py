@@ -1,0 +1,105 @@
+"""GGUF files: which quantisation is kept, and what llama.cpp itself makes of a tiny model."""
+
+from __future__ import annotations
+
+import json
+import sys
+import urllib.request
+
+import pytest
+
+from haloforge.config.deadline import Deadline
+from haloforge.export import gguf, job, judging
+from haloforge.judge.errors import BadInput
+from haloforge.model.checkpoint import find_model
+from haloforge.model.infill import INFILL_FORMATS
+from haloforge.model.rendering import load_tokenizer
+from tests.support.tiny_models import build_adapter, build_model, build_tokenizer
+
+pytestmark = pytest.mark.xdist_group("training")
+TASKS = "builtin:functions/heldout.jsonl"
+
+
+@pytest.mark.parametrize(
+    ("options", "kept", "tried"),
+    [({}, "q4_k_m", 3), ({"baseline": 0.4}, "q6_k", 5), ({"deadline": Deadline.after(0)}, "f16", 1)],
+)
+def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home, options, kept, tried):
+    rates = {"f16": 0.6, "q4_0": 0.3, "q4_k_m": 0.55, "q5_k_m": 0.57, "q6_k": 0.58, "q8_0": 0.6}
+    monkeypatch.setattr(gguf, "find_converter", lambda *_: tmp_path)
+    monkeypatch.setattr(gguf, "convert_model", lambda model, file, converter: file.touch())
+    monkeypatch.setattr(gguf, "quantise", lambda whole, file, kind: file.write_bytes(whole.read_bytes()))
+    monkeypatch.setattr(judging, "answer_by_llama_cpp", lambda source, file, model: file.stem.removeprefix("m-"))
+    monkeypatch.setattr(judging, "measure_greedy_rate", lambda source, kind: rates[kind])
+    model, out = str(build_model(tmp_path / "m", "llama")), tmp_path / "out"
+    file, said = job.export_model(model, "gguf", str(out), quantize="smallest", prompts=TASKS, **options)
+    assert [*out.glob("*.gguf")] == [file] == [out / f"m-{kept}.gguf"]
+    assert (out / "Modelfile").read_text().startswith(f"FROM ./{file.name}\n")
+    figures = json.loads((out / "export.json").read_text())
+    assert (figures["greedy"], len(figures["tried"]), said.count(" in ")) == (rates[kept], tried, tried)
+    with pytest.raises(BadInput, match="smallest needs tasks"):
+        job.export_model(model, "gguf", quantize="smallest")
+
+
+@pytest.mark.parametrize("chat", [False, True])
+def test_ollama_gets_the_format_for_an_editors_suffix(tmp_path, chat):
+    model = build_model(tmp_path, "llama")
+    tokenizer = build_tokenizer(model, chat=chat)
+    tokenizer.add_tokens([*INFILL_FORMATS[0]], special_tokens=True)
+    if not chat:
+        (model / "chat_template.jinja").unlink()
+    tokenizer.save_pretrained(model)
+    middle = "{{ if .Suffix }}<|fim_prefix|>{{ .Prompt }}<|fim_suffix|>{{ .Suffix }}<|fim_middle|>{{ else }}"
+    rest = "{{ if .System }}<|im_start|>" if chat else "{{ .Prompt }}{{ end }}"
+    assert f'TEMPLATE """{middle}{rest}' in gguf.build_modelfile(model, "a.gguf", {})
+
+
+@pytest.mark.long
+def test_llama_cpp_rounds_as_the_training_did_and_fills_in_the_middle(tmp_path, monkeypatch, home):
+    """The tokenizer comes from the hub, because llama.cpp takes only those that it knows."""
+    import torch
+    import xllamacpp
+
+    from haloforge.trainer.merging import merge_adapter, read_model_tensors
+    from haloforge.trainer.rounding import round_to_q4_0
+
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", False)
+    tokenizer, marks = load_tokenizer(find_model("HuggingFaceTB/SmolLM2-135M")), INFILL_FORMATS[0]
+    tokenizer.add_tokens([*marks], special_tokens=True)
+    model = build_model(tmp_path / "model", "llama", dtype="bfloat16", chat=False, tie_word_embeddings=False)
+    resize(model, tokenizer)
+    adapter = build_adapter(model, tmp_path / "sft/final_model")
+    trained = {"run": {"identity": {"training": {"quantize": "q4_0"}}}}
+    (tmp_path / "sft/sft_statistics.json").write_text(json.dumps(trained))
+    file, _ = job.export_model(str(tmp_path / "sft"), "gguf", str(tmp_path / "out"), check=False)
+    assert file.name == "sft-q4_0.gguf"
+
+    monkeypatch.syspath_prepend(gguf.find_converter(None, None) / "gguf-py")
+    monkeypatch.delitem(sys.modules, "gguf", raising=False)
+    from gguf import GGUFReader, dequantize
+
+    merge_adapter(str(model), adapter, tmp_path / "merged", "float32")
+    merged, stored = read_model_tensors(tmp_path / "merged"), {one.name: one for one in GGUFReader(file).tensors}
+    names = {"embed_tokens": "token_embd", "layers.0.mlp.down_proj": "blk.0.ffn_down"}
+    for ours, theirs in (names | {"layers.1.self_attn.v_proj": "blk.1.attn_v"}).items():
+        read = dequantize(stored[f"{theirs}.weight"].data, stored[f"{theirs}.weight"].tensor_type)
+        assert torch.equal(round_to_q4_0(merged[f"model.{ours}.weight"]), torch.from_numpy(read))
+
+    settings = xllamacpp.CommonParams()
+    settings.model.path, settings.n_ctx, settings.verbosity = str(file), 1024, -1
+    server = xllamacpp.Server(settings)  # on a free port of the loopback
+    asked = json.dumps({"input_prefix": "def f(n):\n", "input_suffix": "\n    return m\n", "n_predict": 3}).encode()
+    with urllib.request.urlopen(f"{server.listening_address}/infill", asked, timeout=60) as reply:
+        answer = json.load(reply)
+    assert answer["prompt"].endswith(marks.join("def f(n):\n", "\n    return m\n"))
+    assert answer["tokens_predicted"] > 0
+
+
+def resize(folder, tokenizer):
+    """Give a tiny model another tokenizer."""
+    from transformers import AutoModelForCausalLM
+
+    model = AutoModelForCausalLM.from_pretrained(folder)
+    model.resize_token_embeddings(len(tokenizer), mean_resizing=False)
+    model.save_pretrained(folder)
+    tokenizer.save_pretrained(folder)

@@ -19,6 +19,7 @@ app = typer.Typer(no_args_is_help=True)
 
 Model = Annotated[str | None, typer.Option(help="model or adapter (folder or hub id), or the folder of a run")]
 Samples = Annotated[int, typer.Option(min=0, help="samples per task, beside one greedy answer")]
+Limit = Annotated[int | None, typer.Option(min=1, help="use the first N tasks")]
 K = Annotated[str | None, typer.Option("--k", help="k of pass@k: 1,5,10,20 (1, 5 and 10, as far as samples go)")]
 Output = Annotated[str | None, typer.Option(help="result file (results/MODEL-TASKS.json)")]
 Temperature = Annotated[float | None, typer.Option(help="sampling temperature (0.7)")]
@@ -35,6 +36,8 @@ Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug
 def run(
     model: Model = None,
     prompts: Annotated[str | None, typer.Option(help="file of tasks with tests")] = None,
+    limit: Limit = None,
+    few_shot: Annotated[str | None, typer.Option(help="tasks with references; two stand before each task")] = None,
     verifier: Verifier = None,
     samples: Samples = 20,
     k: K = None,
@@ -53,9 +56,12 @@ def run(
         name = prompts or settings.prompts
         if not name:
             raise BadInput("name the tasks with --prompts")
+        from haloforge.benchmark.few_shot import add_examples
         from haloforge.jobs.preparation.tasks import read_tasks
 
-        tasks = read_tasks(name, untested=settings.verifier.untested)
+        tasks = dict(islice(read_tasks(name, untested=settings.verifier.untested).items(), limit))
+        if few_shot:
+            tasks = add_examples(tasks, read_tasks(few_shot, "few-shot examples", untested=True).values())
         measure_and_print(settings, Path(name).stem, tasks, model, samples, k, output, answers, fresh, quiet)
 
 
@@ -64,7 +70,7 @@ def evaluate(
     benchmark: Annotated[str, typer.Option(help="humaneval, mbpp, livecodebench, multipl_e-rs, …")],
     model: Model = None,
     split: Annotated[str | None, typer.Option(help="split of the set (the one for evaluation)")] = None,
-    limit: Annotated[int | None, typer.Option(min=1, help="use the first N tasks")] = None,
+    limit: Limit = None,
     input: Annotated[str | None, typer.Option(help="file or folder of the set, instead of the hub")] = None,
     samples: Samples = 1,
     k: K = None,

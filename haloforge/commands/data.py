@@ -96,6 +96,9 @@ def format_reasons(what: str, counts: Counter[str], first: Mapping[str, str] | N
 def split(
     file: Annotated[str, typer.Argument(help="file of prompts or SFT rows")],
     held_out: Annotated[float, typer.Option(min=0, max=1, help="share of the rows that is held out")] = 0.1,
+    validation: Annotated[
+        float, typer.Option(min=0, max=1, help="share for validation.jsonl, by which a model is chosen")
+    ] = 0.0,
     output: Annotated[
         str | None, typer.Option(help="folder for train.jsonl and heldout.jsonl (beside the file)")
     ] = None,
@@ -108,19 +111,23 @@ def split(
     from haloforge.data.splitting import LEFT_OUT, is_mined, split_mined_rows
 
     with exit_on_error(debug):
+        if held_out + validation > 1:
+            raise BadInput("--held-out and --validation are more than 1 together")
         path = paths.find_input(file, "input")
         rows = read_all_rows(path)
+        shares = {"train.jsonl": 1 - held_out - validation, "heldout.jsonl": held_out}
+        shares |= {"validation.jsonl": validation} if validation else {}
         if all(map(is_mined, rows)):
-            parts = split_mined_rows(rows, path.parent, held_out, seed)
+            parts = split_mined_rows(rows, path.parent, [*shares.values()], seed)
         else:
-            parts = divide([extract_question(row, path.parent) for row in rows], [1 - held_out, held_out], seed)
+            parts = divide([extract_question(row, path.parent) for row in rows], [*shares.values()], seed)
         folder = paths.resolve_output(output) if output else path.parent
-        for number, name in enumerate(("train.jsonl", "heldout.jsonl")):
+        for number, name in enumerate(shares):
             chosen = [row for row, part in zip(rows, parts, strict=True) if part == number]
             write_rows(folder / name, chosen, path.parent)
             show(f"{len(chosen)} rows: {paths.format_path(folder / name)}")
         if LEFT_OUT in parts:
-            show(f"{parts.count(LEFT_OUT)} rows are in neither: a training prompt shows their answers")
+            show(f"{parts.count(LEFT_OUT)} rows are left out: a training prompt shows their answers")
 
 
 @app.command()
@@ -278,13 +285,14 @@ def answer(
     url: Url = None,
     output: Annotated[str | None, typer.Option(help="file to write (NAME.answers.jsonl)")] = None,
     held_out: Annotated[
-        list[str] | None, typer.Option(help="tasks never to ask about; may be repeated (heldout.jsonl beside the file)")
+        list[str] | None, typer.Option(help="tasks never to ask about; may be repeated (those of `data split`)")
     ] = None,
     limit: Annotated[int | None, typer.Option(min=1, help="ask about the first N tasks only")] = None,
     at_once: AtOnce = None,
     price: Price = None,
     max_cost: MaxCost = None,
     max_tokens: MaxTokens = None,
+    hours: Annotated[float | None, typer.Option(help="stop after so many hours")] = None,
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
@@ -292,22 +300,23 @@ def answer(
 
     A failed answer gets one more try. The same command continues a file that is not complete.
     """
-    from haloforge.data.generating import get_backend
-    from haloforge.data.generating.local import LocalBackend
+    from haloforge.config.deadline import parse_deadline
     from haloforge.data.generating.spending import Spent, parse_price
-    from haloforge.data.generating.teacher import Teacher, choose_tasks
+    from haloforge.data.generating.teacher import Teacher, choose_tasks, find_teacher
     from haloforge.judge.judge import Judge
     from haloforge.judge.tasks.prompts import read_prompts
 
     with exit_on_error(debug, quiet):
         path, left_out = paths.find_input(file, "prompts"), Counter[str]()
         apart = [paths.find_input(name, "held-out tasks") for name in held_out or ()]
-        measured = [task for one in apart or path.parent.glob("heldout.jsonl") for task in read_prompts(one, "allow")]
+        apart = apart or [one for name in ("heldout.jsonl", "validation.jsonl") for one in path.parent.glob(name)]
+        measured = [task for one in apart for task in read_prompts(one, "allow")]
         tasks = choose_tasks(read_prompts(path, "allow"), measured, left_out)[:limit]
         if not tasks:
             raise BadInput(f"a teacher can be asked about no task of {file}: {'; '.join(left_out)}")
-        spent = Spent(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens)
-        service = LocalBackend(model) if backend == "local" else get_backend(backend, model, url)
+        deadline = parse_deadline(None, hours)
+        spent = Spent(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens, deadline=deadline)
+        service = find_teacher(backend, model, url)
         rows = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.answers.jsonl")
         teacher = Teacher(service, Judge(), rows, spent)
         asyncio.run(teacher.answer(tasks, at_once or service.at_once, quiet))

@@ -12,7 +12,7 @@ from haloforge.judge.records import Prompt
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.prompts import parse_task
 
-TRAINING, HELD_OUT, LEFT_OUT = 0, 1, 2
+TRAINING, LEFT_OUT = 0, -1
 
 
 def is_mined(row: Row) -> bool:
@@ -21,13 +21,16 @@ def is_mined(row: Row) -> bool:
     return row.get("tests_kind") == "project" or (row.get("tests_kind") == "files" and has_function)
 
 
-def split_mined_rows(rows: Sequence[Row], folder: Path, share: float, seed: int) -> list[int]:
-    """The part of each row. A task whose answer a training prompt shows, mostly a common line, is not held out."""
+def split_mined_rows(rows: Sequence[Row], folder: Path, shares: Sequence[float], seed: int) -> list[int]:
+    """The part of each row. A task whose answer a training prompt shows, mostly a common line, is not held out.
+
+    Args: shares: of the part to train on, and of each that is held out.
+    """
     tasks = [parse_task(row, folder) for row in rows]
-    parts = assign_groups([task.family for task in tasks], [1 - share, share], seed)
+    parts = assign_groups([task.family for task in tasks], shares, seed)
     shown = _Texts(task.text for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
     return [
-        LEFT_OUT if part == HELD_OUT and shown.has(_find_answer(task)) else part
+        LEFT_OUT if part != TRAINING and shown.has(_find_answer(task)) else part
         for task, part in zip(tasks, parts, strict=True)
     ]
 

@@ -31,8 +31,22 @@ def test_a_function_stays_together_and_no_training_prompt_shows_a_held_out_answe
     said = CliRunner().invoke(app, words).output
     trained, measured = (read_prompts(tmp_path / "parts" / name) for name in ("train.jsonl", "heldout.jsonl"))
     assert len(trained) == 135
-    assert f"{45 - len(measured)} rows are in neither" in said
+    assert f"{45 - len(measured)} rows are left out" in said
     free = [row["id"] for row in rows if not any(row["reference"].strip() in task.text for task in trained)]
     assert [task.id for task in measured] == [id_ for id_ in free if id_ not in {task.id for task in trained}]
     assert {task.family for task in trained}.isdisjoint(task.family for task in measured)
     assert {task.place.project for task in (*trained, *measured)} == {str(tmp_path / "tasks.project/1.zip")}
+
+
+def test_validation_tasks_are_a_third_part_whose_answers_are_not_shown_either(tmp_path):
+    rows = [
+        make_row(f"f{n}", 2, f"x = g{n}(y)", f"z = g{n + 1}(y)" if n % 3 else f"x = g{n + 1}(y)") for n in range(100)
+    ]
+    (tmp_path / "tasks.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    words = ["data", "split", str(tmp_path / "tasks.jsonl"), "--held-out=0.25"]
+    assert CliRunner().invoke(app, [*words, "--validation=0.2"]).exit_code == 0
+    parts = [read_prompts(tmp_path / f"{name}.jsonl") for name in ("train", "heldout", "validation")]
+    ids = [task.id for part in parts for task in part]
+    assert (len(parts[0]), len(set(ids)), 0 < len(parts[2]) < 20) == (55, len(ids), True)
+    assert not any(task.reference.strip() in shown.text for task in parts[2] for shown in parts[0])
+    assert CliRunner().invoke(app, [*words, "--validation=0.8"]).exit_code == 2

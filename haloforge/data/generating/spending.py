@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from haloforge.config.deadline import Deadline
 from haloforge.data.generating.backends import Reply
 from haloforge.judge.errors import BadInput
 
@@ -18,6 +19,7 @@ class Spent:
     """US dollars per million tokens that go in, and that come out."""
     max_cost: float | None = None
     max_tokens: int | None = None
+    deadline: Deadline | None = None
 
     def __post_init__(self) -> None:
         if self.max_cost is not None and not any(self.price):
@@ -29,8 +31,10 @@ class Spent:
 
     @property
     def is_used_up(self) -> bool:
-        return (self.max_cost is not None and self.cost >= self.max_cost) or (
-            self.max_tokens is not None and self.tokens_in + self.tokens_out >= self.max_tokens
+        return (
+            (self.max_cost is not None and self.cost >= self.max_cost)
+            or (self.max_tokens is not None and self.tokens_in + self.tokens_out >= self.max_tokens)
+            or (self.deadline is not None and self.deadline.seconds_left <= 0)
         )
 
     def take(self, reply: Reply) -> None:

@@ -8,7 +8,9 @@ from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
+from haloforge.data.generating import get_backend
 from haloforge.data.generating.backends import Backend
+from haloforge.data.generating.local import LocalBackend
 from haloforge.data.generating.spending import Spent
 from haloforge.data.overlap import find_leaks
 from haloforge.judge.answers.extract import extract_code
@@ -26,6 +28,11 @@ SYSTEM = "You are an expert programmer. Answer with one block of code."
 TRIES = 2
 FAILURE_CHARACTERS = 2000
 """Of a failure's message, in the second question."""
+
+
+def find_teacher(backend: str, model: str | None, url: str | None) -> Backend:
+    """A service, or with backend local a model in our own engine. Raises BadInput."""
+    return LocalBackend(model) if backend == "local" else get_backend(backend, model, url)
 
 
 def choose_tasks(tasks: Sequence[Prompt], held_out: Sequence[Prompt], left_out: Counter[str]) -> list[Prompt]:
@@ -99,7 +106,7 @@ class Teacher:
         """Whether an answer has passed."""
         system = task.before[0].text if task.before else SYSTEM
         opening = f"\n\nBegin your answer with:\n{task.form.opening}" if task.form.opening else ""
-        reason = "the limit of cost or tokens was reached"
+        reason = "the limit of cost, tokens or time was reached"
         while len(failures) < TRIES and not self._spent.is_used_up:
             reply = await self._backend.ask(system, "\n\n".join([task.text, *failures]) + opening)
             self._spent.take(reply)
@@ -110,7 +117,8 @@ class Teacher:
             result = await self._judge.judge_answer(Answer(text, task))
             if result.status == PASSED:
                 messages = format_messages((*task.before, Turn("user", task.text), Turn("assistant", text)))
-                self._rows.append({"id": task.id, "teacher": self._backend.model, "messages": messages})
+                form = {"category": task.metadata.get("category"), "prefill": task.form.opening} if task.place else {}
+                self._rows.append({"id": task.id, "teacher": self._backend.model, "messages": messages, **form})
                 self.kept += 1
                 return True
             reason, failure = result.status, _describe_failure(result)
@@ -132,6 +140,8 @@ def put_in_form(reply: str, task: Prompt) -> str:
         code = reply.removeprefix(opening).partition("\n```")[0]
     else:
         code = extract_code(reply, task.language).code or reply
+        if not opening.endswith("\n"):  # it has a function's head, and so has the reply
+            opening = opening.partition("\n")[0] + "\n"
     return f"{opening}{code.rstrip()}\n```"
 
 

@@ -88,3 +88,10 @@ def test_another_file_is_not_written_over(service, tmp_path):
 def test_an_answer_to_a_projects_task_gets_the_prefill_that_the_student_will_have(reply):
     task = Prompt("t", "x", "python", place=Place("p", "a.py", "f", 1, (2, 2), (2, 2), "Fixed:\n```python\n"))
     assert put_in_form(reply, task) == "Fixed:\n```python\nreturn 1\n```"
+
+
+def test_a_whole_function_does_not_get_its_head_twice():
+    task = Prompt(
+        "t", "x", "python", place=Place("p", "a.py", "f", 1, (2, 2), (2, 2), '```python\ndef f(n):\n    "A."')
+    )
+    assert put_in_form(f"Here:\n{program('n')}", task) == program("n")

@@ -1,4 +1,7 @@
-"""Real projects to mine: an sdist from the package index, with the environment that its owner would make."""
+"""Real projects to mine: an sdist from the package index, with the environment that its owner would make.
+
+`python -m benchmarks.real_projects REQUIREMENT FOLDER` fetches one, unless it is there.
+"""
 
 from __future__ import annotations
 
@@ -27,3 +30,15 @@ def fetch_project(requirement: str, folder: Path) -> Path:
     wanted = ["-e", str(project), *TEST_PACKAGES[requirement]]
     subprocess.run([*pip, "--python", project / ".venv/bin/python", "install", *wanted], check=True)
     return project
+
+
+def main(requirement: str, folder: str) -> None:
+    if not (done := Path(folder, "installed")).exists():
+        Path(folder).mkdir(parents=True, exist_ok=True)
+        shutil.rmtree(Path(folder, requirement.partition("=")[0]), ignore_errors=True)
+        fetch_project(requirement, Path(folder).resolve())
+        done.touch()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from haloforge import config as schema
+from haloforge.commands.data import MaxCost, MaxTokens, Price, Url
 from haloforge.commands.mining import Env, Python, TestCommand
 from haloforge.commands.raft import Debug, Hours, Set, Until
 from haloforge.config.deadline import parse_deadline
@@ -25,10 +26,18 @@ def improve(
     python: Python = None,
     test_command: TestCommand = None,
     env: Env = None,
+    teacher: Annotated[str | None, typer.Option(help="a larger model, asked about tasks that are never solved")] = None,
+    backend: Annotated[
+        str | None, typer.Option(help="the teacher's, as in `data answer` (local; with --url openai)")
+    ] = None,
+    url: Url = None,
+    price: Price = None,
+    max_cost: MaxCost = None,
+    max_tokens: MaxTokens = None,
     set_: Set = None,
     debug: Debug = False,
 ) -> None:
-    """Make tasks, measure, train until the time is nearly up, measure again, and export.
+    """Make tasks, measure, fine-tune on right answers, run RAFT until the time is nearly up, measure, and export.
 
     Each step is printed as you would type it. The same command resumes.
     """
@@ -47,4 +56,29 @@ def improve(
         mining = [word for flag, value in flags if value for word in (flag, value)]
         if mining and not path.is_dir():
             raise BadInput(f"{mining[0]} is for the tests of a project, and {source} is a file of tasks; leave it out")
-        show("", Evening(path, folder, typed, deadline, mining).improve())
+        asking = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
+        show("", Evening(path, folder, typed, deadline, mining, asking).improve())
+
+
+def _check_teacher(
+    model: str | None,
+    backend: str | None,
+    url: str | None,
+    price: str | None,
+    max_cost: float | None,
+    max_tokens: int | None,
+) -> list[str]:
+    """The flags of `data answer`. Raises BadInput now for what that command would refuse in the night."""
+    from haloforge.data.generating.spending import Spent, parse_price
+    from haloforge.data.generating.teacher import find_teacher
+
+    flags = {"--backend": backend, "--url": url, "--price": price, "--max-cost": max_cost, "--max-tokens": max_tokens}
+    given = {flag: str(value) for flag, value in flags.items() if value is not None}
+    if model is None:
+        if given:
+            raise BadInput(f"{next(iter(given))} is for a teacher: name one with --teacher, or leave it out")
+        return []
+    given = {"--model": model, "--backend": "openai" if url else "local", **given}
+    find_teacher(given["--backend"], model, url)
+    Spent(price=parse_price(price), max_cost=max_cost)
+    return [word for pair in given.items() for word in pair]

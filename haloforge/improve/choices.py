@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from haloforge.config import RaftConfig
+from haloforge.config import RaftConfig, SftConfig
+from haloforge.config.blocks import ADAPTER_METHODS
 from haloforge.hardware.packages import require_kernel_compiler
 from haloforge.hardware.sizing import measure_hardware
 from haloforge.judge.errors import BadInput
@@ -16,7 +17,7 @@ from haloforge.model.known import list_models
 from haloforge.model.shape import UnknownModelSize, read_model_shape
 from haloforge.readiness.fit import recommend_models
 
-SETTINGS = {"raft.lr_decay": 0.95, "evaluation.holdout": 0.1, "evaluation.samples": 0}
+SETTINGS = {"raft.lr_decay": 0.95, "evaluation.samples": 0}
 """For many short cycles: a run can end after each, and so near its deadline."""
 GPU_SETTINGS = {"raft.prompts_per_cycle": 512}
 CPU_SETTINGS = {
@@ -28,6 +29,11 @@ CPU_SETTINGS = {
     "training.learning_rate": 3e-4,
 }
 """Samples are dear there, and small models go on to explain their code."""
+FINE_TUNING = {"num_train_epochs": 2, "per_device_train_batch_size": 2, "save_total_limit": 1, "save_steps": 50}
+GPU_FINE_TUNING = {"gradient_accumulation_steps": 4, "learning_rate": 2e-4}
+CPU_FINE_TUNING = {"gradient_accumulation_steps": 2, "learning_rate": 5e-4}
+FINE_TUNING_TOKENS = 8192
+SHARED_SETTINGS = {"method", "lora", "qlora", "sparse", "cluster", "seed"}
 GPU_MINING, CPU_MINING = (4000, 1024), (1000, 400)
 """Tasks of a project at most, and the tokens of each prompt."""
 TASKS_PER_HOUR, FEWEST_MINED_TASKS = 600, 200
@@ -48,6 +54,29 @@ def choose_settings(typed: Mapping[str, Any]) -> dict[str, Any]:
             raise BadInput("no known model fits this machine's free memory: close other programs, or name a --model")
         chosen["model.name"] = fitting[0].id
     return {**chosen, **typed}
+
+
+def choose_fine_tuning(config: RaftConfig, answers: Path, output: Path) -> SftConfig:
+    """The same model, method and prompts as RAFT has. The validation tasks judge the result, so no row is held out."""
+    given = config.model_dump(mode="json", exclude_unset=True)
+    shared = {name: value for name, value in given.items() if name in SHARED_SETTINGS}
+    model = {**given.get("model", {}), "name": config.start_point, "attn_implementation": config.attention}
+    model.pop("max_pixels", None)
+    training: dict[str, Any] = {**FINE_TUNING, **(GPU_FINE_TUNING if measure_hardware().gpus else CPU_FINE_TUNING)}
+    training |= {"output_dir": str(output), "bf16": config.hardware.bf16}
+    training |= {"ranks": config.training.ranks, "shard": config.training.shard}
+    if config.method not in ADAPTER_METHODS:
+        training["learning_rate"] = config.training.learning_rate
+    data = {"train_file": str(answers), "validation_split": 0, "max_seq_length": FINE_TUNING_TOKENS}
+    data["train_on_evaluation_data"] = config.train_on_evaluation_data
+    place = {"mode": "cpu" if config.placement.mode == "cpu" else "auto", "trainer_node": config.placement.trainer_node}
+    shared |= {"hardware": {"env": config.hardware.env}, "system_prompt": config.generation.system_prompt}
+    return SftConfig.model_validate({**shared, "model": model, "training": training, "data": data, "placement": place})
+
+
+def start_from(config: RaftConfig, checkpoint: Path) -> RaftConfig:
+    model = config.model.model_copy(update={"name": None})
+    return config.model_copy(update={"model": model, "sft_checkpoint": str(checkpoint)})
 
 
 def choose_mining(seconds: float) -> tuple[str, ...]:

@@ -2,131 +2,149 @@
 
 from __future__ import annotations
 
-import json
 import math
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import yaml
-
-from haloforge import config as schema
-from haloforge.benchmark.results import read_result
-from haloforge.config import RaftConfig
+from haloforge.benchmark.results import Result, read_result
 from haloforge.config.deadline import Deadline
 from haloforge.data.files import read_all_rows, write_rows
 from haloforge.data.sets import offer_sets
 from haloforge.improve import choices, outcome
-from haloforge.improve.steps import STEPS_FILE, Steps
+from haloforge.improve.fine_tuning import FineTuning
+from haloforge.improve.folder import ImproveFolder, count_rows, write_settings
+from haloforge.improve.steps import Steps
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.errors import BadInput
-from haloforge.judge.files import stop_on_write_error, write_text
 from haloforge.judge.tasks.files import read_rows
 from haloforge.judge.tasks.prompts import read_prompts
-from haloforge.model.checkpoint import read_json_object
 from haloforge.page.serving import serve_page
 from haloforge.progress.terminal import show
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.forecast import read_forecast
 
-REQUEST_FILE = "request.json"
-HELD_OUT_SHARE = 0.25
-MOST_HELD_OUT = 200
+HELD_OUT_SHARE, MOST_HELD_OUT = 0.25, 200
+VALIDATION_SHARE, MOST_VALIDATION = 0.12, 80
 FEWEST_TASKS = 6
 """On each side: five tasks that are all won may still be chance."""
 SHORTEST_S = 300.0
 FORECAST_S = 600.0
 """At most, and at most a twentieth of the time."""
-MEASUREMENTS_KEPT_FREE = 2
-"""The last measurement and the export get so many times what the first measurement took."""
+MEASUREMENTS_KEPT_FREE = 4
+"""The last measurements and the export get so many times what the first measurement took, and at least END_SHARE of
+the time: llama.cpp measures on the CPU."""
+END_SHARE = 0.08
+ORDINARY_CODE = (("eval", "--benchmark", "humaneval"), ("run", "--prompts", "builtin:functions/heldout.jsonl"))
+"""Tasks by which a loss is noticed; the second where the first cannot be fetched."""
+ORDINARY_TASKS = 40
 
 
 class Evening:
     """Args: source: a project's folder or a file of tasks. typed: settings of `raft train`, by their dotted keys.
-    mining: typed flags of `data mine`."""
+    mining, teacher: typed flags of `data mine` and `data answer`."""
 
     def __init__(
-        self, source: Path, folder: Path, typed: Mapping[str, Any], deadline: Deadline, mining: Sequence[str] = ()
+        self,
+        source: Path,
+        folder: Path,
+        typed: Mapping[str, Any],
+        deadline: Deadline,
+        mining: Sequence[str] = (),
+        teacher: Sequence[str] = (),
     ) -> None:
-        self._mining, self._first_run = mining, folder / "forecast"
-        self._source, self._folder, self._typed, self._deadline = source, folder, typed, deadline
-        self._settings, self._run = folder / "settings.yaml", folder / "run"
-        self._train, self._held_out = folder / "train.jsonl", folder / "heldout.jsonl"
-        self._config = self._open()
+        self._source, self._folder, self._deadline = source, ImproveFolder(folder), deadline
+        self._mining, self._teacher, self._whole_s = mining, teacher, deadline.seconds_left
+        request = {"source": str(source), **typed} | ({"way to run the tests": list(mining)} if mining else {})
+        request |= {"teacher": teacher[teacher.index("--model") + 1]} if teacher else {}
+        begun = self._folder.find_settings(request)
+        if begun is None and deadline.seconds_left < SHORTEST_S:
+            raise BadInput(f"nothing can be learned in less than {SHORTEST_S / 60:.0f} minutes: give it some hours")
+        self._config = begun or self._folder.begin(request, typed)
         self._steps = Steps(folder)
 
     def improve(self) -> str:
         """Do the steps that are left, and return the paragraph that says what came out."""
-        with serve_page(self._run):
-            if "train" not in self._steps.seconds:
-                choices.require_room_for_export(self._config, self._folder)
+        with serve_page(self._folder.run):
+            if not self._is_trained:
+                choices.require_room_for_export(self._config, self._folder.path)
                 self._make_tasks()
-                cycle_s = self._forecast()
-                self._measure("before")
-                self._learn(cycle_s)
-            run = RunFolder.read(self._run)
-            last = max(self._run.glob("cycle_*_final"), key=lambda one: int(one.name.split("_")[1]), default=None)
-            no_better = f"was better than the model as it was, so nothing is exported: haloforge ui {self._run}"
-            if run.statistics["best_cycle"]:
-                self._measure("after", "--model", self._run)
-                use = outcome.describe_use(self._export())
-            elif last:
-                self._measure("after", "--model", last)
-                use = f"That is the last cycle. By the run's own held-out tasks no cycle {no_better}"
-            else:
-                return f"No cycle {no_better}"
-        before, after = (read_result(self._folder / f"{name}.json") for name in ("before", "after"))
-        trained = {row["category"] for _, row in read_rows(self._train, "tasks") if row.get("place")}
-        return " ".join(
-            filter(None, [outcome.describe_gain(before, after), outcome.describe_kinds(before, after, trained), use])
-        )
+                self._fine_tune()
+                self._run_raft()
+            return self._finish()
 
-    def _open(self) -> RaftConfig:
-        """The settings that the folder was begun with. Until a sample has been drawn, each command begins it anew."""
-        file, request = self._folder / REQUEST_FILE, {"source": str(self._source), **self._typed}
-        request |= {"way to run the tests": list(self._mining)} if self._mining else {}
-        if not file.exists() and (self._folder.is_file() or any(self._folder.glob("*"))):
-            raise BadInput(f"{self._folder} is not empty: choose another --output")
-        if any(self._run.glob("cycle_*")) or self._first_run.exists():
-            begun = read_json_object(file)
-            if other := [key for key, value in request.items() if begun.get(key) != value]:
-                raise BadInput(f"{self._folder} was begun with another {other[0]}: choose another --output")
-            return schema.resolve(RaftConfig, [schema.read_layer(self._settings)]).config
-        if self._deadline.seconds_left < SHORTEST_S:
-            raise BadInput(f"nothing can be learned in less than {SHORTEST_S / 60:.0f} minutes: give it some hours")
-        settings = choices.choose_settings(self._typed) | {"prompts": str(self._train), "output_dir": str(self._run)}
-        config = schema.resolve(RaftConfig, [schema.ConfigLayer("command line", settings)]).config
-        with stop_on_write_error(self._folder):
-            self._folder.mkdir(parents=True, exist_ok=True)
-            (self._folder / STEPS_FILE).unlink(missing_ok=True)
-        write_text(file, json.dumps(request, indent=1) + "\n")
-        write_text(self._settings, yaml.safe_dump(config.model_dump(mode="json", exclude_unset=True)))
-        return config
+    @property
+    def _is_trained(self) -> bool:
+        return not self._steps.seconds.keys().isdisjoint(("train", "measure ordinary-after", "export"))
 
     def _make_tasks(self) -> None:
-        tasks = self._source
+        tasks, folder = self._source, self._folder
         if tasks.is_dir():
-            tasks, packages = self._folder / "tasks.jsonl", ",".join(self._config.verifier.python_packages)
+            tasks, packages = folder.path / "tasks.jsonl", ",".join(self._config.verifier.python_packages)
             options = ("--packages", packages) if packages else ()
             size = choices.choose_mining(self._deadline.seconds_left)
             self._steps.run(
                 "make tasks", "data", "mine", self._source, "--output", tasks, *size, *self._mining, *options
             )
-        share = min(HELD_OUT_SHARE, MOST_HELD_OUT / max(1, _count_rows(tasks)))
-        self._steps.run("hold some out", "data", "split", tasks, "--held-out", f"{share:.3g}", "--output", self._folder)
-        trained, measured = _count_rows(self._train), _count_rows(self._held_out)
-        if min(trained, measured) < FEWEST_TASKS:
+        count = max(1, count_rows(tasks))
+        held_out, validation = (
+            min(HELD_OUT_SHARE, MOST_HELD_OUT / count),
+            min(VALIDATION_SHARE, MOST_VALIDATION / count),
+        )
+        shares = ("--held-out", f"{held_out:.3g}", "--validation", f"{validation:.3g}")
+        self._steps.run("hold some out", "data", "split", tasks, *shares, "--output", folder.path)
+        trained, measured = count_rows(folder.train), count_rows(folder.held_out)
+        if min(trained, measured) < FEWEST_TASKS or (folder.validation.exists() and not count_rows(folder.validation)):
             raise BadInput(
-                f"{self._source} gives {trained} tasks to train on and {measured} unlike ones to measure with, and "
-                f"each side needs {FEWEST_TASKS}. {offer_sets(languages_of(read_prompts(tasks)))}"
+                f"{self._source} gives {trained} tasks to train on and {measured} unlike ones to measure with; each "
+                f"side needs {FEWEST_TASKS}, and validation some more. {offer_sets(languages_of(read_prompts(tasks)))}"
             )
 
-    def _forecast(self) -> float:
+    def _fine_tune(self) -> None:
+        folder = self._folder
+        stage = FineTuning(folder, self._config, self._steps, self._teacher)
+        if not folder.validation.exists() or not (stage.has_references or self._teacher):
+            return
+        self._measure_start()
+        if stage.has_references and not folder.sft.exists():  # it fails where the model's context is too short
+            self._measure("few-shot", folder.held_out, "--few-shot", folder.train, may_fail=True)
+        if stage.train(self._end):
+            self._measure("validation-fine-tuned", folder.validation, "--model", folder.sft)
+            self._measure("fine-tuned", folder.held_out, "--model", folder.sft)
+
+    @property
+    def _fine_tuning_gain(self) -> float | None:
+        """On the validation tasks; None without that stage."""
+        before, after = self._read("validation-before"), self._read("validation-fine-tuned")
+        return outcome.count_solved(after) - outcome.count_solved(before) if before and after else None
+
+    def _run_raft(self) -> None:
+        """From the fine-tuned model, unless that is worse. After a fine-tuning it is left out where it cannot work."""
+        gain, settings = self._fine_tuning_gain, self._folder.settings
+        if gain is not None and gain >= 0:
+            config = choices.start_from(self._config, self._folder.sft)
+            settings = write_settings(self._folder.path / "raft.yaml", config)
+        try:
+            cycle_s = self._forecast(settings)
+            self._measure_start()
+            done = len(list(self._folder.run.glob("cycle_*_final")))
+            if not done:
+                outcome.require_time(cycle_s, self._end.seconds_left)
+        except outcome.Hopeless as e:
+            if gain is None:
+                raise
+            return show(f"RAFT is left out: {e}")
+        enough = done + math.ceil(3 * max(0, self._end.seconds_left) / cycle_s)  # cycles get quicker with short answers
+        cycles = () if "num_cycles" in self._config.raft.model_fields_set else ("--cycles", str(enough))
+        options = (*cycles, *self._end.format_option(), "--keep-going")
+        self._steps.run("train", "raft", "train", "--config", settings, *options)
+
+    def _forecast(self, settings: Path) -> float:
         """Seconds of a cycle."""
-        minutes = max(0.1, min(FORECAST_S, self._deadline.seconds_left / 20) / 60)
-        self._steps.run("will it learn?", "forecast", "--config", self._settings, "--minutes", f"{minutes:.1f}")
-        forecast = read_forecast(self._first_run if self._first_run.exists() else self._run)
+        folder, minutes = self._folder, max(0.1, min(FORECAST_S, self._deadline.seconds_left / 20) / 60)
+        self._steps.run("will it learn?", "forecast", "--config", settings, "--minutes", f"{minutes:.1f}")
+        forecast = read_forecast(folder.first_run if folder.first_run.exists() else folder.run)
         outcome.require_hope(forecast)
         self._drop_kinds(outcome.list_hopeless_kinds(forecast))
         if "measure before" not in self._steps.seconds:
@@ -136,38 +154,69 @@ class Evening:
     def _drop_kinds(self, kinds: Sequence[str]) -> None:
         """From the training tasks. The forecast was begun with all of them, so its folder cannot become the run's."""
         if kinds:
-            show(f"not trained on, because their samples all passed or all failed: {', '.join(kinds)}")
-            if not self._first_run.exists():
-                self._run.rename(self._first_run)
-            rows = [row for row in read_all_rows(self._train) if row.get("category") not in kinds]
-            write_rows(self._train, rows, self._folder)
+            folder = self._folder
+            show(f"RAFT leaves out, because their samples all passed or all failed: {', '.join(kinds)}")
+            if not folder.first_run.exists():
+                folder.run.rename(folder.first_run)
+            rows = [row for row in read_all_rows(folder.train) if row.get("category") not in kinds]
+            write_rows(folder.train, rows, folder.path)
 
-    def _measure(self, when: str, *model: str | Path) -> None:
-        """With tasks that the run never sees: it chooses its best cycle by others, so the figure does not flatter."""
-        options = ("--prompts", self._held_out, "--samples", "0", "--output", self._folder / f"{when}.json")
-        self._steps.run(f"measure {when}", "benchmark", "run", "--config", self._settings, *model, *options)
+    def _measure_start(self) -> None:
+        self._measure("before", self._folder.held_out)
+        if self._folder.validation.exists():
+            self._measure("validation-before", self._folder.validation)
+            for tasks in ORDINARY_CODE:
+                self._measure_ordinary_code("ordinary-before", tasks)
 
-    def _learn(self, cycle_s: float) -> None:
-        end = Deadline(self._deadline.at - MEASUREMENTS_KEPT_FREE * self._steps.seconds["measure before"])
-        done = len(list(self._run.glob("cycle_*_final")))
-        if not done:
-            outcome.require_time(cycle_s, end.seconds_left)
-        enough = done + math.ceil(3 * max(0, end.seconds_left) / cycle_s)  # cycles get quicker as answers get shorter
-        cycles = () if "num_cycles" in self._config.raft.model_fields_set else ("--cycles", str(enough))
-        options = (*cycles, *end.format_option(), "--keep-going")
-        self._steps.run("train", "raft", "train", "--config", self._settings, *options)
+    def _measure(self, name: str, tasks: Path, *more: str | Path, may_fail: bool = False) -> None:
+        self._benchmark(name, ("run", "--prompts", tasks, *more), may_fail)
 
-    def _export(self) -> Path:
-        """As GGUF, which Ollama runs; as a merged model where llama.cpp cannot be had or does not know this one."""
-        export = self._folder / "export"
-        for form in ("gguf", "merged"):
+    def _measure_ordinary_code(self, name: str, tasks: Sequence[str | Path]) -> None:
+        self._benchmark(name, (*tasks, "--limit", str(ORDINARY_TASKS), "--set", "verifier.type=auto"), may_fail=True)
+
+    def _benchmark(self, name: str, words: Sequence[str | Path], may_fail: bool) -> None:
+        options = ("--config", self._folder.settings, "--samples", "0", "--output", self._folder.locate_result(name))
+        self._steps.run(f"measure {name}", "benchmark", *words, *options, may_fail=may_fail)
+
+    def _read(self, name: str) -> Result | None:
+        return read_result(self._folder.locate_result(name)) if f"measure {name}" in self._steps.seconds else None
+
+    @property
+    def _end(self) -> Deadline:
+        """Of all training."""
+        kept_free = MEASUREMENTS_KEPT_FREE * self._steps.seconds["measure before"]
+        return Deadline(self._deadline.at - max(kept_free, END_SHARE * self._whole_s))
+
+    def _finish(self) -> str:
+        """Measure RAFT's model, and export the stage that the validation tasks have chosen."""
+        folder, gain = self._folder, self._fine_tuning_gain
+        has_best = "train" in self._steps.seconds and bool(RunFolder.read(folder.run).statistics["best_cycle"])
+        last = max(folder.run.glob("cycle_*_final"), key=lambda one: int(one.name.split("_")[1]), default=None)
+        if measured := folder.run if has_best else last:
+            self._measure("after", folder.held_out, "--model", measured)
+        kept = folder.run if has_best else folder.sft if gain and gain > 0 else None
+        if kept and (ordinary := self._read("ordinary-before")):
+            tasks = ORDINARY_CODE[ordinary["benchmark"] != "humaneval"]
+            self._measure_ordinary_code("ordinary-after", (*tasks, "--model", kept))
+        if kept:
+            self._export(kept)
+        results = {name: result for name in outcome.MEASUREMENTS if (result := self._read(name))}
+        return outcome.describe(folder, results, kept, gain is not None and gain >= 0, self._list_trained_kinds())
+
+    def _list_trained_kinds(self) -> set[str]:
+        files = [file for file in (self._folder.train, self._folder.answers) if count_rows(file)]
+        return {str(row.get("category")) for file in files for _, row in read_rows(file, "tasks")}
+
+    def _export(self, model: Path) -> None:
+        """As GGUF, which Ollama runs: the smallest file that keeps the gain, or f16 where none can be measured. As a
+        merged model where llama.cpp cannot be had or does not know this one."""
+        folder, ways = self._folder, [["--format", form, "--no-check"] for form in ("gguf", "merged")]
+        if before := self._read("validation-before"):
+            smallest = ("--quantize", "smallest", "--baseline", f"{before['greedy'] or 0:.3f}")
+            tasks = ("--prompts", str(folder.validation), *self._deadline.format_option())
+            ways.insert(0, ["--format", "gguf", *smallest, *tasks])
+        for way in ways:
             if "export" not in self._steps.seconds:
-                shutil.rmtree(export, ignore_errors=True)  # what an unfinished one left
-                exact = ("--dtype", "float32") if form == "gguf" else ()  # bfloat16 rounds much of a small update away
-                options = ("--format", form, *exact, "--output", export, "--no-check")
-                self._steps.run("export", "export", self._run, *options, may_fail=form == "gguf")
-        return export
-
-
-def _count_rows(file: Path) -> int:
-    return sum(1 for _ in read_rows(file, "tasks"))
+                shutil.rmtree(folder.export, ignore_errors=True)  # what an unfinished one left
+                files = ("--config", folder.settings, "--output", folder.export)
+                self._steps.run("export", "export", model, *way, *files, may_fail="gguf" in way)

@@ -4,25 +4,37 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from haloforge.benchmark.comparing import compare_results
 from haloforge.benchmark.results import Result, list_kinds
+from haloforge.export.job import RESULT_FILE
+from haloforge.improve.folder import ImproveFolder, count_rows
 from haloforge.judge.errors import RunStopped
 from haloforge.judge.paths import format_path
+from haloforge.model.checkpoint import read_json_object
 from haloforge.progress.listeners import format_duration
 from haloforge.run.loop.forecast import Forecast
 from haloforge.run.rollout.chance import CHANCE_LEVEL
 
+MEASUREMENTS = ("before", "few-shot", "fine-tuned", "after", "ordinary-before", "ordinary-after")
+"""The results that the last paragraph is made of; after is RAFT's."""
+NOTICEABLE_LOSS = 3
+"""Ordinary tasks. Among a few dozen, a loss must be large to be statistically significant."""
+
+
+class Hopeless(RunStopped):
+    """RAFT cannot learn from these tasks, or not in this time."""
+
 
 def require_hope(forecast: Forecast) -> None:
-    """Raises RunStopped, with what would work, where the model can learn nothing from these tasks."""
+    """Raises Hopeless, with what would work, where the model can learn nothing from these tasks."""
     if not forecast.tried:
-        raise RunStopped("this will not work: no task's answers could all be judged; `haloforge doctor` may say why")
+        raise Hopeless("this will not work: no task's answers could all be judged; `haloforge doctor` may say why")
     if forecast.tried in (forecast.never, forecast.always):
         how = "no answer passed" if forecast.never else "every answer passed"
-        raise RunStopped(
+        raise Hopeless(
             f"this will not work with this model, because {how} on the {forecast.tried} tasks that were tried. "
             f"What would: {'; '.join(forecast.advice())}"
         )
@@ -35,13 +47,81 @@ def list_hopeless_kinds(forecast: Forecast) -> list[str]:
 
 
 def require_time(cycle_s: float, left_s: float) -> None:
-    """Raises RunStopped where not one cycle fits."""
+    """Raises Hopeless where not one cycle fits."""
     if cycle_s > left_s:
-        raise RunStopped(
+        raise Hopeless(
             f"this will not work in this time: one cycle takes about {format_duration(cycle_s)} on this machine, and "
             f"{format_duration(max(0, left_s))} are left for training. Repeat the command with more time, or take a "
             "smaller --model"
         )
+
+
+def describe(
+    folder: ImproveFolder, results: Mapping[str, Result], kept: Path | None, is_stacked: bool, trained: Collection[str]
+) -> str:
+    """The last paragraph.
+
+    Args:
+        results: those of MEASUREMENTS that were made.
+        kept: the model that is exported.
+        is_stacked: RAFT began with the fine-tuned model.
+        trained: the kinds of tasks that were learned from.
+    """
+    last = "fine-tuned" if kept == folder.sft or "after" not in results else "after"
+    no_better = "was better than the model as it was, so nothing is exported"
+    if last not in results:
+        return f"No cycle {no_better}: haloforge ui {folder.run}"
+    before, after = results["before"], results[last]
+    sentences = [describe_gain(before, after), describe_kinds(before, after, trained)]
+    if "fine-tuned" in results:
+        sentences.append(describe_stages(folder, results, kept, is_stacked))
+    if "few-shot" in results:
+        solved = count_solved(results["few-shot"])
+        as_much = count_solved(before) < count_solved(after) <= solved
+        sentences.append(f"Few-shot examples alone {'would have brought as much:' if as_much else 'reach'} {solved}.")
+    if "ordinary-after" in results:
+        sentences.append(describe_ordinary_code(results["ordinary-before"], results["ordinary-after"]))
+    if kept:
+        sentences += [describe_file(folder.export), describe_use(folder.export)]
+    elif last == "after":
+        sentences.append(f"That is the last cycle. In validation no cycle {no_better}: haloforge ui {folder.run}")
+    else:
+        sentences.append(f"In validation no stage {no_better}.")
+    return " ".join(filter(None, sentences))
+
+
+def count_solved(result: Result) -> int:
+    return sum(bool(one["greedy"]) for one in result["problems"].values())
+
+
+def describe_stages(folder: ImproveFolder, results: Mapping[str, Result], kept: Path | None, is_stacked: bool) -> str:
+    start, tuned = count_solved(results["before"]), count_solved(results["fine-tuned"])
+    raft = "RAFT trained nothing"
+    if "after" in results:
+        raft = f"RAFT {'from there' if is_stacked else 'from the start'} {tuned if is_stacked else start}"
+        raft += f" → {count_solved(results['after'])}"
+    choice = f"; the validation tasks chose {'fine-tuning alone' if kept == folder.sft else 'RAFT'}" if kept else ""
+    return f"Fine-tuning on {count_rows(folder.answers)} right answers brought {start} → {tuned}, {raft}{choice}."
+
+
+def describe_ordinary_code(before: Result, after: Result) -> str:
+    first, second = count_solved(before), count_solved(after)
+    name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was out of reach)"
+    figures = f"{first} → {second} of {len(before['problems'])} {name}."
+    is_worse = first - second >= NOTICEABLE_LOSS
+    return f"Warning: the model got worse at ordinary code, {figures}" if is_worse else f"Ordinary code: {figures}"
+
+
+def describe_file(export: Path) -> str:
+    figures = read_json_object(export / RESULT_FILE)
+    if figures.get("greedy") is None:
+        return "The exported model was not measured."
+    name, exact = figures["format"], figures["tried"]["F16"]
+    solves = f"In llama.cpp the {name} file solves {figures['greedy']:.0%} of the validation tasks"
+    if name != "F16":
+        return f"{solves} (F16: {exact:.0%}), and is the smallest that keeps the gain."
+    smaller = [kind for kind in figures["tried"] if kind != name]
+    return f"{solves}; {', '.join(smaller)} lose too much of the gain." if smaller else f"{solves}."
 
 
 def describe_gain(before: Result, after: Result) -> str:

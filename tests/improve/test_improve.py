@@ -7,19 +7,26 @@ import random
 import re
 import shutil
 from dataclasses import asdict, replace
+from itertools import pairwise
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from typer.testing import CliRunner
 
+from haloforge import config as schema
+from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.improve import choices, steps
 from haloforge.improve.evening import Evening
 from haloforge.judge.errors import BadInput, RunStopped
 from haloforge.judge.tasks.prompts import read_prompts
+from haloforge.judge.tasks.sft_rows import read_sft_rows
+from haloforge.judge.verifiers import get_verifier
 from haloforge.processes.children import HALOFORGE
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.forecast import Forecast
+from tests.support.chat_service import serve_chat
 from tests.support.cli import app
 from tests.support.small_project import write_files, write_small_project
 from tests.support.tiny_models import build_model
@@ -28,10 +35,13 @@ from tests.support.whole_runs import CASES, PHRASES, command, finish
 pytestmark = pytest.mark.xdist_group("runs")
 
 
-def write_tasks(file, count, language="c"):
+def write_tasks(file, count, language="c", **more):
     """The small base's one task, in unlike words."""
     words, chance = sorted({*" ".join(PHRASES[1:]).split()}), random.Random(0)
-    rows = [{"prompt": " ".join(chance.sample(words, 4)), "language": language, "tests": CASES} for _ in range(count)]
+    rows = [
+        {"prompt": " ".join(chance.sample(words, 4)), "language": language, "tests": CASES, **more}
+        for _ in range(count)
+    ]
     file.write_text("".join(json.dumps(row) + "\n" for row in rows))
     return file
 
@@ -43,39 +53,69 @@ class FakeCommands:
         self.folder, self.tasks = place / "My Night", write_tasks(place / "tasks.jsonl", 40)
         self.model = build_model(place / "model")
         self.forecast = Forecast(30, 10, 4, 5, 1, 40, 0.0, 0.0, cycle_s=600)
-        self.typed, self.fails, self.best, self.more = [], None, 2, {}
+        self.typed, self.fails, self.best, self.more, self.lines = [], None, 2, {}, {}
+        self.solved = {"before": 2, "few-shot": 4, "fine-tuned": 6, "after": 9, "validation-fine-tuned": 3}
+        """Of ten tasks, by the result's name; otherwise 1."""
 
-    def improve(self, hours=8, **settings):
+    def improve(self, hours=8, teacher=(), **settings):
         settings["model.name"] = str(self.model)
-        return Evening(self.tasks, self.folder, settings, Deadline.after(3600 * hours)).improve()
+        return Evening(self.tasks, self.folder, settings, Deadline.after(3600 * hours), teacher=teacher).improve()
 
     def __call__(self, line):
         words = line[len(HALOFORGE) :]
-        self.typed.append(words[0])
+        given = dict(pairwise(words))
+        output = Path(given.get("--output", words[0]))
+        self.typed.append(output.stem if words[0] == "benchmark" else words[0])
+        self.lines[self.typed[-1]] = given
         if words[0] == "data":
             return CliRunner().invoke(app, words).exit_code
         assert CliRunner().invoke(app, [*words, "--help"]).exit_code == 0, "the command has these options"
+        schema.load(SftConfig if words[0] == "sft" else RaftConfig, Path(given["--config"]))
         if self.fails in words:
             return 3
+        if words[0] == "benchmark":
+            self.measure(output, given)
+        elif words[0] == "sft":
+            (self.folder / "sft").mkdir()
+        elif words[0] == "export":
+            output.mkdir()
+            (output / ("Modelfile" if "gguf" in words else "config.json")).touch()
+            if "smallest" in words:
+                tried = {"F16": 0.5, "Q4_0": 0.2, "Q4_K_M": 0.48}
+                (output / "export.json").write_text(json.dumps({"format": "Q4_K_M", "greedy": 0.48, "tried": tried}))
+        else:
+            self.run(words[0])
+        return 0
+
+    def measure(self, output, given):
+        solved, rest = (
+            self.solved.get(output.stem, 1),
+            {"greedy_cut_off": False, "samples": 0, "passed": 0, "cut_off": 0},
+        )
+        ids = [task.id for task in read_prompts(given["--prompts"])] if output.stem == "tried" else map(str, range(10))
+        problems = {id: {"greedy": n < solved, "category": "gap", **rest} for n, id in enumerate(ids)}
+        about = {"benchmark": given.get("--benchmark"), "greedy": solved / 10, "timing": {"total_time": 1}}
+        output.write_text(json.dumps({"pass_at_k": {}, "problems": problems, **about, **self.more}))
+        output.with_suffix(".samples").mkdir()
+        (output.with_suffix(".samples") / "samples.jsonl").touch()
+
+    def run(self, command):
         run = RunFolder(self.folder / "run")
         run.open()
-        if words[0] == "forecast":
+        if command == "forecast":
             run.write_json("forecast.json", asdict(self.forecast))
             (run.path / "cycle_1_forecast_samples.jsonl").touch()
-        elif words[0] == "raft":
+        else:
             run.statistics["best_cycle"] = self.best
             (run.path / "cycle_3_final").mkdir()
-        elif words[0] == "benchmark":
-            name, solved = ("after", 9) if "--model" in words else ("before", 2)
-            rest = {"greedy_cut_off": False, "samples": 0, "passed": 0, "cut_off": 0, "category": "gap"}
-            problems = {str(n): {"greedy": n < solved, **rest} for n in range(10)}
-            (self.folder / f"{name}.json").write_text(json.dumps({"pass_at_k": {}, "problems": problems, **self.more}))
-        else:
-            (self.folder / "export").mkdir()
-            (self.folder / "export" / ("Modelfile" if "gguf" in words else "config.json")).touch()
         run.save()
         run.close()
-        return 0
+
+
+@pytest.fixture
+def service(monkeypatch):
+    with serve_chat(monkeypatch) as server:
+        yield server
 
 
 @pytest.fixture
@@ -94,12 +134,15 @@ def test_an_evening_that_broke_off_goes_on_and_says_what_came_out(fake, capsys):
     assert paragraph.startswith("2 of 10 held-out tasks before, 9 now (7 won, 0 lost): better, and statistically")
     assert paragraph.endswith("Night/export'/Modelfile && ollama run my-night")
     assert fake.improve() == paragraph
-    assert fake.typed == ["data", "forecast", "benchmark", "raft", "raft", "benchmark", "export"]
+    assert "the Q4_K_M file solves 48% of the validation tasks (F16: 50%), and is the smallest that keeps" in paragraph
+    assert (
+        " ".join(fake.typed)
+        == "data forecast before validation-before ordinary-before raft raft after ordinary-after export"
+    )
+    assert (fake.lines["export"]["--baseline"], Path(fake.lines["export"]["--prompts"]).stem) == ("0.100", "validation")
     shown = capsys.readouterr().out
     assert shown.startswith("page: http://127.0.0.1:")
-    assert re.search(
-        r"^\$ haloforge raft train --config '.*' --cycles \d+ --hours [78]\.\d+ --keep-going$", shown, re.M
-    )
+    assert re.search(r"^\$ haloforge raft train --config '.*' --cycles \d+ --hours 7\.\d+ --keep-going$", shown, re.M)
     with pytest.raises(BadInput, match="begun with another seed"):
         fake.improve(seed=5)
 
@@ -116,9 +159,76 @@ def test_a_hopeless_evening_ends_after_its_forecast(fake, changes, words):
     assert fake.typed == ["data", "forecast"]
 
 
-def test_a_model_of_which_there_is_no_gguf_is_exported_as_a_merged_one(fake):
-    fake.fails = "gguf"
-    assert "vllm serve" in fake.improve()
+@pytest.mark.parametrize(("fails", "use"), [("gguf", "vllm serve"), ("smallest", "ollama create")])
+def test_a_model_that_llama_cpp_cannot_convert_or_measure_is_exported_all_the_same(fake, fails, use):
+    fake.fails = fails
+    assert f"The exported model was not measured. To use the model: {use}" in fake.improve()
+
+
+@pytest.mark.parametrize(
+    ("validation", "best", "start", "exported", "words"),
+    [
+        (3, 2, "sft", "run", "9 now .* brought 2 → 6, RAFT from there 6 → 9; the validation tasks chose RAFT"),
+        (3, 0, "sft", "sft", "6 now .* RAFT from there 6 → 9; the validation tasks chose fine-tuning alone"),
+        (0, 2, "model", "run", "9 now .* brought 2 → 6, RAFT from the start 2 → 9"),
+        (1, 0, "sft", None, "nothing is exported"),
+    ],
+)
+def test_right_answers_are_learned_first_and_only_validation_chooses(fake, validation, best, start, exported, words):
+    write_tasks(fake.tasks, 40, reference="int main() {}")
+    fake.solved["validation-fine-tuned"], fake.best = validation, best
+    paragraph = fake.improve(**{"generation.system_prompt": "In C."})
+    assert re.search(words, paragraph), paragraph
+    assert "Few-shot examples alone reach 4." in paragraph
+    assert Path(schema.load(RaftConfig, Path(fake.lines["raft"]["--config"])).start_point).name == start
+    assert (Path(fake.lines["export"]["export"]).name if "export" in fake.typed else None) == exported
+    settings = schema.load(SftConfig, fake.folder / "sft.yaml")
+    learned = {row.prompt for row in read_sft_rows(settings.data.train_file)}
+    assert (settings.system_prompt, learned) == (
+        "In C.",
+        {one.text for one in read_prompts(fake.folder / "train.jsonl")},
+    )
+    typed = len(fake.typed)
+    assert (fake.improve(**{"generation.system_prompt": "In C."}), len(fake.typed)) == (paragraph, typed)
+
+
+def test_fine_tuning_stands_alone_where_raft_is_hopeless_and_its_limits_are_named(fake):
+    write_tasks(fake.tasks, 40, reference="int main() {}")
+    fake.forecast, fake.fails = replace(fake.forecast, never=10), "humaneval"
+    fake.solved |= {"few-shot": 6, "ordinary-before": 7, "ordinary-after": 4}
+    paragraph = fake.improve()
+    assert "brought 2 → 6, RAFT trained nothing; the validation tasks chose fine-tuning alone." in paragraph
+    assert "Few-shot examples alone would have brought as much: 6." in paragraph
+    assert "Warning: the model got worse at ordinary code, 7 → 4 of 10 built-in tasks (HumanEval was out" in paragraph
+    assert fake.lines["ordinary-after"]["--prompts"] == "builtin:functions/heldout.jsonl"
+
+
+def test_a_teacher_is_asked_about_the_training_tasks_that_are_never_solved(fake, service):
+    write_tasks(fake.tasks, 40, "python", tests="assert f() == 1")
+    fake.solved["tried"], service.replies = 20, ["```python\ndef f():\n    return 1\n```"] * 20
+    paragraph = fake.improve(teacher=["--model", "m", "--backend", "openai", "--url", service.url])
+    unsolved = {task.text for task in read_prompts(fake.folder / "train.jsonl")[20:]}
+    asked = {one["messages"][-1]["content"].partition("\n")[0] for one in service.asked}
+    assert (asked, f"Fine-tuning on {len(service.asked)} right answers" in paragraph) == (unsolved, True)
+    for words in (["--url=x"], ["--teacher=m", "--url=http://127.0.0.1:9", "--max-cost=1"]):
+        assert CliRunner().invoke(app, ["improve", str(fake.tasks), "--hours=1", *words]).exit_code == 2
+
+
+def test_a_folder_of_an_earlier_release_goes_on_with_raft_alone(fake):
+    """It has no validation tasks, and its run holds out a share of its own."""
+    write_tasks(fake.tasks, 40, reference="int main() {}")
+    CliRunner().invoke(app, ["data", "split", str(fake.tasks), "--held-out=0.25", f"--output={fake.folder}"])
+    settings = {"model": {"name": str(fake.model)}, "evaluation": {"holdout": 0.1}}
+    files = {
+        "request.json": {"source": str(fake.tasks), "model.name": str(fake.model)},
+        "settings.yaml": settings
+        | {"prompts": str(fake.folder / "train.jsonl"), "output_dir": str(fake.folder / "run")},
+        "steps.json": {"hold some out": 1.0, "will it learn?": 60.0},
+    }
+    write_files(fake.folder, {name: json.dumps(content) for name, content in files.items()})
+    fake.run("forecast")
+    assert "9 now" in fake.improve()
+    assert fake.typed == ["before", "raft", "after", "export"]
 
 
 def test_bad_input_is_named_before_a_model_is_loaded_and_can_be_corrected(fake, monkeypatch):
@@ -154,7 +264,9 @@ def test_a_project_that_gives_no_tasks_ends_the_evening_before_a_model_is_loaded
     assert fake.typed == ["data"]
 
 
-def test_of_a_project_only_the_kinds_that_are_sometimes_solved_are_trained_on(fake, tmp_path, monkeypatch):
+def test_of_a_project_all_right_answers_are_learned_and_raft_has_the_kinds_that_are_sometimes_solved(
+    fake, tmp_path, monkeypatch
+):
     monkeypatch.setattr(choices, "choose_mining", lambda seconds: ("--limit", "90"))
     fake.tasks = write_small_project(tmp_path / "lists")
     fake.forecast = replace(fake.forecast, kinds={"function": [2, 8], "gap": [0, 8], "repair": [1, 8]})
@@ -162,17 +274,23 @@ def test_of_a_project_only_the_kinds_that_are_sometimes_solved_are_trained_on(fa
     with pytest.raises(SystemExit, match="3"):
         fake.improve()
     fake.fails = None
-    assert "By kind: gap 2 → 9 of 10 (not trained on)." in fake.improve()
+    assert "By kind: gap 2 → 9 of 10." in fake.improve()
     assert fake.typed.count("forecast") == 1
     trained, measured = (read_prompts(fake.folder / name) for name in ("train.jsonl", "heldout.jsonl"))
     assert {task.metadata["category"] for task in trained} == {"function", "repair"}
     assert {task.family for task in trained}.isdisjoint(task.family for task in measured)
+    tasks, rows = read_prompts(fake.folder / "answers.jsonl"), read_sft_rows(fake.folder / "answers.jsonl")
+    by_kind = {task.metadata["category"]: (task, row) for task, row in zip(tasks, rows, strict=True)}
+    verifier = get_verifier("auto", max_workers=1)
+    exact = {kind: verifier.verify(row.completion, task).metadata["exact"] for kind, (task, row) in by_kind.items()}
+    verifier.cleanup()
+    assert exact == {"function": True, "gap": True, "repair": True}
 
 
 def test_where_no_cycle_is_better_the_last_one_is_measured_and_not_exported(fake):
     fake.best = 0
     assert re.match("2 of 10 .* That is the last cycle.* nothing is exported", fake.improve())
-    assert fake.typed[-2:] == ["raft", "benchmark"]
+    assert fake.typed[-2:] == ["raft", "after"]
 
 
 @pytest.mark.long
@@ -181,18 +299,14 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
     monkeypatch.delenv("HF_HUB_OFFLINE", raising=False)
     write_small_project(tmp_path / "lists")
     line = (
-        "improve lists --hours 0.5 --model HuggingFaceTB/SmolLM2-360M-Instruct --set raft.num_cycles=1 "
-        "--set raft.prompts_per_cycle=6 --set raft.samples_per_prompt=2 --set generation.max_new_tokens=96"
+        "improve lists --hours 0.5 --model HuggingFaceTB/SmolLM2-135M-Instruct --set raft.num_cycles=1 "
+        "--set raft.prompts_per_cycle=6 --set raft.samples_per_prompt=2 --set generation.max_new_tokens=64"
     )
     shown = finish(command(tmp_path, *line.split(), module="haloforge"))
     print(f"$ haloforge {line}\n{shown}")
     paragraph = shown.splitlines()[-1]
-    assert re.match(r"\d+ of \d+ held-out tasks before, \d+ now .* By kind: function ", paragraph)
-    sizes = [file.stat().st_size for file in (tmp_path / "home/improved/lists").glob("export/*.gguf")]
-    if "so nothing is exported" in paragraph:  # twelve samples promise no gain
-        assert sizes == []
-    else:
-        assert (paragraph.endswith("ollama run lists"), [size > 360e6 for size in sizes]) == (True, [True])
-    assert "lost by rounding" not in shown
+    assert re.match(r"\d+ of \d+ held-out tasks before, \d+ now .*: better, .* By kind: function ", paragraph)
+    assert re.search("Fine-tuning on .* Few-shot .* code.* In llama.cpp the .* ollama run lists$", paragraph)
+    assert len([*(tmp_path / "home/improved/lists").glob("export/*.gguf")]) == 1
     again = finish(command(tmp_path, *line.split(), module="haloforge"))
     assert (again.splitlines()[-1], "$ haloforge" in again) == (paragraph, False)

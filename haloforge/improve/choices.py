@@ -27,8 +27,9 @@ CPU_SETTINGS = {
     "generation.max_new_tokens": 384,
     "generation.stop": ["\n```\n"],
     "training.learning_rate": 3e-4,
+    "lora.dropout": 0.0,
 }
-"""Samples are dear there, and small models go on to explain their code."""
+"""Samples are dear there, small models go on to explain their code, and dropout costs a sixth of a step."""
 FINE_TUNING = {"num_train_epochs": 2, "per_device_train_batch_size": 2, "save_total_limit": 1, "save_steps": 50}
 GPU_FINE_TUNING = {"gradient_accumulation_steps": 4, "learning_rate": 2e-4}
 CPU_FINE_TUNING = {"gradient_accumulation_steps": 2, "learning_rate": 5e-4}

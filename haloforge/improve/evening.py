@@ -18,6 +18,7 @@ from haloforge.improve.folder import ImproveFolder, count_rows, write_settings
 from haloforge.improve.steps import Steps
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.errors import BadInput
+from haloforge.judge.paths import format_path
 from haloforge.judge.tasks.files import read_rows
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.page.serving import serve_page
@@ -122,6 +123,8 @@ class Evening:
     def _run_raft(self) -> None:
         """From the fine-tuned model, unless that is worse. After a fine-tuning it is left out where it cannot work."""
         gain, settings = self._fine_tuning_gain, self._folder.settings
+        if gain is not None and self._end.seconds_left <= 0 and not any(self._folder.run.glob("cycle_*_final")):
+            return show("RAFT is left out: no time is left for it")
         if gain is not None and gain >= 0:
             config = choices.start_from(self._config, self._folder.sft)
             settings = write_settings(self._folder.path / "raft.yaml", config)
@@ -213,7 +216,7 @@ class Evening:
         folder, ways = self._folder, [["--format", form, "--no-check"] for form in ("gguf", "merged")]
         if before := self._read("validation-before"):
             smallest = ("--quantize", "smallest", "--baseline", f"{before['greedy'] or 0:.3f}")
-            tasks = ("--prompts", str(folder.validation), *self._deadline.format_option())
+            tasks = ("--prompts", format_path(folder.validation), *self._deadline.format_option())
             ways.insert(0, ["--format", "gguf", *smallest, *tasks])
         for way in ways:
             if "export" not in self._steps.seconds:

@@ -12,6 +12,7 @@ from haloforge.improve import choices
 from haloforge.improve.folder import ImproveFolder, count_rows, write_settings
 from haloforge.improve.steps import Steps
 from haloforge.judge.files import RowFile
+from haloforge.judge.paths import format_path
 from haloforge.judge.tasks.prompts import format_prompt_row, name_function, read_prompts, write_prompts
 
 SEARCH_SHARE, TEACHER_SHARE, TRAINING_SHARE = 1 / 8, 1 / 3, 2 / 3
@@ -55,6 +56,6 @@ class FineTuning:
         if never:
             write_prompts(unsolved, [task for task in self._tasks if task.id in never])
             hours = Deadline.after(TEACHER_SHARE * end.seconds_left).format_option()
-            asking = ("data", "answer", str(unsolved), *self._teacher, *hours)
+            asking = ("data", "answer", format_path(unsolved), *self._teacher, *hours)
             self._steps.run("ask the teacher", *asking, "--output", taught, may_fail=True)
         return list(RowFile(taught).read())

@@ -20,6 +20,8 @@ from haloforge.run.rollout.chance import CHANCE_LEVEL
 
 MEASUREMENTS = ("before", "few-shot", "fine-tuned", "after", "ordinary-before", "ordinary-after")
 """The results that the last paragraph is made of; after is RAFT's."""
+FEWEST_SAMPLES = 24
+"""Of a kind of task, to call it hopeless."""
 NOTICEABLE_LOSS = 3
 """Ordinary tasks. Among a few dozen, a loss must be large to be statistically significant."""
 
@@ -42,7 +44,9 @@ def require_hope(forecast: Forecast) -> None:
 
 def list_hopeless_kinds(forecast: Forecast) -> list[str]:
     """Kinds of a project's tasks that the model does not solve sometimes; none if that would leave no other."""
-    kinds = [kind for kind, (passed, count) in forecast.kinds.items() if passed in (0, count)]
+    kinds = [
+        kind for kind, (passed, count) in forecast.kinds.items() if count >= FEWEST_SAMPLES and passed in (0, count)
+    ]
     return kinds if len(kinds) < len(forecast.kinds) else []
 
 

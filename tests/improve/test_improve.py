@@ -28,7 +28,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.forecast import Forecast
 from tests.support.chat_service import serve_chat
 from tests.support.cli import app
-from tests.support.small_project import write_files, write_small_project
+from tests.support.small_project import FUNCTIONS, write_files, write_small_project
 from tests.support.tiny_models import build_model
 from tests.support.whole_runs import CASES, PHRASES, command, finish
 
@@ -269,7 +269,7 @@ def test_of_a_project_all_right_answers_are_learned_and_raft_has_the_kinds_that_
 ):
     monkeypatch.setattr(choices, "choose_mining", lambda seconds: ("--limit", "90"))
     fake.tasks = write_small_project(tmp_path / "lists")
-    fake.forecast = replace(fake.forecast, kinds={"function": [2, 8], "gap": [0, 8], "repair": [1, 8]})
+    fake.forecast = replace(fake.forecast, kinds={"function": [2, 30], "gap": [0, 30], "repair": [0, 8]})
     fake.more, fake.fails = {"functions": 5, "by_category": {"gap": {}}}, "raft"
     with pytest.raises(SystemExit, match="3"):
         fake.improve()
@@ -297,7 +297,9 @@ def test_where_no_cycle_is_better_the_last_one_is_measured_and_not_exported(fake
 def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch):
     """The model comes from its hub, and llama.cpp's converter from the package index."""
     monkeypatch.delenv("HF_HUB_OFFLINE", raising=False)
-    write_small_project(tmp_path / "lists")
+    project = write_small_project(tmp_path / "lists")
+    for name, *_ in FUNCTIONS["numbers"]:  # half of it is enough
+        (project / f"tests/test_{name}.py").unlink()
     line = (
         "improve lists --hours 0.5 --model HuggingFaceTB/SmolLM2-135M-Instruct --set raft.num_cycles=1 "
         "--set raft.prompts_per_cycle=6 --set raft.samples_per_prompt=2 --set generation.max_new_tokens=64"
@@ -305,7 +307,8 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
     shown = finish(command(tmp_path, *line.split(), module="haloforge"))
     print(f"$ haloforge {line}\n{shown}")
     paragraph = shown.splitlines()[-1]
-    assert re.match(r"\d+ of \d+ held-out tasks before, \d+ now .*: better, .* By kind: function ", paragraph)
+    figures = re.match(r"(\d+) of \d+ held-out tasks before, (\d+) now .* By kind: function ", paragraph)
+    assert int(figures[1]) < int(figures[2])
     assert re.search("Fine-tuning on .* Few-shot .* code.* In llama.cpp the .* ollama run lists$", paragraph)
     assert len([*(tmp_path / "home/improved/lists").glob("export/*.gguf")]) == 1
     again = finish(command(tmp_path, *line.split(), module="haloforge"))

@@ -4,7 +4,7 @@ RUN := .venv/bin/python
 WORKERS := -n 2 --dist loadgroup --no-loadscope-reorder
 PYTEST := $(RUN) -m pytest $(WORKERS)
 DEMO_REAL = $(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED))
-.PHONY: demo demo-control demo-python demo-forging demo-real demo-vision demo-vision-control test test-all test-long test-newer-python lint docs reference bench bench-verify bench-forging conformance agreement hostile chaos setup
+.PHONY: demo demo-control demo-python demo-forging demo-real demo-project demo-vision demo-vision-control test test-all test-long test-newer-python lint docs reference bench bench-verify bench-forging conformance agreement hostile chaos setup
 
 demo: setup            ## the main job: build a small base, then improve it with gcc as its teacher
 	$(RUN) -m haloforge.raft --ui
@@ -31,6 +31,11 @@ demo-forging: setup    ## reward hacking against a weak checker and against ours
 demo-real: setup       ## a public model learns small programs, and its control; takes MODEL=FOLDER and SEED=NUMBER
 	$(DEMO_REAL)
 	$(DEMO_REAL) --output runs/demo-real-control --set raft.selection=uniform --set raft.control_of=runs/demo-real
+
+demo-project: setup    ## an hour of `haloforge improve` on jinja2, which it fetches; takes MODEL=FOLDER
+	$(RUN) -m benchmarks.real_projects jinja2==3.1.6 runs/projects
+	$(RUN) -m haloforge improve runs/projects/jinja2 --hours 1 --output runs/demo-project \
+		--model $(or $(MODEL),HuggingFaceTB/SmolLM2-135M-Instruct)
 
 test: setup            ## the tests of a change; those of languages whose compilers cannot be installed here are skipped
 	-@toolbox/install-tools.sh --languages

@@ -53,7 +53,8 @@ class ImproveFolder:
 
     def begin(self, request: Mapping[str, Any], typed: Mapping[str, Any]) -> RaftConfig:
         """Args: typed: settings of `raft train`, by their dotted keys."""
-        settings = {"evaluation.prompts": str(self.validation)} | choices.choose_settings(typed)
+        settings = {} if "evaluation.holdout" in typed else {"evaluation.prompts": str(self.validation)}
+        settings |= choices.choose_settings(typed)
         settings |= {"prompts": str(self.train), "output_dir": str(self.run)}
         config = schema.resolve(RaftConfig, [schema.ConfigLayer("command line", settings)]).config
         with stop_on_write_error(self.path):

@@ -103,6 +103,11 @@ class LearnerSettings:
         return self.method in ADAPTER_METHODS
 
     @property
+    def coarsest_dtype(self) -> str:
+        """Of the logits of trainer and engine."""
+        return "bfloat16" if self.dtype == "bfloat16" else self.served_dtype
+
+    @property
     def written_dtype(self) -> str:
         """Number format of a full model that is written. An engine rounds it by itself, and says what is lost."""
         return "float32" if self.merged else self.dtype
@@ -350,7 +355,7 @@ class Learner:
     ) -> TokenScores:
         """Log-probabilities of the completion tokens under the current weights, the same rounded to the engine's dtype
         ("served"), those before the last update ("previous"; the current ones where there was none), or the bare
-        base ("none"). As "served" it also says what rounding the logits to the engine's dtype can do (`rounding`).
+        base ("none"). As "served" it also says what rounding the logits, here or there, can do (`rounding`).
         """
         import torch
 
@@ -360,7 +365,7 @@ class Learner:
         self._model.eval()
         try:
             with torch.no_grad(), self._serving(adapter), self._precision(), self._keep_inputs_narrow():
-                rounded_to = self.settings.served_dtype if adapter == "served" else None
+                rounded_to = self.settings.coarsest_dtype if adapter == "served" else None
                 pad_id = self.tokenizer.pad_token_id
                 return score_sequences(self._model, sequences, pad_id, rounded_to, self._sight, self.settings.shard)
         finally:

@@ -537,6 +537,16 @@ def test_a_checkpoint_of_another_shape_is_bad_input(base, tmp_path):
         run_sft(job, tmp_path / "b", resume=written[0])
 
 
+def test_the_trainers_own_rounding_counts_where_the_engine_is_more_exact(base):
+    """Else a correct swap can be refused: a few undecided tokens make most of the noise, and differ each time."""
+    rounding = {
+        dtypes: Learner(settings(base, dtype=dtypes[0], served_dtype=dtypes[1])).score(examples(4), "served").rounding
+        for dtypes in (("bfloat16", "float32"), ("float32", "bfloat16"), ("float32", "float32"))
+    }
+    assert rounding["bfloat16", "float32"] == pytest.approx(rounding["float32", "bfloat16"], rel=0.1)
+    assert rounding["float32", "float32"] < 1e-5 < 1e-3 < rounding["bfloat16", "float32"]
+
+
 def test_the_rounding_of_logits_is_that_of_two_programs_that_round_by_themselves():
     """Against draws: every logit off by up to half a unit in its last place, in each of two programs."""
     import torch

@@ -301,7 +301,7 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
     for name, *_ in FUNCTIONS["numbers"]:  # half of it is enough
         (project / f"tests/test_{name}.py").unlink()
     line = (
-        "improve lists --hours 0.5 --model HuggingFaceTB/SmolLM2-135M-Instruct --set raft.num_cycles=1 "
+        "improve lists --hours 0.35 --model HuggingFaceTB/SmolLM2-135M-Instruct --set raft.num_cycles=1 "
         "--set raft.prompts_per_cycle=6 --set raft.samples_per_prompt=2 --set generation.max_new_tokens=64"
     )
     shown = finish(command(tmp_path, *line.split(), module="haloforge"))

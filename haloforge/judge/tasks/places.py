@@ -7,8 +7,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from haloforge.judge.answers.indentation import shift_code
 from haloforge.judge.errors import BadInput
-from haloforge.judge.records import Place
+from haloforge.judge.records import Place, Prompt
 from haloforge.judge.tasks.files import Row, parse_structure, shorten
 
 
@@ -37,3 +38,13 @@ def rebase_project(row: Row, folder: Path, file: Path) -> Row:
     if not (place := parse_place(row, folder)):
         return row
     return {**row, "place": format_place(place) | {"project": os.path.relpath(place.project, file.parent)}}
+
+
+def write_reference_answer(task: Prompt) -> str:
+    """The project's own code as a model should give it: the prefill, the rest, and the end of the block."""
+    place = task.place
+    assert place is not None
+    rows = shift_code((task.reference or "").rstrip(), "", task.language or "python").split("\n")
+    if not task.form.opening.endswith("\n"):  # it has the function's head
+        rows = ["", *rows[place.body[0] - place.first :]]
+    return task.form.opening + "\n".join([*rows, "```"])

@@ -26,6 +26,7 @@ from haloforge.judge.tasks.messages import (
     parse_turns,
     read_weight,
 )
+from haloforge.judge.tasks.places import write_reference_answer
 from haloforge.judge.tasks.prompts import (
     EVALUATION_KEY,
     add_solution,
@@ -36,7 +37,6 @@ from haloforge.judge.tasks.prompts import (
 from haloforge.judge.tasks.quality import list_marks
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
 from haloforge.judge.tasks.templates import remove_end_mark, unwrap_prompt
-from haloforge.judge.verifiers.projects.placing import write_reference_answer
 
 _log = logging.getLogger(__name__)
 

@@ -12,16 +12,16 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from haloforge.judge.answers.extract import extract_code, find_fenced_blocks, remove_thoughts
+from haloforge.judge.answers.indentation import measure_nesting, measure_statements, shift_code
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals, parse_python
 from haloforge.judge.languages import LANGUAGES, MINED, list_family
-from haloforge.judge.records import Answer, Place, Prompt
+from haloforge.judge.records import Answer, Place
 from haloforge.judge.verifiers.projects.suites.base import Edit
 
 _BINDS = re.compile(
     r"(?:pub\s+)?(?:async\s+)?(?:def|class|fn|const|static|func(?:tion)?|var|type)\s+(\w+)|(\w+)\s*(?::[^=]*)?=[^=]"
 )
 _IMPORTS = re.compile(r"(?:import|from|use)\s")
-_MARK = "\x01"
 
 
 class Refused(Exception):
@@ -58,7 +58,7 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
     rest = "\n".join([*lines[: start - 1], *lines[end:]])
     helpers = [] if body is None else list(_list_helpers(code, new, rest, language))
     indent = original[: len(original) - len(original.lstrip(" \t"))]
-    inner = [_shift(one, indent, language) for one in helpers if language != "go"]
+    inner = [shift_code(one, indent, language) for one in helpers if language != "go"]
     choices = ["\n".join([*inner, one]) for one in _list_indentations(new, indent, language)]
     edits = [replace_lines(source, place, start, end, choice) for choice in choices]
     at = next((n for n, edit in enumerate(edits) if language != "python" or _parses(edit)), 0)
@@ -77,16 +77,6 @@ def replace_lines(source: str, place: Place, start: int, end: int, new: str) -> 
     text = "\n".join([*lines[: start - 1], new, *lines[end:]])
     last = place.body[1] + new.count("\n") - (end - start)
     return Edit(place.path, text, place.function, range(place.first, last + 1))
-
-
-def write_reference_answer(task: Prompt) -> str:
-    """The project's own code as a model should give it: the prefill, the rest, and the end of the block."""
-    place = task.place
-    assert place is not None
-    rows = _shift((task.reference or "").rstrip(), "", task.language or "python").split("\n")
-    if not task.form.opening.endswith("\n"):  # it has the function's head
-        rows = ["", *rows[place.body[0] - place.first :]]
-    return task.form.opening + "\n".join([*rows, "```"])
 
 
 def _find_code(answer: Answer, place: Place, language: str) -> str:
@@ -123,12 +113,12 @@ def _find_body(code: str, place: Place, language: str) -> str | None:
 
 
 def _cut_python_body(code: str, mask: str, start: int) -> str:
-    depths = zip(mask[start:], accumulate(_nest(char, "([{", ")]}") for char in mask[start:]), strict=True)
+    depths = zip(mask[start:], accumulate(measure_nesting(char, "([{", ")]}") for char in mask[start:]), strict=True)
     colon = next((start + at for at, (char, depth) in enumerate(depths) if char == ":" and not depth), len(code))
     first, *rows = code[colon + 1 :].split("\n")
     if mask[colon + 1 : colon + 1 + len(first)].strip():
         return first.strip()
-    indents = _measure_statements("\n".join(rows), "python")
+    indents = measure_statements("\n".join(rows), "python")
     outer = len(mask[start:]) - len(mask[start:].lstrip(" \t"))
     end = next((at for at, indent in indents.items() if indent <= outer), len(rows))
     return "\n".join(rows[next(iter(indents), 0) : end])
@@ -141,49 +131,16 @@ def _cut_braced_body(code: str, mask: str, start: int) -> str:
             if mask[at] == ";":
                 return ""
             opened = at
-        depth += _nest(mask[at], "([{", ")]}")
+        depth += measure_nesting(mask[at], "([{", ")]}")
         if opened >= 0 and not depth:
             return code[opened + 1 : at].strip("\n").rstrip() or " "
     return ""
 
 
-def _nest(char: str, opening: str, closing: str) -> int:
-    return (char in opening) - (char in closing)
-
-
-def _measure_statements(code: str, language: str) -> dict[int, int]:
-    """Number → indentation of each line that has code, and begins neither in a literal nor in brackets."""
-    found, depth, goes_on = {}, 0, False
-    rows = code.split("\n")
-    for at, row in enumerate(_mask_marked(code, language)):
-        if row.startswith(_MARK) and row[1:].strip() and not depth and not goes_on:
-            found[at] = len(rows[at]) - len(rows[at].lstrip(" \t"))
-        depth = max(0, depth + sum(_nest(char, "([{", ")]}") for char in row))
-        goes_on = row.endswith("\\")
-    return found
-
-
-def _mask_marked(code: str, language: str) -> list[str]:
-    """The lines without literals and comments; those that do not begin inside one begin with a mark."""
-    return mask_literals(_MARK + code.replace("\n", "\n" + _MARK), language).split("\n")
-
-
-def _shift(code: str, indent: str, language: str) -> str:
-    """With its least indented statements at `indent`. Lines that begin in a literal stay."""
-    rows, statements = code.split("\n"), _measure_statements(code, language)
-    least = min(statements.values(), default=0)
-    if all(rows[at].startswith(indent) for at in statements) and least == len(indent):
-        return code
-    for at, masked in enumerate(_mask_marked(code, language)):
-        if masked.startswith(_MARK) and rows[at].strip():
-            rows[at] = indent + re.sub(rf"^[ \t]{{0,{least}}}", "", rows[at])
-    return "\n".join(rows)
-
-
 def _list_indentations(code: str, indent: str, language: str) -> list[str]:
     """The second is for an answer whose first line alone has lost its indentation."""
     code = re.sub(r"\A\s*\n", "", code).rstrip()
-    return [_shift(code, indent, language), _shift(indent + code.lstrip(), indent, language)]
+    return [shift_code(code, indent, language), shift_code(indent + code.lstrip(), indent, language)]
 
 
 def _parses(edit: Edit) -> bool:
@@ -209,7 +166,7 @@ def _drop_neighbours(code: str, before: list[str], original: str, after: list[st
 
 def _list_helpers(code: str, body: str, rest: str, language: str) -> Iterator[str]:
     """Imports, constants and functions beside the answer's function that it uses, and that the file has not."""
-    rows, statements = code.split("\n"), _measure_statements(code, language)
+    rows, statements = code.split("\n"), measure_statements(code, language)
     starts = [at for at, indent in statements.items() if not indent]
     known = find_identifiers(mask_literals(rest, language))
     wanted = find_identifiers(mask_literals(body, language)) - known
@@ -231,7 +188,7 @@ def _list_helpers(code: str, body: str, rest: str, language: str) -> Iterator[st
 def _require_staying(new: str, original: str, language: str, guards_exit: bool) -> None:
     masks = [mask_literals(text, language) for text in (new, original)]
     if language != "python":
-        depths = [[0, *accumulate(_nest(char, "{", "}") for char in mask)] for mask in masks]
+        depths = [[0, *accumulate(measure_nesting(char, "{", "}") for char in mask)] for mask in masks]
         if min(depths[0]) < min(depths[1]) or depths[0][-1] != depths[1][-1]:
             raise Refused("its braces do not fit its place")
     if guards_exit and (names := MINED[language].ways_out & find_identifiers(masks[0]) - find_identifiers(masks[1])):
@@ -240,7 +197,7 @@ def _require_staying(new: str, original: str, language: str, guards_exit: bool) 
 
 def _squeeze(code: str, language: str) -> str:
     """Without white space and lines of comments; in Python with the depth of each statement."""
-    statements = _measure_statements(code, language) if language == "python" else {}
+    statements = measure_statements(code, language) if language == "python" else {}
     levels = sorted({*statements.values()})
     rows = [
         f"\n{levels.index(statements[at])}:{row}" if at in statements else row

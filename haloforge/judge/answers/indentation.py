@@ -1,0 +1,43 @@
+"""The indentation of statements, as opposed to that of lines inside literals and brackets."""
+
+from __future__ import annotations
+
+import re
+
+from haloforge.judge.answers.lexing import mask_literals
+
+_MARK = "\x01"
+
+
+def measure_nesting(char: str, opening: str, closing: str) -> int:
+    """1 for a bracket that opens, -1 for one that closes."""
+    return (char in opening) - (char in closing)
+
+
+def measure_statements(code: str, language: str) -> dict[int, int]:
+    """Number → indentation of each line that has code, and begins neither in a literal nor in brackets."""
+    found, depth, goes_on = {}, 0, False
+    rows = code.split("\n")
+    for at, row in enumerate(_mask_marked(code, language)):
+        if row.startswith(_MARK) and row[1:].strip() and not depth and not goes_on:
+            found[at] = len(rows[at]) - len(rows[at].lstrip(" \t"))
+        depth = max(0, depth + sum(measure_nesting(char, "([{", ")]}") for char in row))
+        goes_on = row.endswith("\\")
+    return found
+
+
+def _mask_marked(code: str, language: str) -> list[str]:
+    """The lines without literals and comments; those that do not begin inside one begin with a mark."""
+    return mask_literals(_MARK + code.replace("\n", "\n" + _MARK), language).split("\n")
+
+
+def shift_code(code: str, indent: str, language: str) -> str:
+    """With its least indented statements at `indent`. Lines that begin in a literal stay."""
+    rows, statements = code.split("\n"), measure_statements(code, language)
+    least = min(statements.values(), default=0)
+    if all(rows[at].startswith(indent) for at in statements) and least == len(indent):
+        return code
+    for at, masked in enumerate(_mask_marked(code, language)):
+        if masked.startswith(_MARK) and rows[at].strip():
+            rows[at] = indent + re.sub(rf"^[ \t]{{0,{least}}}", "", rows[at])
+    return "\n".join(rows)

@@ -68,7 +68,8 @@ def find_leaks(
     Args:
         measured: (name, text) of each.
         one_author: both come from one source, whose tasks are worded alike. Then a run that many of `texts` have says
-            nothing either, and half of what is left of the measured text must be in the other one.
+            nothing either, and half of what is left of the measured text must be in the other one. Runs that are half
+            a phrase count there, or so little would be left that one shared clause made a leak.
     """
     exact: dict[str, str] = {}
     headless: dict[str, str] = {}
@@ -94,8 +95,9 @@ def find_leaks(
         parts = tuple(run.split(" "))
         return parts[:half] in halves or parts[-half:] in halves
 
-    telling = {run: names for run, names in known.items() if own[run] <= often and not is_mostly_a_phrase(run)}
-    left = Counter(name for names in telling.values() for name in names)
+    rare = {run: names for run, names in known.items() if len(names) <= common and own[run] <= often}
+    left = Counter(name for names in rare.values() for name in names)
+    telling = rare if one_author else {run: names for run, names in rare.items() if not is_mostly_a_phrase(run)}
     found = []
     for at, text in enumerate(texts):
         plain = normalise_text(text)

@@ -14,7 +14,9 @@ from haloforge.data.files import find_leaking_rows
 from haloforge.data.likeness import group_alike
 from haloforge.data.overlap import find_leaks
 from haloforge.data.prepare import tasks
+from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.jobs.preparation.run import prepare_run
+from haloforge.jobs.preparation.tasks import read_tasks
 from tests.support.tiny_models import build_model
 
 TASKS = [
@@ -81,3 +83,11 @@ def test_the_end_of_a_phrase_of_every_task_and_one_more_word_are_no_leak():
     measured = [(text, f"{phrase} {text}") for text in (own, "Sort names.", "Count vowels.", "Reverse words.")]
     texts = [f"{phrase} Print the largest digit.", f"Now: {own}"]
     assert [leak.text_index for leak in find_leaks(texts, measured)] == [1]
+
+
+def test_tasks_of_one_kind_in_other_words_are_no_leaks(home):
+    sets = {
+        name: read_tasks(f"builtin:programs/{name}.jsonl") for name in ("train", "choose", "new", "harder", "other")
+    }
+    trained = sets.pop("train")
+    assert drop_leaks(trained, sets) == trained

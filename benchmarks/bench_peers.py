@@ -1,18 +1,18 @@
 """Seconds for one cycle of equal samples: haloforge, TRL's GRPO, `generate` with TRL's SFT, and the limit.
 
-    python -m benchmarks.bench_peers [--config demo.yaml] [--model FOLDER] [--prompts 48] [--batches 64 192]
+    python -m benchmarks.bench_peers [--config demo.yaml] [--model FOLDER] [--prompts 48] [--minutes 60]
 
-Each peer runs with each number of samples at once, and its best counts. Starts and evaluation are left out.
+Each peer is tuned, one setting after another, and its best run counts. Starts and evaluation are left out.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
-import os
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from benchmarks.machine import machine
@@ -59,29 +59,37 @@ def time_haloforge(options: argparse.Namespace, run: Path) -> float:
     return float(sum(seconds.values()))
 
 
+def time_peer(way: str, run: Path, minutes: str, ours: float) -> None:
+    began, best = time.monotonic(), None
+    print(WAYS[way], flush=True)
+    with (log := run.with_name("peer.log")).open("w") as errors:
+        command = [sys.executable, "-m", "benchmarks.peers", way, str(run), minutes]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True) as peer:
+            for line in peer.stdout or ():
+                if line.startswith('["'):  # vLLM's own processes print there too
+                    trial, best = json.loads(line)
+                    print(f"  {trial}", flush=True)
+    if peer.returncode:
+        said = [line for line in log.read_text().splitlines() if "Error" in line] or ["no message"]
+        print(f"  fails here: {said[-1]}", flush=True)
+    if best:
+        spent = f"{(time.monotonic() - began) / 60:.0f} min"
+        print(f"  best of {spent}: {best:.1f} s, which is {best / ours:.2f} × haloforge", flush=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--config", default="demo.yaml")
     parser.add_argument("--model", help="a full model that solves some of the config's tasks without help")
     parser.add_argument("--prompts", type=int, default=48)
-    parser.add_argument("--batches", nargs="+", default=["64", "192"])
-    parser.add_argument("--threads", default=str(len(os.sched_getaffinity(0))), help="of the peers")
+    parser.add_argument("--minutes", default="60", help="of tuning for each peer, at most")
     parser.add_argument("--ways", nargs="+", choices=WAYS, default=WAYS)
     options = parser.parse_args()
     print(machine())
     with tempfile.TemporaryDirectory() as place:
         ours = time_haloforge(options, run := Path(place, "run"))
         for way in options.ways:
-            batches = options.batches[-1:] if way in ("limit", "grpo_vllm") else options.batches  # one vLLM a process
-            command = [sys.executable, "-m", "benchmarks.peers", way, str(run), options.threads, *batches]
-            done = subprocess.run(command, capture_output=True, text=True)
-            if done.returncode:
-                errors = [line for line in done.stderr.splitlines() if "Error" in line] or ["no message"]
-                print(f"{WAYS[way]}: does not run here: {errors[-1]}", flush=True)
-                continue
-            seconds = json.loads(done.stdout.splitlines()[-1])
-            each = ", ".join(f"{took:.1f} s with {batch} at once" for batch, took in seconds.items())
-            print(f"{WAYS[way]}: {each}; best ÷ haloforge {min(seconds.values()) / ours:.2f}", flush=True)
+            time_peer(way, run, options.minutes, ours)
 
 
 if __name__ == "__main__":

@@ -1,21 +1,22 @@
-"""One cycle's work without haloforge's loop, for bench_peers: `python -m benchmarks.peers WAY RUN THREADS BATCH …`.
+"""One cycle's work without haloforge's loop, for bench_peers: `python -m benchmarks.peers WAY RUN MINUTES`.
 
-Each way has the model, tasks, samples, adapter and batch of that finished run, and haloforge's verifiers in a thread
-pool. It prints its seconds for each BATCH, the samples that are drawn at once. Loading is not timed.
+Each way has the model, tasks, samples and adapter of that finished run, and haloforge's verifiers in a thread pool. It
+is tuned for at most MINUTES, and prints each trial with the best seconds so far. Loading is not timed.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import sys
 import tempfile
-import time
-from functools import cached_property
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from benchmarks.learning.answers import read_run
+from benchmarks.tuning import Setup, tune
 from haloforge.engine.launch import build_engine_arguments, set_environment
 from haloforge.engine.settings import EngineSettings
 from haloforge.processes.tuning import THREAD_WAITING
@@ -25,6 +26,10 @@ from haloforge.run.loop.sampling import make_training_example
 from haloforge.trainer import Learner
 from haloforge.trainer.settings import build_learner_settings, build_raft_update
 
+PAGES = {"page_size": 32, "num_blocks": 1024, "max_batch_tokens": 512}
+"""Of transformers' continuous batching, which would otherwise take most of the free memory."""
+Work = Callable[[], object]
+
 
 class Peers:
     def __init__(self, run: Path, threads: int, scratch: str) -> None:
@@ -33,80 +38,126 @@ class Peers:
         system = [{"role": "system", "content": text} for text in [self.config.generation.system_prompt] if text]
         self.rows = [row | {"prompt": [*system, *row["prompt"]]} for row in load_rows(str(self.config.prompts))]
 
-    @cached_property
-    def _shared(self) -> dict[str, Any]:
-        """Of TRL's two configs."""
+    def list_choices(self, way: str) -> dict[str, list[Any]]:
+        """The values of each setting that is tuned."""
+        samples, batch = len(self.rows) * self.config.raft.samples_per_prompt, self.config.training.batch_size
+        choices: dict[str, list[Any]] = {
+            "samples_at_once": [samples // 2, samples, samples // 4],
+            "training_batch": [batch, batch * 2, batch // 2],
+            "cache": ["dynamic", "static", "paged"],
+            "attention": ["sdpa", "eager"],
+            "threads": list(dict.fromkeys([self.threads, 1])),
+            "dtype": list(dict.fromkeys([self.config.generation.dtype, "float32"])),
+        }
+        if way == "generate_and_sft":
+            return {"merged": [False, True], "by_length": [False, True]} | choices
+        return choices if way == "grpo" else {name: values[:1] for name, values in choices.items()}
+
+    def _list_training_arguments(self, setup: Setup) -> dict[str, Any]:
+        """What TRL's two configs share."""
         import torch
 
         return {
             **{"output_dir": self.scratch, "num_train_epochs": 1, "learning_rate": self.config.training.learning_rate},
             **{"save_strategy": "no", "report_to": "none", "disable_tqdm": True, "logging_strategy": "no"},
             **{"gradient_checkpointing": False, "bf16": False, "use_cpu": not torch.cuda.is_available()},
-            "per_device_train_batch_size": self.config.training.batch_size,
+            "per_device_train_batch_size": setup["training_batch"],
         }
 
-    def _load(self) -> Any:
+    def _load(self, setup: Setup) -> Any:
+        import torch
         from peft import LoraConfig, get_peft_model
-        from transformers import AutoModelForCausalLM
+        from transformers import AutoModelForCausalLM, set_seed
 
-        model = AutoModelForCausalLM.from_pretrained(self.base, dtype=self.config.generation.dtype)
+        set_seed(self.config.seed)
+        torch.set_num_threads(setup["threads"])
+        model = AutoModelForCausalLM.from_pretrained(
+            self.base, dtype=setup["dtype"], attn_implementation=setup["attention"]
+        )
         lora = LoraConfig(r=self.config.lora.r, lora_alpha=self.config.lora.alpha, target_modules="all-linear")
         lora.task_type = "CAUSAL_LM"
         return get_peft_model(model, lora, autocast_adapter_dtype=False)  # in the base's dtype, which is quicker
 
-    def grpo(self, batch: int, **more: Any) -> float:
+    def grpo(self, setup: Setup, **more: Any) -> Work:
         from datasets import Dataset
         from trl import GRPOConfig, GRPOTrainer
 
         arguments = GRPOConfig(
-            **self._shared,
-            gradient_accumulation_steps=batch // self.config.training.batch_size,
+            **self._list_training_arguments(setup),
+            gradient_accumulation_steps=setup["samples_at_once"] // setup["training_batch"],
             num_generations=self.config.raft.samples_per_prompt,
             temperature=self.config.generation.temperature,
             max_completion_length=self.config.generation.max_new_tokens,
+            cache_implementation="static" if setup["cache"] == "static" else None,
+            use_transformers_continuous_batching=setup["cache"] == "paged",
+            transformers_continuous_batching_config=PAGES,
             **more,
         )
-        trainer = GRPOTrainer(self._load(), make_code_reward(cache=False), arguments, Dataset.from_list(self.rows))
-        began = time.monotonic()
-        trainer.train()
-        return time.monotonic() - began
+        data = Dataset.from_list(self.rows)
+        work: Work = GRPOTrainer(self._load(setup), make_code_reward(cache=False), arguments, data).train
+        return work
 
-    def grpo_vllm(self, batch: int) -> float:
-        return self.grpo(batch, use_vllm=True, vllm_mode="colocate", vllm_max_model_length=256)
+    def grpo_vllm(self, setup: Setup) -> Work:
+        return self.grpo(setup, use_vllm=True, vllm_mode="colocate", vllm_max_model_length=256)
 
-    def generate_and_sft(self, batch: int) -> float:
+    def generate_and_sft(self, setup: Setup) -> Work:
         from datasets import Dataset
         from transformers import AutoTokenizer
         from trl import SFTConfig, SFTTrainer
 
-        model, tokenizer = self._load(), AutoTokenizer.from_pretrained(self.base, padding_side="left")
+        model, tokenizer = self._load(setup), AutoTokenizer.from_pretrained(self.base, padding_side="left")
         rows = [row for row in self.rows for _ in range(self.config.raft.samples_per_prompt)]
-        generation, reward, texts = self.config.generation, make_code_reward(cache=False), []
-        sampling = {"do_sample": True, "top_k": 0, "temperature": generation.temperature}
-        began = time.monotonic()
-        for at in range(0, len(rows), batch):
-            prompts = [row["prompt"] for row in rows[at : at + batch]]
-            ids = tokenizer.apply_chat_template(prompts, add_generation_prompt=True, padding=True, return_tensors="pt")
-            drawn = model.generate(**ids.to(model.device), **sampling, max_new_tokens=generation.max_new_tokens)
-            texts += tokenizer.batch_decode(drawn[:, ids["input_ids"].shape[1] :], skip_special_tokens=True)
-        columns: dict[str, Any] = {name: [row[name] for row in rows] for name in rows[0]}
-        rewards = reward(prompts=columns.pop("prompt"), completions=texts, **columns)
-        kept = {
-            (row["id"], text): {"prompt": row["prompt"], "completion": [{"role": "assistant", "content": text}]}
-            for row, text, earned in zip(rows, texts, rewards, strict=True)
-            if earned == 1
-        }
-        data = Dataset.from_list(list(kept.values()))
-        SFTTrainer(model, SFTConfig(**self._shared), train_dataset=data, processing_class=tokenizer).train()
-        return time.monotonic() - began
+        rows = sorted(rows, key=lambda row: len(str(row["prompt"]))) if setup["by_length"] else rows
+        reward, order = make_code_reward(cache=False), "group_by_length" if setup["by_length"] else "random"
+        arguments = SFTConfig(**self._list_training_arguments(setup), train_sampling_strategy=order)
 
-    def limit(self, batch: int) -> float:
+        def work() -> None:
+            texts = self._generate(model, tokenizer, [row["prompt"] for row in rows], setup)
+            columns: dict[str, Any] = {name: [row[name] for row in rows] for name in rows[0]}
+            rewards = reward(prompts=columns.pop("prompt"), completions=texts, **columns)
+            kept = {
+                (row["id"], text): {"prompt": row["prompt"], "completion": [{"role": "assistant", "content": text}]}
+                for row, text, earned in zip(rows, texts, rewards, strict=True)
+                if earned == 1
+            }
+            data = Dataset.from_list(list(kept.values()))
+            SFTTrainer(model, arguments, train_dataset=data, processing_class=tokenizer).train()
+
+        return work
+
+    def _generate(self, model: Any, tokenizer: Any, prompts: list[Any], setup: Setup) -> list[str]:
+        """An adapter that is merged meanwhile costs sampling nothing."""
+        from transformers import ContinuousBatchingConfig, GenerationConfig
+
+        sampling = GenerationConfig(
+            **{"do_sample": True, "top_k": 0, "temperature": self.config.generation.temperature},
+            **{"eos_token_id": tokenizer.eos_token_id, "pad_token_id": tokenizer.pad_token_id},
+            max_new_tokens=self.config.generation.max_new_tokens,
+            cache_implementation="static" if setup["cache"] == "static" else None,
+        )
+        if setup["merged"]:
+            model.merge_adapter()
+        drawn: list[Any] = []
+        for at in range(0, len(prompts), setup["samples_at_once"]):
+            ids = tokenizer.apply_chat_template(prompts[at : at + setup["samples_at_once"]], add_generation_prompt=True)
+            if setup["cache"] == "paged":
+                outputs = model.generate_batch(ids["input_ids"], sampling, ContinuousBatchingConfig(**PAGES))
+                drawn += [output.generated_tokens for output in outputs.values()]
+            else:
+                ids = tokenizer.pad(ids, return_tensors="pt").to(model.device)
+                drawn += model.generate(**ids, generation_config=sampling)[:, ids["input_ids"].shape[1] :].tolist()
+        if setup["merged"]:
+            model.unmerge_adapter()
+        return list(tokenizer.batch_decode(drawn, skip_special_tokens=True))
+
+    def limit(self, setup: Setup) -> Work:
         """The run's own tokens through vLLM with its adapter, and its kept samples through the trainer; no verifier."""
         samples = [parse_sample_row(row) for row in self.folder.rows(1, "samples").read()]
         kept = {row["id"] for row in self.folder.rows(1, "kept").read()}
-        longest = max(len(sample.prompt_token_ids + sample.token_ids) for sample in samples)
-        dtype: Any = self.config.generation.dtype
-        settings = EngineSettings(self.base, dtype, longest + 2, batch, self.threads, max_lora_rank=self.config.lora.r)
+        longest, rank = max(len(sample.prompt_token_ids + sample.token_ids) for sample in samples), self.config.lora.r
+        settings = EngineSettings(
+            self.base, setup["dtype"], longest + 2, len(samples), self.threads, max_lora_rank=rank
+        )
         with set_environment(self.scratch, settings):
             from vllm import LLM, SamplingParams
             from vllm.lora.request import LoRARequest
@@ -118,22 +169,26 @@ class Peers:
         learner = Learner(build_learner_settings(self.config, self.base, self.threads, None))
         examples = [make_training_example(sample) for sample in samples if sample.id in kept]
         learner.update(examples[:1], build_raft_update(self.config), Path(self.scratch, "warm"))
-        began = time.monotonic()
-        engine.generate(
-            [{"prompt_token_ids": list(sample.prompt_token_ids)} for sample in samples],
-            [SamplingParams(max_tokens=len(s.token_ids), ignore_eos=True, detokenize=False) for s in samples],
-            lora_request=LoRARequest("run", 1, str(self.folder.final(1))),
-            use_tqdm=False,
-        )
-        learner.update(examples, build_raft_update(self.config), Path(self.scratch, "trained"))
-        return time.monotonic() - began
+
+        def work() -> None:
+            engine.generate(
+                [{"prompt_token_ids": list(sample.prompt_token_ids)} for sample in samples],
+                [SamplingParams(max_tokens=len(s.token_ids), ignore_eos=True, detokenize=False) for s in samples],
+                lora_request=LoRARequest("run", 1, str(self.folder.final(1))),
+                use_tqdm=False,
+            )
+            learner.update(examples, build_raft_update(self.config), Path(self.scratch, "trained"))
+
+        return work
 
 
-def main(way: str, run: str, threads: str, *batches: str) -> None:
-    os.environ.update(OMP_NUM_THREADS=threads, **THREAD_WAITING)
-    with tempfile.TemporaryDirectory() as scratch:
-        work = getattr(Peers(Path(run), int(threads), scratch), way)
-        print(json.dumps({batch: work(int(batch)) for batch in batches}))
+def main(way: str, run: str, minutes: str) -> None:
+    threads = len(os.sched_getaffinity(0))
+    os.environ.update(OMP_NUM_THREADS=str(threads), **THREAD_WAITING)
+    with tempfile.TemporaryDirectory() as scratch, contextlib.redirect_stdout(sys.stderr):  # the libraries print too
+        peers = Peers(Path(run), threads, scratch)
+        for trial, best in tune(getattr(peers, way), peers.list_choices(way), float(minutes)):
+            print(json.dumps([trial, best]), file=sys.__stdout__, flush=True)
 
 
 if __name__ == "__main__":

@@ -28,7 +28,7 @@ def split_mined_rows(rows: Sequence[Row], folder: Path, shares: Sequence[float],
     """
     tasks = [parse_task(row, folder) for row in rows]
     parts = assign_groups([task.family for task in tasks], shares, seed)
-    shown = _Texts(task.text for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
+    shown = ShownCode(task.text for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
     return [
         LEFT_OUT if part != TRAINING and shown.has(_find_answer(task)) else part
         for task, part in zip(tasks, parts, strict=True)
@@ -43,7 +43,7 @@ def _find_answer(task: Prompt) -> str:
     return "\n".join(lines)
 
 
-class _Texts:
+class ShownCode:
     """Looks for a piece of code only in the texts that have its rarest word. White space does not count."""
 
     def __init__(self, texts: Iterable[str]) -> None:

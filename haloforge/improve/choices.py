@@ -30,14 +30,16 @@ CPU_SETTINGS = {
     "lora.dropout": 0.0,
 }
 """Samples are dear there, small models go on to explain their code, and dropout costs a sixth of a step."""
-FINE_TUNING = {"num_train_epochs": 2, "per_device_train_batch_size": 2, "save_total_limit": 1, "save_steps": 50}
+FINE_TUNING = {"per_device_train_batch_size": 2, "save_total_limit": 1, "save_steps": 50}
 GPU_FINE_TUNING = {"gradient_accumulation_steps": 4, "learning_rate": 2e-4}
 CPU_FINE_TUNING = {"gradient_accumulation_steps": 2, "learning_rate": 5e-4}
 FINE_TUNING_TOKENS = 8192
+MOST_REPEATED_ROWS = 400
+"""A CPU reads more rows only once, so that time is left for RAFT."""
 SHARED_SETTINGS = {"method", "lora", "qlora", "sparse", "cluster", "seed"}
 GPU_MINING, CPU_MINING = (4000, 1024), (1000, 400)
 """Tasks of a project at most, and the tokens of each prompt."""
-TASKS_PER_HOUR, FEWEST_MINED_TASKS = 600, 200
+TASKS_PER_HOUR, FEWEST_MINED_TASKS = 900, 200
 """So that mining takes a small part of a short evening."""
 EXPORT_BYTES_PER_WEIGHT = 6
 """A merged model of up to 4, and beside it the file of 2 that is made of it."""
@@ -57,13 +59,15 @@ def choose_settings(typed: Mapping[str, Any]) -> dict[str, Any]:
     return {**chosen, **typed}
 
 
-def choose_fine_tuning(config: RaftConfig, answers: Path, output: Path) -> SftConfig:
+def choose_fine_tuning(config: RaftConfig, answers: Path, rows: int, output: Path) -> SftConfig:
     """The same model, method and prompts as RAFT has. The validation tasks judge the result, so no row is held out."""
     given = config.model_dump(mode="json", exclude_unset=True)
     shared = {name: value for name, value in given.items() if name in SHARED_SETTINGS}
     model = {**given.get("model", {}), "name": config.start_point, "attn_implementation": config.attention}
     model.pop("max_pixels", None)
-    training: dict[str, Any] = {**FINE_TUNING, **(GPU_FINE_TUNING if measure_hardware().gpus else CPU_FINE_TUNING)}
+    has_gpu = bool(measure_hardware().gpus)
+    training: dict[str, Any] = {**FINE_TUNING, **(GPU_FINE_TUNING if has_gpu else CPU_FINE_TUNING)}
+    training["num_train_epochs"] = 2 if has_gpu or rows <= MOST_REPEATED_ROWS else 1
     training |= {"output_dir": str(output), "bf16": config.hardware.bf16}
     training |= {"ranks": config.training.ranks, "shard": config.training.shard}
     if config.method not in ADAPTER_METHODS:

@@ -14,7 +14,7 @@ from haloforge.data.files import read_all_rows, write_rows
 from haloforge.data.sets import offer_sets
 from haloforge.improve import choices, outcome
 from haloforge.improve.fine_tuning import FineTuning
-from haloforge.improve.folder import ImproveFolder, count_rows, write_settings
+from haloforge.improve.folder import ImproveFolder, Measurement, count_rows, write_settings
 from haloforge.improve.steps import Steps
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.errors import BadInput
@@ -64,6 +64,8 @@ class Evening:
             raise BadInput(f"nothing can be learned in less than {SHORTEST_S / 60:.0f} minutes: give it some hours")
         self._config = begun or self._folder.begin(request, typed)
         self._steps = Steps(folder)
+        self._ordinary_code = list(ORDINARY_CODE)
+        """Those that have not been tried."""
 
     def improve(self) -> str:
         """Do the steps that are left, and return the paragraph that says what came out."""
@@ -77,7 +79,7 @@ class Evening:
 
     @property
     def _is_trained(self) -> bool:
-        return not self._steps.seconds.keys().isdisjoint(("train", "measure ordinary-after", "export"))
+        return not self._steps.seconds.keys().isdisjoint(("train", Measurement.ORDINARY_END.step, "export"))
 
     def _make_tasks(self) -> None:
         tasks, folder = self._source, self._folder
@@ -109,15 +111,15 @@ class Evening:
             return
         self._measure_start()
         if stage.has_references and not folder.sft.exists():  # it fails where the model's context is too short
-            self._measure("few-shot", folder.held_out, "--few-shot", folder.train, may_fail=True)
+            self._measure(Measurement.FEW_SHOT, folder.held_out, "--few-shot", folder.train, may_fail=True)
         if stage.train(self._end):
-            self._measure("validation-fine-tuned", folder.validation, "--model", folder.sft)
-            self._measure("fine-tuned", folder.held_out, "--model", folder.sft)
+            self._measure(Measurement.VALIDATION_FINE_TUNED, folder.validation, "--model", folder.sft)
+            self._measure(Measurement.FINE_TUNED, folder.held_out, "--model", folder.sft)
 
     @property
     def _fine_tuning_gain(self) -> float | None:
         """On the validation tasks; None without that stage."""
-        before, after = self._read("validation-before"), self._read("validation-fine-tuned")
+        before, after = self._read(Measurement.VALIDATION_START), self._read(Measurement.VALIDATION_FINE_TUNED)
         return outcome.count_solved(after) - outcome.count_solved(before) if before and after else None
 
     def _run_raft(self) -> None:
@@ -150,7 +152,7 @@ class Evening:
         forecast = read_forecast(folder.first_run if folder.first_run.exists() else folder.run)
         outcome.require_hope(forecast)
         self._drop_kinds(outcome.list_hopeless_kinds(forecast))
-        if "measure before" not in self._steps.seconds:
+        if Measurement.START.step not in self._steps.seconds:
             outcome.require_time(forecast.cycle_s, self._deadline.seconds_left)
         return forecast.cycle_s
 
@@ -165,29 +167,29 @@ class Evening:
             write_rows(folder.train, rows, folder.path)
 
     def _measure_start(self) -> None:
-        self._measure("before", self._folder.held_out)
+        self._measure(Measurement.START, self._folder.held_out)
         if self._folder.validation.exists():
-            self._measure("validation-before", self._folder.validation)
-            for tasks in ORDINARY_CODE:
-                self._measure_ordinary_code("ordinary-before", tasks)
+            self._measure(Measurement.VALIDATION_START, self._folder.validation)
+            while self._ordinary_code:
+                self._measure_ordinary_code(Measurement.ORDINARY_START, self._ordinary_code.pop(0))
 
-    def _measure(self, name: str, tasks: Path, *more: str | Path, may_fail: bool = False) -> None:
+    def _measure(self, name: Measurement, tasks: Path, *more: str | Path, may_fail: bool = False) -> None:
         self._benchmark(name, ("run", "--prompts", tasks, *more), may_fail)
 
-    def _measure_ordinary_code(self, name: str, tasks: Sequence[str | Path]) -> None:
+    def _measure_ordinary_code(self, name: Measurement, tasks: Sequence[str | Path]) -> None:
         self._benchmark(name, (*tasks, "--limit", str(ORDINARY_TASKS), "--set", "verifier.type=auto"), may_fail=True)
 
-    def _benchmark(self, name: str, words: Sequence[str | Path], may_fail: bool) -> None:
+    def _benchmark(self, name: Measurement, words: Sequence[str | Path], may_fail: bool) -> None:
         options = ("--config", self._folder.settings, "--samples", "0", "--output", self._folder.locate_result(name))
-        self._steps.run(f"measure {name}", "benchmark", *words, *options, may_fail=may_fail)
+        self._steps.run(name.step, "benchmark", *words, *options, may_fail=may_fail)
 
-    def _read(self, name: str) -> Result | None:
-        return read_result(self._folder.locate_result(name)) if f"measure {name}" in self._steps.seconds else None
+    def _read(self, name: Measurement) -> Result | None:
+        return read_result(self._folder.locate_result(name)) if name.step in self._steps.seconds else None
 
     @property
     def _end(self) -> Deadline:
         """Of all training."""
-        kept_free = MEASUREMENTS_KEPT_FREE * self._steps.seconds["measure before"]
+        kept_free = MEASUREMENTS_KEPT_FREE * self._steps.seconds[Measurement.START.step]
         return Deadline(self._deadline.at - max(kept_free, END_SHARE * self._whole_s))
 
     def _finish(self) -> str:
@@ -196,14 +198,14 @@ class Evening:
         has_best = "train" in self._steps.seconds and bool(RunFolder.read(folder.run).statistics["best_cycle"])
         last = max(folder.run.glob("cycle_*_final"), key=lambda one: int(one.name.split("_")[1]), default=None)
         if measured := folder.run if has_best else last:
-            self._measure("after", folder.held_out, "--model", measured)
+            self._measure(Measurement.RAFT, folder.held_out, "--model", measured)
         kept = folder.run if has_best else folder.sft if gain and gain > 0 else None
-        if kept and (ordinary := self._read("ordinary-before")):
+        if kept and (ordinary := self._read(Measurement.ORDINARY_START)):
             tasks = ORDINARY_CODE[ordinary["benchmark"] != "humaneval"]
-            self._measure_ordinary_code("ordinary-after", (*tasks, "--model", kept))
+            self._measure_ordinary_code(Measurement.ORDINARY_END, (*tasks, "--model", kept))
         if kept:
             self._export(kept)
-        results = {name: result for name in outcome.MEASUREMENTS if (result := self._read(name))}
+        results = {name: result for name in Measurement if (result := self._read(name))}
         return outcome.describe(folder, results, kept, gain is not None and gain >= 0, self._list_trained_kinds())
 
     def _list_trained_kinds(self) -> set[str]:
@@ -214,7 +216,7 @@ class Evening:
         """As GGUF, which Ollama runs: the smallest file that keeps the gain, or f16 where none can be measured. As a
         merged model where llama.cpp cannot be had or does not know this one."""
         folder, ways = self._folder, [["--format", form, "--no-check"] for form in ("gguf", "merged")]
-        if before := self._read("validation-before"):
+        if before := self._read(Measurement.VALIDATION_START):
             smallest = ("--quantize", "smallest", "--baseline", f"{before['greedy'] or 0:.3f}")
             tasks = ("--prompts", format_path(folder.validation), *self._deadline.format_option())
             ways.insert(0, ["--format", "gguf", *smallest, *tasks])

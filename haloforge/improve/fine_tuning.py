@@ -9,7 +9,7 @@ from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.data.files import write_rows
 from haloforge.improve import choices
-from haloforge.improve.folder import ImproveFolder, count_rows, write_settings
+from haloforge.improve.folder import ImproveFolder, Measurement, count_rows, write_settings
 from haloforge.improve.steps import Steps
 from haloforge.judge.files import RowFile
 from haloforge.judge.paths import format_path
@@ -34,7 +34,8 @@ class FineTuning:
         if not folder.sft.exists():
             rows = [format_prompt_row(name_function(task)) for task in self._tasks if task.reference]
             write_rows(folder.answers, [*rows, *(self._ask_teacher(end) if self._teacher else ())], folder.path)
-            write_settings(folder.sft_settings, choices.choose_fine_tuning(self._config, folder.answers, folder.sft))
+            settings = choices.choose_fine_tuning(self._config, folder.answers, count_rows(folder.answers), folder.sft)
+            write_settings(folder.sft_settings, settings)
         if not count_rows(folder.answers):
             return False
         hours = Deadline.after(TRAINING_SHARE * end.seconds_left).format_option()
@@ -46,7 +47,9 @@ class FineTuning:
         folder, samples = self._folder, self._config.raft.samples_per_prompt
         tried, unsolved, taught = (folder.path / name for name in ("tried.json", "unsolved.jsonl", "teacher.jsonl"))
         if not (search := folder.path / "tried.jsonl").exists():
-            answer_s = read_result(folder.locate_result("before"))["timing"]["total_time"] / count_rows(folder.held_out)
+            answer_s = read_result(folder.locate_result(Measurement.START))["timing"]["total_time"] / count_rows(
+                folder.held_out
+            )
             most = max(1, int(SEARCH_SHARE * end.seconds_left / (answer_s * (1 + samples))))
             write_prompts(search, sorted(self._tasks, key=lambda task: bool(task.reference))[:most])
         options = ("--prompts", search, "--samples", str(samples), "--output", tried)

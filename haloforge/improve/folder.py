@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from enum import StrEnum
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,23 @@ from haloforge.model.checkpoint import read_json_object
 REQUEST_FILE = "request.json"
 
 
+class Measurement(StrEnum):
+    """By the name of its result file. The first four are of the held-out tasks."""
+
+    START = "before"
+    FEW_SHOT = "few-shot"
+    FINE_TUNED = "fine-tuned"
+    RAFT = "after"
+    VALIDATION_START = "validation-before"
+    VALIDATION_FINE_TUNED = "validation-fine-tuned"
+    ORDINARY_START = "ordinary-before"
+    ORDINARY_END = "ordinary-after"
+
+    @property
+    def step(self) -> str:
+        return f"measure {self}"
+
+
 class ImproveFolder:
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -33,7 +51,7 @@ class ImproveFolder:
         self.first_run = path / "forecast"
         """Where the forecast goes if the run has other tasks than it had."""
 
-    def locate_result(self, name: str) -> Path:
+    def locate_result(self, name: Measurement) -> Path:
         return self.path / f"{name}.json"
 
     def find_settings(self, request: Mapping[str, Any]) -> RaftConfig | None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from haloforge.benchmark.comparing import compare_results
 from haloforge.benchmark.results import Result, list_kinds
 from haloforge.export.job import RESULT_FILE
-from haloforge.improve.folder import ImproveFolder, count_rows
+from haloforge.improve.folder import ImproveFolder, Measurement, count_rows
 from haloforge.judge.errors import RunStopped
 from haloforge.judge.paths import format_path
 from haloforge.model.checkpoint import read_json_object
@@ -18,8 +18,6 @@ from haloforge.progress.listeners import format_duration
 from haloforge.run.loop.forecast import Forecast
 from haloforge.run.rollout.chance import CHANCE_LEVEL
 
-MEASUREMENTS = ("before", "few-shot", "fine-tuned", "after", "ordinary-before", "ordinary-after")
-"""The results that the last paragraph is made of; after is RAFT's."""
 FEWEST_SAMPLES = 24
 """Of a kind of task, to call it hopeless."""
 NOTICEABLE_LOSS = 3
@@ -61,33 +59,37 @@ def require_time(cycle_s: float, left_s: float) -> None:
 
 
 def describe(
-    folder: ImproveFolder, results: Mapping[str, Result], kept: Path | None, is_stacked: bool, trained: Collection[str]
+    folder: ImproveFolder,
+    results: Mapping[Measurement, Result],
+    kept: Path | None,
+    is_stacked: bool,
+    trained: Collection[str],
 ) -> str:
     """The last paragraph.
 
     Args:
-        results: those of MEASUREMENTS that were made.
+        results: those that were made.
         kept: the model that is exported.
         is_stacked: RAFT began with the fine-tuned model.
         trained: the kinds of tasks that were learned from.
     """
-    last = "fine-tuned" if kept == folder.sft or "after" not in results else "after"
+    last = Measurement.FINE_TUNED if kept == folder.sft or Measurement.RAFT not in results else Measurement.RAFT
     no_better = "was better than the model as it was, so nothing is exported"
     if last not in results:
         return f"No cycle {no_better}: haloforge ui {folder.run}"
-    before, after = results["before"], results[last]
+    before, after = results[Measurement.START], results[last]
     sentences = [describe_gain(before, after), describe_kinds(before, after, trained)]
-    if "fine-tuned" in results:
+    if Measurement.FINE_TUNED in results:
         sentences.append(describe_stages(folder, results, kept, is_stacked))
-    if "few-shot" in results:
-        solved = count_solved(results["few-shot"])
+    if Measurement.FEW_SHOT in results:
+        solved = count_solved(results[Measurement.FEW_SHOT])
         as_much = count_solved(before) < count_solved(after) <= solved
         sentences.append(f"Few-shot examples alone {'would have brought as much:' if as_much else 'reach'} {solved}.")
-    if "ordinary-after" in results:
-        sentences.append(describe_ordinary_code(results["ordinary-before"], results["ordinary-after"]))
+    if Measurement.ORDINARY_END in results:
+        sentences.append(describe_ordinary_code(results[Measurement.ORDINARY_START], results[Measurement.ORDINARY_END]))
     if kept:
         sentences += [describe_file(folder.export), describe_use(folder.export)]
-    elif last == "after":
+    elif last == Measurement.RAFT:
         sentences.append(f"That is the last cycle. In validation no cycle {no_better}: haloforge ui {folder.run}")
     else:
         sentences.append(f"In validation no stage {no_better}.")
@@ -98,10 +100,12 @@ def count_solved(result: Result) -> int:
     return sum(bool(one["greedy"]) for one in result["problems"].values())
 
 
-def describe_stages(folder: ImproveFolder, results: Mapping[str, Result], kept: Path | None, is_stacked: bool) -> str:
-    start, tuned = count_solved(results["before"]), count_solved(results["fine-tuned"])
+def describe_stages(
+    folder: ImproveFolder, results: Mapping[Measurement, Result], kept: Path | None, is_stacked: bool
+) -> str:
+    start, tuned = count_solved(results[Measurement.START]), count_solved(results[Measurement.FINE_TUNED])
     raft = "RAFT trained nothing"
-    if "after" in results:
+    if Measurement.RAFT in results:
         raft = f"RAFT {'from there' if is_stacked else 'from the start'} {tuned if is_stacked else start}"
         raft += f" → {count_solved(results['after'])}"
     choice = f"; the validation tasks chose {'fine-tuning alone' if kept == folder.sft else 'RAFT'}" if kept else ""

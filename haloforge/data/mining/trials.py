@@ -51,8 +51,7 @@ class Trials:
         self._suite, self._project, self._part = suite, suite.project, suite.part
         self._sources, self._test_s, self._stored, self._passes_alone = sources, test_s, stored, passes_alone
         self._switches: Switches | None = None
-        self._runs: dict[Wrong, SuiteRun] = {}
-        """Of the function that is being tried."""
+        self._runs: dict[tuple[Function, Wrong], SuiteRun] = {}
         self._noticed_last = ""
 
     def prove_forced_failure(self) -> None:
@@ -94,13 +93,13 @@ class Trials:
             self._runs, self._noticed_last, made = {}, "", Counter[str]()
             for candidate in some:
                 if made[candidate.kind.name] != most:
-                    found = None if self._name(candidate) in known else self._try(candidate)
+                    found = None if self._name(candidate) in known else self.try_candidate(candidate)
                     made[candidate.kind.name] += not isinstance(found, str)
                     if found:
                         where = f"{function.path}:{candidate.lines[0]}"
                         yield Refusal(found, where) if isinstance(found, str) else found
 
-    def _try(self, candidate: Candidate) -> Prompt | str:
+    def try_candidate(self, candidate: Candidate) -> Prompt | str:
         """The task, or why there is none."""
         function, file = candidate.function, self._sources.parse(candidate.function.path)
         if reason := self._refuse(function, candidate.lines):
@@ -200,16 +199,16 @@ class Trials:
 
     def _run(self, function: Function, wrong: Wrong) -> SuiteRun:
         """A test that fails by itself on the original too has noticed nothing."""
-        if wrong not in self._runs:
+        if (function, wrong) not in self._runs:
             tests, limit = self._choose_tests(function, wrong.lines)
             run = self._run_tests(function, wrong, tests, limit)
             if run.failed and not self._suite.records_tests_alone:
                 if run.failed not in self._passes_alone:
                     self._passes_alone[run.failed] = self._suite.run([run.failed], None, limit).status == r.PASSED
                 run = run if self._passes_alone[run.failed] else SuiteRun(r.PASSED)
-            self._runs[wrong] = run
+            self._runs[function, wrong] = run
             self._noticed_last = run.failed or self._noticed_last
-        return self._runs[wrong]
+        return self._runs[function, wrong]
 
     def _run_tests(self, function: Function, wrong: Wrong, tests: list[str], limit: TimeLimit) -> SuiteRun:
         if not isinstance(self._suite, CompiledSuite):
@@ -222,7 +221,7 @@ class Trials:
         )
 
     def _build(self, suite: CompiledSuite, candidates: dict[Function, list[Candidate]]) -> str:
-        """All versions that `_try` may ask for. Returns why that failed, or ""."""
+        """All versions that `try_candidate` may ask for. Returns why that failed, or ""."""
         files = {path: self._sources.parse(path) for path in {function.path for function in candidates}}
         wanted: dict[Function, list[Wrong]] = {function: [] for function in candidates}
         for function, some in candidates.items():

@@ -1,0 +1,135 @@
+"""Repair tasks to measure with, in the form of `haloforge data mine`: planted bugs by kind, and bugs of people."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from difflib import SequenceMatcher
+from pathlib import Path
+
+from benchmarks.learning.studies import read_public_set
+from haloforge.data.mining import Options, preparing, wrong
+from haloforge.data.mining.kinds import KINDS, Candidate
+from haloforge.data.mining.sources import Sources
+from haloforge.data.mining.syntax import SourceFile, Spot, read_node, walk
+from haloforge.data.mining.trials import Trials
+from haloforge.data.mining.wrong import Wrong
+from haloforge.data.splitting import ShownCode
+from haloforge.judge import sandbox
+from haloforge.judge.records import Prompt
+from haloforge.judge.verifiers.projects.stored import write_project
+from haloforge.judge.verifiers.projects.suites import SuitePool
+from haloforge.progress.stages import ListenerGroup
+
+TRAINED_KINDS = ("operator", "constant", "condition", "name", "arguments", "call")
+UNTRAINED_KINDS = ("no return", "no argument")
+"""`data mine` never plants these."""
+BY_PEOPLE = "by people"
+TASKS_PER_KIND, TASKS_PER_FUNCTION_AND_KIND = 20, 2
+PROMPT_TOKENS = 400
+REPAIR = next(kind for kind in KINDS if kind.shows_bug)
+TEST = """import signal
+
+from {module} import *
+{tests}
+
+def test_{module}():
+    def stop(*_):
+        raise TimeoutError("it does not end")
+
+    signal.signal(signal.SIGVTALRM, stop)
+    signal.setitimer(signal.ITIMER_VIRTUAL, {seconds})
+    try:
+        check({function})
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+"""
+"""A repair task shows the message of a test, so an endless loop must give one."""
+
+
+@contextmanager
+def open_trials(project: Path, store: Path, prompt_tokens: int) -> Iterator[tuple[Trials, Sources]]:
+    """Of a project with one part. Args: store: the folder for its stored form."""
+    request = preparing.make_request(project.resolve(), Options(prompt_tokens=prompt_tokens), leave_out=store)
+    with closing(SuitePool(1)) as suites:
+        recorded = preparing.record_project(request, preparing.open_project(request), suites, ListenerGroup())
+        store.mkdir(parents=True, exist_ok=True)
+        stored, (part,) = str(write_project(recorded, store)), recorded.parts
+        sources = preparing.read_sources(request, recorded, part)
+        with suites.borrow(recorded, part, sandbox.level()) as suite:
+            yield Trials(suite, sources, request.options.test_seconds, stored, {}), sources
+
+
+def plant_bugs(project: Path, store: Path, held_out: Sequence[Prompt], trained: Sequence[Prompt]) -> Iterator[Prompt]:
+    """Equally many of each kind, in the functions of the held-out tasks. No training prompt shows an answer."""
+    functions = {(task.place.path, task.place.function) for task in held_out if task.place}
+    shown, made = ShownCode(task.text for task in trained), Counter[object]()
+    with open_trials(project, store, PROMPT_TOKENS) as (trials, sources):
+        candidates = [
+            Candidate(REPAIR, function, spot.lines, spot.node, wrong.list_idle_spots(file, spot), [bug])
+            for function in sources.functions
+            if (function.path, function.name) in functions and (file := sources.parse(function.path))
+            for spot in file.list_spots(function)
+            if not spot.is_block and not shown.has(file.read_lines(spot.lines))
+            for bug in (*wrong.list_bugs(file, function, spot), *_list_untrained_bugs(file, spot))
+        ]
+        for one in random.Random(0).sample(candidates, len(candidates)):
+            kind = one.bugs[0].kind
+            limits: dict[object, int] = {kind: TASKS_PER_KIND, (kind, one.function): TASKS_PER_FUNCTION_AND_KIND}
+            limits[kind, one.function.path, one.lines] = 1
+            is_wanted = all(made[key] < most for key, most in limits.items())
+            if is_wanted and isinstance(task := trials.try_candidate(one), Prompt):
+                made.update(limits.keys())
+                yield replace(task, id=f"{task.id}/{kind}")
+
+
+def _list_untrained_bugs(file: SourceFile, spot: Spot) -> Iterator[Wrong]:
+    """The word `return` is left out; the last of several arguments is."""
+    if spot.node.type == "return_statement" and spot.node.named_children:
+        text = file.replace_nodes(spot.lines, (spot.node, read_node(spot.node.named_children[0])))
+        yield Wrong(spot.lines, text, "no return")
+    for node in walk(spot.node):
+        if node.type == "argument_list" and len(node.named_children) > 1:
+            shorter = f"({', '.join(map(read_node, node.named_children[:-1]))})"
+            yield Wrong(spot.lines, file.replace_nodes(spot.lines, (node, shorter)), "no argument")
+
+
+def collect_bugs_of_people(folder: Path) -> Iterator[Prompt]:
+    """HumanEvalPack's, as a project with a module for each. Raises SystemExit where one gives no task."""
+    rows = {row["id"]: row for row in read_public_set("humanevalpack_python")}
+    project, bugs = folder / "humanevalpack", {}
+    (project / "tests").mkdir(parents=True, exist_ok=True)
+    (project / "pyproject.toml").write_text('[tool.pytest.ini_options]\npythonpath = ["."]\n')
+    for buggy in (row for row in rows.values() if row["bug_type"]):
+        right, module = rows[buggy["id"].rpartition("/")[0] + "/canonical"], f"task_{buggy['id'].split('/')[2]}"
+        (project / f"{module}.py").write_text(right["code"])
+        tests, seconds = re.sub(r"(?m)^check\(.*", "", right["tests"]), 0.2 if buggy["verdict"] == "timeout" else 0
+        test = TEST.format(module=module, tests=tests, function=right["entry_point"], seconds=seconds)
+        (project / "tests" / f"test_{module}.py").write_text(test)
+        bugs[f"{module}.py"] = find_bug(right["code"], buggy["code"])
+    with open_trials(project, folder / "stored", PROMPT_TOKENS) as (trials, sources):
+        for path, bug in bugs.items():
+            function = next(
+                one
+                for one in sources.functions
+                if one.path == path and one.body[0] <= bug.lines[0] <= bug.lines[1] <= one.body[1]
+            )
+            node = sources.parse(path).find_node(function)
+            task = trials.try_candidate(Candidate(REPAIR, function, bug.lines, node, [], [bug]))
+            if isinstance(task, str):
+                raise SystemExit(f"the bug in {path} gives no task: it is among the {task}")
+            yield task
+
+
+def find_bug(right: str, buggy: str) -> Wrong:
+    """From the first line that differs to the last. Where lines are missing, the next one belongs to it too."""
+    ours, theirs = right.rstrip().split("\n"), buggy.rstrip().split("\n")
+    changes = [one for one in SequenceMatcher(None, ours, theirs).get_opcodes() if one[0] != "equal"]
+    (_, start, _, first, _), (_, _, end, _, last) = changes[0], changes[-1]
+    while not ("".join(theirs[first:last]).strip() and "".join(ours[start:end]).strip()):
+        end, last = end + 1, last + 1
+    return Wrong((start + 1, end), "\n".join(theirs[first:last]), BY_PEOPLE)

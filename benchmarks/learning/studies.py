@@ -1,0 +1,63 @@
+"""What the studies share: their public data, their commands, and the figures of their tables.
+
+A study prints each command as you would type it, and goes on after an interruption.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+from haloforge.benchmark.comparing import bootstrap
+from haloforge.benchmark.results import read_result
+from haloforge.data.files import read_all_rows
+from haloforge.improve.steps import Steps
+from haloforge.judge.tasks.files import Row
+from haloforge.run.rollout.metrics import compute_mean_with_interval
+
+STUDENT = "HuggingFaceTB/SmolLM2-135M-Instruct"
+Scores = Mapping[str, float]
+"""From 0 to 1, by the id of a task."""
+
+
+def read_public_set(name: str) -> list[Row]:
+    if not (folder := os.environ.get("HALOFORGE_TEST_DATA")):
+        raise SystemExit(f"set HALOFORGE_TEST_DATA to the folder with {name}.jsonl")
+    return read_all_rows(Path(folder, f"{name}.jsonl"))
+
+
+class Study(Steps):
+    def __init__(self, folder: Path) -> None:
+        folder.mkdir(parents=True, exist_ok=True)
+        super().__init__(folder)
+        self.folder = folder
+
+    def measure(self, name: str, *options: str | Path) -> Path:
+        """The result file of `benchmark run`."""
+        result = self.folder / f"{name}.json"
+        self.run(f"measure {name}", "benchmark", "run", *options, "--output", result)
+        return result
+
+
+def read_greedy_scores(result: Path) -> dict[str, float]:
+    return {id_: float(bool(one["greedy"])) for id_, one in read_result(result)["problems"].items()}
+
+
+def format_rate(scores: Scores, families: Mapping[str, str] | None = None) -> str:
+    """With half of its 95% interval. Args: families: of the tasks; those of one count once."""
+    mean, half = compute_mean_with_interval(list(scores.values()), [(families or {}).get(id_, id_) for id_ in scores])
+    return f"{mean:.2f} ±{half or 0:.2f}"
+
+
+def format_gain(before: Scores, after: Scores, families: Mapping[str, str] | None = None) -> str:
+    """In points, with the 95% interval of a paired bootstrap."""
+    gains = [100 * (after[id_] - before[id_]) for id_ in after]
+    low, high = bootstrap(gains, families=[(families or {}).get(id_, id_) for id_ in after])
+    return f"{sum(gains) / len(gains):+.1f} ({low:+.1f} to {high:+.1f})"
+
+
+def print_table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+    print(f"\n| {' | '.join(head)} |\n|---|{'--:|' * (len(head) - 1)}")
+    for row in rows:
+        print(f"| {' | '.join(map(str, row))} |", flush=True)

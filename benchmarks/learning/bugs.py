@@ -32,21 +32,16 @@ BY_PEOPLE = "by people"
 TASKS_PER_KIND, TASKS_PER_FUNCTION_AND_KIND = 20, 2
 PROMPT_TOKENS = 400
 REPAIR = next(kind for kind in KINDS if kind.shows_bug)
-TEST = """import signal
+TEST = "from {module} import *\n{tests}\n\ndef test_{function}():\n    check({function})\n"
+TIME_LIMIT = """
+import pytest, signal
 
-from {module} import *
-{tests}
-
-def test_{module}():
-    def stop(*_):
-        raise TimeoutError("it does not end")
-
-    signal.signal(signal.SIGVTALRM, stop)
-    signal.setitimer(signal.ITIMER_VIRTUAL, {seconds})
-    try:
-        check({function})
-    finally:
-        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+@pytest.fixture(autouse=True)
+def time_limit():
+    signal.signal(signal.SIGVTALRM, lambda *_: pytest.fail("it does not end"))
+    signal.setitimer(signal.ITIMER_VIRTUAL, 0.2)
+    yield
+    signal.setitimer(signal.ITIMER_VIRTUAL, 0)
 """
 """A repair task shows the message of a test, so an endless loop must give one."""
 
@@ -107,8 +102,8 @@ def collect_bugs_of_people(folder: Path) -> Iterator[Prompt]:
     for buggy in (row for row in rows.values() if row["bug_type"]):
         right, module = rows[buggy["id"].rpartition("/")[0] + "/canonical"], f"task_{buggy['id'].split('/')[2]}"
         (project / f"{module}.py").write_text(right["code"])
-        tests, seconds = re.sub(r"(?m)^check\(.*", "", right["tests"]), 0.2 if buggy["verdict"] == "timeout" else 0
-        test = TEST.format(module=module, tests=tests, function=right["entry_point"], seconds=seconds)
+        tests = re.sub(r"(?m)^check\(.*", "", right["tests"]) + (TIME_LIMIT if buggy["verdict"] == "timeout" else "")
+        test = TEST.format(module=module, tests=tests, function=right["entry_point"])
         (project / "tests" / f"test_{module}.py").write_text(test)
         bugs[f"{module}.py"] = find_bug(right["code"], buggy["code"])
     with open_trials(project, folder / "stored", PROMPT_TOKENS) as (trials, sources):
@@ -126,10 +121,16 @@ def collect_bugs_of_people(folder: Path) -> Iterator[Prompt]:
 
 
 def find_bug(right: str, buggy: str) -> Wrong:
-    """From the first line that differs to the last. Where lines are missing, the next one belongs to it too."""
+    """From the first line that differs to the last, widened until it is not empty and does not leave its block."""
     ours, theirs = right.rstrip().split("\n"), buggy.rstrip().split("\n")
     changes = [one for one in SequenceMatcher(None, ours, theirs).get_opcodes() if one[0] != "equal"]
     (_, start, _, first, _), (_, _, end, _, last) = changes[0], changes[-1]
     while not ("".join(theirs[first:last]).strip() and "".join(ours[start:end]).strip()):
         end, last = end + 1, last + 1
+    while any(row.strip() and not row.startswith(_read_margin(ours[start])) for row in ours[start:end]):
+        start, first = start - 1, first - 1
     return Wrong((start + 1, end), "\n".join(theirs[first:last]), BY_PEOPLE)
+
+
+def _read_margin(row: str) -> str:
+    return row.removesuffix(row.lstrip())

@@ -42,7 +42,7 @@ def write_tasks(folder: Path) -> None:
     """The shortest problems that have no program to fine-tune on. Two of five are for RAFT."""
     programs, problems = read_public_set("codeforces_cpp_r1_compile"), read_public_set("stdio_prompts")
     solved = [(row["id"], row["prompt"].replace("$$$", "$")) for row in programs]
-    leaks = {leak.text_index for leak in find_leaks([row["prompt"] for row in problems], solved)}
+    leaks = {leak.text_index for leak in find_leaks([row["prompt"] for row in problems], solved, one_author=True)}
     print(f"{len(leaks)} of {len(problems)} problems are like one that has a program")
     rest = sorted((row for at, row in enumerate(problems) if at not in leaks), key=lambda row: len(row["prompt"]))
     tasks = [row | {"prompt": REQUEST + row["prompt"].strip(), "language": "cpp"} for row in rest]

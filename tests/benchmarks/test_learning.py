@@ -22,6 +22,11 @@ def test_a_bug_of_people_has_a_line_to_point_at_and_one_to_write(old, new, lines
     assert bugs.find_bug(RIGHT, RIGHT.replace(old, new)) == (lines, text, bugs.BY_PEOPLE)
 
 
+def test_a_bug_in_both_branches_begins_with_their_condition():
+    right = "def f(x):\n    if x:\n        return 0\n    else:\n        return 1\n"
+    assert bugs.find_bug(right, right.replace("0", "2").replace("1", "3")).lines == (2, 5)
+
+
 def test_only_distinct_programs_that_compile_read_and_print_count():
     real = 'int main() { int n; cin >> n; cout << n << "a"; }'
     codes = [real, real.replace('"a"', '"b"').replace("; ", ";\n"), "int main() {}", 'int main() { puts("cin >> n"); }']

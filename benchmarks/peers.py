@@ -78,6 +78,13 @@ class Peers:
         lora.task_type = "CAUSAL_LM"
         return get_peft_model(model, lora, autocast_adapter_dtype=False)  # in the base's dtype, which is quicker
 
+    def _start_reward(self) -> Any:
+        """Its first verdict starts the verifiers, which haloforge's cycle does not count either."""
+        reward, row = make_code_reward(cache=False), self.rows[0]
+        columns: dict[str, Any] = {name: [value] for name, value in row.items()}
+        reward(prompts=columns.pop("prompt"), completions=[row.get("reference") or "```\nx = 0\n```"], **columns)
+        return reward
+
     def grpo(self, setup: Setup, **more: Any) -> Work:
         from datasets import Dataset
         from trl import GRPOConfig, GRPOTrainer
@@ -94,7 +101,7 @@ class Peers:
             **more,
         )
         data = Dataset.from_list(self.rows)
-        work: Work = GRPOTrainer(self._load(setup), make_code_reward(cache=False), arguments, data).train
+        work: Work = GRPOTrainer(self._load(setup), self._start_reward(), arguments, data).train
         return work
 
     def grpo_vllm(self, setup: Setup) -> Work:
@@ -108,7 +115,7 @@ class Peers:
         model, tokenizer = self._load(setup), AutoTokenizer.from_pretrained(self.base, padding_side="left")
         rows = [row for row in self.rows for _ in range(self.config.raft.samples_per_prompt)]
         rows = sorted(rows, key=lambda row: len(str(row["prompt"]))) if setup["by_length"] else rows
-        reward, order = make_code_reward(cache=False), "group_by_length" if setup["by_length"] else "random"
+        reward, order = self._start_reward(), "group_by_length" if setup["by_length"] else "random"
         arguments = SFTConfig(**self._list_training_arguments(setup), train_sampling_strategy=order)
 
         def work() -> None:

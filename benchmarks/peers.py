@@ -19,6 +19,7 @@ from benchmarks.learning.answers import read_run
 from benchmarks.tuning import Setup, tune
 from haloforge.engine.launch import build_engine_arguments, set_environment
 from haloforge.engine.settings import EngineSettings
+from haloforge.judge.judge import close_judges
 from haloforge.processes.tuning import THREAD_WAITING
 from haloforge.rewards import load_rows, make_code_reward
 from haloforge.run.folders.run import parse_sample_row
@@ -79,7 +80,8 @@ class Peers:
         return get_peft_model(model, lora, autocast_adapter_dtype=False)  # in the base's dtype, which is quicker
 
     def _start_reward(self) -> Any:
-        """Its first verdict starts the verifiers, which haloforge's cycle does not count either."""
+        """With verifiers that are up, as in haloforge's cycle, and that remember no verdict of an earlier trial."""
+        close_judges()
         reward, row = make_code_reward(cache=False), self.rows[0]
         columns: dict[str, Any] = {name: [value] for name, value in row.items()}
         reward(prompts=columns.pop("prompt"), completions=[row.get("reference") or "```\nx = 0\n```"], **columns)

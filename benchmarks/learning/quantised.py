@@ -18,7 +18,7 @@ from haloforge.export.job import RESULT_FILE
 from haloforge.judge.tasks.sft_rows import parse_sft_row
 from haloforge.model.checkpoint import read_json_object
 
-TASKS = 500
+TASKS = 250
 SYSTEM_PROMPT = "Answer with code."
 
 

@@ -107,7 +107,7 @@ def describe_stages(
     raft = "RAFT trained nothing"
     if Measurement.RAFT in results:
         raft = f"RAFT {'from there' if is_stacked else 'from the start'} {tuned if is_stacked else start}"
-        raft += f" → {count_solved(results['after'])}"
+        raft += f" → {count_solved(results[Measurement.RAFT])}"
     choice = f"; the validation tasks chose {'fine-tuning alone' if kept == folder.sft else 'RAFT'}" if kept else ""
     return f"Fine-tuning on {count_rows(folder.answers)} right answers brought {start} → {tuned}, {raft}{choice}."
 

@@ -293,6 +293,13 @@ def test_where_no_cycle_is_better_the_last_one_is_measured_and_not_exported(fake
     assert fake.typed[-2:] == ["raft", "after"]
 
 
+@pytest.mark.parametrize(("gpus", "rows", "epochs"), [(0, 400, 2), (0, 401, 1), (1, 4000, 2)])
+def test_a_cpu_reads_many_right_answers_only_once(monkeypatch, tmp_path, gpus, rows, epochs):
+    monkeypatch.setattr(choices, "measure_hardware", lambda: SimpleNamespace(gpus=[object()] * gpus))
+    config = choices.choose_fine_tuning(RaftConfig(model="base"), tmp_path / "answers.jsonl", rows, tmp_path / "sft")
+    assert config.training.num_train_epochs == epochs
+
+
 @pytest.mark.long
 def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch):
     """The model comes from its hub, and llama.cpp's converter from the package index."""

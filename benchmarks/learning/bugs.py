@@ -60,7 +60,7 @@ def open_trials(project: Path, store: Path, prompt_tokens: int) -> Iterator[tupl
 
 
 def plant_bugs(project: Path, store: Path, held_out: Sequence[Prompt], trained: Sequence[Prompt]) -> Iterator[Prompt]:
-    """Equally many of each kind, in the functions of the held-out tasks. No training prompt shows an answer."""
+    """Up to TASKS_PER_KIND of each kind, in the held-out functions. No training prompt shows an answer."""
     functions = {(task.place.path, task.place.function) for task in held_out if task.place}
     shown, made = ShownCode(task.text for task in trained), Counter[object]()
     with open_trials(project, store, PROMPT_TOKENS) as (trials, sources):

@@ -22,7 +22,7 @@ from haloforge.hardware.devices import NO_GPU_ENVIRONMENT
 from haloforge.judge.errors import BadInput
 from haloforge.judge.files import stop_on_write_error
 from haloforge.model.checkpoint import fingerprint
-from haloforge.processes.tuning import KEPT_MEMORY, THREAD_WAITING, pause_collector
+from haloforge.processes.tuning import KEPT_MEMORY, THREAD_WAITING, pause_collector, preload_jemalloc
 from haloforge.trainer.checkpoints import TrainingCourse
 from haloforge.trainer.learner import LearnerSettings, LogRow
 from haloforge.trainer.loading import list_missing_kernels
@@ -166,7 +166,7 @@ def choose_placement(
 
 def build_environment(settings: LearnerSettings, env: Mapping[str, str] | None = None) -> dict[str, Any]:
     """The runtime environment of an actor that trains; `env` wins."""
-    variables = THREAD_WAITING | KEPT_MEMORY
+    variables = THREAD_WAITING | KEPT_MEMORY | ({} if settings.on_gpu else preload_jemalloc())
     if settings.threads:
         variables["OMP_NUM_THREADS"] = str(settings.threads)
     return {"env_vars": {**variables, **(env or {})}}

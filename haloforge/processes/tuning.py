@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import gc
+import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.resources import files
 
 THREAD_WAITING = {"OMP_WAIT_POLICY": "PASSIVE", "GOMP_SPINCOUNT": "2500"}
 """An idle thread spins about as long as Python takes between two matrix products, then sleeps; none is pinned.
@@ -12,6 +15,18 @@ If it sleeps at once, two cores are hardly quicker than one. If it spins on, as 
 sampling eight times as slow. Read when torch is loaded."""
 KEPT_MEMORY = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(256 << 20)}
 """The memory of freed tensors is used again, which saves nine page faults of ten. Read when a process starts."""
+
+
+def preload_jemalloc() -> dict[str, str]:
+    """Variables that give a process the allocator that Ray ships, unless the user preloads something.
+
+    Training on a CPU with batches of many lengths fragments glibc's heap, until searching it takes a third of each
+    step. On a node that has Ray in another folder, the loader warns and goes on with glibc.
+    """
+    library = str(files("ray") / "core" / "libjemalloc.so")
+    if "LD_PRELOAD" in os.environ or re.search(r"[\s:]", library) or not os.path.exists(library):
+        return {}
+    return {"LD_PRELOAD": library, "MALLOC_CONF": "oversize_threshold:0,thp:always"}
 
 
 @contextmanager

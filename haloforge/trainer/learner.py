@@ -442,8 +442,8 @@ class Learner:
 
     @property
     def _autocast(self) -> bool:
-        """BF16 matrix products over float32 weights. For an adapter it pays on a GPU, by less memory traffic."""
-        return self._has_masters or (self._is_on_gpu and self.settings.dtype == "bfloat16")
+        """BF16 matrix products over float32 weights, an adapter's too: that saves copies and memory traffic."""
+        return self.settings.dtype == "bfloat16"
 
     def _keep_inputs_narrow(self) -> AbstractContextManager[Any]:
         """PEFT would copy each input of a float32 adapter to float32, only for autocast to copy it back."""

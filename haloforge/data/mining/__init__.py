@@ -79,8 +79,8 @@ def mine_project(
             output.store(project)
         by_part = [_list_batches(part, preparing.read_sources(request, project, part)) for part in project.parts]
         batches = _interleave(by_part, 1 if len(by_part) <= IDLE_PER_WORKER else BATCHES_PER_TURN)
-        for most in (1, None) if limit else (None,):  # so a limit spreads over the functions and the kinds
-            search = _Search(project, output, suites, options.test_seconds, limit, most)
+        for is_whole in (False, True) if limit else (True,):  # so a limit spreads over the functions and the kinds
+            search = _Search(project, output, suites, options.test_seconds, limit, is_whole)
             search.run(batches, workers, listeners)
         summary = describe_mining(project, output, file)
         if not output.ids:
@@ -106,14 +106,14 @@ def _list_batches(part: Part, sources: Sources) -> list[_Batch]:
 
 
 class _Search:
-    """One way through the functions. Args: most: tasks of each kind for one function."""
+    """One way through the functions. Args: is_whole: every place is tried, and not a few of each function."""
 
     def __init__(
-        self, project: Project, output: Output, suites: SuitePool, test_s: float, limit: int | None, most: int | None
+        self, project: Project, output: Output, suites: SuitePool, test_s: float, limit: int | None, is_whole: bool
     ) -> None:
         self._project, self._output, self._suites, self._test_s = project, output, suites, test_s
         self._passes_alone: dict[str, dict[str, bool]] = defaultdict(dict)
-        self._limit, self._most = limit, most
+        self._limit, self._is_whole = limit, is_whole
         self._lock = threading.Lock()
         self._errors: list[BaseException] = []
 
@@ -122,8 +122,8 @@ class _Search:
         return bool(self._errors) or len(self._output.ids) >= (self._limit or float("inf"))
 
     def run(self, batches: list[_Batch], workers: int, listeners: ListenerGroup) -> None:
-        done = self._output.done
-        left = [one for one in reversed(batches) if one.name not in done or not (self._most or done[one.name]["whole"])]
+        done = {name for name, row in self._output.done.items() if row["whole"] or not self._is_whole}
+        left = [one for one in reversed(batches) if one.name not in done]
         if not left or self._is_over:
             return
         stage = Stage("find tasks", unit="functions", total=sum(len(one.functions) for one in left))
@@ -153,7 +153,7 @@ class _Search:
 
     def _try(self, batch: _Batch, trials: Trials, stage: Stage) -> None:
         refusals = []
-        for found in trials.try_functions(batch.functions, self._most, self._output.ids):
+        for found in trials.try_functions(batch.functions, self._is_whole, self._output.ids):
             with self._lock:
                 if self._is_over:
                     return
@@ -163,5 +163,5 @@ class _Search:
                     self._output.add_task(found)
                     stage.found = len(self._output.ids)
         with self._lock:
-            self._output.end_batch(batch.name, self._most is None, refusals)
+            self._output.end_batch(batch.name, self._is_whole, refusals)
             stage.done += len(batch.functions)

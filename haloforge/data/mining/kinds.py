@@ -33,6 +33,8 @@ class Kind:
     """Whether it can be set at that spot; None is the whole body."""
     shows_bug: bool = False
     """The place has a planted bug, and the prompt the failing test's message. Otherwise the place is empty."""
+    weight: int = 1
+    """Its tasks in each function, before any function gets more. Small models learn most from repairs."""
 
 
 KINDS = (
@@ -60,6 +62,7 @@ KINDS = (
         "The code `{bug}` is wrong. It should be:\n\n{fence}\n",
         lambda spot, function: spot is not None and not spot.is_block,
         shows_bug=True,
+        weight=3,
     ),
 )
 

@@ -72,9 +72,9 @@ class Trials:
             )
 
     def try_functions(
-        self, functions: Sequence[Function], most: int | None, known: Container[str]
+        self, functions: Sequence[Function], is_whole: bool, known: Container[str]
     ) -> Iterator[Prompt | Refusal]:
-        """Args: most: tasks of each kind for one function. known: ids of the tasks that there are."""
+        """Args: is_whole: go on where a kind has as many tasks as its weight. known: ids of existing tasks."""
         candidates: dict[Function, list[Candidate]] = {}
         for function in functions:
             if not self._find_tests(function, function.body):
@@ -92,7 +92,7 @@ class Trials:
         for function, some in candidates.items():
             self._runs, self._noticed_last, made = {}, "", Counter[str]()
             for candidate in some:
-                if made[candidate.kind.name] != most:
+                if is_whole or made[candidate.kind.name] < candidate.kind.weight:
                     found = None if self._name(candidate) in known else self.try_candidate(candidate)
                     made[candidate.kind.name] += not isinstance(found, str)
                     if found:

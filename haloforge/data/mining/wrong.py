@@ -51,13 +51,14 @@ def list_idle_spots(file: SourceFile, spot: Spot) -> list[Wrong]:
 
 
 def list_bugs(file: SourceFile, function: Function, spot: Spot) -> list[Wrong]:
-    """A few, of as many kinds as there are. The same ones each time."""
+    """A few, of as many kinds as there are; a wrong name last, since it fits nearly anywhere. The same each time."""
     original, draw = file.read_lines(spot.lines), random.Random(f"{function.path}:{spot.lines}")
     by_kind: dict[str, list[Wrong]] = {}
     for kind, text in _plant_bugs(file, function, spot):
         if text != original:
             by_kind.setdefault(kind, []).append(Wrong(spot.lines, text, kind))
     groups = [draw.sample(bugs, len(bugs)) for bugs in draw.sample(list(by_kind.values()), len(by_kind))]
+    groups.sort(key=lambda bugs: bugs[0].kind == "name")
     return [bugs[turn] for turn in range(MAX_BUGS) for bugs in groups if turn < len(bugs)][:MAX_BUGS]
 
 

@@ -377,8 +377,9 @@ def test_a_limit_spreads_tasks_are_light_and_an_interrupted_command_goes_on(list
     assert "run the tests" not in mined.said
     assert file.read_text().startswith(first)
     assert len(file.read_text().splitlines()) == len(mined.tasks) == 48
-    assert min(Counter(task.metadata["category"] for task in mined.tasks).values()) >= 12
-    assert max(Counter(task.family for task in mined.tasks).values()) <= 3
+    most = {"function": 1, "gap": 1, "repair": 3}
+    made = Counter((task.metadata["category"], task.family) for task in mined.tasks)
+    assert {kind: max(count for (one, _), count in made.items() if one == kind) for kind in most} == most
     assert os.path.getsize(file) < 48 * 2000
     assert len(mine(lists, "--limit=2", file=file).tasks) == 2
 

@@ -19,11 +19,11 @@ TEST_PACKAGES = {
 
 
 def fetch_project(requirement: str, folder: Path) -> Path:
-    """Unpacked in an empty folder, and installed, editable, into its own .venv."""
+    """Unpacked in the folder, and installed, editable, into its own .venv."""
     pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
     name = requirement.partition("=")[0]
     subprocess.run([*pip, "download", "--no-deps", f"--no-binary={name}", "-d", folder, requirement], check=True)
-    (sdist,) = folder.glob("*.tar.gz")
+    (sdist,) = folder.glob(f"{name}-*.tar.gz")
     shutil.unpack_archive(sdist, folder)
     project = (folder / sdist.name.removesuffix(".tar.gz")).rename(folder / name)
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", project / ".venv"], check=True)
@@ -33,9 +33,10 @@ def fetch_project(requirement: str, folder: Path) -> Path:
 
 
 def main(requirement: str, folder: str) -> None:
-    if not (done := Path(folder, "installed")).exists():
+    name = requirement.partition("=")[0]
+    if not (done := Path(folder, f"{name}.installed")).exists():
         Path(folder).mkdir(parents=True, exist_ok=True)
-        shutil.rmtree(Path(folder, requirement.partition("=")[0]), ignore_errors=True)
+        shutil.rmtree(Path(folder, name), ignore_errors=True)
         fetch_project(requirement, Path(folder).resolve())
         done.touch()
 

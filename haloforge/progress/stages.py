@@ -50,6 +50,7 @@ class Stage:
         self.ended: float | None = None
         self._first_row: tuple[float, int] | None = None
         """`seconds` and `done` then."""
+        self._last_row_s: float | None = None
 
     @property
     def seconds(self) -> float:
@@ -70,16 +71,18 @@ class Stage:
         loading of the model in it. So neither says anything.
         """
         since, before = self._first_row or (0.0, self.cached)
-        fresh, seconds = self.done - before, self.seconds - since
+        counted = self.seconds if self._last_row_s is None else self._last_row_s  # steps go on between two rows
+        fresh, seconds = self.done - before, counted - since
         if self.total is None or fresh < max(1, self.in_flight + self.waiting) or seconds <= 0:
             return None
-        return max(0, self.total - self.done) * seconds / fresh
+        return max(0.0, (self.total - self.done) * seconds / fresh - (self.seconds - counted))
 
     def take_row(self, row: Mapping[str, float]) -> None:
         """Count a training's log row: step, train_loss, and steps (all there will be) where the row has them."""
         self.done = int(row.get("step", self.done))
         self.total = int(row["steps"]) if "steps" in row else self.total
-        self._first_row = self._first_row or (self.seconds, self.done)
+        self._last_row_s = self.seconds
+        self._first_row = self._first_row or (self._last_row_s, self.done)
         self.loss = row.get("train_loss", self.loss)
 
     def record(self) -> dict[str, Any]:

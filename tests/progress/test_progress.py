@@ -292,3 +292,5 @@ def test_the_first_samples_and_the_first_step_give_no_eta():
     now[0], sampling.done = 100.0, 250
     training.take_row({"step": 401})
     assert (sampling.eta_s, training.eta_s) == (300, pytest.approx(59.9))
+    now[0] = 110.0
+    assert training.eta_s == pytest.approx(49.9)  # it counts down until the next row

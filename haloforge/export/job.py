@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -20,6 +21,8 @@ EXPORT_FORMATS = ("merged", "gguf", "onnx")
 RESULT_FILE = "export.json"
 KEPT_SHARE = 0.9
 """Of what f16 solves beyond the baseline, a quantisation must solve so much."""
+TIME_MARGIN = 1.25
+"""The next file may take so many times as long to measure as the slowest so far."""
 
 
 def export_model(
@@ -44,7 +47,7 @@ def export_model(
         check: let it answer tasks again, at most `tasks`: the run's held-out ones, or those in `prompts`.
         config: how a model that is no run is asked.
         baseline: for the smallest quantisation, the share of these tasks that was solved before the training.
-        deadline: after it no further quantisation is tried.
+        deadline: no quantisation is tried that would end after it.
 
     Raises:
         BadInput, MissingTool: before anything is written.
@@ -98,18 +101,20 @@ def _quantise(
 ) -> tuple[str, Rates]:
     """Leave only the file that is asked for, made of the f16 one. Returns its type, and what was measured."""
     rates: Rates = {}
+    seconds: list[float] = []
 
     def make(kind: str) -> float:
-        file = _name_file(source, out, kind)
+        file, began = _name_file(source, out, kind), time.monotonic()
         if kind != "f16":
             gguf.quantise(_name_file(source, out, "f16"), file, kind)
         rate = rates[kind.upper()] = _measure(source, lambda: judging.answer_by_llama_cpp(source, file, whole))
+        seconds.append(time.monotonic() - began)
         return rate or 0.0
 
     chosen = "f16" if asked == gguf.SMALLEST else asked
     exact = make(chosen)
     for kind in gguf.QUANTISATION_TYPES if asked == gguf.SMALLEST and exact else ():
-        if deadline and deadline.seconds_left <= 0:
+        if deadline and deadline.seconds_left <= TIME_MARGIN * max(seconds):
             break
         if make(kind) >= min(exact, baseline + KEPT_SHARE * (exact - baseline)) - 1e-9:
             chosen = kind

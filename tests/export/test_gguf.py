@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import urllib.request
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,7 +23,11 @@ TASKS = "builtin:functions/heldout.jsonl"
 
 @pytest.mark.parametrize(
     ("options", "kept", "tried"),
-    [({}, "q4_k_m", 3), ({"baseline": 0.4}, "q6_k", 5), ({"deadline": Deadline.after(0)}, "f16", 1)],
+    [
+        ({}, "q4_k_m", 3),
+        ({"baseline": 0.4, "deadline": Deadline.after(1e6)}, "q6_k", 5),
+        ({"deadline": SimpleNamespace(seconds_left=1e-9)}, "f16", 1),  # not over, but too short for another file
+    ],
 )
 def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home, options, kept, tried):
     rates = {"f16": 0.6, "q4_0": 0.3, "q4_k_m": 0.55, "q5_k_m": 0.57, "q6_k": 0.58, "q8_0": 0.6}

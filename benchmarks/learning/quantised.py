@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 import numpy as np
+import yaml
 
 from benchmarks.learning import mbpp
 from benchmarks.learning.studies import STUDENT, Study, format_rate, print_table
@@ -19,7 +20,6 @@ from haloforge.judge.tasks.sft_rows import parse_sft_row
 from haloforge.model.checkpoint import read_json_object
 
 TASKS = 250
-SYSTEM_PROMPT = "Answer with code."
 
 
 def measure_losses(adapter: Path, is_rounded: bool) -> list[float]:
@@ -29,6 +29,7 @@ def measure_losses(adapter: Path, is_rounded: bool) -> list[float]:
     from transformers import AutoModelForCausalLM, AutoTokenizer
 
     from haloforge.trainer.rounding import compute_in_q4_0
+    from haloforge.trainer.scoring import score_sequences
     from haloforge.trainer.sft import make_examples
 
     model = PeftModel.from_pretrained(AutoModelForCausalLM.from_pretrained(STUDENT, dtype="float32"), adapter)
@@ -36,13 +37,11 @@ def measure_losses(adapter: Path, is_rounded: bool) -> list[float]:
         model = model.merge_and_unload()
         compute_in_q4_0(model)
     rows = [one for row in mbpp.list_solutions("validation") for one in parse_sft_row(row)]
-    losses = []
-    for one in make_examples(AutoTokenizer.from_pretrained(STUDENT), rows, SYSTEM_PROMPT, None):
-        ids = torch.tensor([one.prompt_token_ids + one.token_ids])
-        with torch.no_grad():
-            logits = model(input_ids=ids, logits_to_keep=len(one.token_ids) + 1).logits[0, :-1]
-        losses.append(float(torch.nn.functional.cross_entropy(logits, torch.tensor(one.token_ids))))
-    return losses
+    tokenizer = AutoTokenizer.from_pretrained(STUDENT)
+    examples = make_examples(tokenizer, rows, yaml.safe_load(mbpp.SFT_CONFIG.read_text())["system_prompt"], None)
+    with torch.no_grad():
+        scores = score_sequences(model, list(examples), tokenizer.pad_token_id)
+    return [-float(np.mean(logprobs)) for logprobs in scores.logprobs]
 
 
 def format_share_won_back(exact: list[float], rounded: list[float], aware: list[float]) -> str:

@@ -1,4 +1,4 @@
-"""`haloforge data answer`: the real client and verifier, against a server on loopback."""
+"""`haloforge data answer`: the real client and verifier, against a server on loopback or a tiny model."""
 
 from __future__ import annotations
 
@@ -7,10 +7,13 @@ import json
 import pytest
 from typer.testing import CliRunner
 
+from haloforge.data.generating import local
 from haloforge.data.generating.teacher import put_in_form
+from haloforge.hardware import devices, formats
 from haloforge.judge.records import Place, Prompt
 from haloforge.judge.tasks.sft_rows import read_sft_rows
 from tests.support.cli import app
+from tests.support.tiny_models import build_model
 
 TASKS = {
     "double": {"prompt": "Write f(n), which doubles a number.", "tests": "assert f(4) == 8"},
@@ -80,6 +83,26 @@ def test_another_file_is_not_written_over(service, tmp_path):
     before = tasks.read_text()
     assert answer(service, tasks, f"--output={tasks}").exit_code == 2
     assert (tasks.read_text(), service.asked) == (before, [])
+
+
+@pytest.mark.parametrize(("native", "dtype"), [(False, "float32"), (True, "bfloat16")])
+def test_a_local_teacher_computes_in_what_the_processor_has(tmp_path, monkeypatch, native, dtype):
+    """Emulated BF16 is four times as slow."""
+    engines = []
+    monkeypatch.setattr(devices, "detect_all_gpus", tuple)
+    monkeypatch.setattr(formats, "cpu_has_bf16", lambda root: native)
+    monkeypatch.setattr(local, "VllmEngine", engines.append)
+    local.LocalBackend(str(build_model(tmp_path)))
+    assert [(settings.dtype, settings.attention_backend) for settings in engines] == [(dtype, None)]
+
+
+@pytest.mark.long
+def test_a_local_teacher_is_asked_in_our_own_engine(tmp_path):
+    model, tasks = build_model(tmp_path / "model", max_position_embeddings=256), write(tmp_path / "tasks.jsonl", *TASKS)
+    done = CliRunner().invoke(app, ["data", "answer", str(tasks), "--backend=local", f"--model={model}", "--quiet"])
+    assert "0 new rows" in done.output, "its weights are random"
+    rejected = [json.loads(line) for line in (tmp_path / "tasks.answers.rejected.jsonl").read_text().splitlines()]
+    assert {row["id"] for row in rejected if row["reply"]} == set(TASKS)
 
 
 @pytest.mark.parametrize(

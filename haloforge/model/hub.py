@@ -117,7 +117,8 @@ def _fetch(name: str, revision: str | None, weights: bool) -> Path:
                     f"the weights of {name} need {needed / 1e9:.1f} GB, and {cache} has {free / 1e9:.1f} GB left: make "
                     "room, or set HF_HOME to a folder on a larger disk"
                 )
-            log.info("fetching the weights of %s (%.1f GB) into %s", name, needed / 1e9, cache)
+            size = f" ({needed / 1e9:.1f} GB)" if needed else ""  # a mirror may name no sizes
+            log.info("fetching the weights of %s%s into %s", name, size, cache)
         # File by file, because mirrors of the hub answer that, and seldom the listing that snapshot_download asks for.
         first = Path(hf_hub_download(name, wanted[0], revision=revision))
         folder = first.parents[len(Path(wanted[0]).parts) - 1]

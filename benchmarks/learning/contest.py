@@ -23,6 +23,8 @@ from haloforge.judge.tasks.files import Row
 
 CONFIG, SFT_CONFIG = (Path(__file__).with_name(name) for name in ("contest.yaml", "contest_sft.yaml"))
 TRAINING_TASKS, HELD_OUT_TASKS, CYCLES = 100, 150, 5
+MEASURED_TOKENS = 512
+"""Twice RAFT's limit, which cuts off half of the first programs: a gain should be more than ending in time."""
 REQUEST = "Write a C++ program that solves this problem.\n\n"
 _READS = re.compile(r"\bcin\s*>>|\b(?:scanf|getline|getchar|fgets)\s*\(")
 _PRINTS = re.compile(r"\bcout\s*<<|\b(?:printf|puts|putchar)\s*\(")
@@ -81,7 +83,8 @@ def main(folder: Path) -> None:
     loop = ("raft", "train", "--checkpoint", sft / "final_model", "--prompts", folder / "prompts.jsonl")
     options = ("--verifier", "gcc", "--cycles", str(CYCLES), "--config", CONFIG)
     unverified = ("--set", "raft.selection=uniform", "--set", f"raft.control_of={raft}")
-    tasks = ("--prompts", folder / "heldout.jsonl", "--verifier", "gcc", "--samples", "1", "--config", CONFIG)
+    tasks: list[str | Path] = ["--prompts", folder / "heldout.jsonl", "--verifier", "gcc", "--samples", "1"]
+    tasks += ["--config", CONFIG, "--set", f"generation.max_new_tokens={MEASURED_TOKENS}"]
     results = {"fine-tuned": study.measure("fine-tuned", "--model", sft, *tasks)}
     for arm, output, more in (("RAFT", raft, ()), ("control", control, unverified)):
         study.run(arm, *loop, *options, *more, "--output", output)
@@ -89,23 +92,30 @@ def main(folder: Path) -> None:
     print_results(results)
 
 
+def read_answers(result: Path, name: str, index: str) -> list[Row]:
+    """The rows of a benchmark's file whose id ends with `index`."""
+    rows = read_all_rows(result.with_suffix(".samples") / f"{name}.jsonl")
+    return sorted((row for row in rows if row["id"].endswith(index)), key=lambda row: row["id"])
+
+
 def print_results(results: dict[str, Path]) -> None:
     """Of the samples, and of the greedy answers."""
     for title, index in (("sampled", "/1"), ("greedy", "/0")):
         rows, first = [], None
         for arm, result in results.items():
-            verdicts = read_all_rows(result.with_suffix(".samples") / "verified.jsonl")
-            verdicts = sorted((row for row in verdicts if row["id"].endswith(index)), key=lambda row: row["id"])
+            samples, verdicts = (read_answers(result, name, index) for name in ("samples", "verified"))
             real, built = find_real_programs(verdicts), [row for row in verdicts if row["status"] in _BUILT]
             scores = score(verdicts, real)
             rows.append([arm, format_rate(score(verdicts, built)), format_rate(scores)])
             rows[-1] += [
                 format_gain(first, scores) if first else "",
                 f"{statistics.median([len(row['code'].splitlines()) for row in real] or [0]):.0f}",
+                sum(row["finish_reason"] == "length" for row in samples),
                 f"{sum(row['status'] == r.PASSED for row in verdicts)} of {len(verdicts)}",
             ]
             first = first or scores
-        print_table([title, "compile", "and are distinct, read and print", "gain", "their lines", "pass"], rows)
+        head = [title, "compile", "and are distinct, read and print", "gain", "their lines", "cut off", "pass"]
+        print_table(head, rows)
 
 
 if __name__ == "__main__":

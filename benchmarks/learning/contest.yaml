@@ -2,8 +2,8 @@
 seed: 1
 
 raft:
-  samples_per_prompt: 2
-  prompts_per_update: 25
+  samples_per_prompt: 1
+  prompts_per_update: 50
   keep_top_percent: 1.0
 
 generation:

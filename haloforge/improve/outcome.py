@@ -15,6 +15,7 @@ from haloforge.judge.errors import RunStopped
 from haloforge.judge.paths import format_path
 from haloforge.model.checkpoint import read_json_object
 from haloforge.progress.listeners import format_duration
+from haloforge.run.folders.sft import STATISTICS
 from haloforge.run.loop.forecast import Forecast
 from haloforge.run.rollout.chance import CHANCE_LEVEL
 
@@ -109,7 +110,9 @@ def describe_stages(
         raft = f"RAFT {'from there' if is_stacked else 'from the start'} {tuned if is_stacked else start}"
         raft += f" → {count_solved(results[Measurement.RAFT])}"
     choice = f"; the validation tasks chose {'fine-tuning alone' if kept == folder.sft else 'RAFT'}" if kept else ""
-    return f"Fine-tuning on {count_rows(folder.answers)} right answers brought {start} → {tuned}, {raft}{choice}."
+    notices = read_json_object(folder.sft / STATISTICS)["notices"]  # such as that its time was up
+    answers = f"{count_rows(folder.answers)} right answers" + (f" ({'; '.join(notices)})" if notices else "")
+    return f"Fine-tuning on {answers} brought {start} → {tuned}, {raft}{choice}."
 
 
 def describe_ordinary_code(before: Result, after: Result) -> str:

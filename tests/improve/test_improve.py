@@ -54,6 +54,7 @@ class FakeCommands:
         self.model = build_model(place / "model")
         self.forecast = Forecast(30, 10, 4, 5, 1, 40, 0.0, 0.0, cycle_s=600)
         self.typed, self.fails, self.best, self.more, self.lines = [], None, 2, {}, {}
+        self.notices = []
         self.solved = {"before": 2, "few-shot": 4, "fine-tuned": 6, "after": 9, "validation-fine-tuned": 3}
         """Of ten tasks, by the result's name; otherwise 1."""
 
@@ -77,6 +78,7 @@ class FakeCommands:
             self.measure(output, given)
         elif words[0] == "sft":
             (self.folder / "sft").mkdir()
+            (self.folder / "sft/sft_statistics.json").write_text(json.dumps({"notices": self.notices}))
         elif words[0] == "export":
             output.mkdir()
             (output / ("Modelfile" if "gguf" in words else "config.json")).touch()
@@ -196,7 +198,9 @@ def test_fine_tuning_stands_alone_where_raft_is_hopeless_and_its_limits_are_name
     write_tasks(fake.tasks, 40, reference="int main() {}")
     fake.forecast, fake.fails = replace(fake.forecast, never=10), "humaneval"
     fake.solved |= {"few-shot": 6, "ordinary-before": 7, "ordinary-after": 4}
+    fake.notices = ["the time was up after 3 of 8 optimizer steps"]
     paragraph = fake.improve()
+    assert "right answers (the time was up after 3 of 8 optimizer steps) brought" in paragraph
     assert "brought 2 → 6, RAFT trained nothing; the validation tasks chose fine-tuning alone." in paragraph
     assert "Few-shot examples alone would have brought as much: 6." in paragraph
     assert "Warning: the model got worse at ordinary code, 7 → 4 of 10 built-in tasks (HumanEval was out" in paragraph

@@ -15,12 +15,13 @@ from haloforge.judge.records import Answer
 from haloforge.model.checkpoint import is_whole
 from haloforge.run.folders.run import RunFolder, Statistics, parse_verdict_row
 from haloforge.run.folders.task_excerpts import write_excerpts
-from haloforge.run.loop.held_out import choose_best, evaluate, stops_early, warn_of_trouble
+from haloforge.run.loop.held_out import choose_best, evaluate, stops_early
 from haloforge.run.loop.kept import record_update
 from haloforge.run.loop.ports import UPDATE_REPORT_FILE, Judge, Learner, RaftRun, Sampler, Scores, log
 from haloforge.run.loop.sampling import EVALUATION_FILES, TRAINING_FILES
 from haloforge.run.loop.serving import prove_serving
 from haloforge.run.loop.swapping import score_trained, swap_adapter
+from haloforge.run.loop.trouble import warn_of_trouble
 from haloforge.run.loop.updates import CycleUpdates, remove_states
 from haloforge.run.reports import skip_reasons
 

@@ -6,28 +6,21 @@ files of their own.
 
 from __future__ import annotations
 
-import re
 import time
-from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 from haloforge.config import RaftEarlyStoppingBlock
 from haloforge.engine import seeds
-from haloforge.judge.records import COMPILED, INFRA_ERROR, UNKNOWN, SampleRequest
-from haloforge.run.folders.run import CycleEntry, Evaluation, RunFolder
+from haloforge.judge.records import SampleRequest
+from haloforge.run.folders.run import Evaluation, RunFolder
 from haloforge.run.loop.ports import RaftRun, log
-from haloforge.run.loop.sampling import EVALUATION_FILES, TRAINING_FILES, generate_and_verify
+from haloforge.run.loop.sampling import EVALUATION_FILES, generate_and_verify
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.judged import is_solved
 
 MIN_RANKING_PROMPTS = 8
 """With fewer held-out prompts than this, the last cycle counts as the best."""
-MAX_UNKNOWN_SHARE = 0.1
-"""haloforge warns if more than this share of a cycle's samples has the verdict `unknown`."""
-MAX_SHARED_PROGRAMS = 0.25
-"""The same for kept programs that only compile, and answer several prompts."""
-_CASE = re.compile(r"^case \d+ of \d+: ")
 
 
 async def evaluate(run: RaftRun, cycle: int, last: bool = False) -> None:
@@ -150,7 +143,7 @@ def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> 
     if not rule.enabled:
         return False
     best, without = float("-inf"), 0
-    for number, greedy in _list_greedy_rates(folder):
+    for number, greedy in list_greedy_rates(folder):
         if number > cycle:
             break
         if greedy >= best + rule.min_delta or best == float("-inf"):
@@ -166,80 +159,7 @@ def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> 
     return False
 
 
-def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
-    """Log and record warnings: many `unknown` verdicts, tests that need shared objects, one program for many prompts,
-    entropy that has halved since the first training,
-    a held-out greedy rate that fell twice in a row."""
-    warnings = [*_warn_of_unknown(folder, cycle), *_warn_of_refused(folder.cycle(cycle))]
-    warnings += _warn_of_collapse(folder, cycle)
-    entropy = {e["cycle"]: e["entropy"] for e in folder.statistics["cycles"] if e["cycle"] and "entropy" in e}
-    first = min(entropy, default=cycle)
-    if cycle in entropy and entropy[cycle] < 0.5 * entropy[first]:
-        warnings.append(
-            f"entropy fell from {entropy[first]:.3f} nats in cycle {first} to {entropy[cycle]:.3f}: the model's "
-            "answers become more and more alike; try fewer cycles, a lower training.learning_rate or a higher "
-            "generation.temperature"
-        )
-    last = [greedy for number, greedy in _list_greedy_rates(folder) if number <= cycle][-3:]
-    if len(last) == 3 and last[0] > last[1] > last[2]:
-        warnings.append(
-            f"the held-out greedy rate fell twice in a row ({last[0]:.3f}, {last[1]:.3f}, {last[2]:.3f}): the run may "
-            "be past its best; final_model is still that of the best cycle"
-        )
-    if warnings:
-        folder.cycle(cycle)["warnings"] = warnings
-        folder.save()
-    for text in warnings:
-        log.warning("Cycle %d: %s", cycle, text)
-
-
-def _warn_of_unknown(folder: RunFolder, cycle: int) -> Iterator[str]:
-    if UNKNOWN not in folder.cycle(cycle).get("statuses", {}):
-        return
-    rows = [row for row in folder.rows(cycle, TRAINING_FILES[1]).read() if row["status"] != INFRA_ERROR]
-    # "case 3 of 9: …" is one reason, whichever case it was.
-    reasons = Counter(_CASE.sub("", row.get("details", "")) for row in rows if row["status"] == UNKNOWN)
-    unknown = reasons.total()
-    if unknown > MAX_UNKNOWN_SHARE * len(rows):
-        (reason, count), *_ = reasons.most_common(1)
-        yield (
-            f"{unknown} of {len(rows)} samples are unknown: they count in no rate and are not trained on; the most "
-            f"frequent reason ({count}): {reason}"
-        )
-
-
-def _warn_of_collapse(folder: RunFolder, cycle: int) -> Iterator[str]:
-    """Where compiling is enough, an empty program solves every prompt."""
-    if folder.cycle(cycle).get("criterion", "passed") == "passed":
-        return
-    prompts_of: dict[str, list[str]] = {}
-    for row in folder.rows(cycle, "kept").read():
-        if row["status"] == COMPILED:
-            prompts_of.setdefault("".join(row["code"].split()), []).append(row["prompt"])
-    shared = {code: len(prompts) for code, prompts in prompts_of.items() if len(set(prompts)) > 1}
-    kept = sum(map(len, prompts_of.values()))
-    if sum(shared.values()) > MAX_SHARED_PROGRAMS * kept:
-        yield (
-            f"{sum(shared.values())} of {kept} kept samples are programs that were also given for other prompts, most "
-            f"often {max(shared, key=shared.__getitem__)[:60]!r}: the model learns to compile without solving the "
-            "task. Give the prompts tests, or take an earlier cycle"
-        )
-
-
-def _warn_of_refused(entry: CycleEntry) -> Iterator[str]:
-    samples = entry.get("refused", {})
-    for figures in entry.get("eval", {}).values():
-        samples = samples | figures.get("refused", {})
-    if samples:
-        first = ", ".join(f"{prompt_id} ({count} samples)" for prompt_id, count in list(samples.items())[:5])
-        yield (
-            f"no sample passed {len(samples)} prompts: their tests use objects that cannot cross between the two "
-            f"boxes: {first}{', …' if len(samples) > 5 else ''}; give these rows a reference, or in_process: true "
-            "(docs/reference/languages.md#tests-that-need-more-than-plain-data)"
-        )
-
-
-def _list_greedy_rates(folder: RunFolder) -> list[tuple[int, float]]:
+def list_greedy_rates(folder: RunFolder) -> list[tuple[int, float]]:
     """(cycle, greedy rate of the first held-out set) of every measured cycle."""
     measured = [(e["cycle"], next(iter(e["eval"].values()))) for e in folder.statistics["cycles"] if e.get("eval")]
     return [(cycle, figures["greedy"]) for cycle, figures in measured if "greedy" in figures]

@@ -492,14 +492,33 @@ def test_min_samples_never_trains_on_what_is_not_eligible(tmp_path, caplog):
     assert "only 3 samples are good enough to train on, fewer than raft.min_samples 20" in caplog.text
 
 
-@pytest.mark.parametrize("collapses", [False, True])
-def test_one_program_for_many_prompts_without_tests_is_warned_of(tmp_path, collapses):
+def warn_without_tests(folder, write, cycles):
+    """The warnings of each cycle, where every program that `write` makes of a sample compiles."""
+
     class Compiling(FakeJudge):
         async def judge(self, sample, prompt):
-            code = "int main() {}" if collapses and sample.index else f"int main() {{ /* {sample.id} */ }}"
-            return VerifyResult(True, 0.5, status="compiled", code=code)
+            code = f"int main() {{ {write(sample)} }}"
+            return VerifyResult(True, 0.5, status="compiled", code=code, metadata={"language": "cpp"})
 
-    run = make_run(tmp_path / "run", judge=Compiling(), num_cycles=1, held_out={})
+    run = make_run(folder, FakeSampler(lambda request, _: request.id), Compiling(), num_cycles=cycles, held_out={})
     run.prompts = {id: prompt(id, checks=False) for id in "abcd"}
-    warnings = play(run)["cycles"][1].get("warnings", [])
-    assert ["4 of 8 kept samples" in text and "intmain(){}" in text for text in warnings] == [True] * collapses
+    return [entry.get("warnings", []) for entry in play(run)["cycles"][1:]]
+
+
+@pytest.mark.parametrize(("statements", "shrinks"), [(20, False), (1, True)])
+def test_programs_without_tests_that_shrink_are_warned_of(tmp_path, statements, shrinks):
+    def write(sample):
+        return f"{sample.prompt_id}();" * (30 if sample.cycle == 1 else statements) + f"/* {'x' * 200} */"
+
+    first, second = warn_without_tests(tmp_path / "run", write, 2)
+    assert not first
+    assert ["shrank from 131 characters in cycle 1 to 15" in text for text in second] == [True] * shrinks
+
+
+@pytest.mark.parametrize("collapses", [False, True])
+def test_one_program_for_many_prompts_without_tests_is_warned_of(tmp_path, collapses):
+    def write(sample):
+        return f"/* {sample.id} */" if collapses and sample.index else f"{sample.prompt_id}({sample.index});"
+
+    (warnings,) = warn_without_tests(tmp_path / "run", write, 1)
+    assert ["12 of 16 kept samples" in text and "intmain(){}" in text for text in warnings] == [True] * collapses

@@ -1,0 +1,119 @@
+"""Signs in a finished cycle that a run goes wrong. They are logged and recorded, and stop nothing."""
+
+from __future__ import annotations
+
+import re
+import statistics
+from collections import Counter
+from collections.abc import Iterator
+
+from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals
+from haloforge.judge.records import COMPILED, INFRA_ERROR, UNKNOWN
+from haloforge.judge.tasks.files import Row
+from haloforge.run.folders.run import CycleEntry, RunFolder
+from haloforge.run.loop.held_out import list_greedy_rates
+from haloforge.run.loop.ports import log
+from haloforge.run.loop.sampling import TRAINING_FILES
+
+MAX_UNKNOWN_SHARE = 0.1
+"""haloforge warns if more than this share of a cycle's samples has the verdict `unknown`."""
+MAX_SHARED_PROGRAMS = 0.25
+"""The same for kept programs that only compile, and answer several prompts."""
+MIN_LENGTH_LEFT = 0.5
+"""And if their median length falls below this share of the first cycle's."""
+_CASE = re.compile(r"^case \d+ of \d+: ")
+
+
+def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
+    """Of many `unknown` verdicts, tests that need shared objects, programs that only want to compile, entropy that has
+    halved since the first training, and a held-out greedy rate that fell twice in a row."""
+    warnings = [*_warn_of_unknown(folder, cycle), *_warn_of_refused(folder.cycle(cycle))]
+    warnings += _warn_of_collapse(folder, cycle)
+    entropy = {e["cycle"]: e["entropy"] for e in folder.statistics["cycles"] if e["cycle"] and "entropy" in e}
+    first = min(entropy, default=cycle)
+    if cycle in entropy and entropy[cycle] < 0.5 * entropy[first]:
+        warnings.append(
+            f"entropy fell from {entropy[first]:.3f} nats in cycle {first} to {entropy[cycle]:.3f}: the model's "
+            "answers become more and more alike; try fewer cycles, a lower training.learning_rate or a higher "
+            "generation.temperature"
+        )
+    last = [greedy for number, greedy in list_greedy_rates(folder) if number <= cycle][-3:]
+    if len(last) == 3 and last[0] > last[1] > last[2]:
+        warnings.append(
+            f"the held-out greedy rate fell twice in a row ({last[0]:.3f}, {last[1]:.3f}, {last[2]:.3f}): the run may "
+            "be past its best; final_model is still that of the best cycle"
+        )
+    if warnings:
+        folder.cycle(cycle)["warnings"] = warnings
+        folder.save()
+    for text in warnings:
+        log.warning("Cycle %d: %s", cycle, text)
+
+
+def _warn_of_unknown(folder: RunFolder, cycle: int) -> Iterator[str]:
+    if UNKNOWN not in folder.cycle(cycle).get("statuses", {}):
+        return
+    rows = [row for row in folder.rows(cycle, TRAINING_FILES[1]).read() if row["status"] != INFRA_ERROR]
+    # "case 3 of 9: …" is one reason, whichever case it was.
+    reasons = Counter(_CASE.sub("", row.get("details", "")) for row in rows if row["status"] == UNKNOWN)
+    unknown = reasons.total()
+    if unknown > MAX_UNKNOWN_SHARE * len(rows):
+        (reason, count), *_ = reasons.most_common(1)
+        yield (
+            f"{unknown} of {len(rows)} samples are unknown: they count in no rate and are not trained on; the most "
+            f"frequent reason ({count}): {reason}"
+        )
+
+
+def _warn_of_collapse(folder: RunFolder, cycle: int) -> Iterator[str]:
+    """Where compiling is enough, an empty program solves every prompt."""
+    if folder.cycle(cycle).get("criterion", "passed") == "passed":
+        return
+    rows = _read_compiled(folder, cycle)
+    if signs := [*_find_shared_programs(rows), *_find_shrinking(folder, cycle, rows)]:
+        yield (
+            f"{'; '.join(signs)}: the model learns to compile without solving the task. Give the prompts tests, or "
+            "take an earlier cycle"
+        )
+
+
+def _read_compiled(folder: RunFolder, cycle: int) -> list[Row]:
+    return [row for row in folder.rows(cycle, "kept").read() if row["status"] == COMPILED]
+
+
+def _strip(row: Row) -> str:
+    """Its program without white space, and without comments and literals where the language's are known."""
+    language = (row.get("metadata") or {}).get("language")
+    return "".join((mask_literals(row["code"], language) if language in LEXED_LANGUAGES else row["code"]).split())
+
+
+def _find_shared_programs(rows: list[Row]) -> Iterator[str]:
+    prompts_of: dict[str, list[str]] = {}
+    for row in rows:
+        prompts_of.setdefault(_strip(row), []).append(row["prompt"])
+    shared = {code: len(prompts) for code, prompts in prompts_of.items() if len(set(prompts)) > 1}
+    if sum(shared.values()) > MAX_SHARED_PROGRAMS * len(rows):
+        yield (
+            f"{sum(shared.values())} of {len(rows)} kept samples are programs that were also given for other prompts, "
+            f"most often {max(shared, key=shared.__getitem__)[:60]!r}"
+        )
+
+
+def _find_shrinking(folder: RunFolder, cycle: int, rows: list[Row]) -> Iterator[str]:
+    if rows and cycle > 1 and (first := _read_compiled(folder, 1)):
+        before, now = (statistics.median(len(_strip(row)) for row in some) for some in (first, rows))
+        if now < MIN_LENGTH_LEFT * before:
+            yield f"the median kept program shrank from {before:.0f} characters in cycle 1 to {now:.0f}"
+
+
+def _warn_of_refused(entry: CycleEntry) -> Iterator[str]:
+    samples = entry.get("refused", {})
+    for figures in entry.get("eval", {}).values():
+        samples = samples | figures.get("refused", {})
+    if samples:
+        first = ", ".join(f"{prompt_id} ({count} samples)" for prompt_id, count in list(samples.items())[:5])
+        yield (
+            f"no sample passed {len(samples)} prompts: their tests use objects that cannot cross between the two "
+            f"boxes: {first}{', …' if len(samples) > 5 else ''}; give these rows a reference, or in_process: true "
+            "(docs/reference/languages.md#tests-that-need-more-than-plain-data)"
+        )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -14,6 +15,8 @@ from haloforge.export import full_model, gguf, judging, onnx
 from haloforge.export.source import ExportSource, choose_output_folder, find_source
 from haloforge.judge.errors import BadInput
 from haloforge.model.vision import count_most_images
+
+log = logging.getLogger("haloforge")
 
 Rates = dict[str, float | None]
 """Format → the share of tasks that it solves; None where nothing was judged."""
@@ -75,13 +78,13 @@ def export_model(
     source.start.fetch_weights()
     if form == "merged":
         full_model.write_full_model(source, out, dtype)
-        rate = _measure(source, lambda: judging.answer_by_vllm(source, out))
+        rate = _measure(source, out, lambda: judging.answer_by_vllm(source, out))
         return out, _report_loss(source, out, form, {form: rate}, check)
     out.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix=".merged-", dir=out.parent) as scratch:
         if form == "onnx":
             onnx.write_onnx(full_model.write_full_model(source, Path(scratch) / "model", dtype), out)
-            rate = _measure(source, lambda: judging.answer_by_onnxruntime(source, out))
+            rate = _measure(source, out, lambda: judging.answer_by_onnxruntime(source, out))
             return out, _report_loss(source, out, form, {form: rate}, check)
         whole = full_model.write_full_model(source, Path(scratch) / "model", dtype or "float16")
         gguf.convert_model(whole, _name_file(source, out, "f16"), converter)
@@ -107,7 +110,7 @@ def _quantise(
         file, began = _name_file(source, out, kind), time.monotonic()
         if kind != "f16":
             gguf.quantise(_name_file(source, out, "f16"), file, kind)
-        rate = rates[kind.upper()] = _measure(source, lambda: judging.answer_by_llama_cpp(source, file, whole))
+        rate = rates[kind.upper()] = _measure(source, file, lambda: judging.answer_by_llama_cpp(source, file, whole))
         seconds.append(time.monotonic() - began)
         return rate or 0.0
 
@@ -125,8 +128,11 @@ def _quantise(
     return chosen, rates
 
 
-def _measure(source: ExportSource, answer: Callable[[], judging.Answers]) -> float | None:
-    return judging.measure_greedy_rate(source, answer()) if source.tasks else None
+def _measure(source: ExportSource, written: Path, answer: Callable[[], judging.Answers]) -> float | None:
+    if not source.tasks:
+        return None
+    log.info("%s answers %d tasks", written.name, len(source.tasks))
+    return judging.measure_greedy_rate(source, answer())
 
 
 def _report_loss(source: ExportSource, out: Path, name: str, rates: Rates, check: bool) -> str:

@@ -114,21 +114,16 @@ def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
 
 
 def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
-    from haloforge.engine.engine import VllmEngine
+    from haloforge.engine.local import make_local_engine
     from haloforge.engine.settings import EngineSettings
-    from haloforge.hardware import formats
-    from haloforge.hardware.sizing import measure_hardware
     from haloforge.jobs.preparation.lengths import check_lengths
 
-    config, here, tasks = source.config, measure_hardware(), list(source.tasks.values())
+    config, tasks = source.config, list(source.tasks.values())
     longest = check_lengths(config, str(folder), tasks, [task.form for task in tasks]).longest_tokens
     settings = EngineSettings(
         model_dir=str(folder),
-        dtype=formats.choose_engine_dtype("auto", here.device),
         max_model_len=longest + config.generation.max_new_tokens + 1,
         max_num_seqs=4 * PARALLEL_REQUESTS,
-        threads=len(os.sched_getaffinity(0)),
-        lora=False,
         trust_remote_code=config.model.trust_remote_code,
         system_prompt=config.generation.system_prompt,
         stop=tuple(config.generation.stop),
@@ -138,7 +133,7 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
     )
 
     async def draw() -> Answers:
-        engine = VllmEngine(settings)
+        engine = make_local_engine(settings)
         await engine.start()
         try:
             samples = await asyncio.gather(*map(engine.sample, _requests(source)))

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import itertools
-import os
 from typing import Self
 
 from haloforge.data.generating.backends import CUT_OFF, EMPTY, Reply
-from haloforge.engine.engine import VllmEngine
+from haloforge.engine.local import make_local_engine
 from haloforge.engine.settings import EngineSettings
-from haloforge.hardware.formats import STRIX_HALO_ATTENTION, choose_engine_dtype
 from haloforge.hardware.packages import require_packages
-from haloforge.hardware.sizing import measure_hardware
 from haloforge.judge.errors import BadInput
 from haloforge.judge.records import Prompt, SampleRequest, Turn
 from haloforge.model.checkpoint import find_model, read_context_length, resolve_start_point
@@ -34,22 +31,12 @@ class LocalBackend:
             raise BadInput(f"{model} is an adapter: make a full model of it with `haloforge export`")
         context = min(CONTEXT_TOKENS, read_context_length(self._start.base_dir) or CONTEXT_TOKENS)
         self._reply_tokens, self._numbers = min(REPLY_TOKENS, context // 2), itertools.count()
-        self._device = measure_hardware().device
-        settings = EngineSettings(
-            self._start.base_dir,
-            choose_engine_dtype("auto", self._device),
-            max_model_len=context,
-            max_num_seqs=self.at_once,
-            threads=len(os.sched_getaffinity(0)),
-            lora=False,
-            attention_backend=STRIX_HALO_ATTENTION if self._device.is_strix_halo else None,
-            stop=("\n```\n",),
+        self._engine = make_local_engine(
+            EngineSettings(self._start.base_dir, max_model_len=context, max_num_seqs=self.at_once, stop=("\n```\n",))
         )
-        self._engine = VllmEngine(settings)
 
     async def __aenter__(self) -> Self:
         self._start.fetch_weights()
-        os.environ.update(self._device.variables)
         await self._engine.start()
         return self
 

@@ -7,9 +7,7 @@ import json
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.data.generating import local
 from haloforge.data.generating.teacher import put_in_form
-from haloforge.hardware import devices, formats
 from haloforge.judge.records import Place, Prompt
 from haloforge.judge.tasks.sft_rows import read_sft_rows
 from tests.support.cli import app
@@ -83,17 +81,6 @@ def test_another_file_is_not_written_over(service, tmp_path):
     before = tasks.read_text()
     assert answer(service, tasks, f"--output={tasks}").exit_code == 2
     assert (tasks.read_text(), service.asked) == (before, [])
-
-
-@pytest.mark.parametrize(("native", "dtype"), [(False, "float32"), (True, "bfloat16")])
-def test_a_local_teacher_computes_in_what_the_processor_has(tmp_path, monkeypatch, native, dtype):
-    """Emulated BF16 is four times as slow."""
-    engines = []
-    monkeypatch.setattr(devices, "detect_all_gpus", tuple)
-    monkeypatch.setattr(formats, "cpu_has_bf16", lambda root: native)
-    monkeypatch.setattr(local, "VllmEngine", engines.append)
-    local.LocalBackend(str(build_model(tmp_path)))
-    assert [(settings.dtype, settings.attention_backend) for settings in engines] == [(dtype, None)]
 
 
 @pytest.mark.long

@@ -1,0 +1,25 @@
+"""An engine in this process, for commands that need a model's answers and no Ray."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+
+from haloforge.engine.engine import VllmEngine
+from haloforge.engine.settings import EngineSettings
+from haloforge.hardware.formats import STRIX_HALO_ATTENTION, choose_engine_dtype
+from haloforge.hardware.sizing import measure_hardware
+
+
+def make_local_engine(settings: EngineSettings) -> VllmEngine:
+    """For a full model, with the dtype, threads and attention that suit this machine. Sets the device's variables."""
+    device = measure_hardware().device
+    os.environ.update(device.variables)
+    fitted = replace(
+        settings,
+        dtype=choose_engine_dtype("auto", device),
+        threads=len(os.sched_getaffinity(0)),
+        lora=False,
+        attention_backend=STRIX_HALO_ATTENTION if device.is_strix_halo else None,
+    )
+    return VllmEngine(fitted)

@@ -88,14 +88,14 @@ def _strip(row: Row) -> str:
 
 
 def _find_shared_programs(rows: list[Row]) -> Iterator[str]:
-    prompts_of: dict[str, list[str]] = {}
+    alike: dict[str, list[Row]] = {}
     for row in rows:
-        prompts_of.setdefault(_strip(row), []).append(row["prompt"])
-    shared = {code: len(prompts) for code, prompts in prompts_of.items() if len(set(prompts)) > 1}
-    if sum(shared.values()) > MAX_SHARED_PROGRAMS * len(rows):
+        alike.setdefault(_strip(row), []).append(row)
+    shared = [group for group in alike.values() if len({row["prompt"] for row in group}) > 1]
+    if (count := sum(map(len, shared))) > MAX_SHARED_PROGRAMS * len(rows):
         yield (
-            f"{sum(shared.values())} of {len(rows)} kept samples are programs that were also given for other prompts, "
-            f"most often {max(shared, key=shared.__getitem__)[:60]!r}"
+            f"{count} of {len(rows)} kept samples are programs that were also given for other prompts, most often "
+            f"that of sample {max(shared, key=len)[0]['id']}"
         )
 
 

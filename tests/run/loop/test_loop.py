@@ -521,4 +521,4 @@ def test_one_program_for_many_prompts_without_tests_is_warned_of(tmp_path, colla
         return f"/* {sample.id} */" if collapses and sample.index else f"{sample.prompt_id}({sample.index});"
 
     (warnings,) = warn_without_tests(tmp_path / "run", write, 1)
-    assert ["12 of 16 kept samples" in text and "intmain(){}" in text for text in warnings] == [True] * collapses
+    assert ["12 of 16 kept samples" in text and "sample 1/a/1" in text for text in warnings] == [True] * collapses

@@ -63,10 +63,10 @@ def test_each_limit_ends_the_run_under_its_name(box):
 
 
 def test_cpu_time_counts_children_that_ended_and_that_did_not(box):
-    burn = "i=0; while [ $i -lt 60000 ]; do i=$((i+1)); done"
-    alone = min(box.run([SHELL, "-c", burn]).cpu_s for _ in range(3))
-    assert alone > 0.005
-    assert box.run([SHELL, "-c", f"({burn}); ({burn})"]).cpu_s > 1.3 * alone
+    # A child spins until its own clock shows 20 ticks, or 0.2 s: the processor's speed changes from run to run.
+    spent = "read -r stat </proc/self/stat; set -- $stat; [ $((${14} + ${15})) -ge 20 ]"
+    burn = f"(until {spent}; do :; done)"
+    assert 0.4 <= box.run([SHELL, "-c", f"{burn}; {burn}; true"]).cpu_s < 1.5
     endless = box.run([SHELL, "-c", "(while :; do :; done) & (while :; do :; done) & wait"], b"", Limits(cpu_s=0.4))
     assert endless.ended_by == "cpu_limit"
     assert 0.4 <= endless.cpu_s < 1.5

@@ -122,10 +122,15 @@ class Evening:
         before, after = self._read(Measurement.VALIDATION_START), self._read(Measurement.VALIDATION_FINE_TUNED)
         return outcome.count_solved(after) - outcome.count_solved(before) if before and after else None
 
+    @property
+    def _may_fit_a_cycle(self) -> bool:
+        """As far as is known without a forecast: every cycle measures the validation tasks."""
+        return self._end.seconds_left > self._steps.seconds[Measurement.VALIDATION_START.step]
+
     def _run_raft(self) -> None:
         """From the fine-tuned model, unless that is worse. After a fine-tuning it is left out where it cannot work."""
         gain, settings = self._fine_tuning_gain, self._folder.settings
-        if gain is not None and self._end.seconds_left <= 0 and not any(self._folder.run.glob("cycle_*_final")):
+        if gain is not None and not self._may_fit_a_cycle and not any(self._folder.run.glob("cycle_*_final")):
             return show("RAFT is left out: no time is left for it")
         if gain is not None and gain >= 0:
             config = choices.start_from(self._config, self._folder.sft)

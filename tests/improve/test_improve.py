@@ -207,6 +207,19 @@ def test_fine_tuning_stands_alone_where_raft_is_hopeless_and_its_limits_are_name
     assert fake.lines["ordinary-after"]["--prompts"] == "builtin:functions/heldout.jsonl"
 
 
+@pytest.mark.parametrize(("hours", "forecasts"), [(1, 0), (8, 1)])
+def test_no_forecast_is_made_where_not_even_the_validation_of_a_cycle_fits(fake, hours, forecasts):
+    write_tasks(fake.tasks, 40, reference="int main() {}")
+    fake.fails = "sft"
+    with pytest.raises(SystemExit, match="3"):
+        fake.improve()
+    file = fake.folder / "steps.json"
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"measure validation-before": 3600}))
+    fake.fails = None
+    assert ("RAFT trained nothing" in fake.improve(hours)) == (not forecasts)
+    assert fake.typed.count("forecast") == forecasts
+
+
 def test_a_teacher_is_asked_about_the_training_tasks_that_are_never_solved(fake, service):
     write_tasks(fake.tasks, 40, "python", tests="assert f() == 1")
     fake.solved["tried"], service.replies = 20, ["```python\ndef f():\n    return 1\n```"] * 20

@@ -274,18 +274,22 @@ def test_a_machine_that_has_python_and_the_checkout_alone_joins_with_the_heads_r
     address = began.stdout.partition("cluster/join.sh ")[2].split()[0]
     shutil.copytree(head / ".ray", second / ".ray")
     kinds = ("node-manager-port", "object-manager-port", "dashboard-agent-grpc-port", "runtime-env-agent-port")
-    ports = [f"--{kind}={free_port()}" for kind in (*kinds, "metrics-export-port", "dashboard-agent-listen-port")]
+    kinds += ("metrics-export-port", "dashboard-agent-listen-port")
+    # Not `free_port()`: while join.sh installs, the kernel may give such a port to another socket.
+    ports = [f"--{kind}={port}" for port, kind in enumerate(kinds, start=6390)]
     ports += ["--min-worker-port=12002", "--max-worker-port=12999"]
     environment = {"PATH": f"{sys.base_prefix}/bin:{os.environ['PATH']}", "HOME": str(second)}  # the head's Python
     environment |= {name: value for name, value in os.environ.items() if name.startswith(("PIP_", "UV_"))}
     joining = [tmp_path / "checkout/cluster/join.sh", address, "--num-cpus=1", *ports]
     try:
         joined = subprocess.run(joining, env=environment, cwd=second, capture_output=True, text=True)
-        assert joined.returncode == 0, joined.stdout + joined.stderr
-        assert "installing Ray" in joined.stdout
-        assert "same as the head" in joined.stdout
-        assert f"works for {address}" in joined.stdout
     finally:
         stopping = [tmp_path / "checkout/cluster/stop.sh"]
-        assert "has ended" in subprocess.run(stopping, env=environment, capture_output=True, text=True).stdout
-        assert "has ended" in script("stop.sh", home=head).stdout
+        second_stop = subprocess.run(stopping, env=environment, capture_output=True, text=True)
+        head_stop = script("stop.sh", home=head)
+    assert joined.returncode == 0, joined.stdout + joined.stderr
+    assert "installing Ray" in joined.stdout
+    assert "same as the head" in joined.stdout
+    assert f"works for {address}" in joined.stdout
+    assert "has ended" in second_stop.stdout
+    assert "has ended" in head_stop.stdout

@@ -74,12 +74,11 @@ def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answer
     common = {
         "temperature": 0,
         "max_tokens": generation.max_new_tokens,
-        "cache_prompt": False,
         "chat_template_kwargs": source.config.model.chat_template_kwargs,
     }
 
     def answer(task: Prompt) -> str:
-        if tokenizer.chat_template and not task.place:
+        if tokenizer.chat_template and not task.place and not task.form.prefill:
             reply = server.handle_chat_completions({"messages": build_messages(source, task), **common})
             return str(_take_choice(reply, file)["message"]["content"] or "")
         stop, limit = (

@@ -200,6 +200,7 @@ class Peers:
             engine = LLM(**arguments | {"lora_target_modules": None})
             if on_cpu:
                 engine.collective_rpc("haloforge_use_dense_lora")
+                engine.collective_rpc("haloforge_use_cpu_kernels")
         trainer = ModelTrainer(build_trainer_settings(self.config, self.base, self.threads, None))
         examples = [make_training_example(sample) for sample in samples if sample.id in kept]
         trainer.update(examples[:1], build_raft_update(self.config), Path(self.scratch, "warm"))

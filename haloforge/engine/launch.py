@@ -147,6 +147,7 @@ def build_cpu_variables(settings: EngineSettings) -> dict[str, str]:
         each = max(1, threads // settings.workers)
         environ = {"OMP_NUM_THREADS": str(each), "VLLM_CPU_OMP_THREADS_BIND": "nobind"}
     environ |= {name: os.environ.get(name, value) for name, value in THREAD_WAITING.items()}
+    environ["THP_MEM_ALLOC_ENABLE"] = "1"  # huge pages, because each step's logits are mapped anew
     if settings.enforce_eager is not False:
         # Otherwise scoring compiles a kernel on first use, which takes 18 s with g++ and kills the engine without it.
         environ["TORCHDYNAMO_DISABLE"] = "1"

@@ -1,7 +1,7 @@
 """Holds all use of vLLM's private API. tests/test_internals.py checks it against the installed release.
 
-This module serves the process that owns the engine, and loads vLLM only when a function is called. served_lora.py and
-cpu_lora.py run inside vLLM's workers.
+This module serves the process that owns the engine, and loads vLLM only when a function is called. The other
+modules run inside vLLM's workers.
 """
 
 from __future__ import annotations

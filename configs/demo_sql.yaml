@@ -7,18 +7,19 @@ seed: 1
 
 raft:
   num_cycles: 2
-  samples_per_prompt: 3
+  samples_per_prompt: 4
   prompts_per_update: 32
   keep_top_percent: 1.0
+  max_kept_per_prompt: 2
 
 generation:
   few_shot: runs/geoquery/examples.jsonl
   few_shot_cycles: 1
   system_prompt: All names in the database are in lower case.
-  temperature: 0.9
-  max_new_tokens: 96
+  temperature: 1.0
+  max_new_tokens: 64
   stop: [";", "\n```\n"]
-  batch_size: 96
+  batch_size: 48
   kv_cache_gib: 1.5
 
 lora:

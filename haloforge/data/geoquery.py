@@ -31,12 +31,9 @@ SHA256 = {
 SPLITS = ("train", "dev", "test", "examples")
 SET_ASIDE = 100
 """So many of the published training questions join the 48 of the dev split."""
-_EXAMPLE_FORMS = (
-    r"SELECT \w+ FROM \w+ WHERE \w+ = '[^']*';",
-    r"[^()]* = \(SELECT MAX\([^()]*\)[^()]*\)[^()]*;",
-    r"[^()]* IN \([^()]*\);",
-)
-"""The few-shot examples are a lookup, a superlative and a nested query."""
+EXAMPLES = ("geoquery/10/17", "geoquery/169/0", "geoquery/15/10")
+"""The few-shot examples: a lookup, a nested query and a superlative. They use the columns `traverse` and `border`,
+whose meaning a small model does not guess. No held-out question has one of their queries."""
 
 
 def read_split(split: str, folder: Path | None) -> list[Row]:
@@ -60,9 +57,7 @@ def read_split(split: str, folder: Path | None) -> list[Row]:
     aside, train = train[:SET_ASIDE], train[SET_ASIDE:]
     if split == "dev":
         return [*_keep_usable(rows, "dev"), *aside]
-    held_out = {row["reference"] for row in (*aside, *(row for row in rows if row["published_split"] != "train"))}
-    free = [row for row in train if row["reference"] not in held_out]
-    examples = [row for form in _EXAMPLE_FORMS for row in [r for r in free if re.fullmatch(form, r["reference"])][:1]]
+    examples = [row for id_ in EXAMPLES for row in train if row["id"] == id_]
     return examples if split == "examples" else [row for row in train if row not in examples]
 
 

@@ -1,0 +1,44 @@
+"""Our linear layers and sampler for CPUs, against plain torch."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+pytestmark = pytest.mark.xdist_group("engine")
+
+
+@pytest.mark.parametrize("dtype", ["float32", "bfloat16"])
+@pytest.mark.parametrize(("rows", "computed"), [([0, 1, 0, 0, 2, 1], 3), ([0, 1, 2], 3), ([1], 1), ([0, 3, 0, 3], 4)])
+def test_equal_rows_are_multiplied_once_and_an_equal_checksum_is_not_enough(dtype, rows, computed):
+    import torch
+
+    from haloforge.engine.vllm_internals.cpu_linear import multiply_distinct_rows
+
+    values = torch.arange(32).view(4, 8).to(getattr(torch, dtype))
+    values[3] = values[0].roll(4)
+    x, sizes = values[rows], []
+
+    def kernel(some, weight):
+        sizes.append(len(some))
+        return some @ weight
+
+    assert torch.equal(multiply_distinct_rows(kernel, x, values.t()), x @ values.t())
+    assert sizes == [computed]
+
+
+@pytest.mark.parametrize(("top_p", "expected"), [(None, {1: 0.6, 2: 0.1, 4: 0.3}), (0.8, {1: 2 / 3, 4: 1 / 3})])
+def test_tokens_come_with_their_probabilities_and_depend_only_on_their_own_seed(top_p, expected):
+    import torch
+
+    from haloforge.engine.vllm_internals.cpu_sampler import sample_tokens
+
+    def sample(seeds):
+        logits = torch.tensor([0, 0.6, 0.1, 0, 0.3, 0]).log().repeat(len(seeds), 1)
+        generators = {row: torch.Generator().manual_seed(seed) for row, seed in enumerate(seeds)}
+        return sample_tokens(logits, generators, None, top_p and torch.full((len(seeds),), top_p))[0].tolist()
+
+    tokens = sample(range(4000))
+    assert {token: count / 4000 for token, count in Counter(tokens).items()} == pytest.approx(expected, abs=0.03)
+    assert sample(range(100, 140)) == tokens[100:140]

@@ -77,8 +77,7 @@ class Cycle:
         self.done = [cast(UpdateEntry, row) for row in self._updates_file.read()]
         self._drop_unfinished_updates()
         self.rows = RolloutRows(*(folder.rows(number, name) for name in TRAINING_FILES))
-        if number == 1 and not self.done:
-            self._reuse_forecast()
+        self.reuse_first_samples(folder, FORECAST_FILES)
         name = "generate & verify" if config.raft.update_size is None else "learn"
         self.stage = monitor.make_stage(name, number, total=sum(sum(update.counts.values()) for update in plan))
         self._shown = ExitStack()
@@ -240,14 +239,16 @@ class Cycle:
         if len(rows) < len(kept) or not kept:
             write_text(self._kept_file.path, "".join(map(format_json_line, rows)))
 
-    def _reuse_forecast(self) -> None:
-        """Take over the first update's samples from `haloforge forecast`, which sampled the same model."""
-        forecast = RolloutRows(*(self._folder.rows(1, name) for name in FORECAST_FILES))
+    def reuse_first_samples(self, folder: RunFolder, files: tuple[str, str]) -> None:
+        """Take over the run's first update's samples from files that hold samples of the same start point."""
+        if self.number > 1 or self.done:
+            return
+        stored = RolloutRows(*(folder.rows(1, name) for name in files))
         for prompt_id, count in self.plan[0].counts.items():
             for id_ in (format_sample_id(1, prompt_id, index) for index in range(count)):
-                if id_ in forecast.results and id_ not in self.rows.samples:
-                    self.rows.add_sample(forecast.samples[id_], self._prompts[prompt_id])
-                    self.rows.add_result(forecast.samples[id_], self._prompts[prompt_id], forecast.results[id_])
+                if id_ in stored.results and id_ not in self.rows.samples:
+                    self.rows.add_sample(stored.samples[id_], self._prompts[prompt_id])
+                    self.rows.add_result(stored.samples[id_], self._prompts[prompt_id], stored.results[id_])
 
 
 def _link_or_copy(file: str, to: str) -> None:

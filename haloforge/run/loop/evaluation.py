@@ -12,7 +12,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from haloforge.config import RaftConfig
-from haloforge.config.former_keys import rename_former_keys
 from haloforge.core.records import Prompt, SampleRequest, VerifiedSample
 from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.run import EVALUATION_FILES, Evaluation, RunFolder
@@ -36,7 +35,8 @@ class Evaluator:
     folder: RunFolder
     monitor: Monitor
     start_adapter: Path | None
-    control_of: Path | None
+    same_start: RunFolder | None
+    """Another run, whose samples of the start point are reused."""
 
     async def evaluate(self, cycle: int, force: bool = False) -> None:
         """Measure the model if `evaluation.every` says so, mark the cycle as complete, and update `final_model`."""
@@ -69,8 +69,8 @@ class Evaluator:
     async def _measure(self, cycle: int) -> dict[str, Evaluation]:
         prompts = {prompt.id: prompt for prompts in self.held_out.values() for prompt in prompts.values()}
         requests = list(self._make_requests(cycle))
-        if cycle == 0 and self.control_of:
-            self._reuse_start_samples(RunFolder.read(self.control_of), requests)
+        if cycle == 0 and self.same_start:
+            self._reuse_start_samples(self.same_start, requests)
         stage = self.monitor.make_stage("evaluate", cycle, total=len(requests))
         runner = replace(self.runner, in_flight=self.config.in_flight)  # one engine answers all held-out prompts
         with self.monitor.sheet.spend("evaluate"):
@@ -91,10 +91,8 @@ class Evaluator:
                     yield replace(greedy, for_training=True)
 
     def _reuse_start_samples(self, other: RunFolder, requests: Sequence[SampleRequest]) -> None:
-        """Let a control copy the samples that its run generated from the same start point with the same settings."""
         name = EVALUATION_FILES[0]
-        ours, theirs = (rename_former_keys(one.statistics["run"].get("identity", {})) for one in (self.folder, other))
-        if ours and {**ours, "raft": None} == {**theirs, "raft": None} and not self.folder.rows(0, name).path.exists():
+        if not self.folder.rows(0, name).path.exists():
             wanted = {(request.id, request.temperature) for request in requests}
             rows = other.rows(0, name).read()
             self.folder.write_rows(0, name, [row for row in rows if (row["id"], row["temperature"]) in wanted])

@@ -11,11 +11,12 @@ from pathlib import Path
 
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
+from haloforge.config.former_keys import rename_former_keys
 from haloforge.core.records import Prompt, TrainingExample
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener
 from haloforge.progress.time_sheet import TimeSheet
-from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 from haloforge.run.folders.task_excerpts import write_excerpts
 from haloforge.run.loop import resuming
 from haloforge.run.loop.collapse import CollapseGuard
@@ -26,7 +27,7 @@ from haloforge.run.loop.protocols import Generator, Trainer
 from haloforge.run.loop.rollouts import CycleRollouts, RolloutRunner
 from haloforge.run.loop.training import Training
 from haloforge.run.loop.training_prompts import TrainingPrompts
-from haloforge.run.loop.update_planning import plan_updates
+from haloforge.run.loop.update_planning import plan_updates, read_update_size
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.sampling import Verifier
 
@@ -94,8 +95,17 @@ class RaftRun:
             self.folder,
             self.monitor,
             self.start_adapter,
-            self.control_of,
+            self._same_start,
         )
+
+    @cached_property
+    def _same_start(self) -> RunFolder | None:
+        """The run that this one is the control of, if it sampled the same start point with the same settings."""
+        if self.control_of is None:
+            return None
+        other = RunFolder.read(self.control_of)
+        ours, theirs = (rename_former_keys(one.statistics["run"].get("identity", {})) for one in (self.folder, other))
+        return other if ours and {**ours, "raft": None} == {**theirs, "raft": None} else None
 
     @cached_property
     def collapse_guard(self) -> CollapseGuard:
@@ -123,6 +133,8 @@ class RaftRun:
         staleness = 1 if self.overlaps else 0
         initial = self.weights.get_adapter(number - 1)
         cycle = Cycle(number, plan, staleness, initial, self.prompts, self.config, self.folder, self.monitor)
+        if self._same_start and read_update_size(self._same_start.path) == self.config.raft.prompts_per_update:
+            cycle.reuse_first_samples(self._same_start, TRAINING_FILES)
         await self.training.resume(cycle)
         with cycle.open(), self.sheet.spend("wait"):
             if not cycle.pending_updates:  # the run was interrupted, or stopped, in the check after its last update

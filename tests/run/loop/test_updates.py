@@ -108,13 +108,16 @@ def test_a_control_that_collapses_goes_on_and_is_compared_where_both_were_last_m
 
 
 @pytest.mark.parametrize(("start", "draws"), [("same", False), ("another", True)])
-def test_a_control_measures_only_a_start_point_that_its_run_has_not(tmp_path, start, draws):
+def test_a_control_samples_only_a_start_point_that_its_run_has_not(tmp_path, start, draws):
     run, control = make_small(tmp_path / "run"), make_small(tmp_path / "control", selection="uniform")
-    run.folder.statistics["run"]["identity"] = {"start_digest": "same", "raft": {"selection": "per_prompt"}}
+    run.folder.statistics["run"]["identity"] = {"start_digest": "same", "raft": {"prompts_per_update": 3}}
     control.folder.statistics["run"]["identity"] = {"start_digest": start, "raft": {"selection": "uniform"}}
     control.control_of = run.folder.path
     assert play(run)["cycles"][0]["eval"] == play(control)["cycles"][0]["eval"]
     assert any(id.startswith("0/eval/") for id in control.generator.from_adapter) == draws
+    first, second, *_ = read_updates(control.folder.path, 1)
+    assert {f"1/{id}/0" in control.generator.from_adapter for id in first["prompts"]} == {draws}
+    assert all(f"1/{id}/0" in control.generator.from_adapter for id in second["prompts"])
 
 
 def test_a_loss_that_is_no_number_names_the_model_before(tmp_path):

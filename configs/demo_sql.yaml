@@ -6,11 +6,12 @@ output_dir: runs/demo-sql
 seed: 1
 
 raft:
-  num_cycles: 2
+  num_cycles: 3
   samples_per_prompt: 4
   prompts_per_update: 32
   keep_top_percent: 1.0
   max_kept_per_prompt: 2
+  exploration_scale: 0.4
 
 generation:
   few_shot: runs/geoquery/examples.jsonl

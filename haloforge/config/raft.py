@@ -45,6 +45,9 @@ class RaftBlock(Block):
     """Dynamic sampling, from a prompt's second turn on: prompts that were always solved
     rest, those that never were come back now and then, and their samples go to those that are solved sometimes. Off
     because it measured no better at equal samples."""
+    exploration_scale: ShareAboveZero | None = None
+    """Exploration, from cycle 2 on: training samples come from the adapter scaled by this factor, such as 0.4, and
+    prompts that all of them solve are not trained on. Training and evaluation use the whole adapter."""
     prefill_from_reference: bool = False
     """Answer prefill: where no sample of a prompt passed, its next answers begin with about
     half of the lines of the row's `reference`, and with fewer once they pass. The whole answer is trained on."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -11,11 +10,10 @@ from pathlib import Path
 from haloforge.benchmark.experiment import Experiment
 from haloforge.benchmark.results import count_solved
 from haloforge.benchmark.steps import allow_failure
-from haloforge.core.files import make_folder
 from haloforge.improve.folder import ImproveFolder, Measurement
 from haloforge.improve.ordinary import OrdinaryCode
-from haloforge.model.checkpoint import find_model, read_json_object
-from haloforge.trainer.model_trainer import OPTIMIZER_FILE
+from haloforge.model.checkpoint import find_model
+from haloforge.trainer.scaling import is_scalable, scale_adapter
 
 SCALES = (75, 50)
 """An adapter that does harm is tried again at these percentages of its strength."""
@@ -57,12 +55,13 @@ class Chooser:
             if not (harm := self._find_harm(stage)):
                 return Choice(stage.name, harms=harms)
             harms[stage.name] = harm
-            for percent in SCALES if is_scalable(stage) else ():
+            adapter = find_model(str(stage))
+            for percent in SCALES if is_scalable(adapter) else ():
                 choice = Choice(stage.name, percent, harms)
-                if self.has_time() and self._is_good(
-                    scale_adapter(stage, percent / 100, self.folder.path / choice.name)
-                ):
-                    return choice
+                if self.has_time():
+                    scale_adapter(adapter, percent / 100, scaled := self.folder.path / choice.name)
+                    if self._is_good(scaled):
+                        return choice
         return Choice(harms=harms)
 
     def discard(self, stage: Path) -> None:
@@ -91,21 +90,3 @@ class Chooser:
             self.experiment.measure(name, "run", "--prompts", self.folder.validation, "--model", model)
         before, after = self.experiment.read(Measurement.VALIDATION_START), self.experiment.read(name)
         return bool(before and after and count_solved(after) > count_solved(before))
-
-
-def is_scalable(stage: Path) -> bool:
-    """Whether the stage is a LoRA whose whole update is proportional to its alpha."""
-    config = read_json_object(find_model(str(stage)) / "adapter_config.json")
-    return "lora_alpha" in config and not any(map(config.get, ("use_dora", "alpha_pattern", "modules_to_save")))
-
-
-def scale_adapter(stage: Path, factor: float, into: Path) -> Path:
-    """Copy the stage's adapter with its update multiplied by `factor`, unless that was done already."""
-    if not into.exists():
-        adapter = find_model(str(stage))
-        config = read_json_object(adapter / "adapter_config.json")
-        config["lora_alpha"] *= factor
-        with make_folder(into) as aside:
-            shutil.copytree(adapter, aside, ignore=shutil.ignore_patterns(OPTIMIZER_FILE), dirs_exist_ok=True)
-            (aside / "adapter_config.json").write_text(json.dumps(config, indent=2) + "\n", encoding="utf-8")
-    return into

@@ -230,7 +230,7 @@ def read_adapter(folder: Path) -> int:
 def write_adapter(folder: Path, content: int) -> None:
     """A complete adapter folder of one tensor, in the format of safetensors."""
     folder.mkdir(exist_ok=True)
-    (folder / "adapter_config.json").write_text(json.dumps({"peft_type": "LORA"}))
+    (folder / "adapter_config.json").write_text(json.dumps({"peft_type": "LORA", "lora_alpha": 10}))
     header = json.dumps({"t": {"dtype": "U32", "shape": [1], "data_offsets": [0, 4]}}).encode()
     body = len(header).to_bytes(8, "little") + header + content.to_bytes(4, "little")
     (folder / "adapter_model.safetensors").write_bytes(body)

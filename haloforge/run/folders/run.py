@@ -252,6 +252,10 @@ class RunFolder(OutputFolder):
     def update_adapter(self, cycle: int, update: int) -> Path:
         return self.path / f"cycle_{cycle}_update_{update}"
 
+    def scaled_adapter(self, cycle: int) -> Path:
+        """The copy that explores. It is removed with the updates' adapters."""
+        return self.path / f"cycle_{cycle}_update_scaled"
+
     def remove_update_adapters(self, cycle: int) -> None:
         for folder in self.path.glob(f"cycle_{cycle}_update_*"):
             shutil.rmtree(folder)

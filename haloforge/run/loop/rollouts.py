@@ -114,7 +114,7 @@ class CycleRollouts:
         requests = list(self.prompts.make_requests(cycle.number, update.counts, update.prefills))
         all_stored = all(request.id in cycle.rows.samples for request in requests)
         adapter = cycle.find_sampled_adapter(update.number)
-        async with nullcontext() if all_stored else self.weights.pin(adapter, cycle.number):
+        async with nullcontext() if all_stored else self.weights.pin(adapter, cycle.number, update.exploration_scale):
             hooks = {"while_generating": lambda: self.sheet.spend("generate"), "on_generated": generated.set}
             rollout = self.runner.fill(cycle.rows, requests, self.prompts.by_id, cycle.stage, **hooks)
             pending = self.tasks.create_task(rollout)

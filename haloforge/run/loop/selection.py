@@ -39,10 +39,22 @@ def select_samples(
     raft, seed = config.raft, derive_seed(config.seed, "select", update.cycle)
     if raft.sample_weight == "relative":
         return weigh_by_advantage(verified, prompts, raft)
-    best = select_best(verified, prompts, raft, seed)
+    solved = find_always_solved(verified, prompts, update) if update.exploration_scale else set()
+    best = select_best([one for one in verified if one.sample.prompt_id not in solved], prompts, raft, seed)
+    best.left_out.update(skip_reasons.ALWAYS_SOLVED for one in verified if one.sample.prompt_id in solved)
     if raft.selection == "uniform":
         return select_uniform(verified, len(best.kept) if update.control_count is None else update.control_count, seed)
     return best
+
+
+def find_always_solved(verified: Sequence[VerifiedSample], prompts: Mapping[str, Prompt], update: Update) -> set[str]:
+    """Return the ids of the prompts that all samples solve without few-shot context or a prefill."""
+    return {
+        id_
+        for id_, group in group_by_prompt(verified).items()
+        if id_ not in update.prefills
+        and all(is_solved(one, prompts[id_]) and not one.sample.bare_prompt_token_ids for one in group)
+    }
 
 
 def find_skip_reason(one: VerifiedSample, prompt: Prompt, raft: RaftBlock) -> str | None:

@@ -46,6 +46,8 @@ class Update:
     """The text that the answers begin with, by prompt id."""
     control_count: int | None
     """In a control run, the number of samples that the real run kept in this update."""
+    exploration_scale: float | None = None
+    """The factor on the adapter that generates the samples. None: this update does not explore."""
 
 
 class Outcome(NamedTuple):
@@ -67,8 +69,13 @@ def decide_update_size(
         gpu_engines: the number of engines on GPUs, which an update should keep busy.
 
     Raises:
-        BadInput: the config asks for a size that this run cannot have.
+        BadInput: the config asks for a size or an exploration that this run cannot have.
     """
+    if config.raft.exploration_scale and sync_restarts:
+        raise BadInput(
+            "raft.exploration_scale needs an engine that takes adapters without a restart: leave it out, or use method "
+            "lora and another placement"
+        )
     size = config.raft.prompts_per_update
     if isinstance(size, int) and sync_restarts:
         raise BadInput(
@@ -123,6 +130,7 @@ def plan_updates(
             counts=group,
             prefills={id_: prefills[id_] for id_ in group if raft.prefill_from_reference and prefills.get(id_)},
             control_count=kept[number - 1] if kept else None,
+            exploration_scale=raft.exploration_scale if cycle > 1 else None,
         )
         for number, group in enumerate(groups, 1)
     ]

@@ -38,6 +38,7 @@ from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import Generator, Scores, Trainer
 from haloforge.run.loop.sync_tokens import CONTEXT_TOKENS, NOISE_CONTEXT_KEY, make_start_tokens, select_sampled_tokens
 from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.trainer.scaling import scale_adapter
 
 log = logging.getLogger("haloforge")
 
@@ -93,20 +94,32 @@ class WeightSync:
             pass
 
     @asynccontextmanager
-    async def pin(self, adapter: Path | None, cycle: int) -> AsyncIterator[None]:
-        """Keep the generator on this update's adapter for the block, loading it first if need be."""
+    async def pin(self, adapter: Path | None, cycle: int, scale: float | None = None) -> AsyncIterator[None]:
+        """Keep the generator on this update's adapter for the block, loading it first if need be.
+
+        With `scale`, the block gets a scaled copy of it instead.
+        """
         async with self._in_use:
             if adapter != self._served:
                 assert adapter is not None, "a cycle never returns to the weights that it began with"
-                began = time.monotonic()
-                with self.monitor.sheet.spend("swap"):
-                    await self.generator.load_adapter(adapter, cycle)
-                    await self.generator.drop_previous()
-                with self.monitor.sheet.spend("proofs"):
-                    check_tensors(await self.generator.inspect_adapter())
+                await self._load(adapter, cycle)
                 self._served = adapter
-                self._update_sync_s += time.monotonic() - began
-            yield
+            if scale and (whole := adapter or self.get_adapter(cycle - 1)):
+                scale_adapter(whole, scale, scaled := self.folder.scaled_adapter(cycle))
+                await self._load(scaled, cycle)
+                yield
+                await self._load(whole, cycle)
+            else:
+                yield
+
+    async def _load(self, adapter: Path, cycle: int) -> None:
+        began = time.monotonic()
+        with self.monitor.sheet.spend("swap"):
+            await self.generator.load_adapter(adapter, cycle)
+            await self.generator.drop_previous()
+        with self.monitor.sheet.spend("proofs"):
+            check_tensors(await self.generator.inspect_adapter())
+        self._update_sync_s += time.monotonic() - began
 
     # ── after a cycle ───────────────────────────────────────────────────────────────────────────────────────────
 

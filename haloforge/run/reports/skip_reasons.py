@@ -24,6 +24,7 @@ BEYOND_SHARE = "beyond_share"
 BEYOND_CAP = "beyond_cap"
 NOT_CHOSEN = "not_drawn"
 ALL_ALIKE = "all_alike"
+ALWAYS_SOLVED = "always_solved"
 
 
 class SkipReason(NamedTuple):
@@ -60,6 +61,7 @@ SKIP_REASONS = {
     BEYOND_SHARE: SkipReason("beyond the share that is kept", key="raft.keep_top_percent"),
     BEYOND_CAP: SkipReason("beyond what is kept of one prompt", key="raft.max_kept_per_prompt"),
     NOT_CHOSEN: SkipReason("not chosen for the control"),
+    ALWAYS_SOLVED: SkipReason("of prompts that all samples solve", key="raft.exploration_scale"),
     ALL_ALIKE: SkipReason("of prompts whose samples all passed or all failed", key="raft.sample_weight"),
 }
 

@@ -1,0 +1,26 @@
+"""Scales a LoRA adapter, which interpolates between the base model and the trained one."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+from haloforge.core.files import make_folder
+from haloforge.model.checkpoint import read_json_object
+from haloforge.trainer.model_trainer import OPTIMIZER_FILE
+
+
+def is_scalable(adapter: Path) -> bool:
+    """Whether it is a LoRA whose whole update is proportional to its alpha."""
+    config = read_json_object(adapter / "adapter_config.json")
+    return "lora_alpha" in config and not any(map(config.get, ("use_dora", "alpha_pattern", "modules_to_save")))
+
+
+def scale_adapter(adapter: Path, factor: float, into: Path) -> None:
+    """Copy the adapter with its update multiplied by `factor`."""
+    config = read_json_object(adapter / "adapter_config.json")
+    config["lora_alpha"] *= factor
+    with make_folder(into) as aside:
+        shutil.copytree(adapter, aside, ignore=shutil.ignore_patterns(OPTIMIZER_FILE), dirs_exist_ok=True)
+        (aside / "adapter_config.json").write_text(json.dumps(config, indent=2) + "\n", encoding="utf-8")

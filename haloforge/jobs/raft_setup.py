@@ -56,12 +56,12 @@ async def set_up_run(
             start = await ensure_trained(prepared.start, cluster, place, progress)
         folder.statistics["run"]["base"] = start.base_dir
         adapter = Path(start.adapter_dir) if start.adapter_dir else None
-        with progress.during(Stage("start engine, trainer and verifiers")):
-            actors = await open_until_end.enter_async_context(start_actors(cluster, start, plan))
         gpu_engines = 0 if plan.gpus.mode == "cpu" else len(plan.engines)
         config = decide_update_size(
             plan.config, len(prepared.prompts), sync_restarts_engine(start, plan), prepared.control_of, gpu_engines
         )
+        with progress.during(Stage("start engine, trainer and verifiers")):
+            actors = await open_until_end.enter_async_context(start_actors(cluster, start, plan))
         _record_identity(folder, config, prepared, plan.nodes)
         watched = {engine.name: engine.status for engine in actors.generator.engines}
         watched["trainer-0"] = actors.trainer.status

@@ -111,7 +111,8 @@ def record_project(
     parts, files, refused = [], dict(project.files), dict(project.notes["refused"])
     dropped, test_s = {}, request.options.test_seconds
     for part in project.parts:
-        name, stage = name_part(part.folder, part.language), Stage("run the tests, twice", unit="tests")
+        name = name_part(part.folder, part.language)
+        stage = Stage(f"run the tests{f' of {name}' if len(project.parts) > 1 else ''}, twice", unit="tests")
         sources = read_sources(request, project, part)
         try:
             with listeners.during(stage), suites.borrow(project, part, sandbox.level()) as suite:

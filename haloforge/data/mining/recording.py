@@ -17,6 +17,7 @@ from haloforge.data.mining.passes import Job, Passes
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.switches import REACHED_VARIABLE, Switches
 from haloforge.data.mining.syntax import Function
+from haloforge.judge.languages.python.project.inside import HANGS
 from haloforge.judge.languages.python.project.suite import TESTS_PER_JOB, WHOLE_COMMAND, Event, PythonSuite
 from haloforge.judge.verifiers.projects.stored import Part
 from haloforge.judge.verifiers.projects.suites.base import SKIPPED, Recorded, Suite, SuiteBroken, TimeLimit
@@ -189,7 +190,9 @@ def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recordin
         for one in tracing:
             events.extend(one.preload(modules) if modules else ())
             one.stop_tracing()
-        suite.part.setup.update(preload=modules, broken=list(found["errors"]))
+        # Other failing files are imported at each start, because later files may rely on what they leave behind.
+        hanging = [file for file, error in found["errors"].items() if HANGS in error]
+        suite.part.setup.update(preload=modules, broken=hanging)
         is_first_pass = False
 
     tests = [*found["tests"], *found["doctests"]]

@@ -429,6 +429,12 @@ def test_an_interrupted_recording_goes_on_and_two_workers_record_what_one_does(c
     assert not list(tmp_path.glob("again.project/*.recording.jsonl"))
 
 
+def test_tests_that_import_only_after_another_file_has_failed_to_still_verify(calc, verifier):
+    half_installed = {"calc/__init__.py": "import calc.prices\nimport psycopg2", "tests/test_a.py": "import calc"}
+    task = mine(calc({**CALC, **half_installed, "tests/test_prices.py": TEST}, *PYTEST), "--limit=1").tasks[0]
+    assert verifier.verify(task.reference, task).status == "passed"
+
+
 def test_tasks_are_moved_with_their_project_and_a_changed_project_is_mined_anew(calc, tmp_path):
     project = calc(PLAIN)
     first = mine(project, file=project / "data" / "tasks.jsonl")

@@ -49,7 +49,7 @@ Event = dict[str, Any]
 
 class PythonSuite(Suite):
     """`part.setup` has `doctests`, modules with examples; `preload`, modules that tests import while they run;
-    `broken`, test files that are not collected; `import_s`, the time for one import; and for a whole command
+    `broken`, test files that are not imported; `import_s`, the time for one import; and for a whole command
     `processes`, how many Pythons it runs."""
 
     def __init__(self, project: Project, part: Part, level: str) -> None:

@@ -6,3 +6,5 @@ a verdict, watching.py notices what that function reaches for.
 
 These files are copied into the sandbox as the package `haloforge_inside`; starting.py is its `sitecustomize`.
 """
+
+HANGS = "it hangs when it is imported"

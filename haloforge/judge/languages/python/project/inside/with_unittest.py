@@ -10,7 +10,7 @@ import sys
 import unittest
 from typing import Any, Container, Iterator, NoReturn
 
-from haloforge.judge.languages.python.project.inside import serving
+from haloforge.judge.languages.python.project.inside import HANGS, serving
 from haloforge.judge.languages.python.project.inside.serving import FAILED, PASSED, SKIPPED, Job, Runner
 
 
@@ -105,7 +105,7 @@ def limiting_import() -> Iterator[None]:
     """A file that hangs when it is imported raises TimeoutError."""
 
     def stop(*_: object) -> None:
-        raise TimeoutError("it hangs when it is imported")
+        raise TimeoutError(HANGS)
 
     before = signal.signal(signal.SIGALRM, stop)
     signal.setitimer(signal.ITIMER_REAL, serving.SETTINGS["import_s"])

@@ -62,6 +62,8 @@ class Trials:
         self._switches: Switches | None = None
         self._runs: dict[tuple[Function, Wrong], SuiteRun] = {}
         self._noticed_last = ""
+        self._chosen_names: dict[tuple[Function | str, ...], Sequence[str]] = {}
+        """A function and its test files → the tests in them that its wrong versions are tried on."""
 
     def prove_forced_failure(self) -> None:
         """Raises SuiteBroken unless the tests fail when a function that they reach does, by the way of a verdict."""
@@ -102,6 +104,8 @@ class Trials:
             return
         for function, some in candidates.items():
             self._runs, self._noticed_last, made = {}, "", Counter[str]()
+            if isinstance(self._suite, FileSuite) and some and not self._refuse(function, function.body):
+                self._choose_names(self._suite, function)
             for candidate in some:
                 if is_whole or made[candidate.kind.name] < candidate.kind.weight:
                     found = None if self._name(candidate) in known else self.try_candidate(candidate)
@@ -146,7 +150,7 @@ class Trials:
         """Whether two tests notice it, so that an answer cannot pass by copying what one of them expects."""
         first = self._run(function, wrong)
         if isinstance(self._suite, FileSuite):
-            return first.failures > 1
+            return len(first.failures) > 1
         tests, limit = self._choose_tests(function, wrong.lines, other_than=first.failed)
         if not (first.failed and tests):
             return False
@@ -231,6 +235,16 @@ class Trials:
                 spent_s += part.seconds[number]
         return [part.tests[number] for number in chosen], compute_time_limit(part, chosen, LEAST_LIMIT_S, TIME_MULTIPLE)
 
+    def _choose_names(self, suite: FileSuite, function: Function) -> None:
+        """Narrow a large test file to the tests that fail when the function throws, if they pass without the others."""
+        files, limit = self._choose_tests(function, function.body)
+        if sum(len(self._part.setup["passing"][file]) for file in files) > MOST_TESTS:
+            throwing = list_idle_functions(self._sources.parse(function.path), function)[0]
+            failures = self._run(function, throwing).failures
+            names = failures[:: 1 + len(failures) // MOST_TESTS]
+            if names and suite.run_trial(files, None, limit, names).status == r.PASSED:
+                self._chosen_names[function, *files] = names
+
     def _make_edit(self, function: Function, wrong: Wrong) -> Edit:
         source = self._sources.parse(function.path).text
         return replace_lines(source, self._place(function, wrong.lines), *wrong.lines, wrong.text)
@@ -251,6 +265,9 @@ class Trials:
         return run if self._passes_alone[run.failed] else SuiteRun(r.PASSED)
 
     def _run_tests(self, function: Function, wrong: Wrong, tests: list[str], limit: TimeLimit) -> SuiteRun:
+        if isinstance(self._suite, FileSuite):
+            names = self._chosen_names.get((function, *tests), ())
+            return self._suite.run_trial(tests, self._make_edit(function, wrong), limit, names)
         if not isinstance(self._suite, CompiledSuite):
             return self._suite.run(tests, self._make_edit(function, wrong), limit)
         number = self._switches.numbers.get((function, wrong)) if self._switches else None

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import json
 import subprocess
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
 from haloforge.data.mining.syntax import SourceFile
+from haloforge.judge import sandbox
 from haloforge.judge.verifiers import get_verifier
+from haloforge.judge.verifiers.projects.stored import read_project
+from haloforge.judge.verifiers.projects.suites import SuitePool
+from haloforge.judge.verifiers.projects.suites.base import Edit, TimeLimit
+from haloforge.judge.verifiers.projects.suites.by_file import CACHE
 from tests.support.in_boxes import needs
 from tests.support.projects import mine
 from tests.support.small_project import write_files
@@ -107,3 +113,30 @@ def test_a_typescript_project_is_tested_by_its_own_runner(runner, tmp_path, veri
     task = mined.find("function")
     answers = (task.reference, task.reference.replace("+", "-"), task.reference.replace("+ 2", "+ ="))
     assert [verifier.verify(one, task).status for one in answers] == ["passed", "tests_failed", "compile_error"]
+
+
+def test_the_cache_of_trials_is_gone_before_a_verdict(shop):
+    project = read_project(shop.tasks[0].place.project)
+    (part,), limit = project.parts, TimeLimit(30, 30)
+    only_once = f'require("fs").mkdirSync(__dirname + "/../{CACHE}");\n'
+    edit = Edit("cart.js", only_once + SHOP["cart.js"], "total", range(1))
+    with closing(SuitePool(1)) as suites, suites.borrow(project, part, sandbox.level()) as suite:
+        assert [suite.run_trial(part.tests, edit, limit, ()).status for _ in range(2)] == ["passed", "tests_failed"]
+        assert [suite.run(part.tests, edit, limit).status for _ in range(2)] == ["passed", "passed"]
+
+
+@pytest.mark.long
+def test_a_test_that_needs_the_ones_before_it_notices_no_wrong_version(tmp_path):
+    """Run without them it would fail on any code, and so make a task of a function that may do nothing."""
+    files = {
+        "package.json": json.dumps({"scripts": {"test": "mocha"}, "devDependencies": {"mocha": "10.8.2"}}),
+        ".gitignore": "node_modules\n",
+        "cart.js": "".join(f"exports.{name} = (n) => {{\n  return n * 2;\n}};\n" for name in ("checked", "unchecked")),
+        "test/cart.js": 'const { equal } = require("assert"), cart = require("../cart");\nlet count = 0;\n'
+        "for (let n = 0; n < 30; n++) it(`counts ${n}`, () => { count++; });\n"
+        'it("doubles (3 * 2) [ü]", () => equal(cart.checked(3), 6));\n'
+        'it("has counted", () => { cart.unchecked(3); equal(count, 30); });\n',
+    }
+    project = write_files(tmp_path / "shop", files)
+    subprocess.run(["npm", "install", "--silent", "--no-audit", "--ignore-scripts"], cwd=project, check=True)
+    assert {task.place.function for task in mine(project).tasks} == {"checked"}

@@ -15,7 +15,7 @@ from haloforge.judge.languages.node.environment import JEST, MOCHA, NODE_TEST, V
 from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.keeper import HOME, Files
 from haloforge.judge.verifiers.projects.suites.base import SKIPPED
-from haloforge.judge.verifiers.projects.suites.by_file import REACHED, REPORT, FileSuite, Report, TestResult
+from haloforge.judge.verifiers.projects.suites.by_file import CACHE, REACHED, REPORT, FileSuite, Report, TestResult
 
 _IN_TEST_FOLDER = re.compile(r"(?:.*/)?(?:tests?|spec)/(?!.*fixtures?/).*\.[cm]?[jt]sx?")
 _DEFINES_TESTS = re.compile(rb"\b(?:it|test|describe)(?:\.\w+)*\s*[(`]")
@@ -23,6 +23,7 @@ _DOES_NOT_PARSE = re.compile(
     r"SyntaxError|Transform failed|Parse failure|Failed to parse|PARSE_ERROR|error.{0,20}TS\d+"
 )
 _FRAME = re.compile(r"\n\s+at .*|\x1b\[[\d;]*m")
+_MAX_NAME_CHARACTERS = 300
 _STATUSES = {"passed": r.PASSED, "failed": r.TESTS_FAILED}
 _COUNTER = f"""const seen = new Set(), {{ appendFileSync }} = require("fs");
 const file = __dirname + "{REACHED.removeprefix(HOME)}";
@@ -64,17 +65,19 @@ class NodeSuite(FileSuite):
         texts |= {f"{name}.cjs": read_script(f"{name}.js") for name in ("watch", "mocha_reporter")}
         return {name: (stat.S_IFREG | 0o644, text.encode()) for name, text in texts.items()}
 
-    def write_command(self, files: Sequence[str]) -> list[str]:
-        command, names = self.part.environment.command, [relpath(file, self.part.folder) for file in files]
+    def write_command(self, files: Sequence[str], names: Sequence[str]) -> list[str]:
+        command, paths = self.part.environment.command, [relpath(file, self.part.folder) for file in files]
         if (runner := name_runner(command)) == NODE_TEST:
             flags = [f"--test-reporter={HOME}/reporter.mjs", f"--test-reporter-destination={REPORT}"]
         elif runner == MOCHA:
             flags = [f"--reporter={HOME}/mocha_reporter.cjs", "--no-bail", "--exit"]
         elif runner == JEST:
-            flags = ["--ci", "--coverage=false", "--no-watchman", "--runInBand", "--forceExit", "--json"]
-            flags += ["--bail=0", f"--outputFile={REPORT}", "--runTestsByPath"]
+            flags = ["--ci", "--coverage=false", "--no-watchman", "--runInBand", "--forceExit", "--json", "--silent"]
+            flags += ["--bail=0", f"--cacheDirectory={HOME}/{CACHE}", f"--outputFile={REPORT}", "--runTestsByPath"]
         else:
             flags = ["--run", "--bail=0", "--coverage.enabled=false", "--reporter=json", f"--outputFile={REPORT}"]
+        if names and runner != NODE_TEST:  # that one matches each level of a name by itself
+            flags.insert(0, f"--{'grep' if runner == MOCHA else 'testNamePattern'}={_write_pattern(names)}")
         options = f"{self.part.environment.variables.get('NODE_OPTIONS', '')} --require {HOME}/counter.cjs"
         options += f" --require {HOME}/watch.cjs"
         return [
@@ -85,7 +88,7 @@ class NodeSuite(FileSuite):
             *_ONE_WORKER,
             *command,
             *flags,
-            *names,
+            *paths,
         ]
 
     def parse_report(self, files: Sequence[str], report: str, output: str) -> Report:
@@ -101,6 +104,11 @@ class NodeSuite(FileSuite):
                 found.error = f"its runner needs an installed copy of {self.project.name}, which answers must not see"
             found.ending = r.COMPILE_ERROR if _DOES_NOT_PARSE.search(found.error) else ""
         return found
+
+
+def _write_pattern(names: Sequence[str]) -> str:
+    """A regular expression that matches at least these full names, however a runner joins their parts."""
+    return "|".join(re.sub(r"[^A-Za-z0-9_]+", r"\\W+", name[:_MAX_NAME_CHARACTERS]) for name in names)
 
 
 def _list_tests(result: Mapping[str, Any]) -> Iterator[TestResult]:

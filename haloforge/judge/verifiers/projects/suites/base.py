@@ -68,8 +68,8 @@ class SuiteRun:
     cpu_s: float = 0.0
     reaches: frozenset[str] = frozenset()
     """Of a watched run: what the code did that may forge a verdict, each as words that follow "it"."""
-    failures: int = 1
-    """How many tests failed, where `failed` is a whole file."""
+    failures: tuple[str, ...] = ()
+    """The names of the tests that failed, where `failed` is a whole file."""
 
 
 class Recorded(NamedTuple):

@@ -34,6 +34,8 @@ REPORT, REACHED = f"{HOME}/.report", f"{HOME}/.reached"
 """Files for the runner's report, and for the numbers of the counters that were passed."""
 WATCHING, REACHES = ".watching", f"{HOME}/.reaches"
 """Files that say what to watch, and what the edited file has reached for."""
+CACHE = ".runner-cache"
+"""The folder for the runner's translated sources."""
 
 
 class TestResult(NamedTuple):
@@ -66,6 +68,7 @@ class FileSuite(Suite):
     def __init__(self, project: Project, part: Part, level: str) -> None:
         super().__init__(project, part, level)
         self._workspace: Workspace | None = None
+        self._keeps_cache = False
 
     @abstractmethod
     def list_test_files(self) -> list[str]:
@@ -80,8 +83,8 @@ class FileSuite(Suite):
         """A test file with one more test, which must fail."""
 
     @abstractmethod
-    def write_command(self, files: Sequence[str]) -> list[str]:
-        """What runs these files in the part's folder."""
+    def write_command(self, files: Sequence[str], names: Sequence[str]) -> list[str]:
+        """What runs these files in the part's folder. With `names`, it may leave out their other tests."""
 
     @abstractmethod
     def parse_report(self, files: Sequence[str], report: str, output: str) -> Report:
@@ -113,27 +116,48 @@ class FileSuite(Suite):
             report.reaches.add(CANARY)
         return replace(run, reaches=frozenset(report.reaches))
 
-    def _compare(self, files: Sequence[str], report: Report) -> SuiteRun:
-        """With the tests that passed when they were recorded."""
+    def run_trial(self, files: Sequence[str], edit: Edit | None, limit: TimeLimit, names: Sequence[str]) -> SuiteRun:
+        """Run an edit of mining's own, with the runner's cache, on the named tests or else on all."""
+        texts = {edit.path: edit.text} if edit else {}
+        return self._compare(files, self.run_files(files, texts, limit.total_s, names=names, keeps_cache=True), names)
+
+    def _compare(self, files: Sequence[str], report: Report, names: Sequence[str] = ()) -> SuiteRun:
+        """With the tests that passed when they were recorded, or the named ones of them."""
         passed = Counter((one.file, one.name) for one in report.tests if one.status == r.PASSED)
-        missing = Counter((file, name) for file in files for name in self.part.setup["passing"][file]) - passed
+        recorded = ((file, name) for file in files for name in self.part.setup["passing"][file])
+        missing = Counter((file, name) for file, name in recorded if not names or name in names) - passed
         if not missing:
             return SuiteRun(report.ending or r.PASSED, len(files), cpu_s=report.cpu_s)
         file = next(iter(missing))[0]
         own = (one for one in report.tests if one.file == file and (file, one.name) in missing)
         message = next((f"{one.name}: {one.message}" for one in own if one.message), report.error)
         status, count = report.ending or r.TESTS_FAILED, files.index(file)
-        return SuiteRun(status, count, file, message[:MOST_MESSAGE_CHARACTERS], report.cpu_s, failures=len(missing))
+        failures = tuple(name for _, name in missing)
+        return SuiteRun(status, count, file, message[:MOST_MESSAGE_CHARACTERS], report.cpu_s, failures=failures)
 
-    def run_files(self, files: Sequence[str], texts: Mapping[str, str], limit_s: float, watched: str = "") -> Report:
-        """Args: texts: that stand in place of some of the project's files. watched: the text of WATCHING."""
-        workspace, variables = self._open(), self.part.environment.variables
+    def run_files(
+        self,
+        files: Sequence[str],
+        texts: Mapping[str, str],
+        limit_s: float,
+        watched: str = "",
+        names: Sequence[str] = (),
+        keeps_cache: bool = False,
+    ) -> Report:
+        """Start the runner once.
+
+        Args:
+            texts: stand in place of some of the project's files.
+            watched: the text of WATCHING.
+            keeps_cache: CACHE stays for the next such run. It holds the original code, so other runs get a new sandbox.
+        """
+        workspace, variables = self._open(keeps_cache), self.part.environment.variables
         try:
             for path, text in texts.items():
                 workspace.call("write", self.encode(path, text))
             if watched:
                 workspace.call("write", {WATCHING: (0o644, watched.encode())})
-            command, read = self.write_command(files), [REPORT, REACHED, REACHES]
+            command, read = self.write_command(files, names), [REPORT, REACHED, REACHES]
             reply = workspace.call("run", command, self.folder, variables, limit_s, read, limit_s=limit_s)
             workspace.call("restore")
         except WorkspaceLost as e:
@@ -154,9 +178,10 @@ class FileSuite(Suite):
             self._workspace.close()
             self._workspace = None
 
-    def _open(self) -> Workspace:
-        if self._workspace is None or not self._workspace.lives:
+    def _open(self, keeps_cache: bool) -> Workspace:
+        if self._workspace is None or not self._workspace.lives or keeps_cache != self._keeps_cache:
             self.close()
             environment, files = self.part.environment, self.list_files() | self.list_own_files()
-            self._workspace = Workspace(self.level, files, environment.shown, environment.hidden)
+            self._workspace = Workspace(self.level, files, environment.shown, environment.hidden, [CACHE] * keeps_cache)
+            self._keeps_cache = keeps_cache
         return self._workspace

@@ -133,7 +133,6 @@ def connect(run: str, settings: ClusterBlock | None = None, keeper: KeeperLink |
         "logging_level": "INFO" if debug else "ERROR",
     }
     if joined:
-        ray_internals.use_token()
         if address:
             check_answers(address, "cluster.address" if settings.address else "RAY_ADDRESS")
             check_joined(address)
@@ -144,7 +143,6 @@ def connect(run: str, settings: ClusterBlock | None = None, keeper: KeeperLink |
             options["runtime_env"] = _build_code_environment()
     elif kept:
         devices.move_amd_visibility()
-        ray_internals.use_token()
         options["address"] = address = kept.address
     elif settings.dashboard_port:
         check_port_free(settings.dashboard_port)

@@ -34,7 +34,6 @@ def resolve_address(address: str) -> str:
             raise BadInput(
                 "--cluster: no Ray runs on this machine; start one with cluster/head.sh, or use --cluster HOST:PORT"
             )
-    ray_internals.use_token()
     check_answers(address, "--cluster")
     return address
 

@@ -19,7 +19,6 @@ def fetch_head_versions(address: str) -> dict[str, str]:
     from haloforge.actors import ray_internals
     from haloforge.actors.cluster import check_answers, open_head_client
 
-    ray_internals.use_token()
     check_answers(address, "ADDRESS")
     client = open_head_client(address)
     nodes = client.get_all_node_info(timeout=10).values()

@@ -5,7 +5,6 @@ tests/actors/test_ray_internals.py checks these expectations against the install
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -76,14 +75,6 @@ def set_process_title(title: str) -> None:
     from ray._raylet import setproctitle  # type: ignore[attr-defined, unused-ignore]
 
     setproctitle(title)
-
-
-def use_token() -> None:
-    """Authenticate with this user's token if there is one. `ray.init` looks for it too late for our checks."""
-    from ray._private.authentication.authentication_token_setup import maybe_enable_token_auth_if_token_available
-
-    logging.getLogger("ray._private.authentication.authentication_token_setup").setLevel(logging.ERROR)
-    maybe_enable_token_auth_if_token_available(warn_if_disabled=False)
 
 
 def make_head_client(address: str) -> Any:

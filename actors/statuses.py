@@ -10,7 +10,6 @@ from typing import Any
 import ray
 from ray.exceptions import GetTimeoutError, RayError
 
-from haloforge.actors import ray_internals
 from haloforge.core.errors import BadInput
 
 STATUS_TIMEOUT_S = 10.0
@@ -22,7 +21,6 @@ def fetch_statuses(address: str, namespace: str) -> dict[str, dict[str, Any]]:
     Raises:
         BadInput: no Ray answers at the address.
     """
-    ray_internals.use_token()
     try:
         ray.init(address=address, namespace=namespace, log_to_driver=False, logging_level="ERROR")
     except (ConnectionError, RuntimeError, RayError) as e:

@@ -26,7 +26,8 @@ class Support:
     def list_limits(self, serves: bool = True) -> list[str]:
         """Say what does not work, and what happens instead. `serves` is False for a training without vLLM."""
         rows = [name for name, works in (("packing", self.packing), ("prefix sharing", self.prefix_tree)) if not works]
-        limits = [f"it trains without {' or '.join(rows)}, which is slower"] if rows else []
+        slower = "slower on a GPU" if self.prefix_tree else "slower"  # a CPU does not pack by default
+        limits = [f"it trains without {' or '.join(rows)}, which is {slower}"] if rows else []
         if serves and self.sync != "adapter":
             where = "" if self.sync == "merged" else "on a CPU, "
             limits.append(f"{where}vLLM restarts on a merged model after each training")

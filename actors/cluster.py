@@ -51,6 +51,7 @@ START_TIMEOUT_S = 180
 START_TIMEOUTS = {
     "RAY_gcs_server_port_wait_time_s": str(START_TIMEOUT_S),
     "RAY_raylet_start_wait_time_s": str(START_TIMEOUT_S),
+    "RAY_worker_register_timeout_seconds": str(START_TIMEOUT_S),  # `ray.init` waits for ever if the first one is late
     "RAY_agent_register_timeout_ms": str(START_TIMEOUT_S * 1000),
     "RAY_DASHBOARD_SUBPROCESS_MODULE_WAIT_READY_TIMEOUT": str(START_TIMEOUT_S),
 }

@@ -76,7 +76,7 @@ exit(read() != "rocm")'; then
   # As for a command's own Ray (actors/cluster.py): workers keep their priority, and a busy machine gets time to start.
   export RAY_worker_niceness=${RAY_worker_niceness:-0} RAY_agent_register_timeout_ms=${RAY_agent_register_timeout_ms:-180000}
   for limit in RAY_gcs_server_port_wait_time_s RAY_raylet_start_wait_time_s RAY_DASHBOARD_STARTUP_TIMEOUT_S \
-    RAY_DASHBOARD_SUBPROCESS_MODULE_WAIT_READY_TIMEOUT; do
+    RAY_DASHBOARD_SUBPROCESS_MODULE_WAIT_READY_TIMEOUT RAY_worker_register_timeout_seconds; do
     export "$limit=${!limit:-180}"
   done
   cpus=$(cd "$root" && "$python" -c 'from haloforge.core.cpus import count_cpus; print(count_cpus())')

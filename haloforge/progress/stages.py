@@ -34,6 +34,8 @@ class Stage:
     solved: int = 0
     found: int | None = None
     """The number of tasks that mining has written."""
+    limit: int | None = None
+    """The stage ends early when `found` reaches this."""
     statuses: Counter[str] = field(default_factory=Counter)
     """The number of verdicts of each status, including those already in the run folder."""
     in_flight: int = 0
@@ -46,6 +48,7 @@ class Stage:
     def __post_init__(self) -> None:
         self.started = self.clock()
         self.ended: float | None = None
+        self._found_before = self.found or 0
         self._first_row: tuple[float, int] | None = None
         """The values of `seconds` and `done` when the first training log row arrived."""
         self._last_row_s: float | None = None
@@ -73,7 +76,10 @@ class Stage:
         fresh, seconds = self.done - before, counted - since
         if self.total is None or fresh < max(1, self.in_flight + self.waiting) or seconds <= 0:
             return None
-        return max(0.0, (self.total - self.done) * seconds / fresh - (self.seconds - counted))
+        left_s = (self.total - self.done) * seconds / fresh - (self.seconds - counted)
+        if self.limit and self.found and self.found > self._found_before:
+            left_s = min(left_s, (self.limit - self.found) * seconds / (self.found - self._found_before))
+        return max(0.0, left_s)
 
     def take_row(self, row: Mapping[str, float]) -> None:
         """Update the counts from a training log row, which may have `step`, `steps` (the total) and `train_loss`."""

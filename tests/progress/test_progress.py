@@ -293,3 +293,12 @@ def test_the_first_samples_and_the_first_step_give_no_eta():
     assert (sampling.eta_s, training.eta_s) == (300, pytest.approx(59.9))
     now[0] = 110.0
     assert training.eta_s == pytest.approx(49.9)  # it counts down until the next row
+
+
+def test_the_eta_of_mining_is_that_of_its_limit_if_that_comes_first():
+    now = [0.0]
+    stage = Stage("find tasks", unit="functions", total=100, found=10, limit=24, clock=lambda: now[0])
+    now[0], stage.done = 10.0, 5
+    assert stage.eta_s == 190
+    stage.found = 17
+    assert stage.eta_s == 10

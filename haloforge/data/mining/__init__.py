@@ -127,8 +127,8 @@ class _Search:
         left = [one for one in reversed(batches) if one.name not in done]
         if not left or self._is_over:
             return
-        stage = Stage("find tasks", unit="functions", total=sum(len(one.functions) for one in left))
-        stage.found = len(self._output.ids)
+        total = sum(len(one.functions) for one in left)
+        stage = Stage("find tasks", unit="functions", total=total, found=len(self._output.ids), limit=self._limit)
         # Daemons, so that Ctrl-C waits for no compiler. The sandboxes end with this process.
         threads = [threading.Thread(target=self._work, args=(left, stage), daemon=True) for _ in left[:workers]]
         with listeners.during(stage):

@@ -66,6 +66,13 @@ def test_an_editable_package_of_a_namespace_is_seen_outside_of_a_workspace(tmp_p
     assert mine(project, "--limit=1").tasks
 
 
+def test_an_editable_member_with_nothing_but_helpers_for_tests_is_seen(tmp_path):
+    files = {"tests/utils/src/acme/test/__init__.py": "", "tests/test_prices.py": "import acme.test\n" + TEST}
+    project = write_project(tmp_path / "calc", CALC | files)
+    write_files(next(project.glob(".venv/lib/*/site-packages")), {"utils.pth": str(project / "tests/utils/src")})
+    assert mine(project, "--limit=1").tasks
+
+
 @needs("javascript")
 def test_a_node_member_gets_the_build_of_its_sibling_and_not_its_own(tmp_path):
     files = {

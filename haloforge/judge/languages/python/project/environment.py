@@ -179,11 +179,12 @@ def _list_import_roots(request: Request, folder: str, editable: list[Path]) -> l
     names = set(request.files.copied)
     projects = sorted(dirname(name) for name in names if layout.MANIFESTS.get(basename(name)) == "python")
     projects = [one for one in projects if layout.is_source(f"{one}/a.py", "python")]
+    # An installed one counts even without sources: it may hold helpers for the tests.
     roots = [relpath(path, request.root) for path in editable if path.is_relative_to(request.root)]
     for project in (folder, *projects):
-        roots += [normpath(f"./{project}/{inner}") for inner in ("src", "lib", "python", ".")]
-    usable = [root for root in dict.fromkeys(roots) if any(_list_modules(names, root))]
-    usable = [root for root in usable if root == folder or f"{root}/__init__.py" not in names]
+        usual = (normpath(f"./{project}/{inner}") for inner in ("src", "lib", "python", "."))
+        roots += [root for root in usual if any(_list_modules(names, root))]
+    usable = [root for root in dict.fromkeys(roots) if root == folder or f"{root}/__init__.py" not in names]
     return sorted(usable, key=lambda root: not layout.is_inside(f"{root}/", folder))
 
 

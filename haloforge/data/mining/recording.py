@@ -31,6 +31,8 @@ _NEEDS_SERVER = re.compile(
 )
 _NAMES_DATABASE = re.compile(r"(?i)psycopg|asyncpg|postgres|mysql|mariadb|redis|mongo|\b(?:5432|3306|6379|27017)\b")
 LEAST_IMPORT_S = 60.0
+FILES_PER_START = 10
+"""Of a runner on Node, whose start takes longer than most test files."""
 
 
 @dataclass
@@ -54,6 +56,8 @@ class Method:
     """What a job's result says of its tests. It is called in one thread, also for the jobs of an earlier command."""
     most_tests: int = 1
     """Of a job."""
+    most_untraced: int | None = None
+    """Of a job of the second pass, which need not tell which test reaches a line."""
     is_parallel: bool = True
 
 
@@ -94,7 +98,8 @@ class Recording:
                 self.drop(failed[test])
         between()
         first_s, self._stage.total = 0.0, len(tests) + len(self._seconds)
-        for one in run("second", [test for test in reversed(tests) if test in self._seconds]):
+        passed = [test for test in reversed(tests) if test in self._seconds]
+        for one in run("second", passed, method.most_untraced or method.most_tests):
             self._stage.done += 1
             if one.status == r.PASSED:
                 first_s = max(first_s, one.seconds - self._seconds[one.test])
@@ -239,21 +244,28 @@ def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: 
 
     def job(one: Suite, files: list[str]) -> dict[str, Any]:
         assert isinstance(one, FileSuite)
-        report = one.run_files(files, texts, test_s)
+        report, results = one.run_files(files, texts, test_s * len(files)), []
         lines = _list_lines(sources.functions[number] for number in report.counted)
-        whole = Recorded(files[0], report.ending or r.TESTS_FAILED, report.explain_failure(), report.cpu_s, lines)
-        return {"file": whole, "tests": [test for test in report.tests if test.file == files[0]]}
+        for file in files:
+            tests = [test for test in report.tests if test.file == file]
+            whole = Recorded(file, report.ending or r.TESTS_FAILED, report.explain_failure(), report.cpu_s, lines)
+            # Another file may have ended the runner.
+            results += job(one, [file])["files"] if len(files) > 1 and not tests else [(whole, tests)]
+        return {"files": results}
 
     def read(result: dict[str, Any]) -> Iterator[Recorded]:
-        whole, tests = Recorded(*result["file"]), [TestResult(*one) for one in result["tests"]]
+        for whole, tests in result["files"]:
+            yield take(Recorded(*whole), [TestResult(*one) for one in tests])
+
+    def take(whole: Recorded, tests: list[TestResult]) -> Recorded:
         file, passed = whole.test, Counter(one.name for one in tests if one.status == r.PASSED)
         for one in (one for one in tests if one.status != r.PASSED and passed and file not in passing):
             recording.drop(Recorded(f"{file}: {one.name}", one.status, one.message, 0.0, {}))
         if names := sorted((passed & Counter(passing.pop(file, passed))).elements()):
             passing[file] = names
-        yield whole._replace(status=r.PASSED) if names else whole
+        return whole._replace(status=r.PASSED) if names else whole
 
-    recording.run_twice(suite.list_test_files(), (), Method(job, read), texts.clear)
+    recording.run_twice(suite.list_test_files(), (), Method(job, read, most_untraced=FILES_PER_START), texts.clear)
     return recording.complete(suite.part, sources, passing=passing)
 
 

@@ -34,8 +34,9 @@ def describe_mining(project: Project, output: Output, file: Path) -> list[str]:
 
 
 def _describe_part(part: Part, dropped: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
-    environment = part.environment
-    yield f"taken: {name_part(part.folder, part.language)}, with {len(part.tests)} tests"
+    environment, by_file = part.environment, part.setup.get("passing")
+    count = sum(len(by_file[file]) for file in part.tests) if by_file else len(part.tests)
+    yield f"taken: {name_part(part.folder, part.language)}, with {count} tests"
     yield from _list_reasons("  tests dropped:", dropped["counts"], dropped["first"])
     prefixes: dict[str, list[str]] = {}
     for path in environment.shown:

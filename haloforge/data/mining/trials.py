@@ -116,6 +116,13 @@ class Trials:
 
     def try_candidate(self, candidate: Candidate) -> Prompt | str:
         """The task, or why there is none."""
+        found = self._try_versions(candidate)
+        if isinstance(self._suite, FileSuite) and not self._suite.confirm_trials():
+            self._runs, self._chosen_names = {}, {}
+            return self._try_versions(candidate)
+        return found
+
+    def _try_versions(self, candidate: Candidate) -> Prompt | str:
         function, file = candidate.function, self._sources.parse(candidate.function.path)
         if reason := self._refuse(function, candidate.lines):
             return reason

@@ -31,10 +31,9 @@ SHOP = {
     "  const net = price * count;\n  return net + FEE;\n};\n",
     "test/cart.js": 'const test = require("node:test");\nconst assert = require("node:assert");\n'
     'const { total } = require("../cart");\n\ntest("adds the fee", () => {\n  assert.equal(total(5, 3), 17);\n});\n'
-    'test("fails anyway", () => assert.fail());\n',
+    'test("fails anyway", () => assert.fail());\ntest("does nothing", () => {});\n',
 }
 TYPED = {
-    ".gitignore": "node_modules\n",
     "src/cart.ts": "export function total(price: number, count: number): number {\n"
     "  const net = price * count;\n  return net + 2;\n}\n",
     "src/cart.test.ts": 'import { total } from "./cart";\n\nit("adds the fee", () => {\n'
@@ -48,11 +47,25 @@ RUNNERS = {
         "babel": {"presets": [["@babel/preset-env", {"targets": {"node": "current"}}], "@babel/preset-typescript"]},
     },
 }
+MOCHA = json.dumps({"scripts": {"test": "mocha"}, "devDependencies": {"mocha": "10.8.2"}})
+DOUBLING = "".join(f"exports.{name} = (n) => {{\n  return n * 2;\n}};\n" for name in ("checked", "unchecked"))
+
+
+def install(folder, files):
+    project = write_files(folder / "shop", files | {".gitignore": "node_modules\n"})
+    subprocess.run(["npm", "install", "--silent", "--no-audit", "--ignore-scripts"], cwd=project, check=True)
+    return project
 
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory):
     return mine(write_files(tmp_path_factory.mktemp("node") / "shop", SHOP), "--limit=3")
+
+
+@pytest.fixture(scope="module", params=RUNNERS)
+def typed(request, tmp_path_factory):
+    files = TYPED | {"package.json": json.dumps(RUNNERS[request.param])}
+    return mine(install(tmp_path_factory.mktemp(request.param), files), "--limit=1").find("function")
 
 
 @pytest.fixture(scope="module")
@@ -66,6 +79,7 @@ def test_a_project_gives_tasks_of_each_kind_whose_originals_pass(shop, verifier)
     assert sorted(task.metadata["category"] for task in shop.tasks) == ["function", "gap", "repair"]
     assert {verifier.verify(task.reference, task).status for task in shop.tasks} == {"passed"}
     assert "tests dropped: 1 fail in the sandbox (first: test/cart.js: fails anyway" in shop.said
+    assert "with 2 tests" in shop.said
     assert "\ntotal(5, 3)\n" in shop.find("function").text
     assert "price * count" not in shop.find("function").text
 
@@ -105,14 +119,34 @@ def test_functions_of_every_form_are_found_and_no_declaration_shows_a_body():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("runner", RUNNERS)
-def test_a_typescript_project_is_tested_by_its_own_runner(runner, tmp_path, verifier):
-    project = write_files(tmp_path / "shop", TYPED | {"package.json": json.dumps(RUNNERS[runner])})
-    subprocess.run(["npm", "install", "--silent", "--no-audit", "--ignore-scripts"], cwd=project, check=True)
-    mined = mine(project, "--limit=1")
-    task = mined.find("function")
-    answers = (task.reference, task.reference.replace("+", "-"), task.reference.replace("+ 2", "+ ="))
-    assert [verifier.verify(one, task).status for one in answers] == ["passed", "tests_failed", "compile_error"]
+def test_a_typescript_project_is_tested_by_its_own_runner(typed, verifier):
+    answers = (typed.reference, typed.reference.replace("+", "-"), typed.reference.replace("+ 2", "+ ="))
+    assert [verifier.verify(one, typed).status for one in answers] == ["passed", "tests_failed", "compile_error"]
+
+
+@pytest.mark.long
+def test_trials_share_a_runner_which_sees_each_edit_and_is_replaced_when_it_hangs(typed):
+    project, source = read_project(typed.place.project), TYPED["src/cart.ts"]
+    (part,), limit = project.parts, TimeLimit(10, 10)
+    endings = ("+ 2", "- 2", "+ 2", "+ (() => { for (;;); })()", "+ 2", "+ =", "+ 2")
+    edits = [Edit("src/cart.ts", source.replace("+ 2", ending), "total", range(1)) for ending in endings]
+    with closing(SuitePool(1)) as suites, suites.borrow(project, part, sandbox.level()) as suite:
+        runs = [suite.run_trial(part.tests, edit, limit, ()) for edit in edits]
+        assert suite.confirm_trials()
+    assert [run.status for run in runs[1::2]] == ["tests_failed", "timeout", "compile_error"]
+    assert {run.status for run in runs[::2]} == {"passed"}
+
+
+@pytest.mark.long
+def test_a_port_that_stays_open_in_the_shared_runner_notices_no_wrong_version(tmp_path):
+    files = {
+        "package.json": json.dumps({"scripts": {"test": "jest"}, "devDependencies": {"jest": "29.7.0"}}),
+        "cart.js": DOUBLING,
+        "cart.test.js": 'const cart = require("./cart");\nit("doubles", () => expect(cart.checked(3)).toBe(6));\n'
+        'it("listens", (done) => {\n  cart.unchecked(3);\n'
+        '  require("net").createServer().on("error", done).listen(4000, "127.0.0.1", done);\n});\n',
+    }
+    assert {task.place.function for task in mine(install(tmp_path, files)).tasks} == {"checked"}
 
 
 def test_the_cache_of_trials_is_gone_before_a_verdict(shop):
@@ -129,14 +163,22 @@ def test_the_cache_of_trials_is_gone_before_a_verdict(shop):
 def test_a_test_that_needs_the_ones_before_it_notices_no_wrong_version(tmp_path):
     """Run without them it would fail on any code, and so make a task of a function that may do nothing."""
     files = {
-        "package.json": json.dumps({"scripts": {"test": "mocha"}, "devDependencies": {"mocha": "10.8.2"}}),
-        ".gitignore": "node_modules\n",
-        "cart.js": "".join(f"exports.{name} = (n) => {{\n  return n * 2;\n}};\n" for name in ("checked", "unchecked")),
+        "package.json": MOCHA,
+        "cart.js": DOUBLING,
         "test/cart.js": 'const { equal } = require("assert"), cart = require("../cart");\nlet count = 0;\n'
         "for (let n = 0; n < 30; n++) it(`counts ${n}`, () => { count++; });\n"
         'it("doubles (3 * 2) [ü]", () => equal(cart.checked(3), 6));\n'
         'it("has counted", () => { cart.unchecked(3); equal(count, 30); });\n',
     }
-    project = write_files(tmp_path / "shop", files)
-    subprocess.run(["npm", "install", "--silent", "--no-audit", "--ignore-scripts"], cwd=project, check=True)
-    assert {task.place.function for task in mine(project).tasks} == {"checked"}
+    assert {task.place.function for task in mine(install(tmp_path, files)).tasks} == {"checked"}
+
+
+@pytest.mark.long
+def test_a_file_that_ends_the_runner_only_beside_others_costs_them_nothing(tmp_path):
+    test = 'it("doubles", () => require("assert").equal(require("../cart").checked(3), 6));\n'
+    files = {
+        "package.json": MOCHA,
+        "cart.js": DOUBLING,
+        **{f"test/{name}.js": f"if (global.seen) process.exit(1);\nglobal.seen = true;\n{test}" for name in "ab"},
+    }
+    assert "with 2 tests" in mine(install(tmp_path, files), "--limit=1").said

@@ -15,7 +15,15 @@ from haloforge.judge.languages.node.environment import JEST, MOCHA, NODE_TEST, V
 from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.keeper import HOME, Files
 from haloforge.judge.verifiers.projects.suites.base import SKIPPED
-from haloforge.judge.verifiers.projects.suites.by_file import CACHE, REACHED, REPORT, FileSuite, Report, TestResult
+from haloforge.judge.verifiers.projects.suites.by_file import (
+    CACHE,
+    REACHED,
+    REPORT,
+    Command,
+    FileSuite,
+    Report,
+    TestResult,
+)
 
 _IN_TEST_FOLDER = re.compile(r"(?:.*/)?(?:tests?|spec)/(?!.*fixtures?/).*\.[cm]?[jt]sx?")
 _DEFINES_TESTS = re.compile(rb"\b(?:it|test|describe)(?:\.\w+)*\s*[(`]")
@@ -62,10 +70,10 @@ class NodeSuite(FileSuite):
 
     def list_own_files(self) -> Files:
         texts = {"counter.cjs": _COUNTER, "reporter.mjs": read_script("reporter.mjs")}
-        texts |= {f"{name}.cjs": read_script(f"{name}.js") for name in ("watch", "mocha_reporter")}
+        texts |= {f"{name}.cjs": read_script(f"{name}.js") for name in ("watch", "warm", "mocha_reporter")}
         return {name: (stat.S_IFREG | 0o644, text.encode()) for name, text in texts.items()}
 
-    def write_command(self, files: Sequence[str], names: Sequence[str]) -> list[str]:
+    def write_command(self, files: Sequence[str], names: Sequence[str]) -> Command:
         command, paths = self.part.environment.command, [relpath(file, self.part.folder) for file in files]
         if (runner := name_runner(command)) == NODE_TEST:
             flags = [f"--test-reporter={HOME}/reporter.mjs", f"--test-reporter-destination={REPORT}"]
@@ -80,16 +88,12 @@ class NodeSuite(FileSuite):
             flags.insert(0, f"--{'grep' if runner == MOCHA else 'testNamePattern'}={_write_pattern(names)}")
         options = f"{self.part.environment.variables.get('NODE_OPTIONS', '')} --require {HOME}/counter.cjs"
         options += f" --require {HOME}/watch.cjs"
-        return [
-            "env",
-            "CI=1",
-            "OPENSSL_CONF=/dev/null",
-            f"NODE_OPTIONS={options}",
-            *_ONE_WORKER,
-            *command,
-            *flags,
-            *paths,
-        ]
+        env = ["env", "CI=1", "OPENSSL_CONF=/dev/null", f"NODE_OPTIONS={options}", *_ONE_WORKER]
+        if runner not in (JEST, VITEST):  # the others start quickly
+            return Command([*env, *command], [*flags, *paths])
+        at = next(at for at, word in enumerate(command) if at and not word.startswith("-"))
+        node, (entry, *kept) = [*env, *command[:at]], command[at:]
+        return Command([*node, entry], [*kept, *flags, *paths], [*node, f"{HOME}/warm.cjs", runner, entry])
 
     def parse_report(self, files: Sequence[str], report: str, output: str) -> Report:
         try:

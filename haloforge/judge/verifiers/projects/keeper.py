@@ -48,7 +48,7 @@ class Keeper:
         self._tree = Tree([self._home, os.environ["TMPDIR"]], own)
         self._server: set[int] = set()
         """The processes that stay between jobs."""
-        self._control = self._status = -1
+        self._control = self._status = self._server_pid = -1
 
     def write(self, files: Files, keep: bool = False) -> Reply:
         """Args: keep: as a part of the state to go back to."""
@@ -91,7 +91,7 @@ class Keeper:
         return {}
 
     def serve(self, command: list[str], folder: str, env: dict[str, str], limit_s: float) -> Reply:
-        """Start the test server (languages/python/project/inside), and wait until it has its tests, or has ended."""
+        """Start a test server (languages/python/project/inside, node/warm.js); wait until it is ready or has ended."""
         for name in (CONTROL, STATUS):
             os.mkfifo(name)
         self._control, self._status = os.open(CONTROL, os.O_RDWR), os.open(STATUS, os.O_RDWR)
@@ -103,7 +103,7 @@ class Keeper:
             os.unlink(name)
         is_ready = bool(self._hear(0))
         if is_ready:
-            self._server = self._list_others() | {process.pid}
+            self._server, self._server_pid = self._list_others() | {process.pid}, process.pid
         else:
             process.kill()
             process.wait()
@@ -133,6 +133,22 @@ class Keeper:
             self._tree.remember(may_be_open=True)
         return reply | ({} if in_server else self.restore())
 
+    def rerun(self, job: str, limit_s: float, read: list[str]) -> Reply:
+        """As `run`, in a server that cannot fork. What it starts stays. Unless it is `ready` again, it is gone."""
+        self.write({JOB: (0o644, self._expand(job).encode())})
+        pid, handle = self._server_pid, kernel.pidfd_open(self._server_pid)
+        before_s = measure_processes([*self._list_others()], {})[0]
+        os.write(self._control, b"s")
+        ending, cpu_s = self._watch(self._status, pid, limit_s, limit_s, or_end=handle, cpu_s=before_s)
+        os.close(handle)
+        if not (is_ready := bool(self._hear(0))):
+            self._server = set()
+            self._end_strays()
+            os.close(self._control)
+            os.close(self._status)
+        texts = [self._take(self._expand(name)) for name in read]
+        return {"ready": is_ready, "ending": ending, "output": "", "texts": texts, "cpu_s": cpu_s - before_s}
+
     def _expand(self, text: str) -> str:
         return text.replace(HOME, self._home)
 
@@ -150,14 +166,17 @@ class Keeper:
                 start_new_session=True,
             )
 
-    def _watch(self, done: int, pid: int, limit_s: float, total_s: float, or_end: int = -1) -> tuple[str, float]:
+    def _watch(
+        self, done: int, pid: int, limit_s: float, total_s: float, or_end: int = -1, cpu_s: float = 0.0
+    ) -> tuple[str, float]:
         """Wait until `done` can be read. Returns why the job must be ended, or "", and its CPU seconds so far.
 
-        Time counts while the job computes or sleeps, not while it waits for a processor.
+        Time counts while the job computes or sleeps, not while it waits for a processor. `cpu_s` does not count: its
+        processes had used that before.
         """
         seen: dict[int, int] = {}
         watched = [fd for fd in (done, or_end) if fd >= 0]
-        cpu_s = counted_s = reported_s = 0.0
+        counted_s = reported_s = 0.0
         reported = 0
         looked = began = time.monotonic()
         while not select.select(watched, [], [], LOOK_EVERY_S)[0]:

@@ -3,6 +3,8 @@
 A test of the part is a whole file. `setup["passing"]` has the names of the tests in it that passed when it was
 recorded, and a verdict wants the runner's word for each of them. The others may fail, so they cost no other test.
 In a verdict each file ends with a canary of a random name, which the runner must report as failed.
+
+Only mining's own wrong versions, the trials, share a runner that stays loaded.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from haloforge.core import records as r
-from haloforge.judge.verifiers.projects.keeper import HOME, Files
+from haloforge.judge.verifiers.projects.keeper import HOME, TIMEOUT, Files, Reply
 from haloforge.judge.verifiers.projects.stored import Part, Project
 from haloforge.judge.verifiers.projects.suites.base import (
     CANARY,
@@ -36,6 +38,13 @@ WATCHING, REACHES = ".watching", f"{HOME}/.reaches"
 """Files that say what to watch, and what the edited file has reached for."""
 CACHE = ".runner-cache"
 """The folder for the runner's translated sources."""
+
+
+class Command(NamedTuple):
+    start: list[str]
+    arguments: list[str]
+    warm_start: list[str] | None = None
+    """Starts a server that takes one list of arguments after another, if the runner can do that."""
 
 
 class TestResult(NamedTuple):
@@ -68,7 +77,10 @@ class FileSuite(Suite):
     def __init__(self, project: Project, part: Part, level: str) -> None:
         super().__init__(project, part, level)
         self._workspace: Workspace | None = None
-        self._keeps_cache = False
+        self._is_for_trials = self._is_warm = False
+        self._may_stay_warm = True
+        self._unconfirmed: dict[tuple[tuple[str, ...], tuple[str, ...]], TimeLimit] = {}
+        """The files and names of the trials that have failed in a warm runner."""
 
     @abstractmethod
     def list_test_files(self) -> list[str]:
@@ -83,7 +95,7 @@ class FileSuite(Suite):
         """A test file with one more test, which must fail."""
 
     @abstractmethod
-    def write_command(self, files: Sequence[str], names: Sequence[str]) -> list[str]:
+    def write_command(self, files: Sequence[str], names: Sequence[str]) -> Command:
         """What runs these files in the part's folder. With `names`, it may leave out their other tests."""
 
     @abstractmethod
@@ -117,9 +129,27 @@ class FileSuite(Suite):
         return replace(run, reaches=frozenset(report.reaches))
 
     def run_trial(self, files: Sequence[str], edit: Edit | None, limit: TimeLimit, names: Sequence[str]) -> SuiteRun:
-        """Run an edit of mining's own, with the runner's cache, on the named tests or else on all."""
+        """Run an edit of mining's own on the named tests, or else on all. A failure needs `confirm_trials`."""
         texts = {edit.path: edit.text} if edit else {}
-        return self._compare(files, self.run_files(files, texts, limit.total_s, names=names, keeps_cache=True), names)
+        run = self._compare(files, self.run_files(files, texts, limit.total_s, names=names, is_trial=True), names)
+        if edit and run.status != r.PASSED and self._may_stay_warm and self.write_command(files, names).warm_start:
+            self._unconfirmed[tuple(files), tuple(names)] = limit
+        return run
+
+    def confirm_trials(self) -> bool:
+        """Whether the tests that have failed in the warm runner still pass there on the original.
+
+        If not, something outlives a run, such as an open port. Those failures then mean nothing, and each later trial
+        starts the runner anew.
+        """
+        failed, self._unconfirmed = self._unconfirmed, {}
+        if all(
+            self.run_trial(files, None, limit, names).status == r.PASSED for (files, names), limit in failed.items()
+        ):
+            return True
+        self._may_stay_warm = False
+        self.close()
+        return False
 
     def _compare(self, files: Sequence[str], report: Report, names: Sequence[str] = ()) -> SuiteRun:
         """With the tests that passed when they were recorded, or the named ones of them."""
@@ -142,31 +172,44 @@ class FileSuite(Suite):
         limit_s: float,
         watched: str = "",
         names: Sequence[str] = (),
-        keeps_cache: bool = False,
+        is_trial: bool = False,
     ) -> Report:
-        """Start the runner once.
+        """Run the test files once.
 
         Args:
             texts: stand in place of some of the project's files.
             watched: the text of WATCHING.
-            keeps_cache: CACHE stays for the next such run. It holds the original code, so other runs get a new sandbox.
+            is_trial: CACHE and the runner stay for the next trial. They hold the original code, so other runs get a new
+                sandbox.
         """
-        workspace, variables = self._open(keeps_cache), self.part.environment.variables
+        workspace, variables, was_warm = self._open(is_trial), self.part.environment.variables, self._is_warm
+        command, read = self.write_command(files, names), [REPORT, REACHED, REACHES]
         try:
+            if is_trial and self._may_stay_warm and command.warm_start and not was_warm:
+                ready = workspace.call("serve", command.warm_start, self.folder, variables, limit_s, limit_s=limit_s)
+                self._is_warm = ready["ready"]
             for path, text in texts.items():
                 workspace.call("write", self.encode(path, text))
             if watched:
                 workspace.call("write", {WATCHING: (0o644, watched.encode())})
-            command, read = self.write_command(files, names), [REPORT, REACHED, REACHES]
-            reply = workspace.call("run", command, self.folder, variables, limit_s, read, limit_s=limit_s)
+            if self._is_warm:
+                reply = workspace.call("rerun", json.dumps(command.arguments), limit_s, read, limit_s=limit_s)
+                self._is_warm = reply["ready"]
+            else:
+                words = command.start + command.arguments
+                reply = workspace.call("run", words, self.folder, variables, limit_s, read, limit_s=limit_s)
             workspace.call("restore")
         except WorkspaceLost as e:
             self.close()
             return Report(error=str(e), ending=r.RUNTIME_ERROR)
+        if was_warm and not (self._is_warm or reply["texts"][0] or reply["ending"] == TIMEOUT):
+            return self.run_files(files, texts, limit_s, watched, names, is_trial)  # an earlier trial may have ended it
+        return self._read_reply(files, reply, f"{workspace.home}/{PROJECT}/")
+
+    def _read_reply(self, files: Sequence[str], reply: Reply, root: str) -> Report:
         if reply["ending"]:
             words = f"it was ended by its {reply['ending']} limit"
             return Report(error=words, ending=STATUS_OF_ENDING[reply["ending"]], cpu_s=reply["cpu_s"])
-        root = f"{workspace.home}/{PROJECT}/"
         report = self.parse_report(files, reply["texts"][0].replace(root, ""), reply["output"].replace(root, ""))
         report.counted = {int(word) for word in reply["texts"][1].split() if word.isdecimal()}
         report.reaches = set(reply["texts"][2].splitlines())
@@ -176,12 +219,12 @@ class FileSuite(Suite):
     def close(self) -> None:
         if self._workspace is not None:
             self._workspace.close()
-            self._workspace = None
+            self._workspace, self._is_warm = None, False
 
-    def _open(self, keeps_cache: bool) -> Workspace:
-        if self._workspace is None or not self._workspace.lives or keeps_cache != self._keeps_cache:
+    def _open(self, is_trial: bool) -> Workspace:
+        if self._workspace is None or not self._workspace.lives or is_trial != self._is_for_trials:
             self.close()
             environment, files = self.part.environment, self.list_files() | self.list_own_files()
-            self._workspace = Workspace(self.level, files, environment.shown, environment.hidden, [CACHE] * keeps_cache)
-            self._keeps_cache = keeps_cache
+            self._workspace = Workspace(self.level, files, environment.shown, environment.hidden, [CACHE] * is_trial)
+            self._is_for_trials = is_trial
         return self._workspace

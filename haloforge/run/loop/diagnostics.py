@@ -52,8 +52,8 @@ def warn_of_stall(cycle: int, updates: Sequence[UpdateEntry], config: RaftConfig
     if few_mixed and counts["always"] > counts["sometimes"] and counts["never"] > STALL_NEVER_SHARE * seen:
         log.warning(
             "Cycle %d has stalled: of its first %d prompts, %d are always solved, %d never, and only %d sometimes, "
-            "which are the ones that teach. Few-shot examples (generation.few_shot) or more samples per prompt may "
-            "solve new ones",
+            "which are the ones that teach. Exploration (a raft.exploration_scale of 0.4 or less), few-shot examples "
+            "(generation.few_shot) or more samples per prompt may solve new ones",
             *(cycle, seen, counts["always"], counts["never"], counts["sometimes"]),
         )
 

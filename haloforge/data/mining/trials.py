@@ -223,6 +223,8 @@ class Trials:
     ) -> tuple[list[str], TimeLimit]:
         """Those most likely to notice: the last that did, those named after the function, then one of each name.
 
+        Among equals a quick test comes first, but a test file with many tests: `_choose_names` narrows it.
+
         Args: other_than: a test that is left out, with its other parameters.
         """
         part, seen = self._part, Counter[str]()
@@ -234,7 +236,8 @@ class Trials:
             if name == other_than.partition("[")[0]:
                 continue
             is_named = word in name.replace("_", "").lower() or self._sources.context.list_naming_tests(test, function)
-            ranks[number] = (test != self._noticed_last, not is_named, seen[name], part.seconds[number])
+            size = len(part.setup["passing"][test]) if isinstance(self._suite, FileSuite) else 1
+            ranks[number] = (test != self._noticed_last, not is_named, seen[name], -size, part.seconds[number])
         chosen, spent_s = list[int](), 0.0
         for number in sorted(ranks, key=ranks.__getitem__)[:MOST_TESTS]:
             if not chosen or spent_s + part.seconds[number] <= MOST_TESTS_S:

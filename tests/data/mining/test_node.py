@@ -102,6 +102,13 @@ def test_an_answer_gets_its_status(shop, verifier, body, status):
     assert result.status == status, result
 
 
+def test_wrong_versions_are_tried_on_the_file_with_most_tests_and_not_on_the_quickest(tmp_path):
+    slow = SHOP["test/cart.js"] + "for (const end = Date.now() + 600; Date.now() < end; );\n"
+    weak = 'require("node:test")("runs", () => void require("../cart").total(1, 1));\n'
+    project = write_files(tmp_path / "shop", SHOP | {"test/cart.js": slow, "test/weak.js": weak})
+    assert mine(project, "--limit=1").tasks
+
+
 def test_a_project_without_its_packages_is_told_to_install_them(tmp_path):
     files = {name: text for name, text in SHOP.items() if not name.startswith("node_modules")}
     assert "run `npm install`" in mine(write_files(tmp_path / "shop", files)).said

@@ -48,7 +48,7 @@ def _apply_diff(diff: str) -> str:
 
 
 def _has_prose(text: str) -> bool:
-    return bool(re.search(r"^[A-Z][a-z']* [a-z]+ [a-z`].*[.:]$", text, re.M))
+    return bool(re.search(r"^[A-Z][a-z']* (?:[a-z]+ [a-z`]|`).*[.:]$", text, re.M))
 
 
 def _find_inline_code(text: str) -> str:

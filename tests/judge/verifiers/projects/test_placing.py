@@ -118,6 +118,7 @@ def fence(*blocks):
         fence(FIX) + "\nOutput:\n```\n2\n```",
         fence("return n // size", FIX),
         f"The missing line is `{FIX}`.",
+        f"Use `{FIX}`.",
         f"```diff\n@@ -1 +1 @@\n         size = 4\n-        # MISSING\n+        {FIX}\n```",
     ],
 )  # fmt: skip

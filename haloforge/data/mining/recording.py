@@ -244,7 +244,8 @@ def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: 
 
     def job(one: Suite, files: list[str]) -> dict[str, Any]:
         assert isinstance(one, FileSuite)
-        report, results = one.run_files(files, texts, test_s * len(files)), []
+        report = one.run_files(files, texts, test_s * len(files))
+        results: list[tuple[Recorded, list[TestResult]]] = []
         lines = _list_lines(sources.functions[number] for number in report.counted)
         for file in files:
             tests = [test for test in report.tests if test.file == file]

@@ -10,11 +10,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from haloforge.benchmark.comparing import bootstrap
+from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.results import read_result
 from haloforge.benchmark.steps import Steps
+from haloforge.core.files import RowFile
+from haloforge.core.records import PASSED, VerifiedSample
 from haloforge.data.files import read_all_rows
 from haloforge.judge.tasks.files import Row
+from haloforge.run.folders.run import EVALUATION_FILES, RunFolder
 from haloforge.run.rollout.metrics import compute_mean_with_interval
+from haloforge.run.rollout.rows import RolloutRows
 
 STUDENT = "HuggingFaceTB/SmolLM2-135M-Instruct"
 Scores = Mapping[str, float]
@@ -38,6 +43,31 @@ class Study(Steps):
         result = self.folder / f"{name}.json"
         self.run(f"measure {name}", "benchmark", "run", *options, "--output", result)
         return result
+
+    def train(self, name: str, *options: str | Path, control_of: Path | None = None) -> Path:
+        """The run folder of `raft train`. That resumes by itself, also with more cycles, so it is no recorded step."""
+        unverified = ("--set", "raft.selection=uniform", "--set", f"raft.control_of={control_of}") if control_of else ()
+        Steps().run(name, "raft", "train", *options, *unverified, "--output", self.folder / name)
+        return self.folder / name
+
+
+def read_run_answers(run: Path, cycle: int, few_shot: bool = False) -> dict[str, VerifiedSample]:
+    """The greedy answers to a run's held-out tasks, by task. Only cycle 0 has some with the few-shot examples."""
+    rows = RolloutRows(*(RunFolder(run).rows(cycle, name) for name in EVALUATION_FILES))
+    return _index_greedy(one for one in rows.select() if bool(one.sample.bare_prompt_token_ids) == few_shot)
+
+
+def read_benchmark_answers(result: Path) -> dict[str, VerifiedSample]:
+    files = (RowFile(find_samples_folder(result) / name) for name in ("samples.jsonl", "verified.jsonl"))
+    return _index_greedy(RolloutRows(*files).select())
+
+
+def _index_greedy(answers: Iterable[VerifiedSample]) -> dict[str, VerifiedSample]:
+    return {one.sample.prompt_id: one for one in answers if one.sample.temperature == 0}
+
+
+def score_answers(answers: Mapping[str, VerifiedSample]) -> dict[str, float]:
+    return {id_: float(one.result.status == PASSED) for id_, one in answers.items()}
 
 
 def read_greedy_scores(result: Path) -> dict[str, float]:

@@ -236,7 +236,8 @@ def test_a_reference_sets_the_time_and_how_many_checks_there_must_be(python):
     reference = "def pairs(n):\n    return [1, 2, 3]\n"
     result = judged(python, "def pairs(n):\n    return []\n", tests, reference=reference)
     assert (result.status, result.details) == ("tests_failed", "only 0 of 1 checks were reached")
-    assert result.metadata["cpu_limit"]["s"] == 1.0
+    limit = result.metadata["cpu_limit"]
+    assert limit["s"] == max(1.0, 10 * limit["reference_s"])
 
 
 def test_helpers_of_the_prompt_are_the_prompt_s_own(python):

@@ -114,8 +114,8 @@ def test_partial_credit_rules_checkers_and_limits_by_reference_are_those_of_all_
     checked = task(Case("7\n", "3 4\n"), checker=Checker("python", sums, "open-r1"))
     assert execution.verify("n = int(input())\nprint(1, n - 1)", checked).status == "passed"
     assert execution.verify("n = int(input())\nprint(1, n)", checked).status == "wrong_answer"
-    limited = execution.verify(positive, task(reference="print(2 * int(input()))"))
-    assert limited.metadata["cpu_limit"]["s"] == 1.0
+    limit = execution.verify(positive, task(reference="print(2 * int(input()))")).metadata["cpu_limit"]
+    assert limit["s"] == max(1.0, 10 * limit["reference_s"])
 
 
 def test_a_case_finds_what_the_last_one_left_in_no_module(execution):

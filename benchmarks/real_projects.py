@@ -14,8 +14,9 @@ TEST_PACKAGES = {
     "jinja2==3.1.6": ("pytest", "trio"),
     "marshmallow==4.4.0": ("pytest", "simplejson", "tzdata"),
     "bitarray==3.13.0": (),
+    "nab-resolver==0.0.32": ("pytest", "hypothesis", "packaging"),
 }
-"""A src layout with async tests; classes and a conftest; a C extension with unittest."""
+"""A src layout with async tests; classes and a conftest; a C extension with unittest; a project begun in 2026."""
 
 
 def fetch_project(requirement: str, folder: Path) -> Path:
@@ -23,7 +24,7 @@ def fetch_project(requirement: str, folder: Path) -> Path:
     pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
     name = requirement.partition("=")[0]
     subprocess.run([*pip, "download", "--no-deps", f"--no-binary={name}", "-d", folder, requirement], check=True)
-    (sdist,) = folder.glob(f"{name}-*.tar.gz")
+    (sdist,) = folder.glob(f"{name.replace('-', '_')}-*.tar.gz")
     shutil.unpack_archive(sdist, folder)
     project = (folder / sdist.name.removesuffix(".tar.gz")).rename(folder / name)
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", project / ".venv"], check=True)

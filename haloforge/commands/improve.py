@@ -26,6 +26,10 @@ def improve(
     database: Annotated[
         str | None, typer.Option(help="SQLite file or SQL script that a file of questions and queries is about")
     ] = None,
+    kinds: Annotated[
+        str | None,
+        typer.Option(help="kinds of tasks to make (function,gap for a model that fills in the middle, otherwise all)"),
+    ] = None,
     python: Python = None,
     test_command: TestCommand = None,
     env: Env = None,
@@ -49,6 +53,7 @@ def improve(
         if deadline is None:
             raise BadInput("say when it must be done: --until 07:00, or --hours 8")
         require_packages("ray", "torch", "vllm")
+        from haloforge.data.mining.kinds import parse_kinds
         from haloforge.improve.pipeline import Pipeline
         from haloforge.jobs.preparation.tasks import find_task_file
 
@@ -59,11 +64,14 @@ def improve(
         mining = [word for flag, value in flags if value for word in (flag, value)]
         if mining and not path.is_dir():
             raise BadInput(f"{mining[0]} is for the tests of a project, and {source} is a file of tasks; leave it out")
+        if kinds and not path.is_dir():
+            raise BadInput(f"--kinds is for a project, and {source} is a file of tasks; leave it out")
+        chosen_kinds = parse_kinds(kinds) if kinds else ()
         if database and path.is_dir():
             raise BadInput(f"--database is for a file of questions and queries, and {source} is a folder")
         database_path = paths.find_input(database, "database").resolve() if database else None
         asking = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
-        show("", Pipeline(path, folder, overrides, deadline, mining, asking, database_path).improve())
+        show("", Pipeline(path, folder, overrides, deadline, mining, asking, database_path, chosen_kinds).improve())
 
 
 def _check_teacher(

@@ -6,6 +6,7 @@ import asyncio
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -29,6 +30,7 @@ def mine(
     folder: Annotated[str, typer.Argument(help="folder of a project with tests, or of a part of it")],
     output: Annotated[str | None, typer.Option(help="file to write (data/NAME_mined.jsonl)")] = None,
     limit: Annotated[int | None, typer.Option(min=1, help="end after N tasks, spread over files and kinds")] = None,
+    kinds: Annotated[str | None, typer.Option(help="make only these kinds of tasks (function,gap,repair)")] = None,
     python: Python = None,
     test_command: TestCommand = None,
     env: Env = None,
@@ -46,6 +48,7 @@ def mine(
     """
     with exit_on_error(debug):
         from haloforge.data.mining import Options, mine_project
+        from haloforge.data.mining.kinds import parse_kinds
         from haloforge.judge.verifiers.projects.request import parse_variables
 
         path = paths.find_input(folder, "project").resolve()
@@ -57,9 +60,8 @@ def mine(
         named = tuple(filter(None, map(str.strip, (packages or "").split(","))))
         options = Options(python, test_command, parse_variables(env or ()), test_seconds, prompt_tokens, named)
         workers = max_workers or min(8, count_cpus())
-        show(
-            *asyncio.run(_show_progress(lambda listeners: mine_project(path, file, options, limit, workers, listeners)))
-        )
+        work = partial(mine_project, path, file, options, limit, workers, kinds=parse_kinds(kinds))
+        show(*asyncio.run(_show_progress(work)))
 
 
 async def _show_progress(work: Callable[[ListenerGroup], list[str]]) -> list[str]:

@@ -9,10 +9,12 @@ from typing import Any
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.blocks import ADAPTER_METHODS
 from haloforge.core.errors import BadInput
+from haloforge.data.mining.kinds import KIND_NAMES
 from haloforge.hardware.packages import require_kernel_compiler
 from haloforge.hardware.sizing import measure_hardware
 from haloforge.model.checkpoint import find_model, resolve_start_point
 from haloforge.model.known import list_models
+from haloforge.model.project_form import decide_form
 from haloforge.model.rendering import load_tokenizer
 from haloforge.readiness.fit import recommend_models
 
@@ -40,6 +42,8 @@ GPU_MINING, CPU_MINING = (4000, 1024), (1000, 400)
 """The maximum number of tasks to mine, and the token budget of each prompt."""
 TASKS_PER_HOUR, MIN_MINED_TASKS = 900, 200
 """A near deadline lowers the number of tasks, so that mining takes a small part of the time."""
+EDITOR_KINDS = ("function", "gap")
+"""An editor asks for these by fill-in-the-middle. None asks for the repair of a marked statement."""
 
 
 def choose_settings(overrides: Mapping[str, Any]) -> dict[str, Any]:
@@ -91,6 +95,13 @@ def choose_fine_tuning(config: RaftConfig, answers: Path, rows: int, output: Pat
 def start_from(config: RaftConfig, checkpoint: Path) -> RaftConfig:
     model = config.model.model_copy(update={"name": None})
     return config.model_copy(update={"model": model, "sft_checkpoint": str(checkpoint)})
+
+
+def choose_kinds(config: RaftConfig) -> tuple[str, ...]:
+    """Return the kinds of tasks to make: what an editor asks for, if the model can be asked as an editor asks."""
+    start = resolve_start_point(find_model(str(config.start_point)))
+    form = decide_form(config, start, has_project_tasks=True).generation.project_form
+    return EDITOR_KINDS if form == "infill" else KIND_NAMES
 
 
 def choose_mining_size(seconds: float) -> tuple[int, int]:

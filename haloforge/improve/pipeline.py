@@ -65,6 +65,7 @@ class Pipeline:
         mining: the user's options for `data mine`.
         teacher: the user's options for `data answer`.
         database: the database that the questions in `source` are about.
+        kinds: the kinds of tasks to make of a project; by default those that suit the model.
     """
 
     def __init__(
@@ -76,12 +77,14 @@ class Pipeline:
         mining: Sequence[str] = (),
         teacher: Sequence[str] = (),
         database: Path | None = None,
+        kinds: Sequence[str] = (),
     ) -> None:
         self._folder, self._deadline = ImproveFolder(folder), deadline
         self._teacher, self._duration_s = teacher, deadline.seconds_left
         request = {"source": str(source), **overrides} | ({"way to run the tests": list(mining)} if mining else {})
         request |= {"teacher": teacher[teacher.index("--model") + 1]} if teacher else {}
         request |= {"database": str(database)} if database else {}
+        request |= {"choice of kinds": list(kinds)} if kinds else {}
         resumed = self._folder.load_settings(request)
         if resumed is None and deadline.seconds_left < MIN_DURATION_S:
             raise BadInput(f"nothing can be learned in less than {MIN_DURATION_S / 60:.0f} minutes: give it some hours")
@@ -91,7 +94,7 @@ class Pipeline:
         self._experiment = Experiment(folder, self._steps, self._folder.held_out, options)
         self._ordinary = OrdinaryCode(self._folder, self._experiment)
         self._task_maker = TaskMaker(
-            source, database, mining, self._folder, self._config, self._steps, deadline, self._duration_s
+            source, database, mining, kinds, self._folder, self._config, self._steps, deadline, self._duration_s
         )
         self._training_failed = False
 

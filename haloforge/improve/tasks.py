@@ -14,6 +14,7 @@ from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
 from haloforge.core.files import write_text
 from haloforge.data.files import read_all_rows
+from haloforge.data.mining.kinds import KIND_NAMES
 from haloforge.data.sets import offer_sets
 from haloforge.data.splitting import is_mined
 from haloforge.improve import defaults, ordinary, planning
@@ -25,7 +26,7 @@ from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.progress.terminal import show
 
-MINING_STEP = "make tasks"
+MINING_STEP, ALL_KINDS_STEP = "make tasks", "add the other kinds"
 HELD_OUT_FUNCTIONS = 40
 """A project's held-out tasks should come from this many functions, because a significance test counts each once."""
 MIN_TASKS = 6
@@ -44,6 +45,8 @@ class TaskMaker:
     database: Path | None
     mining: Sequence[str]
     """The user's options for `data mine`."""
+    kinds: Sequence[str]
+    """The user's choice, or empty."""
     folder: ImproveFolder
     config: RaftConfig
     steps: Steps
@@ -77,7 +80,7 @@ class TaskMaker:
         if self.database:
             write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
         elif self.source.is_dir():
-            self._mine("make a few tasks", max(FIRST_TASKS, limit))  # a lower limit would discard tasks
+            self._mine_a_few(max(FIRST_TASKS, limit))  # a lower limit would discard tasks
             limit = defaults.choose_mining_size(self.duration_s)[0]
         if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them
             return planning.UNPLANNED
@@ -94,16 +97,26 @@ class TaskMaker:
         """Return the seconds that are spent and those that are left."""
         return self.duration_s - self.deadline.seconds_left, self.deadline.seconds_left
 
-    def _mine(self, step: str, limit: int) -> None:
+    def _choose_kinds(self) -> Sequence[str]:
+        return self.kinds or (KIND_NAMES if self.steps.is_done(ALL_KINDS_STEP) else defaults.choose_kinds(self.config))
+
+    def _mine_a_few(self, limit: int) -> None:
+        """Make the first tasks. A project with too few of the model's default kinds gets all kinds."""
+        self._mine("make a few tasks", limit, kinds := self._choose_kinds())
+        if count_rows(self._tasks) < FIRST_TASKS and not self.kinds and kinds != KIND_NAMES:
+            self._mine(ALL_KINDS_STEP, limit, KIND_NAMES)
+
+    def _mine(self, step: str, limit: int, kinds: Sequence[str]) -> None:
         packages = ",".join(self.config.verifier.python_packages)
         size = ("--limit", str(limit), "--prompt-tokens", str(defaults.choose_mining_size(self.duration_s)[1]))
         options = (*size, *self.mining, *(("--packages", packages) if packages else ()))
+        options += ("--kinds", ",".join(kinds)) if kinds != KIND_NAMES else ()
         self.steps.run(step, "data", "mine", self.source, "--output", self._tasks, *options)
 
     def _mine_for_a_while(self, limit: int) -> None:
         try:
             with self.steps.limit_time(Deadline.after(MINING_SHARE * self.duration_s)):
-                self._mine(MINING_STEP, limit)
+                self._mine(MINING_STEP, limit, self._choose_kinds())
         except StepFailed:
             if self.steps.failures.pop(MINING_STEP) != OUT_OF_TIME:
                 raise

@@ -15,7 +15,7 @@ from __future__ import annotations
 import random
 import threading
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,6 +23,7 @@ from typing import TypeVar
 
 from haloforge.core.errors import BadInput
 from haloforge.data.mining import preparing
+from haloforge.data.mining.kinds import KIND_NAMES
 from haloforge.data.mining.output import Output
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.summary import describe_mining
@@ -63,6 +64,7 @@ def mine_project(
     limit: int | None = None,
     workers: int = 1,
     listeners: ListenerGroup | None = None,
+    kinds: Sequence[str] = KIND_NAMES,
 ) -> list[str]:
     """Write the tasks of a project to `file`, or go on with that. Returns the summary.
 
@@ -71,7 +73,7 @@ def mine_project(
     listeners = listeners or ListenerGroup()
     request = preparing.make_request(folder, options, leave_out=file)
     found = preparing.open_project(request)
-    with closing(Output(file)) as output, closing(SuitePool(IDLE_PER_WORKER * workers)) as suites:
+    with closing(Output(file, kinds)) as output, closing(SuitePool(IDLE_PER_WORKER * workers)) as suites:
         if project := output.find_recorded(found.notes["request"]):
             output.go_on(limit)
         else:
@@ -154,7 +156,7 @@ class _Search:
 
     def _try(self, batch: _Batch, trials: Trials, stage: Stage) -> None:
         refusals = []
-        for found in trials.try_functions(batch.functions, self._is_whole, self._output.ids):
+        for found in trials.try_functions(batch.functions, self._output.wanted_kinds, self._is_whole, self._output.ids):
             with self._lock:
                 if self._is_over:
                     return

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from tree_sitter import Node
 
+from haloforge.core.errors import BadInput
 from haloforge.core.gaps import GAP_KIND, GAP_MARK
 from haloforge.data.mining import wrong
 from haloforge.data.mining.syntax import Function, SourceFile, Spot
@@ -65,6 +66,15 @@ KINDS = (
         weight=3,
     ),
 )
+KIND_NAMES = tuple(kind.name for kind in KINDS)
+
+
+def parse_kinds(text: str | None) -> tuple[str, ...]:
+    """Return the kinds that `--kinds` names, in the order of KINDS. Raises BadInput for any other word."""
+    named = KIND_NAMES if text is None else text.lower().replace(",", " ").split()
+    if not named or not set(named) <= set(KIND_NAMES):
+        raise BadInput(f"--kinds {text!r}: expected one or more of {', '.join(KIND_NAMES)}, separated by commas")
+    return tuple(name for name in KIND_NAMES if name in named)
 
 
 @dataclass(frozen=True)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import shutil
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import FileLock, LockHeld, RowFile, stop_on_write_error
 from haloforge.core.records import Prompt
+from haloforge.data.mining.kinds import KIND_NAMES
 from haloforge.data.mining.recording import Reasons
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.places import rebase_project
@@ -19,13 +20,14 @@ from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.verifiers.projects.stored import Project, read_project, write_project
 
 PROGRESS_FILE = "progress.jsonl"
-"""The first row names the stored project; each other one is a batch of functions that is done."""
+"""The first row names the stored project and the kinds; each other one is a batch of functions that is done."""
 
 
 class Output:
     """Raises BadInput if another command writes the same file."""
 
-    def __init__(self, file: Path) -> None:
+    def __init__(self, file: Path, wanted_kinds: Sequence[str]) -> None:
+        self.wanted_kinds = list(wanted_kinds)
         self.folder = file.with_name(f"{file.stem}.project")
         self.stored = ""
         self.ids: set[str] = set()
@@ -64,9 +66,9 @@ class Output:
         journal.path.unlink(missing_ok=True)
 
     def go_on(self, limit: int | None) -> None:
-        """With the tasks that there are. If some are gone, or there are too many, begin anew with the same project."""
+        """Keep the existing tasks, unless some are gone, there are too many, or other kinds are wanted now."""
         first, *batches = self._progress.read()
-        is_own = True
+        is_own = first.get("kinds", list(KIND_NAMES)) == self.wanted_kinds
         for row in self._tasks.read():
             is_own = is_own and str((row.get("place") or {}).get("project")).endswith(first["stored"])
             if is_own:
@@ -85,7 +87,7 @@ class Output:
         self.ids, self.kinds, self.functions, self.done = set(), Counter(), set(), {}
         for file in (self._tasks, self._progress):
             file.path.unlink(missing_ok=True)
-        self._progress.append(first)
+        self._progress.append({**first, "kinds": self.wanted_kinds})
 
     def add_task(self, task: Prompt) -> None:
         row = rebase_project(format_prompt_row(task), Path(), self._tasks.path)

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.paths import format_path
-from haloforge.data.mining.kinds import KINDS
 from haloforge.data.mining.output import Output
 from haloforge.data.mining.preparing import name_part
 from haloforge.judge.verifiers.projects.stored import Part, Project
@@ -19,7 +18,7 @@ MOST_NAMED = 8
 
 def describe_mining(project: Project, output: Output, file: Path) -> list[str]:
     count, left_out = len(output.ids), output.list_left_out()
-    kinds = ", ".join(f"{kind.name} {output.kinds[kind.name]}" for kind in KINDS)
+    kinds = ", ".join(f"{kind} {output.kinds[kind]}" for kind in output.wanted_kinds)
     lines = [f"{count} tasks: {format_path(file)}"]
     if count:
         lines += [

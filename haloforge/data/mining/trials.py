@@ -83,7 +83,7 @@ class Trials:
             )
 
     def try_functions(
-        self, functions: Sequence[Function], is_whole: bool, known: Container[str]
+        self, functions: Sequence[Function], kinds: Container[str], is_whole: bool, known: Container[str]
     ) -> Iterator[Prompt | Refusal]:
         """Args: is_whole: go on where a kind has as many tasks as its weight. known: ids of existing tasks."""
         candidates: dict[Function, list[Candidate]] = {}
@@ -96,7 +96,8 @@ class Trials:
                 yield Refusal("functions whose tests fail while their code is watched", function.name)
             else:
                 file = self._sources.parse(function.path)
-                candidates[function] = list(list_candidates(file, function, partial(self._find_tests, function)))
+                possible = list_candidates(file, function, partial(self._find_tests, function))
+                candidates[function] = [one for one in possible if one.kind.name in kinds]
         if isinstance(self._suite, CompiledSuite) and candidates and (why := self._build(self._suite, candidates)):
             yield from (
                 Refusal("functions whose wrong versions cannot be built", f"{one.name}: {why}") for one in candidates

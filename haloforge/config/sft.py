@@ -40,6 +40,8 @@ class SftTrainingBlock(OptimizerBlock):
     """Forward passes per optimizer step, which so sees batch size × this many rows."""
     learning_rate: LearningRate = 2e-4
     """Highest learning rate, after warm-up; then it falls along a cosine."""
+    deadline_decay: bool = False
+    """With `--hours`: the learning rate falls to 0 in the last half of that time, even if steps are left."""
     eval_steps: Positive | None = None
     """Optimizer steps from one measurement of eval_loss to the next; unset: once per epoch."""
     save_steps: Positive | None = None
@@ -109,7 +111,7 @@ class SftConfig(RootBlock):
 
 SFT_CHANGEABLE_KEYS = (
     *(("model", "name"), ("data", "train_file"), ("replay", "file"), ("hardware", "env")),
-    *(("training", key) for key in ("save_steps", "save_total_limit", "logging_steps")),
+    *(("training", key) for key in ("save_steps", "save_total_limit", "logging_steps", "deadline_decay")),
     *(("training", key) for key in ("dataloader_num_workers", "dataloader_pin_memory", "ranks", "shard")),
 )
 SFT_CHANGEABLE_BLOCKS = ("output_dir", "placement", "cluster", "watching")

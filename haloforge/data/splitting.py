@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import random
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from haloforge.core.records import Prompt
@@ -31,37 +32,50 @@ def split_mined_rows(
 
     Args:
         shares: the share of the training part, of the held-out part, and of any further part.
-        functions: how many functions the held-out part should come from.
+        functions: how many functions the held-out part should come from. A further part gets its proportion of that.
     """
     tasks = [parse_task(row, folder) for row in rows]
     parts = assign_groups([task.family for task in tasks], shares, seed)
-    held_out_size = parts.count(HELD_OUT)
-    parts = _hold_out_more_functions(tasks, parts, functions)
+    sizes = {part: parts.count(part) for part in range(HELD_OUT, len(shares))}
+    if functions:
+        wanted = {part: math.ceil(functions * shares[part] / shares[HELD_OUT]) for part in sizes if shares[HELD_OUT]}
+        parts = _move_functions(tasks, parts, wanted, seed)
     shown = ShownCode(task.text for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
     parts = [
         LEFT_OUT if part != TRAINING and shown.has(_find_answer(task)) else part
         for task, part in zip(tasks, parts, strict=True)
     ]
-    return _trim_held_out(tasks, parts, held_out_size, seed)
+    for part, size in sizes.items():
+        parts = _trim_part(tasks, parts, part, size, seed)
+    return parts
 
 
-def _hold_out_more_functions(tasks: Sequence[Prompt], parts: Sequence[int], wanted: int) -> list[int]:
-    """Move functions from training to the held-out part, those with the fewest tasks first, as they cost least."""
-    held_out = {task.family for task, part in zip(tasks, parts, strict=True) if part == HELD_OUT}
+def _move_functions(tasks: Sequence[Prompt], parts: Sequence[int], wanted: Mapping[int, int], seed: int) -> list[int]:
+    """Move functions out of training until each other part has the wanted number, or training can spare no more.
+
+    They are drawn at random, because the smallest functions are the easiest. One that would use up too much of what
+    training can spare is passed over.
+    """
+    part_of = {task.family: part for task, part in zip(tasks, parts, strict=True)}
+    counts = Counter(part_of.values())
     sizes = Counter(task.family for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
-    wanted = min(wanted, len(held_out) + int(MAX_MOVED_FUNCTIONS * len(sizes)))
-    budget = MAX_MOVED_TASKS * sizes.total()
-    for family, size in sorted(sizes.items(), key=lambda item: item[1]):
-        if len(held_out) >= wanted or size > budget:
+    missing = sum(max(0, count - counts[part]) for part, count in wanted.items())
+    budget, left = MAX_MOVED_TASKS * sizes.total(), random.Random(seed).sample(sorted(sizes), len(sizes))
+    for moves in range(min(missing, int(MAX_MOVED_FUNCTIONS * len(sizes))), 0, -1):
+        cheapest = sorted(sizes[family] for family in left)[:moves]
+        affordable = min(budget, max(cheapest[0], budget - sum(cheapest[:-1])), max(cheapest[0], 2 * budget / moves))
+        if (family := next((one for one in left if sizes[one] <= affordable), None)) is None:
             break
-        held_out.add(family)
-        budget -= size
-    return [HELD_OUT if task.family in held_out else part for task, part in zip(tasks, parts, strict=True)]
+        part_of[family] = min(wanted, key=lambda part: counts[part] / max(1, wanted[part]))
+        counts[part_of[family]] += 1
+        budget -= sizes[family]
+        left.remove(family)
+    return [part_of[task.family] for task in tasks]
 
 
-def _trim_held_out(tasks: Sequence[Prompt], parts: Sequence[int], size: int, seed: int) -> list[int]:
-    """Cut the held-out part down to `size` tasks, taking them from the functions that have the most."""
-    rows = [row for row, part in enumerate(parts) if part == HELD_OUT]
+def _trim_part(tasks: Sequence[Prompt], parts: Sequence[int], trimmed: int, size: int, seed: int) -> list[int]:
+    """Cut one part down to `size` tasks, taking them from the functions that have the most."""
+    rows = [row for row, part in enumerate(parts) if part == trimmed]
     random.Random(seed).shuffle(rows)
     seen, rank = Counter[str](), {}
     for row in rows:

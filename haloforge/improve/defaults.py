@@ -31,9 +31,9 @@ CPU_SETTINGS = {
     "lora.dropout": 0.0,
 }
 """On a CPU samples are expensive, small models go on to explain their code, and dropout costs a sixth of a step."""
-FINE_TUNING = {"batch_size": 2, "save_total_limit": 1, "save_steps": 50}
+FINE_TUNING = {"batch_size": 2, "save_total_limit": 1, "save_steps": 50, "deadline_decay": True}
 GPU_FINE_TUNING = {"gradient_accumulation_steps": 4, "learning_rate": 2e-4}
-CPU_FINE_TUNING = {"gradient_accumulation_steps": 2, "learning_rate": 5e-4}
+CPU_FINE_TUNING = {"gradient_accumulation_steps": 2, "learning_rate": 5e-4, "logging_steps": 2}
 FINE_TUNING_TOKENS = 8192
 MAX_REPEATED_ROWS = 400
 """On a CPU, fine-tuning on more rows than this gets one epoch instead of two, so that time is left for RAFT."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
+from statistics import fmean
 
 from haloforge.core.errors import RunStopped
 from haloforge.progress.listeners import format_duration
@@ -13,8 +15,14 @@ HELD_OUT_SHARE, VALIDATION_SHARE = 0.25, 0.12
 """These shares of the tasks are not trained on, at most."""
 SHORT_STEPS, MODEL_LOADS = 14, 3
 """So many steps find the engine running. The two trainers and the export each load the model, as the engine did."""
+OWN_MEASUREMENTS = 8
+"""So many measurements have the user's tasks."""
 HUMANEVAL_FACTOR = 3
 """A task of HumanEval is taken to cost this many built-in ones."""
+MIN_BUSY_SHARE = 1 / 3
+"""At least this share of a measurement grows with its tasks, because each prompt must be read."""
+TRAINING_FACTOR = 2
+"""Training on a task is taken to cost this many times as much as answering it."""
 
 
 @dataclass(frozen=True)
@@ -28,6 +36,21 @@ class Speed:
     """To start a step that must load the model."""
     step_s: float
     """To start a step that finds the engine running."""
+    tail_s: float = 0.0
+    """To wait for the longest answer to the user's tasks, once in each measurement."""
+
+
+def divide_work(seconds: float, answer_tokens: Sequence[int]) -> tuple[float, float]:
+    """Split a small measurement's seconds into those that grow with its tasks, and the wait for its longest answer."""
+    longest = max(answer_tokens, default=0)
+    busy_s = seconds * max(MIN_BUSY_SHARE, fmean(answer_tokens) / longest) if longest else seconds
+    return busy_s, seconds - busy_s
+
+
+def count_learnable_tasks(speed: Speed, duration_s: float) -> int:
+    """Return how many tasks are worth making: those that can be trained on in time, and the held-out ones."""
+    trained = LEARNING_SHARE * duration_s / (TRAINING_FACTOR * speed.task_s)
+    return math.ceil(trained / (1 - HELD_OUT_SHARE - VALIDATION_SHARE))
 
 
 @dataclass(frozen=True)
@@ -45,8 +68,8 @@ class Plan:
         """Estimate all that is left beside training, if one scaled adapter is tried and two files are measured."""
         own = (3 + 2 * self.has_few_shot) * self.held_out + 5 * self.validation
         ordinary = 2 * HUMANEVAL_FACTOR * self.ordinary_reported + 3 * self.ordinary_validation + self.replay
-        starts_s = SHORT_STEPS * speed.step_s + MODEL_LOADS * speed.load_s
-        return own * speed.task_s + ordinary * speed.ordinary_task_s + starts_s
+        fixed_s = SHORT_STEPS * speed.step_s + MODEL_LOADS * speed.load_s + OWN_MEASUREMENTS * speed.tail_s
+        return own * speed.task_s + ordinary * speed.ordinary_task_s + fixed_s
 
 
 LARGEST, SMALLEST = Plan(200, 80, 40, 40, 120), Plan(12, 8, 8, 8, 16, has_few_shot=False)

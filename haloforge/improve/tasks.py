@@ -7,12 +7,13 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.experiment import Experiment
 from haloforge.benchmark.steps import OUT_OF_TIME, StepFailed, Steps
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
-from haloforge.core.files import write_text
+from haloforge.core.files import RowFile, write_text
 from haloforge.data.files import read_all_rows
 from haloforge.data.mining.kinds import KIND_NAMES
 from haloforge.data.sets import offer_sets
@@ -76,18 +77,17 @@ class TaskMaker:
             )
 
     def _collect_and_plan(self) -> Plan:
-        limit = count_rows(self._tasks)
         if self.database:
             write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
         elif self.source.is_dir():
-            self._mine_a_few(max(FIRST_TASKS, limit))  # a lower limit would discard tasks
-            limit = defaults.choose_mining_size(self.duration_s)[0]
+            self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
         if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them
             return planning.UNPLANNED
         speed = self._measure_speed()
         planning.require_time(speed, count, *self._divide_time())
         if self.source.is_dir():
-            self._mine_for_a_while(max(limit, count))
+            learnable = max(defaults.MIN_MINED_TASKS, planning.count_learnable_tasks(speed, self.duration_s))
+            self._mine_for_a_while(max(count, min(learnable, defaults.choose_mining_size(self.duration_s)[0])))
         plan = planning.make_plan(speed, count_rows(self._tasks), *self._divide_time())
         sizes = f"{plan.held_out} held-out, {plan.validation} validation and {plan.ordinary_reported} ordinary tasks"
         show("", f"A task takes {speed.task_s:.1f} s here, so the measurements get about {sizes}.")
@@ -132,10 +132,12 @@ class TaskMaker:
             result = experiment.read(name)
             assert result is not None
             work_s = result["timing"]["total_time"]
-            return work_s / TIMED_TASKS, max(0.0, experiment.get_seconds(name) - work_s)
+            return work_s, max(0.0, experiment.get_seconds(name) - work_s)
 
-        (task_s, load_s), (ordinary_task_s, step_s) = divide_seconds("speed"), divide_seconds("ordinary-speed")
-        return Speed(task_s, ordinary_task_s, load_s, step_s)
+        (work_s, load_s), (ordinary_s, step_s) = divide_seconds("speed"), divide_seconds("ordinary-speed")
+        answers = RowFile(find_samples_folder(self.folder.speed / "speed.json") / "samples.jsonl").read()
+        busy_s, tail_s = planning.divide_work(work_s, [len(row["token_ids"]) for row in answers])
+        return Speed(busy_s / TIMED_TASKS, ordinary_s / TIMED_TASKS, load_s, step_s, tail_s)
 
     def _split(self, plan: Plan) -> None:
         tasks, folder = self._tasks, self.folder

@@ -12,6 +12,9 @@ from haloforge.trainer.plan import StepPlan
 from haloforge.trainer.ranks import gather_from_ranks, get_rank, wait_for_ranks
 from haloforge.trainer.schedule import is_due
 
+DEADLINE_DECAY_SHARE = 0.5
+"""With `deadline_decay`, the learning rate falls to 0 in this last share of the time."""
+
 
 class LogCallback(TrainerCallback):
     """Passes the Trainer's log lines on as rows. With `with_total`, each row also has the planned number of steps."""
@@ -58,6 +61,13 @@ class CheckpointCallback(TrainerCallback):
             loss = self._evaluate()
             self._checkpoints.history.add(0, loss)
             self._log.emit(0, 0.0, eval_loss=loss)
+
+    def on_step_begin(self, args: Any, state: Any, control: Any, optimizer: Any = None, **_: Any) -> None:
+        """Lower this step's learning rate as the deadline nears. The scheduler sets the next step's anew."""
+        if self._checkpoints.schedule.deadline_decay:
+            share = min(gather_from_ranks(self._checkpoints.time_share_left)) / DEADLINE_DECAY_SHARE
+            for group in optimizer.param_groups:
+                group["lr"] = min(group["lr"], share * group["initial_lr"])
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         step, steps, checkpoints = state.global_step, self._log.steps, self._checkpoints

@@ -48,6 +48,12 @@ class CheckpointState:
         return self.ends_at is not None and time.monotonic() >= self.ends_at
 
     @property
+    def time_share_left(self) -> float:
+        if self.ends_at is None or not self.schedule.seconds:
+            return 1.0
+        return max(0.0, self.ends_at - time.monotonic()) / self.schedule.seconds
+
+    @property
     def is_out_of_patience(self) -> bool:
         return self.history.exhausted(self.schedule)
 

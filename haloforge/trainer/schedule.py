@@ -23,6 +23,8 @@ class CheckpointSchedule:
     """An improvement is an eval_loss at least this much below that of the last improvement, in nats."""
     seconds: float | None = None
     """Training stops at the end of the step in which this time runs out."""
+    deadline_decay: bool = False
+    """Whether the learning rate falls to 0 by the end of `seconds`."""
 
 
 def is_due(step: int, every: int | None, steps: StepPlan) -> bool:

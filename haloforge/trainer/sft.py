@@ -91,6 +91,7 @@ def build_sft_job(
             patience=stopping.patience if stopping.enabled else None,
             min_delta=stopping.min_delta,
             seconds=seconds,
+            deadline_decay=training.deadline_decay,
         ),
     )
 

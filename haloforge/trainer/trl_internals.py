@@ -83,6 +83,11 @@ class LeanTrainer(SFTTrainer):
             optimizer.load_state_dict({**optimizer.state_dict(), "state": self.initial_optimizer_state})
         return optimizer
 
+    def _get_learning_rate(self) -> float:
+        """Return the rate that the optimizer used, which a deadline may have lowered below the scheduler's."""
+        assert self.optimizer is not None
+        return float(self.optimizer.param_groups[0]["lr"])
+
     def _has_many_logits(self, predictions: Predictions) -> bool:
         limit = DENSE_LOGITS_LIMIT if predictions.targets.device.type == "cpu" else MAX_DENSE_LOGITS_ON_GPU
         return len(predictions.targets) * int(self.model.config.get_text_config().vocab_size) > limit

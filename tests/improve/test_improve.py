@@ -27,6 +27,7 @@ from haloforge.improve import defaults
 from haloforge.improve.pipeline import Pipeline
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
+from haloforge.model.rendering import load_tokenizer
 from haloforge.processes.children import HALOFORGE
 from haloforge.progress.terminal import ERROR_FILE_VARIABLE
 from haloforge.run.folders.run import RunFolder
@@ -430,6 +431,20 @@ def test_of_a_project_all_right_answers_are_learned_and_raft_has_the_kinds_that_
     exact = {kind: verifier.verify(row.completion, task).metadata["exact"] for kind, (task, row) in by_kind.items()}
     verifier.cleanup()
     assert exact == {"function": True, "gap": True, "repair": True}
+
+
+@pytest.mark.parametrize(("enough", "kinds"), [(24, {"function", "gap"}), (90, {"function", "gap", "repair"})])
+def test_a_model_that_fills_in_the_middle_gets_repairs_only_if_other_tasks_are_too_few(
+    fake, tmp_path, monkeypatch, enough, kinds
+):
+    tokenizer = load_tokenizer(fake.model)
+    tokenizer.add_special_tokens({"extra_special_tokens": ["<|fim_prefix|>", "<|fim_suffix|>", "<|fim_middle|>"]})
+    tokenizer.save_pretrained(model := shutil.copytree(fake.model, tmp_path / "filling"))
+    monkeypatch.setattr(defaults, "choose_mining_size", lambda seconds: (90, 1024))
+    monkeypatch.setattr("haloforge.improve.tasks.FIRST_TASKS", enough)
+    fake.model, fake.tasks = model, write_small_project(tmp_path / "lists")
+    fake.improve()
+    assert {task.metadata["category"] for task in read_prompts(fake.folder / "tasks.jsonl")} == kinds
 
 
 def test_where_no_cycle_is_better_the_last_one_is_measured_and_not_exported(fake):

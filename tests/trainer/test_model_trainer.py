@@ -530,6 +530,15 @@ def test_a_training_whose_time_is_up_ends_with_a_measured_and_saved_model(base, 
     assert sorted(path.name for path in tmp_path.iterdir()) == ["checkpoint-1", "final_model"]
 
 
+@pytest.mark.parametrize(("decays", "left", "share"), [(True, 0.9, 1.0), (True, 0.1, 0.2), (False, 0.1, 1.0)])
+def test_the_learning_rate_falls_towards_a_deadline_if_asked(base, tmp_path, monkeypatch, decays, left, share):
+    monkeypatch.setattr("haloforge.trainer.checkpoints.CheckpointState.time_share_left", left)
+    plan = replace(PLAN, epochs=1, min_steps=0, scheduler="constant", warmup_ratio=0.0, logging_steps=1)
+    schedule, rows = CheckpointSchedule(seconds=3600, deadline_decay=decays), []
+    run_sft(SftJob(settings(base), sft_rows(12), plan, schedule=schedule), tmp_path, rows.append)
+    assert [row["learning_rate"] for row in rows] == pytest.approx([share * plan.learning_rate] * max(1, len(rows)))
+
+
 def test_a_checkpoint_of_another_shape_is_bad_input(base, tmp_path):
     job = SftJob(settings(base, method="full"), sft_rows(12), replace(PLAN, min_steps=0), schedule=CheckpointSchedule())
     from safetensors.torch import load_file, save_file

@@ -407,6 +407,17 @@ def test_a_limit_spreads_tasks_are_light_and_an_interrupted_command_goes_on(list
     assert len(mine(lists, "--limit=2", file=file).tasks) == 2
 
 
+def test_only_the_named_kinds_are_made_and_other_kinds_begin_anew_without_another_recording(calc, tmp_path):
+    project, file = calc(PLAIN), tmp_path / "tasks.jsonl"
+    gaps = mine(project, "--kinds=gap", file=file)
+    assert {task.metadata["category"] for task in gaps.tasks} == {"gap"}
+    others = mine(project, "--kinds=repair, function", file=file)
+    assert {task.metadata["category"] for task in others.tasks} == {"function", "repair"}
+    assert "run the tests" not in others.said
+    refused = CliRunner().invoke(app, ["data", "mine", str(project), "--kinds=gaps", f"--output={file}"])
+    assert (refused.exit_code, "one or more of function, gap, repair" in refused.output) == (2, True)
+
+
 def test_an_interrupted_recording_goes_on_and_two_workers_record_what_one_does(calc, tmp_path, monkeypatch):
     many = "".join(f"    def test_{n}(self): self.assertEqual(gross({4 * n}), {5 * n})\n" for n in range(10, 70))
     project, plain, jobs = calc({**CALC, "tests/test_prices.py": TEST + many}), PythonSuite.record, []

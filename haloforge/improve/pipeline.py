@@ -182,7 +182,7 @@ class Pipeline:
             with allow_failure():  # the examples may not fit into the model's context
                 experiment.measure_held_out(Measurement.FEW_SHOT, "--few-shot", folder.train)
         try:
-            stage.train(self._training_deadline)
+            stage.train(self._training_deadline, self._guess_cycle_seconds())
         except HaloforgeError as e:
             self._record_training_failure(FINE_TUNE_STEP, e)
         if self._steps.is_done(FINE_TUNE_STEP):
@@ -231,8 +231,14 @@ class Pipeline:
 
     @property
     def _may_fit_a_cycle(self) -> bool:
-        """Whether there is time to measure the validation tasks, as every cycle does. This needs no forecast."""
-        return self._training_deadline.seconds_left > self._steps.seconds[Measurement.VALIDATION_START.step]
+        """Whether a forecast is worth its time. The guess may be too high, so half of it is enough."""
+        return self._training_deadline.seconds_left > self._guess_cycle_seconds() / 2
+
+    def _guess_cycle_seconds(self) -> float:
+        """Guess without a forecast: each sample costs what a measured task does, and validation runs twice."""
+        raft, tasks = self._config.raft, count_rows(self._folder.train)
+        samples = min(tasks, raft.prompts_per_cycle or tasks) * raft.samples_per_prompt
+        return samples * self._folder.read_plan().task_s + 2 * self._steps.seconds[Measurement.VALIDATION_START.step]
 
     def _forecast(self, settings: Path) -> float:
         """Check that RAFT can learn, and return the expected seconds per cycle."""

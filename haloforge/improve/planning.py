@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from statistics import fmean
 
 from haloforge.core.errors import RunStopped
@@ -63,6 +63,8 @@ class Plan:
     ordinary_validation: int
     replay: int
     has_few_shot: bool = True
+    task_s: float = field(default=0.0, compare=False)
+    """The measured seconds of one of the user's tasks, or 0 if they are unknown."""
 
     def estimate_seconds(self, speed: Speed) -> float:
         """Estimate all that is left beside training, if one scaled adapter is tried and two files are measured."""
@@ -81,7 +83,8 @@ def make_plan(speed: Speed, tasks: int, spent_s: float, left_s: float) -> Plan:
     """Return the largest plan that leaves half of the whole time for learning, or else the smallest."""
     budget_s = (1 - LEARNING_SHARE) * (spent_s + left_s) - spent_s
     plans = [_scale_plan(percent / 100, tasks) for percent in range(100, -1, -1)]
-    return next((plan for plan in plans if plan.estimate_seconds(speed) <= budget_s), plans[-1])
+    chosen = next((plan for plan in plans if plan.estimate_seconds(speed) <= budget_s), plans[-1])
+    return replace(chosen, task_s=speed.task_s)
 
 
 def require_time(speed: Speed, tasks: int, spent_s: float, left_s: float) -> None:

@@ -501,6 +501,14 @@ def test_too_little_time_is_refused_with_the_time_that_does_and_then_has_small_m
     assert "few-shot" not in fake.typed
 
 
+@pytest.mark.parametrize(("task_s", "share"), [(0.1, 2 / 3), (60, 1)])
+def test_fine_tuning_gets_all_the_time_where_no_cycle_would_fit_beside_it(fake, task_s, share):
+    write_tasks(fake.tasks, 200, reference="int main() {}")
+    fake.task_s = task_s
+    fake.improve(hours=8)
+    assert float(fake.lines["sft"]["--hours"]) == pytest.approx(share * 0.92 * 8, rel=0.02)
+
+
 def test_once_the_time_is_up_nothing_is_measured_and_the_model_is_exported(fake, monkeypatch):
     run, left = fake.run, Deadline.seconds_left.fget
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.benchmark.experiment import TRAIN_STEP, Experiment
-from haloforge.benchmark.results import count_solved
+from haloforge.benchmark.results import Result, count_solved
 from haloforge.benchmark.steps import StepFailed, Steps, allow_failure
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, RunStopped
@@ -54,6 +54,8 @@ RESERVED_SHARE = 0.08
 """The last measurements and the export get at least this share of the whole time, because llama.cpp uses the CPU."""
 LATE_SHARE = 0.02
 """A step is stopped once it is late by this share of the whole time. Only an unmeasured export may still follow."""
+MIN_QUANTISATION_TASKS = 30
+"""With fewer validation tasks, a file that quantisation has damaged would often pass by chance."""
 
 
 class Pipeline:
@@ -333,15 +335,21 @@ class Pipeline:
         run = RunFolder.read(model)
         return dict(run.list_greedy_rates()).get(run.statistics["best_cycle"] or 0)
 
+    def _choose_quantisation(self, model: Path, before: Result) -> list[str]:
+        """Return the options for the smallest file that keeps the gain, or for Q8_0 if too few tasks could tell."""
+        if len(before["problems"]) < MIN_QUANTISATION_TASKS:
+            return ["--quantize", "q8_0"]
+        smallest = ("--quantize", "smallest", "--baseline", f"{before['greedy'] or 0:.3f}")
+        rate = self._find_validation_rate(model)
+        reference = () if rate is None else ("--reference", f"{rate:.3f}")
+        return [*smallest, *reference, *self._deadline.format_option()]
+
     def _export(self, model: Path) -> None:
-        """Try in turn: the smallest GGUF file that keeps the gain, an unmeasured f16 GGUF file, and a merged model."""
+        """Try in turn: a quantised and measured GGUF file, an unmeasured f16 GGUF file, and a merged model."""
         folder, attempts = self._folder, [["--format", form, "--no-check"] for form in ("gguf", "merged")]
         if before := self._experiment.read(Measurement.VALIDATION_START):
-            smallest = ("--quantize", "smallest", "--baseline", f"{before['greedy'] or 0:.3f}")
-            tasks = ("--prompts", format_path(folder.validation), *self._deadline.format_option())
-            rate = self._find_validation_rate(model)
-            reference = () if rate is None else ("--reference", f"{rate:.3f}")
-            attempts.insert(0, ["--format", "gguf", *smallest, *reference, *tasks])
+            tasks = ("--prompts", format_path(folder.validation))
+            attempts.insert(0, ["--format", "gguf", *self._choose_quantisation(model, before), *tasks])
         for options in attempts:
             if not self._steps.is_done(EXPORT_STEP):
                 shutil.rmtree(folder.export, ignore_errors=True)  # an unfinished export may have left files

@@ -111,7 +111,7 @@ def describe_file(export: Path) -> str:
         return "The exported model was not measured."
     name, exact = figures["format"], figures["tried"].get("F16")
     solves = f"In llama.cpp the {name} file solves {figures['greedy']:.0%} of the validation tasks"
-    if name != "F16":
+    if name != "F16" and list(figures["tried"]) != ["Q8_0"]:
         beside = "" if exact is None else f" (F16: {exact:.0%})"
         return f"{solves}{beside}, and is the smallest that keeps the gain."
     smaller = [kind for kind in figures["tried"] if kind != name]

@@ -58,6 +58,16 @@ def test_held_out_tasks_are_spread_over_more_functions_for_at_most_a_fifth_of_th
     assert f"{len(rows) - len(trained) - len(measured)} rows are left out: their functions" in said
 
 
+def test_with_functions_validation_keeps_its_size_and_the_held_out_ones_are_not_the_smallest(tmp_path):
+    rows = [make_row(f"f{n}", line, f"x = g{n}_{line}(y)", "pass") for n in range(200) for line in range(2, 3 + n % 2 * 5)]
+    (tmp_path / "tasks.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    words = ["data", "split", str(tmp_path / "tasks.jsonl"), "--held-out=0.04", "--validation=0.02", "--functions=24"]
+    assert CliRunner().invoke(app, words).exit_code == 0
+    held_out, validation = (read_prompts(tmp_path / f"{name}.jsonl") for name in ("heldout", "validation"))
+    assert (len(validation), len({task.family for task in validation})) == (14, 12)
+    assert len({task.family for task in held_out if int(task.place.function[1:]) % 2}) > 6
+
+
 def test_validation_tasks_are_a_third_part_whose_answers_are_not_shown_either(tmp_path):
     rows = [
         make_row(f"f{n}", 2, f"x = g{n}(y)", f"z = g{n + 1}(y)" if n % 3 else f"x = g{n + 1}(y)") for n in range(100)

@@ -23,7 +23,7 @@ from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, MissingTool, RunStopped
 from haloforge.demo import functions
 from haloforge.export import preflight
-from haloforge.improve import defaults
+from haloforge.improve import defaults, pipeline
 from haloforge.improve.pipeline import Pipeline
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
@@ -35,6 +35,7 @@ from haloforge.run.loop.forecast import Forecast
 from haloforge.trainer.sft_rows import read_sft_rows
 from tests.support.chat_service import serve_chat
 from tests.support.cli import app
+from tests.support.projects import CALC, TEST, write_project
 from tests.support.published_tokenizers import read_trl_template
 from tests.support.small_project import FUNCTIONS, write_files, write_small_project
 from tests.support.tiny_models import build_model
@@ -152,6 +153,7 @@ def service(monkeypatch):
 def fake(tmp_path, monkeypatch):
     commands = FakeCommands(tmp_path)
     monkeypatch.setattr(steps, "run_child", commands)
+    monkeypatch.setattr(pipeline, "MIN_QUANTISATION_TASKS", 10)
     monkeypatch.setattr(preflight.judging, "require_llama_cpp", lambda: None)
     monkeypatch.setattr(preflight.gguf, "find_tools", lambda *_: None)
     return commands
@@ -207,6 +209,12 @@ def test_a_pipeline_that_cannot_learn_ends_after_its_forecast(fake, changes, wor
     with pytest.raises(RunStopped, match=f"will not work.*{words}"):
         fake.improve()
     assert fake.typed[-3:] == ["data", "replay", "forecast"]
+
+
+def test_too_few_validation_tasks_do_not_choose_a_small_file(fake, monkeypatch):
+    monkeypatch.setattr(pipeline, "MIN_QUANTISATION_TASKS", 11)
+    fake.improve()
+    assert (fake.lines["export"]["--quantize"], Path(fake.lines["export"]["--prompts"]).stem) == ("q8_0", "validation")
 
 
 @pytest.mark.parametrize(("fails", "use"), [("gguf", "vllm serve"), ("smallest", "ollama create")])
@@ -433,17 +441,17 @@ def test_of_a_project_all_right_answers_are_learned_and_raft_has_the_kinds_that_
     assert exact == {"function": True, "gap": True, "repair": True}
 
 
-@pytest.mark.parametrize(("enough", "kinds"), [(24, {"function", "gap"}), (90, {"function", "gap", "repair"})])
+@pytest.mark.parametrize(("enough", "kinds"), [(2, {"function", "gap"}), (24, {"function", "gap", "repair"})])
 def test_a_model_that_fills_in_the_middle_gets_repairs_only_if_other_tasks_are_too_few(
     fake, tmp_path, monkeypatch, enough, kinds
 ):
     tokenizer = load_tokenizer(fake.model)
     tokenizer.add_special_tokens({"extra_special_tokens": ["<|fim_prefix|>", "<|fim_suffix|>", "<|fim_middle|>"]})
     tokenizer.save_pretrained(model := shutil.copytree(fake.model, tmp_path / "filling"))
-    monkeypatch.setattr(defaults, "choose_mining_size", lambda seconds: (90, 1024))
     monkeypatch.setattr("haloforge.improve.tasks.FIRST_TASKS", enough)
-    fake.model, fake.tasks = model, write_small_project(tmp_path / "lists")
-    fake.improve()
+    fake.model, fake.tasks = model, write_project(tmp_path / "calc", {**CALC, "tests/test_prices.py": TEST})
+    with pytest.raises(BadInput, match="tasks to train on"):
+        fake.improve()
     assert {task.metadata["category"] for task in read_prompts(fake.folder / "tasks.jsonl")} == kinds
 
 

@@ -1,0 +1,113 @@
+"""What the files that `haloforge improve` exported do in an editor, and on HumanEval.
+
+    python -m benchmarks.learning.editor FOLDER IMPROVED...
+
+Each IMPROVED is the folder of an `improve` on a Python project, and all began with one model. Every file fills the gaps
+of every project through llama.cpp's `/infill`, so another project's file tells form from knowledge.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import xllamacpp
+
+from benchmarks.learning.bugs import PROMPT_TOKENS, open_trials
+from benchmarks.learning.studies import Scores, format_gain, format_rate, print_table, read_greedy_scores
+from haloforge import config as schema
+from haloforge.benchmark.steps import Steps
+from haloforge.config import RaftConfig
+from haloforge.core.cpus import count_cpus
+from haloforge.core.gaps import GAP_KIND
+from haloforge.core.records import Prompt
+from haloforge.data.splitting import ShownCode
+from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
+from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.model.checkpoint import read_json_object
+
+START, MAX_GAPS = "the start", 100
+SLOTS, SLOT_TOKENS = 8, 1024
+HUMANEVAL = ("eval", "--benchmark", "humaneval", "--form", "completion", "--set", "generation.max_new_tokens=256")
+
+
+def find_project(improved: ImproveFolder) -> Path:
+    return Path(read_json_object(improved.path / REQUEST_FILE)["source"])
+
+
+def write_gaps(improved: ImproveFolder, folder: Path) -> Path:
+    """Mine the held-out functions for more gaps than `improve` has time to measure. No training prompt shows one."""
+    project = find_project(improved)
+    if not (file := folder / f"{project.name}.jsonl").exists():
+        held_out = {(task.place.path, task.place.function) for task in read_prompts(improved.held_out) if task.place}
+        shown = ShownCode(task.text for task in read_prompts(improved.answers))
+        with open_trials(project, file.with_suffix(".project"), PROMPT_TOKENS) as (trials, sources):
+            functions = [one for one in sources.functions if (one.path, one.name) in held_out]
+            found = trials.try_functions(functions, [GAP_KIND], is_whole=True, known=())
+            gaps = [one for one in found if isinstance(one, Prompt) and not shown.has(one.reference or "")]
+        chosen = random.Random(0).sample(range(len(gaps)), min(len(gaps), MAX_GAPS))
+        write_prompts(file, [gaps[at] for at in sorted(chosen)])  # neighbours share a beginning, which is cached
+    return file
+
+
+def export_file(model: str | Path, output: Path) -> Path:
+    if not (output / "Modelfile").exists():
+        Steps().run("export", "export", model, "--format=gguf", "--quantize=q8_0", "--no-check", "--output", output)
+    return next(output.glob("*.gguf"))
+
+
+def find_file(improved: ImproveFolder, folder: Path) -> Path:
+    """Return the file that `improve` exported. Where it advised against its model, export the fine-tuned one."""
+    exported = next(improved.export.glob("*.gguf"), None)
+    return exported or export_file(improved.sft, folder / f"{find_project(improved).name}-sft")
+
+
+@contextmanager
+def serve(file: Path) -> Iterator[str]:
+    """Yield the address of llama.cpp's server."""
+    settings = xllamacpp.CommonParams()
+    settings.model.path, settings.verbosity = str(file), -1
+    settings.n_parallel, settings.n_ctx = SLOTS, SLOTS * SLOT_TOKENS
+    settings.cpuparams.n_threads = settings.cpuparams_batch.n_threads = count_cpus()
+    server = xllamacpp.Server(settings)
+    yield server.listening_address
+
+
+def measure(file: Path, result: Path, *arguments: str | Path) -> Scores:
+    if not result.exists():
+        with serve(file) as url:
+            served = ("--url", url, "--model", file.stem, "--at-once", str(SLOTS))
+            Steps().run(f"measure {result.stem}", "benchmark", *arguments, *served, "--output", result)
+    return read_greedy_scores(result)
+
+
+def print_results(scores: Mapping[str, Mapping[str, Scores]], families: Mapping[str, str]) -> None:
+    """Print a row for each arm. `scores` is by arm and by set of tasks."""
+    start, rows = scores[START], []
+    for arm, sets in scores.items():
+        cells = ((format_rate(one, families), format_gain(start[name], one, families)) for name, one in sets.items())
+        rows.append([arm, *(rate if arm == START else f"{rate}; {gain}" for rate, gain in cells)])
+    print_table(["file", *(f"{name}, {len(one)}" for name, one in start.items())], rows)
+
+
+def main(folder: Path, improved: Sequence[ImproveFolder]) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    gaps = [write_gaps(one, folder) for one in improved]
+    sets: dict[str, Sequence[str | Path]] = {file.stem: ("run", "--prompts", file) for file in gaps}
+    data = os.environ.get("HALOFORGE_TEST_DATA")
+    sets["HumanEval"] = (*HUMANEVAL, "--input", Path(data, "humaneval.jsonl")) if data else HUMANEVAL
+    files = {START: export_file(str(schema.load(RaftConfig, improved[0].settings).start_point), folder / "start")}
+    files |= {f"trained on {find_project(one).name}": find_file(one, folder) for one in improved}
+    scores = {
+        arm: {name: measure(file, folder / f"{arm.split()[-1]}-{name}.json", *words) for name, words in sets.items()}
+        for arm, file in files.items()
+    }
+    print_results(scores, {task.id: task.family for file in gaps for task in read_prompts(file)})
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), [ImproveFolder(Path(name)) for name in sys.argv[2:]])

@@ -3,7 +3,8 @@
     python -m benchmarks.learning.editor FOLDER IMPROVED...
 
 Each IMPROVED is the folder of an `improve` on a Python project, and all began with one model. Every file fills the gaps
-of every project through llama.cpp's `/infill`, so another project's file tells form from knowledge.
+of every project through llama.cpp's `/infill`, so another project's file tells form from knowledge. The unquantised
+models answer HumanEval by chat in vLLM, which is quicker.
 """
 
 from __future__ import annotations
@@ -26,13 +27,14 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.gaps import GAP_KIND
 from haloforge.core.records import Prompt
 from haloforge.data.splitting import ShownCode
+from haloforge.improve.choosing import Choice
 from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.model.checkpoint import read_json_object
 
 START, MAX_GAPS = "the start", 100
 SLOTS, SLOT_TOKENS = 8, 1024
-HUMANEVAL = ("eval", "--benchmark", "humaneval", "--form", "completion", "--set", "generation.max_new_tokens=256")
+HUMANEVAL_SETTINGS = ("max_new_tokens=384", r'stop=["\n```\n"]', "batch_size=64", "kv_cache_gib=2.5")
 
 
 def find_project(improved: ImproveFolder) -> Path:
@@ -60,10 +62,11 @@ def export_file(model: str | Path, output: Path) -> Path:
     return next(output.glob("*.gguf"))
 
 
-def find_file(improved: ImproveFolder, folder: Path) -> Path:
-    """Return the file that `improve` exported. Where it advised against its model, export the fine-tuned one."""
-    exported = next(improved.export.glob("*.gguf"), None)
-    return exported or export_file(improved.sft, folder / f"{find_project(improved).name}-sft")
+def find_model_and_file(improved: ImproveFolder, folder: Path) -> tuple[Path, Path]:
+    """Return the model that `improve` chose and its file. Where it chose none, export the fine-tuned one."""
+    if model := Choice(**read_json_object(improved.choice)["choice"]).locate_model(improved):
+        return model, next(improved.export.glob("*.gguf"))
+    return improved.sft, export_file(improved.sft, folder / f"{find_project(improved).name}-sft")
 
 
 @contextmanager
@@ -77,11 +80,20 @@ def serve(file: Path) -> Iterator[str]:
     yield server.listening_address
 
 
-def measure(file: Path, result: Path, *arguments: str | Path) -> Scores:
+def measure_gaps(file: Path, gaps: Path, result: Path) -> Scores:
     if not result.exists():
         with serve(file) as url:
             served = ("--url", url, "--model", file.stem, "--at-once", str(SLOTS))
-            Steps().run(f"measure {result.stem}", "benchmark", *arguments, *served, "--output", result)
+            Steps().run(f"measure {result.stem}", "benchmark", "run", "--prompts", gaps, *served, "--output", result)
+    return read_greedy_scores(result)
+
+
+def measure_humaneval(model: str | Path, result: Path) -> Scores:
+    if not result.exists():
+        data = os.environ.get("HALOFORGE_TEST_DATA")
+        tasks = ("--benchmark", "humaneval", *(("--input", Path(data, "humaneval.jsonl")) if data else ()))
+        asking = ("--model", model, "--samples", "0", *(f"--set=generation.{one}" for one in HUMANEVAL_SETTINGS))
+        Steps().run(f"measure {result.stem}", "benchmark", "eval", *tasks, *asking, "--output", result)
     return read_greedy_scores(result)
 
 
@@ -91,21 +103,20 @@ def print_results(scores: Mapping[str, Mapping[str, Scores]], families: Mapping[
     for arm, sets in scores.items():
         cells = ((format_rate(one, families), format_gain(start[name], one, families)) for name, one in sets.items())
         rows.append([arm, *(rate if arm == START else f"{rate}; {gain}" for rate, gain in cells)])
-    print_table(["file", *(f"{name}, {len(one)}" for name, one in start.items())], rows)
+    print_table(["model", *(f"{name}, {len(one)}" for name, one in start.items())], rows)
 
 
 def main(folder: Path, improved: Sequence[ImproveFolder]) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     gaps = [write_gaps(one, folder) for one in improved]
-    sets: dict[str, Sequence[str | Path]] = {file.stem: ("run", "--prompts", file) for file in gaps}
-    data = os.environ.get("HALOFORGE_TEST_DATA")
-    sets["HumanEval"] = (*HUMANEVAL, "--input", Path(data, "humaneval.jsonl")) if data else HUMANEVAL
-    files = {START: export_file(str(schema.load(RaftConfig, improved[0].settings).start_point), folder / "start")}
-    files |= {f"trained on {find_project(one).name}": find_file(one, folder) for one in improved}
-    scores = {
-        arm: {name: measure(file, folder / f"{arm.split()[-1]}-{name}.json", *words) for name, words in sets.items()}
-        for arm, file in files.items()
-    }
+    start = str(schema.load(RaftConfig, improved[0].settings).start_point)
+    arms: dict[str, tuple[str | Path, Path]] = {START: (start, export_file(start, folder / "start"))}
+    arms |= {f"trained on {find_project(one).name}": find_model_and_file(one, folder) for one in improved}
+    scores = {}
+    for arm, (model, file) in arms.items():
+        name = arm.split()[-1]
+        scores[arm] = {one.stem: measure_gaps(file, one, folder / f"{name}-{one.stem}.json") for one in gaps}
+        scores[arm]["HumanEval"] = measure_humaneval(model, folder / f"{name}-HumanEval.json")
     print_results(scores, {task.id: task.family for file in gaps for task in read_prompts(file)})
 
 

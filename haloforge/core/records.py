@@ -180,6 +180,8 @@ ProjectForm = Literal["auto", "infill", "chat", "quoted"]
 LINE_TOKENS = 32
 """An answer that replaces a part of a function gets this many tokens for each line and one more, unless the original
 is longer than that."""
+MIN_BODY_TOKENS = 128
+"""A body that is filled in gets at least this many tokens. It has a limit because small models often loop in one."""
 
 TESTS_KINDS = (
     "stdio", "compile_only", "python", "append_main", "append_cfg_test", "go_test", "append_go_test", "files",
@@ -292,7 +294,10 @@ class Prompt:
         if self.place.lines != self.place.body and self.place.prefill.endswith("\n"):
             limit = max(LINE_TOKENS * (last - first + 2), LINE_TOKENS + len((self.reference or "").encode()) // 2)
         form = Form(prefill=prefill, stop=("\n```\n",), fills_gap=fills_gap, max_tokens=limit)
-        return form.convert(self.asked_as, self.text, (*self.before, *self.few_shot))
+        form = form.convert(self.asked_as, self.text, (*self.before, *self.few_shot))
+        if form.gap and form.gap.is_body:
+            return replace(form, max_tokens=max(MIN_BODY_TOKENS, LINE_TOKENS * (last - first + 2)))
+        return form
 
     @property
     def with_few_shot(self) -> Prompt:

@@ -59,7 +59,9 @@ def test_held_out_tasks_are_spread_over_more_functions_for_at_most_a_fifth_of_th
 
 
 def test_with_functions_validation_keeps_its_size_and_the_held_out_ones_are_not_the_smallest(tmp_path):
-    rows = [make_row(f"f{n}", line, f"x = g{n}_{line}(y)", "pass") for n in range(200) for line in range(2, 3 + n % 2 * 5)]
+    rows = [
+        make_row(f"f{n}", line, f"x = g{n}_{line}(y)", "pass") for n in range(200) for line in range(2, 3 + n % 2 * 5)
+    ]
     (tmp_path / "tasks.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
     words = ["data", "split", str(tmp_path / "tasks.jsonl"), "--held-out=0.04", "--validation=0.02", "--functions=24"]
     assert CliRunner().invoke(app, words).exit_code == 0

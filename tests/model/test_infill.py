@@ -52,6 +52,13 @@ def test_only_a_whole_body_gets_the_whole_budget_of_tokens(lines, reference, lim
     assert (task.form.limit_tokens(384), task.form.limit_tokens(20)) == (limit, 20)
 
 
+@pytest.mark.parametrize(("last", "form", "limit"), [(3, "infill", 128), (8, "infill", 224), (3, "quoted", 384)])
+def test_a_body_that_is_filled_in_gets_tokens_by_its_lines(last, form, limit):
+    place = Place("p", "a.py", "f", 2, (3, last), (3, last), "```python\ndef f(n):")
+    task = Prompt("body", "```python\ndef f(n):\n```", "python", tests_kind="project", place=place, asked_as=form)
+    assert task.form.limit_tokens(384) == limit
+
+
 def test_a_base_model_with_a_chat_template_has_the_format_and_its_chat_model_has_not(tmp_path):
     assert find_infill_format(build(tmp_path, chat=True))
     assert not find_infill_format(build(tmp_path, chat=True, eos="<|im_end|>"))

@@ -42,7 +42,7 @@ demo-sql: setup        ## a public code model learns to query a database (GeoQue
 demo-project: setup    ## an hour of `haloforge improve` on jinja2, which it fetches; takes MODEL=FOLDER
 	$(RUN) -m benchmarks.real_projects jinja2==3.1.6 runs/projects
 	$(RUN) -m haloforge improve runs/projects/jinja2 --hours 1 --output runs/demo-project \
-		--model $(or $(MODEL),ibm-granite/granite-4.0-350m)
+		--model $(or $(MODEL),HuggingFaceTB/SmolLM2-135M-Instruct)
 
 test: setup            ## the tests that a change must pass; skips languages without a compiler
 	-@toolbox/install-tools.sh --languages

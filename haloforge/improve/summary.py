@@ -64,7 +64,7 @@ def summarise(
     if best and EXPORT_STEP in failures:
         sentences.append(f"The best model is in {format_path(best)}; the same command tries the export again.")
     elif best:
-        sentences += [describe_file(folder.export), describe_use(folder.export, before)]
+        sentences += [describe_doubt(before, after), describe_file(folder.export), describe_use(folder.export, before)]
     elif choice.harms:
         sentences.append("No stage was better without harm, so keep using the model as it was; nothing is exported.")
     elif last == Measurement.RAFT:
@@ -130,6 +130,17 @@ def describe_gain(before: Result, after: Result) -> str:
     return (
         f"{sum(verified)} of {len(verified)} held-out tasks before, {sum(verified) + won - lost} now "
         f"({won} won, {lost} lost): {verdict} (p = {difference.p_value:.2g})."
+    )
+
+
+def describe_doubt(before: Result, after: Result | None) -> str:
+    """Warn unless the held-out tasks confirm the gain: a few validation tasks may have chosen a model by chance."""
+    difference = compare_results(before, after) if after else None
+    if difference and len(difference.won) > len(difference.lost) and difference.p_value < CHANCE_LEVEL:
+        return ""
+    return (
+        "The held-out tasks do not show that the new model is better, and it may be worse: keep the old one until a "
+        "longer run or your own use says otherwise."
     )
 
 

@@ -211,6 +211,12 @@ def test_a_pipeline_that_cannot_learn_ends_after_its_forecast(fake, changes, wor
     assert fake.typed[-3:] == ["data", "replay", "forecast"]
 
 
+@pytest.mark.parametrize(("solved", "doubts"), [(9, False), (3, True), (1, True)])
+def test_an_exported_model_comes_with_a_warning_unless_held_out_tasks_confirm_its_gain(fake, solved, doubts):
+    fake.solved["after"] = solved
+    assert ("keep the old one" in fake.improve()) == doubts
+
+
 def test_too_few_validation_tasks_do_not_choose_a_small_file(fake, monkeypatch):
     monkeypatch.setattr(pipeline, "MIN_QUANTISATION_TASKS", 11)
     fake.improve()

@@ -34,6 +34,8 @@ CPU_SETTINGS = {
 FINE_TUNING = {"batch_size": 2, "save_total_limit": 1, "save_steps": 50, "deadline_decay": True}
 GPU_FINE_TUNING = {"gradient_accumulation_steps": 4, "learning_rate": 2e-4}
 CPU_FINE_TUNING = {"gradient_accumulation_steps": 2, "learning_rate": 5e-4, "logging_steps": 2}
+CODE_MODEL_RATE = 2e-4
+"""A model that knows code has more to lose: at the CPU's rate, granite-4.0-350m lost 11 points of HumanEval."""
 FINE_TUNING_TOKENS = 8192
 MAX_REPEATED_ROWS = 400
 """On a CPU, fine-tuning on more rows than this gets one epoch instead of two, so that time is left for RAFT."""
@@ -72,7 +74,9 @@ def turn_off_reasoning(config: RaftConfig) -> RaftConfig:
     return config.model_copy(update={"model": config.model.model_copy(update={"chat_template_kwargs": variables})})
 
 
-def choose_fine_tuning(config: RaftConfig, answers: Path, rows: int, output: Path) -> SftConfig:
+def choose_fine_tuning(
+    config: RaftConfig, answers: Path, rows: int, output: Path, knows_code: bool = False
+) -> SftConfig:
     """Derive the SFT config from RAFT's. No rows are held out, because the validation tasks evaluate the result."""
     given = config.model_dump(mode="json", exclude_unset=True)
     shared = {name: value for name, value in given.items() if name in SHARED_SETTINGS}
@@ -84,6 +88,8 @@ def choose_fine_tuning(config: RaftConfig, answers: Path, rows: int, output: Pat
     training |= {"ranks": config.training.ranks, "shard": config.training.shard}
     if config.method not in ADAPTER_METHODS:
         training["learning_rate"] = config.training.learning_rate
+    elif knows_code:
+        training["learning_rate"] = CODE_MODEL_RATE
     data = {"train_file": str(answers), "validation_split": 0, "max_seq_length": FINE_TUNING_TOKENS}
     place = {"mode": "cpu" if config.placement.mode == "cpu" else "auto", "trainer_node": config.placement.trainer_node}
     shared |= {"output_dir": str(output), "train_on_evaluation_data": config.train_on_evaluation_data}
@@ -97,11 +103,14 @@ def start_from(config: RaftConfig, checkpoint: Path) -> RaftConfig:
     return config.model_copy(update={"model": model, "sft_checkpoint": str(checkpoint)})
 
 
+def fills_in_the_middle(config: RaftConfig) -> bool:
+    start = resolve_start_point(find_model(str(config.start_point)))
+    return decide_form(config, start, has_project_tasks=True).generation.project_form == "infill"
+
+
 def choose_kinds(config: RaftConfig) -> tuple[str, ...]:
     """Return the kinds of tasks to make: what an editor asks for, if the model can be asked as an editor asks."""
-    start = resolve_start_point(find_model(str(config.start_point)))
-    form = decide_form(config, start, has_project_tasks=True).generation.project_form
-    return EDITOR_KINDS if form == "infill" else KIND_NAMES
+    return EDITOR_KINDS if fills_in_the_middle(config) else KIND_NAMES
 
 
 def choose_mining_size(seconds: float) -> tuple[int, int]:

@@ -39,7 +39,8 @@ class FineTuning:
         if not folder.sft.exists():
             rows = [format_prompt_row(name_function(task)) for task in self._tasks if task.reference]
             write_rows(folder.answers, [*rows, *(self._ask_teacher(deadline) if self._teacher else ())], folder.path)
-            settings = defaults.choose_fine_tuning(self._config, folder.answers, count_rows(folder.answers), folder.sft)
+            count, knows_code = count_rows(folder.answers), defaults.fills_in_the_middle(self._config)
+            settings = defaults.choose_fine_tuning(self._config, folder.answers, count, folder.sft, knows_code)
             write_settings(folder.sft_settings, settings)
         if count_rows(folder.answers):
             share = TRAINING_SHARE if (1 - TRAINING_SHARE) * deadline.seconds_left > cycle_s else 1

@@ -542,6 +542,8 @@ def test_a_cpu_reads_many_right_answers_only_once(monkeypatch, tmp_path, gpus, r
     monkeypatch.setattr(defaults, "measure_hardware", lambda: SimpleNamespace(gpus=[object()] * gpus))
     config = defaults.choose_fine_tuning(RaftConfig(model="base"), tmp_path / "answers.jsonl", rows, tmp_path / "sft")
     assert config.training.epochs == epochs
+    careful = defaults.choose_fine_tuning(RaftConfig(model="base"), tmp_path / "a", rows, tmp_path, knows_code=True)
+    assert careful.training.learning_rate == 2e-4
 
 
 @pytest.mark.long

@@ -290,13 +290,13 @@ class Prompt:
             return Form()
         prefill = self.place.prefill or f"```{self.language}\n"
         fills_gap, (first, last) = self.metadata.get("category") == GAP_KIND, self.place.lines
-        limit = None
+        limit, by_lines = None, LINE_TOKENS * (last - first + 2)
         if self.place.lines != self.place.body and self.place.prefill.endswith("\n"):
-            limit = max(LINE_TOKENS * (last - first + 2), LINE_TOKENS + len((self.reference or "").encode()) // 2)
+            limit = max(by_lines, LINE_TOKENS + len((self.reference or "").encode()) // 2)
         form = Form(prefill=prefill, stop=("\n```\n",), fills_gap=fills_gap, max_tokens=limit)
         form = form.convert(self.asked_as, self.text, (*self.before, *self.few_shot))
         if form.gap and form.gap.is_body:
-            return replace(form, max_tokens=max(MIN_BODY_TOKENS, LINE_TOKENS * (last - first + 2)))
+            return replace(form, max_tokens=max(MIN_BODY_TOKENS, by_lines))
         return form
 
     @property

@@ -37,8 +37,8 @@ def split_mined_rows(
     tasks = [parse_task(row, folder) for row in rows]
     parts = assign_groups([task.family for task in tasks], shares, seed)
     sizes = {part: parts.count(part) for part in range(HELD_OUT, len(shares))}
-    if functions:
-        wanted = {part: math.ceil(functions * shares[part] / shares[HELD_OUT]) for part in sizes if shares[HELD_OUT]}
+    if functions and shares[HELD_OUT]:
+        wanted = {part: math.ceil(functions * shares[part] / shares[HELD_OUT]) for part in sizes}
         parts = _move_functions(tasks, parts, wanted, seed)
     shown = ShownCode(task.text for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
     parts = [
@@ -63,7 +63,8 @@ def _move_functions(tasks: Sequence[Prompt], parts: Sequence[int], wanted: Mappi
     budget, left = MAX_MOVED_TASKS * sizes.total(), random.Random(seed).sample(sorted(sizes), len(sizes))
     for moves in range(min(missing, int(MAX_MOVED_FUNCTIONS * len(sizes))), 0, -1):
         cheapest = sorted(sizes[family] for family in left)[:moves]
-        affordable = min(budget, max(cheapest[0], budget - sum(cheapest[:-1])), max(cheapest[0], 2 * budget / moves))
+        fair = min(budget - sum(cheapest[:-1]), 2 * budget / moves)  # leaves enough for the later moves
+        affordable = min(budget, max(cheapest[0], fair))
         if (family := next((one for one in left if sizes[one] <= affordable), None)) is None:
             break
         part_of[family] = min(wanted, key=lambda part: counts[part] / max(1, wanted[part]))

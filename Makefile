@@ -39,10 +39,10 @@ demo-sql: setup        ## a public code model learns to query a database (GeoQue
 	done
 	$(RUN) -m haloforge.raft --config demo_sql.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED))
 
-demo-project: setup    ## an hour of `haloforge improve` on jinja2, which it fetches; takes MODEL=FOLDER
+demo-project: setup    ## `haloforge improve` with granite on jinja2, which it fetches; takes MODEL=FOLDER and HOURS=N
 	$(RUN) -m benchmarks.real_projects jinja2==3.1.6 runs/projects
-	$(RUN) -m haloforge improve runs/projects/jinja2 --hours 1 --output runs/demo-project \
-		--model $(or $(MODEL),HuggingFaceTB/SmolLM2-135M-Instruct)
+	$(RUN) -m haloforge improve runs/projects/jinja2 --hours $(or $(HOURS),1.7) --output runs/demo-project \
+		--model $(or $(MODEL),ibm-granite/granite-4.0-350m)
 
 test: setup            ## the tests that a change must pass; skips languages without a compiler
 	-@toolbox/install-tools.sh --languages

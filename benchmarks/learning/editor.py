@@ -12,28 +12,25 @@ from __future__ import annotations
 import os
 import random
 import sys
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-
-import xllamacpp
 
 from benchmarks.learning.bugs import PROMPT_TOKENS, open_trials
 from benchmarks.learning.studies import Scores, format_gain, format_rate, print_table, read_greedy_scores
 from haloforge import config as schema
 from haloforge.benchmark.steps import Steps
 from haloforge.config import RaftConfig
-from haloforge.core.cpus import count_cpus
 from haloforge.core.gaps import GAP_KIND
 from haloforge.core.records import Prompt
 from haloforge.data.splitting import ShownCode
+from haloforge.export.judging import PARALLEL_REQUESTS, start_llama_server
 from haloforge.improve.choosing import Choice
 from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.model.checkpoint import read_json_object
 
-START, MAX_GAPS = "the start", 100
-SLOTS, SLOT_TOKENS = 8, 1024
+START = "the start"
+MAX_GAPS, MAX_REQUEST_TOKENS = 100, 1024
 HUMANEVAL_SETTINGS = ("max_new_tokens=384", r'stop=["\n```\n"]', "batch_size=64", "kv_cache_gib=2.5")
 
 
@@ -69,22 +66,11 @@ def find_model_and_file(improved: ImproveFolder, folder: Path) -> tuple[Path, Pa
     return improved.sft, export_file(improved.sft, folder / f"{find_project(improved).name}-sft")
 
 
-@contextmanager
-def serve(file: Path) -> Iterator[str]:
-    """Yield the address of llama.cpp's server."""
-    settings = xllamacpp.CommonParams()
-    settings.model.path, settings.verbosity = str(file), -1
-    settings.n_parallel, settings.n_ctx = SLOTS, SLOTS * SLOT_TOKENS
-    settings.cpuparams.n_threads = settings.cpuparams_batch.n_threads = count_cpus()
-    server = xllamacpp.Server(settings)
-    yield server.listening_address
-
-
 def measure_gaps(file: Path, gaps: Path, result: Path) -> Scores:
     if not result.exists():
-        with serve(file) as url:
-            served = ("--url", url, "--model", file.stem, "--at-once", str(SLOTS))
-            Steps().run(f"measure {result.stem}", "benchmark", "run", "--prompts", gaps, *served, "--output", result)
+        server = start_llama_server(file, MAX_REQUEST_TOKENS)
+        served = ("--url", server.listening_address, "--model", file.stem, "--at-once", str(PARALLEL_REQUESTS))
+        Steps().run(f"measure {result.stem}", "benchmark", "run", "--prompts", gaps, *served, "--output", result)
     return read_greedy_scores(result)
 
 

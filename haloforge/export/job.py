@@ -110,7 +110,7 @@ def export_model(
         file = files.keep(kind)
         if quantize != gguf.SMALLEST:
             files.measure(kind)
-    return file, _report_loss(source, out, kind.upper(), files.rates, check)
+    return file, _report_loss(source, out, kind.upper(), files.rates, check, quantize)
 
 
 class _GgufFiles:
@@ -188,14 +188,22 @@ def _measure(source: ExportSource, written: Path, answer: Callable[[], judging.A
     return judging.measure_greedy_rate(source, answer())
 
 
-def _report_loss(source: ExportSource, out: Path, name: str, rates: Rates, check: bool) -> str:
-    """What was lost, in words; also written to export.json. Args: name: of the format that is kept."""
+def _report_loss(
+    source: ExportSource, out: Path, name: str, rates: Rates, check: bool, quantize: str | None = None
+) -> str:
+    """Return what was lost, in words, and write it to export.json.
+
+    Args:
+        name: the format that is kept.
+        quantize: the quantisation that was asked for.
+    """
     if not check:
         return "not measured: without --no-check, the exported model answers the held-out tasks"
     if not source.tasks:
         return "not measured: a run's held-out tasks, or --prompts, would show what was lost"
     figures = {
         "format": name,
+        "quantize": quantize,
         "tasks": len(source.tasks),
         "greedy": rates.get(name),
         "greedy_as_trained": source.greedy,

@@ -57,20 +57,24 @@ def require_llama_cpp() -> None:
         )
 
 
-def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answers:
-    """Args: model: the folder that the file was made of, for prompts that its chat template does not make."""
+def start_llama_server(file: Path, max_tokens: int) -> Any:
+    """Start llama.cpp's server for requests of up to `max_tokens`. It stops when the returned object is dropped."""
     import xllamacpp
 
+    settings = xllamacpp.CommonParams()
+    settings.model.path = str(file)
+    settings.n_parallel, settings.n_ctx = PARALLEL_REQUESTS, PARALLEL_REQUESTS * max_tokens
+    settings.use_jinja, settings.warmup, settings.verbosity = True, False, -1
+    settings.cpuparams.n_threads = settings.cpuparams_batch.n_threads = count_cpus()
+    return xllamacpp.Server(settings)
+
+
+def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answers:
+    """Args: model: the folder that the file was made of, for prompts that its chat template does not make."""
     tokenizer = load_tokenizer(model, template=source.config.model.template)
     generation = source.config.generation
     prompts = {id_: _render(tokenizer, source, task) for id_, task in source.tasks.items()}
-    longest = max(map(len, prompts.values())) + generation.max_new_tokens + 8
-    settings = xllamacpp.CommonParams()
-    settings.model.path = str(file)
-    settings.n_parallel, settings.n_ctx = PARALLEL_REQUESTS, PARALLEL_REQUESTS * longest
-    settings.use_jinja, settings.warmup, settings.verbosity = True, False, -1
-    settings.cpuparams.n_threads = count_cpus()
-    server = xllamacpp.Server(settings)
+    server = start_llama_server(file, max(map(len, prompts.values())) + generation.max_new_tokens + 8)
     common = {
         "temperature": 0,
         "max_tokens": generation.max_new_tokens,

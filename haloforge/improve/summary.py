@@ -10,6 +10,7 @@ from pathlib import Path
 from haloforge.benchmark.comparing import compare_results
 from haloforge.benchmark.results import Result, count_solved, list_kinds
 from haloforge.core.paths import format_path
+from haloforge.export.gguf import SMALLEST
 from haloforge.export.job import RESULT_FILE
 from haloforge.improve.choosing import Choice
 from haloforge.improve.folder import EXPORT_STEP, ImproveFolder, Measurement, count_rows
@@ -111,7 +112,7 @@ def describe_file(export: Path) -> str:
         return "The exported model was not measured."
     name, exact = figures["format"], figures["tried"].get("F16")
     solves = f"In llama.cpp the {name} file solves {figures['greedy']:.0%} of the validation tasks"
-    if name != "F16" and list(figures["tried"]) != ["Q8_0"]:
+    if name != "F16" and figures.get("quantize", SMALLEST) == SMALLEST:  # earlier releases always searched
         beside = "" if exact is None else f" (F16: {exact:.0%})"
         return f"{solves}{beside}, and is the smallest that keeps the gain."
     smaller = [kind for kind in figures["tried"] if kind != name]

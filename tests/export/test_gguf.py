@@ -56,6 +56,7 @@ def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home
     assert (out / "Modelfile").read_text().startswith(f"FROM ./{file.name}\n")
     figures = json.loads((out / "export.json").read_text())
     assert (" ".join(figures["tried"]).lower(), said.count(" in ")) == (tried, len(tried.split()))
+    assert figures["quantize"] == "smallest"
     assert (figures["greedy"], "not measured" in said) == ((rates[kept], False) if kept in tried else (None, True))
     with pytest.raises(BadInput, match="smallest needs tasks"):
         job.export_model(model, "gguf", quantize="smallest")

@@ -104,6 +104,9 @@ class FakeCommands:
             if "smallest" in words:
                 tried = {"F16": 0.5, "Q4_0": 0.2, "Q4_K_M": 0.48}
                 (output / "export.json").write_text(json.dumps({"format": "Q4_K_M", "greedy": 0.48, "tried": tried}))
+            elif "q8_0" in words:
+                figures = {"format": "Q8_0", "quantize": "q8_0", "greedy": 0.5, "tried": {"Q8_0": 0.5}}
+                (output / "export.json").write_text(json.dumps(figures))
         else:
             self.run(words[0])
         return 0
@@ -219,7 +222,7 @@ def test_an_exported_model_comes_with_a_warning_unless_held_out_tasks_confirm_it
 
 def test_too_few_validation_tasks_do_not_choose_a_small_file(fake, monkeypatch):
     monkeypatch.setattr(pipeline, "MIN_QUANTISATION_TASKS", 11)
-    fake.improve()
+    assert "the Q8_0 file solves 50% of the validation tasks. " in fake.improve()
     assert (fake.lines["export"]["--quantize"], Path(fake.lines["export"]["--prompts"]).stem) == ("q8_0", "validation")
 
 

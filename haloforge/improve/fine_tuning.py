@@ -33,8 +33,8 @@ class FineTuning:
         self._tasks = [task for task in self._tasks if config.train_on_evaluation_data or not task.origin.is_measured]
         self.has_references = any(task.reference for task in self._tasks)
 
-    def train(self, deadline: Deadline, cycle_s: float) -> None:
-        """Fine-tune, if there are answers to train on. RAFT shares the deadline if a cycle of `cycle_s` fits."""
+    def train(self, deadline: Deadline, raft_s: float) -> None:
+        """Fine-tune, if there are answers to train on. RAFT shares the deadline if it gets at least `raft_s`."""
         folder = self._folder
         if not folder.sft.exists():
             rows = [format_prompt_row(name_function(task)) for task in self._tasks if task.reference]
@@ -43,7 +43,7 @@ class FineTuning:
             settings = defaults.choose_fine_tuning(self._config, folder.answers, count, folder.sft, knows_code)
             write_settings(folder.sft_settings, settings)
         if count_rows(folder.answers):
-            share = TRAINING_SHARE if (1 - TRAINING_SHARE) * deadline.seconds_left > cycle_s else 1
+            share = TRAINING_SHARE if (1 - TRAINING_SHARE) * deadline.seconds_left > raft_s else 1
             hours = Deadline.after(share * deadline.seconds_left).format_option()
             self._steps.run(FINE_TUNE_STEP, "sft", "train", "--config", folder.sft_settings, *hours)
 

@@ -123,13 +123,13 @@ class Pipeline:
     @property
     def _training_deadline(self) -> Deadline:
         """When training must stop, so that evaluation and export still fit."""
-        repeats = {  # for RAFT's model and one scaled adapter; the export measures about two files
-            Measurement.START: 2,
-            Measurement.VALIDATION_START: 3,
-            Measurement.ORDINARY_VALIDATION_START: 2,
-            Measurement.ORDINARY_START: 1,
-        }
-        reserved_s = sum(count * self._experiment.get_seconds(name) for name, count in repeats.items())
+        seconds = self._experiment.get_seconds
+        # A fine-tuned model's answers are shorter, so its measurements predict the later ones better.
+        held_out_s = seconds(Measurement.FINE_TUNED) or seconds(Measurement.START)
+        validation_s = seconds(Measurement.VALIDATION_FINE_TUNED) or seconds(Measurement.VALIDATION_START)
+        model_s = held_out_s + seconds(Measurement.ORDINARY_VALIDATION_START)
+        # RAFT's model and one scaled adapter are measured; that adapter and about two exported files are validated.
+        reserved_s = 2 * model_s + 3 * validation_s + seconds(Measurement.ORDINARY_START)
         return Deadline(self._deadline.at - max(reserved_s, RESERVED_SHARE * self._duration_s))
 
     def _add_slack(self, deadline: Deadline) -> Deadline:
@@ -184,7 +184,7 @@ class Pipeline:
             with allow_failure():  # the examples may not fit into the model's context
                 experiment.measure_held_out(Measurement.FEW_SHOT, "--few-shot", folder.train)
         try:
-            stage.train(self._training_deadline, self._guess_cycle_seconds())
+            stage.train(self._training_deadline, self._guess_seconds_to_first_cycle())
         except HaloforgeError as e:
             self._record_training_failure(FINE_TUNE_STEP, e)
         if self._steps.is_done(FINE_TUNE_STEP):
@@ -242,10 +242,19 @@ class Pipeline:
         samples = min(tasks, raft.prompts_per_cycle or tasks) * raft.samples_per_prompt
         return samples * self._folder.read_plan().task_s + 2 * self._steps.seconds[Measurement.VALIDATION_START.step]
 
+    def _guess_seconds_to_first_cycle(self) -> float:
+        """Guess the time from the end of fine-tuning to that of a cycle, with the measurements between them."""
+        measured_s = sum(map(self._experiment.get_seconds, (Measurement.START, Measurement.VALIDATION_START)))
+        return measured_s + self._forecast_seconds + self._guess_cycle_seconds()
+
+    @property
+    def _forecast_seconds(self) -> float:
+        return min(MAX_FORECAST_S, FORECAST_SHARE * self._deadline.seconds_left)
+
     def _forecast(self, settings: Path) -> float:
         """Check that RAFT can learn, and return the expected seconds per cycle."""
         folder = self._folder
-        minutes = max(0.1, min(MAX_FORECAST_S, FORECAST_SHARE * self._deadline.seconds_left) / 60)
+        minutes = max(0.1, self._forecast_seconds / 60)
         self._steps.run("will it learn?", "forecast", "--config", settings, "--minutes", f"{minutes:.1f}")
         forecast = read_forecast(folder.forecast if folder.forecast.exists() else folder.run)
         learnability.check_learnability(forecast)

@@ -351,15 +351,20 @@ def test_fine_tuning_stands_alone_where_raft_cannot_learn_and_its_limits_are_nam
     assert fake.lines["ordinary-after"]["--prompts"] == "builtin:functions/heldout.jsonl"
 
 
-@pytest.mark.parametrize(("hours", "forecasts"), [(1, 0), (8, 1)])
-def test_no_forecast_is_made_where_not_even_the_validation_of_a_cycle_fits(fake, hours, forecasts):
+def record_seconds(fake, failing, seconds):
+    """Stop `improve` at a command, and change the recorded duration of steps before it."""
     write_tasks(fake.tasks, 40, reference="int main() {}")
-    fake.fails, fake.exit_code = "sft", 130
+    fake.fails, fake.exit_code = failing, 130
     with pytest.raises(SystemExit, match="130"):
         fake.improve()
     file = fake.folder / "steps.json"
-    file.write_text(json.dumps(json.loads(file.read_text()) | {"measure validation-before": 3600}))
+    file.write_text(json.dumps(json.loads(file.read_text()) | seconds))
     fake.fails = None
+
+
+@pytest.mark.parametrize(("hours", "forecasts"), [(1, 0), (8, 1)])
+def test_no_forecast_is_made_where_not_even_the_validation_of_a_cycle_fits(fake, hours, forecasts):
+    record_seconds(fake, "sft", {"measure validation-before": 3600})
     assert ("RAFT trained nothing" in fake.improve(hours)) == (not forecasts)
     assert fake.typed.count("forecast") == forecasts
 
@@ -524,6 +529,18 @@ def test_fine_tuning_gets_all_the_time_where_no_cycle_would_fit_beside_it(fake, 
     fake.task_s = task_s
     fake.improve(hours=8)
     assert float(fake.lines["sft"]["--hours"]) == pytest.approx(share * 0.92 * 8, rel=0.02)
+
+
+def test_the_measurements_between_the_stages_count_against_the_time_for_raft(fake):
+    record_seconds(fake, "sft", {"measure before": 2 * 3600})
+    fake.improve(hours=8)
+    assert float(fake.lines["sft"]["--hours"]) == pytest.approx(8 - 2 * 2, rel=0.02)
+
+
+def test_the_time_for_the_last_measurements_follows_those_of_the_fine_tuned_model(fake):
+    record_seconds(fake, "forecast", {"measure before": 3 * 3600, "measure fine-tuned": 3600})
+    fake.improve(hours=8)
+    assert float(fake.lines["raft"]["--hours"]) == pytest.approx(8 - 2 * 1, rel=0.02)
 
 
 def test_once_the_time_is_up_nothing_is_measured_and_the_model_is_exported(fake, monkeypatch):

@@ -281,9 +281,9 @@ class Pipeline:
         raft_gained = bool(cycles and RunFolder.read(folder.run).statistics["best_cycle"])
         choice = self._choose([*[folder.run] * raft_gained, *[folder.sft] * self._fine_tuning_gained(1)])
         best = choice.locate_model(folder)
-        if best and choice.percent < 100:
+        if best and best != folder.run:  # the fine-tuned model is measured again only if that failed before
             with allow_failure():
-                experiment.measure_held_out(Measurement.SCALED, "--model", best)
+                experiment.measure_held_out(summary.choose_reported(folder, choice), "--model", best)
         if cycles:
             with allow_failure():
                 experiment.measure_held_out(Measurement.RAFT, "--model", folder.run if raft_gained else cycles[-1])

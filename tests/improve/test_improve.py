@@ -91,7 +91,7 @@ class FakeCommands:
         if self.fails in (*words, self.typed[-1]):
             if self.stops_after_cycles:
                 self.run("raft")
-            Path(variables[ERROR_FILE_VARIABLE]).write_text("out of memory")
+            Path(variables[ERROR_FILE_VARIABLE]).write_text("out of memory" if self.exit_code > 0 else "")
             return self.exit_code
         if words[0] == "benchmark":
             self.measure(output, given)
@@ -320,6 +320,15 @@ def test_the_same_command_retries_failed_training_and_exports_again_only_if_the_
     assert "9 now" in fake.improve()
     assert fake.typed == ["raft", "ordinary-validation-run", "after", "ordinary-after", "report", "export"]
     assert Path(fake.lines["export"]["export"]).name == "run"
+
+
+def test_the_chosen_model_is_measured_at_the_end_if_that_failed_before(fake):
+    write_tasks(fake.tasks, 40, reference="int main() {}")
+    fake.fails, fake.best = "fine-tuned", 0
+    assert "6 now" not in fake.improve()
+    fake.fails, fake.typed = None, []
+    assert "6 now" in fake.improve()
+    assert fake.typed == ["fine-tuned", "report"]
 
 
 def test_when_the_search_for_unsolved_tasks_fails_the_references_are_still_learned(fake):

@@ -102,8 +102,9 @@ def describe_ordinary_code(before: Result, after: Result) -> str:
     first, second = count_solved(before), count_solved(after)
     name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was out of reach)"
     figures = f"{first} → {second} of {len(before['problems'])} {name}."
-    is_worse = first - second >= NOTICEABLE_LOSS
-    return f"Warning: the model got worse at ordinary code, {figures}" if is_worse else f"Ordinary code: {figures}"
+    if first - second >= NOTICEABLE_LOSS:
+        return f"Warning: the model got worse at ordinary code, {figures}"
+    return f"Ordinary code: {figures} So few tasks can miss a loss of ten points."
 
 
 def describe_file(export: Path) -> str:

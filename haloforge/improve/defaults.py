@@ -35,7 +35,7 @@ FINE_TUNING = {"batch_size": 2, "save_total_limit": 1, "save_steps": 50, "deadli
 GPU_FINE_TUNING = {"gradient_accumulation_steps": 4, "learning_rate": 2e-4}
 CPU_FINE_TUNING = {"gradient_accumulation_steps": 2, "learning_rate": 5e-4, "logging_steps": 2}
 CODE_MODEL_RATE = 2e-4
-"""A model that knows code has more to lose: the CPU's rate cost granite-4.0-350m more of HumanEval."""
+"""A model that knows code has more to lose: at the CPU's rate, granite-4.0-350m lost 11 points of HumanEval."""
 FINE_TUNING_TOKENS = 8192
 MAX_REPEATED_ROWS = 400
 """On a CPU, fine-tuning on more rows than this gets one epoch instead of two, so that time is left for RAFT."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from haloforge.benchmark.experiment import Experiment
-from haloforge.benchmark.results import count_solved
+from haloforge.benchmark.results import Result, count_solved
 from haloforge.benchmark.steps import allow_failure
 from haloforge.improve.folder import ImproveFolder, Measurement
 from haloforge.improve.ordinary import OrdinaryCode
@@ -19,6 +19,17 @@ SCALES = (75, 50)
 """An adapter that does harm is tried again at these percentages of its strength."""
 TOLERATED_LOSS = 0.05
 """Losing this share of the ordinary validation tasks, or a single one, is no harm: any update changes a few answers."""
+MIN_JUDGING_FAMILIES = 6
+"""Validation tasks from fewer functions or families can show a large loss, but not that a gain is missing."""
+
+
+def can_judge(validation: Result) -> bool:
+    return len({one.get("family") or id_ for id_, one in validation["problems"].items()}) >= MIN_JUDGING_FAMILIES
+
+
+def passes_validation(before: Result, after: Result, min_gain: int) -> bool:
+    """Whether a model gained that many tasks. Where they are too few to judge, it may lose one."""
+    return count_solved(after) - count_solved(before) >= (min_gain if can_judge(before) else -1)
 
 
 @dataclass(frozen=True)
@@ -46,7 +57,7 @@ class Chooser:
     """Whether one more scaled adapter can be measured."""
 
     def choose(self, stages: Sequence[Path]) -> Choice:
-        """Return the first harmless one of these stages, which all gained in validation, or else its scaled adapter.
+        """Return the first harmless one of these stages, which all passed validation, or else its scaled adapter.
 
         A stage whose harm cannot be measured is taken as it is.
         """
@@ -89,4 +100,4 @@ class Chooser:
         with allow_failure():
             self.experiment.measure(name, "run", "--prompts", self.folder.validation, "--model", model)
         before, after = self.experiment.read(Measurement.VALIDATION_START), self.experiment.read(name)
-        return bool(before and after and count_solved(after) > count_solved(before))
+        return bool(before and after and passes_validation(before, after, 1))

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.benchmark.experiment import TRAIN_STEP, Experiment
-from haloforge.benchmark.results import Result, count_solved
+from haloforge.benchmark.results import Result
 from haloforge.benchmark.steps import StepFailed, Steps, allow_failure
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, RunStopped
@@ -25,7 +25,7 @@ from haloforge.core.paths import format_path
 from haloforge.data.files import read_all_rows, write_rows
 from haloforge.export.preflight import check_export_needs
 from haloforge.improve import defaults, learnability, summary
-from haloforge.improve.choosing import Choice, Chooser
+from haloforge.improve.choosing import Choice, Chooser, passes_validation
 from haloforge.improve.fine_tuning import FineTuning
 from haloforge.improve.folder import (
     EXPORT_STEP,
@@ -193,12 +193,12 @@ class Pipeline:
             with allow_failure():
                 experiment.measure_held_out(Measurement.FINE_TUNED, "--model", folder.sft)
 
-    def _fine_tuning_gained(self, min_tasks: int) -> bool:
-        """Whether fine-tuning won at least that many validation tasks. A model that could not be validated counts."""
+    def _fine_tuning_passes(self, min_gain: int) -> bool:
+        """Whether fine-tuning passes validation. A model that could not be validated does."""
         before, after = map(self._experiment.read, (Measurement.VALIDATION_START, Measurement.VALIDATION_FINE_TUNED))
         if before is None or after is None:
             return self._steps.is_done(FINE_TUNE_STEP)
-        return count_solved(after) - count_solved(before) >= min_tasks
+        return passes_validation(before, after, min_gain)
 
     # ── stage 2: RAFT ───────────────────────────────────────────────────────────────────────────────────────────
 
@@ -218,7 +218,7 @@ class Pipeline:
         folder, settings, cycles_done = self._folder, self._folder.settings, len(self._folder.list_cycles())
         if self._steps.is_done(FINE_TUNE_STEP) and not cycles_done and not self._may_fit_a_cycle:
             raise learnability.NothingToLearn("no time is left for it")
-        if self._fine_tuning_gained(0):
+        if self._fine_tuning_passes(0):
             settings = write_settings(folder.raft_settings, defaults.start_from(self._config, folder.sft))
         cycle_s = self._forecast(settings)
         self._measure_start()
@@ -279,7 +279,7 @@ class Pipeline:
         """Choose the model by the validation tasks, measure and export it, and return the summary."""
         folder, experiment, cycles = self._folder, self._experiment, self._folder.list_cycles()
         raft_gained = bool(cycles and RunFolder.read(folder.run).statistics["best_cycle"])
-        choice = self._choose([*[folder.run] * raft_gained, *[folder.sft] * self._fine_tuning_gained(1)])
+        choice = self._choose([*[folder.run] * raft_gained, *[folder.sft] * self._fine_tuning_passes(1)])
         best = choice.locate_model(folder)
         if best and best != folder.run:  # the fine-tuned model is measured again only if that failed before
             with allow_failure():

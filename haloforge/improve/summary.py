@@ -12,7 +12,7 @@ from haloforge.benchmark.results import Result, count_solved, list_kinds
 from haloforge.core.paths import format_path
 from haloforge.export.gguf import SMALLEST
 from haloforge.export.job import RESULT_FILE
-from haloforge.improve.choosing import Choice
+from haloforge.improve.choosing import Choice, can_judge
 from haloforge.improve.folder import EXPORT_STEP, ImproveFolder, Measurement, count_rows
 from haloforge.model.checkpoint import read_json_object
 from haloforge.run.folders.sft import STATISTICS
@@ -91,8 +91,11 @@ def describe_stages(folder: ImproveFolder, results: Mapping[Measurement, Result]
         raft = f"RAFT from there {tuned}" if folder.raft_settings.exists() else f"RAFT from the start {start}"
         raft += f" → {count_solved(results[Measurement.RAFT])}"
     choice = ""
-    if stage and Measurement.VALIDATION_FINE_TUNED in results:
-        choice = f"; the validation tasks chose {'fine-tuning alone' if stage == folder.sft.name else 'RAFT'}"
+    if stage and (validation := results.get(Measurement.VALIDATION_FINE_TUNED)):
+        title = "fine-tuning alone" if stage == folder.sft.name else "RAFT"
+        choice = f"; the validation tasks chose {title}"
+        if not can_judge(validation):
+            choice = f"; {title} is taken, but the validation tasks are too few to judge it"
     notices = read_json_object(folder.sft / STATISTICS)["notices"]  # for example, that its time ran out
     answers = f"{count_rows(folder.answers)} right answers" + (f" ({'; '.join(notices)})" if notices else "")
     return f"Fine-tuning on {answers} brought {start} → {tuned}, {raft}{choice}."

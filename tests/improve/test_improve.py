@@ -71,7 +71,7 @@ class FakeCommands:
         self.solved = {"before": 2, "few-shot": 4, "fine-tuned": 6, "after": 9, "validation-fine-tuned": 3}
         """How many of ten tasks each measurement solves; 1 if it is not listed."""
         self.exit_code, self.stops_after_cycles = 3, False
-        self.task_s = 0.1
+        self.task_s, self.functions = 0.1, 10
 
     def improve(self, hours=8, teacher=(), **settings):
         settings["model.name"] = str(self.model)
@@ -118,7 +118,10 @@ class FakeCommands:
         )
         tasks = read_prompts(given["--prompts"]) if output.stem in ("tried", "replay") else []
         ids = [task.id for task in tasks] or map(str, range(10))
-        problems = {id: {"greedy": n < solved, "category": "gap", **rest} for n, id in enumerate(ids)}
+        problems = {
+            id: {"greedy": n < solved, "category": "gap", "family": f"f{n % self.functions}", **rest}
+            for n, id in enumerate(ids)
+        }
         about = {
             "benchmark": given.get("--benchmark"),
             "greedy": solved / 10,
@@ -230,6 +233,15 @@ def test_too_few_validation_tasks_do_not_choose_a_small_file(fake, monkeypatch):
 def test_a_model_that_llama_cpp_cannot_convert_or_measure_is_exported_all_the_same(fake, fails, use):
     fake.fails = fails
     assert re.search(f"The exported model was not measured. To use the model.*{use}", fake.improve(), re.S)
+
+
+@pytest.mark.parametrize(("functions", "solved", "exported"), [(2, 2, True), (2, 1, False), (6, 2, False)])
+def test_one_lost_validation_task_of_a_few_functions_does_not_discard_fine_tuning(fake, functions, solved, exported):
+    write_tasks(fake.tasks, 40, reference="int main() {}")
+    fake.solved |= {"validation-before": 3, "validation-fine-tuned": solved}
+    fake.functions, fake.best = functions, 0
+    paragraph = fake.improve()
+    assert ("export" in fake.typed, "too few to judge it" in paragraph) == (exported, exported)
 
 
 @pytest.mark.parametrize(

@@ -27,8 +27,8 @@ MIN_LENGTH_LEFT = 0.5
 """Without tests, haloforge warns if the kept programs' median length falls below this share of the first cycle's."""
 EMPTY_UPDATES = 4
 """haloforge warns if this many updates in a row have nothing to train on."""
-STALL_PROMPTS, STALL_SOMETIMES_SHARE, STALL_NEVER_SHARE = 64, 0.1, 0.25
-"""A run has stalled if, of a cycle's first STALL_PROMPTS prompts, few are solved sometimes and many never."""
+STALL_PROMPTS, STALL_SOMETIMES_SHARE, STALL_NEVER_SHARE = 64, 0.125, 0.25
+"""A run has stalled if, of at least STALL_PROMPTS prompts of a cycle, few are solved sometimes and many never."""
 _CASE = re.compile(r"^case \d+ of \d+: ")
 
 
@@ -44,18 +44,25 @@ def warn_of_stall(cycle: int, updates: Sequence[UpdateEntry], config: RaftConfig
             "Cycle %d: no sample of the last %d updates could be trained on: %s. %s",
             *(cycle, len(empty), reasons, skip_reasons.suggest_changes(None)),
         )
-    seen = sum(len(update["prompts"]) for update in updates)
-    if config.raft.samples_per_prompt == 1 or not seen - len(updates[-1]["prompts"]) < STALL_PROMPTS <= seen:
-        return
-    counts = count_outcomes((one["solved"].get(id_, 0), n) for one in updates for id_, n in one["prompts"].items())
-    few_mixed = counts["sometimes"] < STALL_SOMETIMES_SHARE * seen
-    if few_mixed and counts["always"] > counts["sometimes"] and counts["never"] > STALL_NEVER_SHARE * seen:
+    if config.raft.samples_per_prompt > 1 and (counts := _count_new_stall(updates)):
         log.warning(
             "Cycle %d has stalled: of its first %d prompts, %d are always solved, %d never, and only %d sometimes, "
             "which are the ones that teach. Exploration (a raft.exploration_scale of 0.4 or less), few-shot examples "
             "(generation.few_shot) or more samples per prompt may solve new ones",
-            *(cycle, seen, counts["always"], counts["never"], counts["sometimes"]),
+            *(cycle, counts.total(), counts["always"], counts["never"], counts["sometimes"]),
         )
+
+
+def _count_new_stall(updates: Sequence[UpdateEntry]) -> Counter[str] | None:
+    """Return the outcomes of the cycle's prompts if its last update is the first at which they show a stall."""
+    counts = Counter[str]()
+    for update in updates:
+        counts.update(count_outcomes((update["solved"].get(id_, 0), n) for id_, n in update["prompts"].items()))
+        seen = counts.total()
+        few_mixed = counts["sometimes"] < min(STALL_SOMETIMES_SHARE * seen, counts["always"])
+        if seen >= STALL_PROMPTS and few_mixed and counts["never"] > STALL_NEVER_SHARE * seen:
+            return counts if update is updates[-1] else None
+    return None
 
 
 def warn_of_trouble(folder: RunFolder, cycle: int) -> None:

@@ -11,6 +11,7 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import LossNotFinite
 from haloforge.run.folders.run import CycleEntry, UpdateEntry
+from haloforge.run.loop.diagnostics import warn_of_stall
 from haloforge.run.loop.forecast import forecast
 from haloforge.run.loop.update_planning import decide_update_size
 from haloforge.run.reports.report import compare_with_control, markdown
@@ -239,3 +240,14 @@ def test_a_cycle_with_few_prompts_that_are_solved_sometimes_says_so_before_its_e
     assert statistics["cycles"][1]["outcomes"] == {"always": 40, "sometimes": mixed, "never": 80 - mixed}
     assert f"| 40/{mixed}/{80 - mixed} |" in markdown(statistics)
     assert caplog.text.count("has stalled") == warned_at[-1] == stalled
+
+
+def test_a_stall_is_told_once_also_where_the_first_prompts_do_not_show_it(caplog):
+    """The outcomes are those of the last cycle of a run on GeoQuery, which lost six points."""
+    updates, warnings = [], []
+    for always, sometimes, never in [(13, 4, 13), (15, 6, 9), (16, 4, 10), (17, 3, 10), (20, 1, 9), (12, 4, 14)]:
+        solved = dict(enumerate([4] * always + [2] * sometimes + [0] * never))
+        updates.append({"prompts": dict.fromkeys(solved, 4), "solved": solved, "kept": 1})
+        warn_of_stall(3, updates, RaftConfig())
+        warnings.append(caplog.text.count("has stalled"))
+    assert warnings == [0, 0, 0, 0, 1, 1]

@@ -1,6 +1,6 @@
 """The run of `make demo-sql` beside its controls, after that demo.
 
-    python -m benchmarks.learning.sql FOLDER [--arms control seed-2 sft gguf] [--control-cycles 3]
+    python -m benchmarks.learning.sql FOLDER [--arms control unexplored seed-2 sft gguf] [--control-cycles 3]
 
 It prints the table of the test questions, and draws FOLDER/geoquery.svg.
 """
@@ -28,10 +28,11 @@ from haloforge.run.folders.run import RunFolder
 
 DEMO, TASKS = Path("runs/demo-sql"), Path("runs/geoquery")
 CONFIG, TEST = ("--config", "demo_sql.yaml"), ("--prompts", TASKS / "test.jsonl")
-ARMS = ("control", "seed-2", "sft", "gguf")
+ARMS = ("control", "unexplored", "seed-2", "sft", "gguf")
 SFT_CONFIG = Path(__file__).with_name("sql_sft.yaml")
 FEW_SHOT, SFT, CONTROL = "three few-shot examples", "SFT on the references", "control without the verifier"
-COLOURS = {FEW_SHOT: "#777", SFT: "#1e8449", CONTROL: "#c0392b"}
+UNEXPLORED = "RAFT without exploration"
+COLOURS = {FEW_SHOT: "#777", SFT: "#1e8449", CONTROL: "#c0392b", UNEXPLORED: "#b9770e"}
 RAFT_COLOUR = "#2471a3"
 Arms = Mapping[str, Mapping[str, VerifiedSample]]
 """The answers by arm and by question."""
@@ -78,6 +79,8 @@ def main() -> None:
     study, runs, levels = Study(options.folder), {"RAFT": DEMO}, {FEW_SHOT: read_run_answers(DEMO, 0, few_shot=True)}
     if "control" in options.arms:
         runs[CONTROL] = study.train("control", *CONFIG, "--cycles", options.control_cycles, control_of=DEMO)
+    if "unexplored" in options.arms:
+        runs[UNEXPLORED] = study.train("unexplored", *CONFIG, "--set", "raft.exploration_scale=null")
     if "seed-2" in options.arms:
         runs["RAFT, seed 2"] = study.train("seed-2", *CONFIG, "--set", "seed=2")
     if "sft" in options.arms:

@@ -588,6 +588,7 @@ def test_a_cpu_reads_many_right_answers_only_once(monkeypatch, tmp_path, gpus, r
 
 
 @pytest.mark.long
+@pytest.mark.timeout(3600)
 def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch):
     """The model comes from its hub, and llama.cpp's converter from the package index."""
     monkeypatch.delenv("HF_HUB_OFFLINE", raising=False)

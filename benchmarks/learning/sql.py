@@ -19,6 +19,7 @@ from benchmarks.learning.studies import (
     format_rate,
     print_table,
     read_benchmark_answers,
+    read_cycle_answers,
     read_run_answers,
     score_answers,
 )
@@ -89,12 +90,7 @@ def main() -> None:
     if "gguf" in options.arms:
         gguf = ("--format", "gguf", "--quantize", "q8_0", "--tasks", str(len(read_forms("test"))))
         study.run("export", "export", DEMO, *gguf, *TEST, "--output", study.folder / "gguf")
-    cycles = {
-        f"{name}, cycle {one['cycle']}": read_run_answers(path, one["cycle"])
-        for name, path in runs.items()
-        for one in RunFolder.read(path).statistics["cycles"][1:]
-    }
-    print_results({"the start": read_run_answers(DEMO, 0)} | levels | cycles)
+    print_results({"the start": read_run_answers(DEMO, 0)} | levels | read_cycle_answers(runs))
     (study.folder / "geoquery.svg").write_text(draw_results(runs, levels), encoding="utf-8")
 
 

@@ -26,10 +26,10 @@ Scores = Mapping[str, float]
 """From 0 to 1, by the id of a task."""
 
 
-def read_public_set(name: str) -> list[Row]:
+def read_public_set(name: str, suffix: str = ".jsonl") -> list[Row]:
     if not (folder := os.environ.get("HALOFORGE_TEST_DATA")):
-        raise SystemExit(f"set HALOFORGE_TEST_DATA to the folder with {name}.jsonl")
-    return read_all_rows(Path(folder, f"{name}.jsonl"))
+        raise SystemExit(f"set HALOFORGE_TEST_DATA to the folder with {name}{suffix}")
+    return read_all_rows(Path(folder, name + suffix))
 
 
 class Study(Steps):
@@ -55,6 +55,15 @@ def read_run_answers(run: Path, cycle: int, few_shot: bool = False) -> dict[str,
     """The greedy answers to a run's held-out tasks, by task. Only cycle 0 has some with the few-shot examples."""
     rows = RolloutRows(*(RunFolder(run).rows(cycle, name) for name in EVALUATION_FILES))
     return _index_greedy(one for one in rows.select() if bool(one.sample.bare_prompt_token_ids) == few_shot)
+
+
+def read_cycle_answers(runs: Mapping[str, Path]) -> dict[str, dict[str, VerifiedSample]]:
+    """The greedy answers after each cycle of these named runs, under "NAME, cycle N"."""
+    return {
+        f"{name}, cycle {one['cycle']}": read_run_answers(path, one["cycle"])
+        for name, path in runs.items()
+        for one in RunFolder.read(path).statistics["cycles"][1:]
+    }
 
 
 def read_benchmark_answers(result: Path) -> dict[str, VerifiedSample]:

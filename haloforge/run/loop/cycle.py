@@ -30,7 +30,7 @@ from haloforge.run.folders.run import (
     UpdateEntry,
     make_verdict_row,
 )
-from haloforge.run.loop.diagnostics import warn_of_stall
+from haloforge.run.loop.diagnostics import StallWatch
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.selection import Selection
@@ -76,6 +76,7 @@ class Cycle:
         self._updates_file, self._kept_file = folder.rows(number, "updates"), folder.rows(number, "kept")
         self.done = [cast(UpdateEntry, row) for row in self._updates_file.read()]
         self._drop_unfinished_updates()
+        self._stall_watch = StallWatch(number, config, self.done)
         self.rows = RolloutRows(*(folder.rows(number, name) for name in TRAINING_FILES))
         self.reuse_first_samples(folder, FORECAST_FILES)
         name = "generate & verify" if config.raft.update_size is None else "learn"
@@ -164,7 +165,7 @@ class Cycle:
         )
         for old in self.trained[: -2 - self.staleness]:
             shutil.rmtree(self._folder.update_adapter(self.number, old["update"]), ignore_errors=True)
-        warn_of_stall(self.number, self.done, self._config)
+        self._stall_watch.add(entry)
 
     def record_statistics(self) -> None:
         """Add up the updates' rows into the cycle's entry of raft_statistics.json, and log the result."""

@@ -6,8 +6,7 @@ import logging
 import re
 import statistics
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from itertools import takewhile
+from collections.abc import Iterable, Iterator
 
 from haloforge.config import RaftConfig
 from haloforge.core.records import COMPILED, INFRA_ERROR, UNKNOWN
@@ -32,37 +31,57 @@ STALL_PROMPTS, STALL_SOMETIMES_SHARE, STALL_NEVER_SHARE = 64, 0.125, 0.25
 _CASE = re.compile(r"^case \d+ of \d+: ")
 
 
-def warn_of_stall(cycle: int, updates: Sequence[UpdateEntry], config: RaftConfig) -> None:
-    """Warn, right after the update that shows it, that a cycle has nothing or hardly anything to learn from."""
-    if config.raft.selection == "uniform":
-        return
-    empty = list(takewhile(lambda update: not update["kept"], reversed(updates)))
-    if len(empty) == EMPTY_UPDATES and not any(update["solved"] for update in empty):
-        left_out = sum((Counter(update["left_out"]) for update in empty), Counter[str]())
-        reasons = skip_reasons.join_skip_reasons({"left_out": dict(left_out)}, config.model_dump())
+class StallWatch:
+    """Warns, right after the update that shows it, that a cycle has nothing or hardly anything to learn from.
+
+    `done` are the updates of a resumed cycle. They count, and their warnings are not repeated.
+    """
+
+    def __init__(self, cycle: int, config: RaftConfig, done: Iterable[UpdateEntry] = ()) -> None:
+        self._cycle, self._config = cycle, config
+        self._outcomes, self._has_stalled = Counter[str](), False
+        self._empty: list[UpdateEntry] = []
+        """The latest updates in a row that had nothing to train on."""
+        for update in done:
+            self._count(update)
+
+    def add(self, update: UpdateEntry) -> None:
+        had_stalled = self._has_stalled
+        self._count(update)
+        if self._config.raft.selection == "uniform":
+            return
+        if len(self._empty) == EMPTY_UPDATES and not any(one["solved"] for one in self._empty):
+            self._warn_of_empty_updates()
+        if self._has_stalled and not had_stalled and self._config.raft.samples_per_prompt > 1:
+            self._warn_of_stall()
+
+    def _count(self, update: UpdateEntry) -> None:
+        if update["kept"]:
+            self._empty.clear()
+        else:
+            self._empty.append(update)
+        counts = self._outcomes
+        counts.update(count_outcomes((update["solved"].get(id_, 0), n) for id_, n in update["prompts"].items()))
+        seen = counts.total()
+        few_mixed = counts["sometimes"] < min(STALL_SOMETIMES_SHARE * seen, counts["always"])
+        self._has_stalled |= seen >= STALL_PROMPTS and few_mixed and counts["never"] > STALL_NEVER_SHARE * seen
+
+    def _warn_of_empty_updates(self) -> None:
+        left_out = sum((Counter(update["left_out"]) for update in self._empty), Counter[str]())
+        reasons = skip_reasons.join_skip_reasons({"left_out": dict(left_out)}, self._config.model_dump())
         log.warning(
             "Cycle %d: no sample of the last %d updates could be trained on: %s. %s",
-            *(cycle, len(empty), reasons, skip_reasons.suggest_changes(None)),
+            *(self._cycle, len(self._empty), reasons, skip_reasons.suggest_changes(None)),
         )
-    if config.raft.samples_per_prompt > 1 and (counts := _count_new_stall(updates)):
+
+    def _warn_of_stall(self) -> None:
+        counts = self._outcomes
         log.warning(
             "Cycle %d has stalled: of its first %d prompts, %d are always solved, %d never, and only %d sometimes, "
             "which are the ones that teach. Exploration (a raft.exploration_scale of 0.4 or less), few-shot examples "
             "(generation.few_shot) or more samples per prompt may solve new ones",
-            *(cycle, counts.total(), counts["always"], counts["never"], counts["sometimes"]),
+            *(self._cycle, counts.total(), counts["always"], counts["never"], counts["sometimes"]),
         )
-
-
-def _count_new_stall(updates: Sequence[UpdateEntry]) -> Counter[str] | None:
-    """Return the outcomes of the cycle's prompts if its last update is the first at which they show a stall."""
-    counts = Counter[str]()
-    for update in updates:
-        counts.update(count_outcomes((update["solved"].get(id_, 0), n) for id_, n in update["prompts"].items()))
-        seen = counts.total()
-        few_mixed = counts["sometimes"] < min(STALL_SOMETIMES_SHARE * seen, counts["always"])
-        if seen >= STALL_PROMPTS and few_mixed and counts["never"] > STALL_NEVER_SHARE * seen:
-            return counts if update is updates[-1] else None
-    return None
 
 
 def warn_of_trouble(folder: RunFolder, cycle: int) -> None:

@@ -11,7 +11,7 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import LossNotFinite
 from haloforge.run.folders.run import CycleEntry, UpdateEntry
-from haloforge.run.loop.diagnostics import warn_of_stall
+from haloforge.run.loop.diagnostics import StallWatch
 from haloforge.run.loop.forecast import forecast
 from haloforge.run.loop.update_planning import decide_update_size
 from haloforge.run.reports.report import compare_with_control, markdown
@@ -242,12 +242,15 @@ def test_a_cycle_with_few_prompts_that_are_solved_sometimes_says_so_before_its_e
     assert caplog.text.count("has stalled") == warned_at[-1] == stalled
 
 
-def test_a_stall_is_told_once_also_where_the_first_prompts_do_not_show_it(caplog):
+@pytest.mark.parametrize("resumed", [False, True])
+def test_a_stall_is_told_once_also_where_the_first_prompts_do_not_show_it(caplog, resumed):
     """The outcomes are those of the last cycle of a run on GeoQuery, which lost six points."""
-    updates, warnings = [], []
+    updates, warnings, watch = [], [], StallWatch(3, RaftConfig())
     for always, sometimes, never in [(13, 4, 13), (15, 6, 9), (16, 4, 10), (17, 3, 10), (20, 1, 9), (12, 4, 14)]:
         solved = dict(enumerate([4] * always + [2] * sometimes + [0] * never))
+        if resumed:
+            watch = StallWatch(3, RaftConfig(), updates)
         updates.append({"prompts": dict.fromkeys(solved, 4), "solved": solved, "kept": 1})
-        warn_of_stall(3, updates, RaftConfig())
+        watch.add(updates[-1])
         warnings.append(caplog.text.count("has stalled"))
     assert warnings == [0, 0, 0, 0, 1, 1]

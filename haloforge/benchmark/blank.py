@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from haloforge.benchmark.figures import compute_figures, count_outcomes
+from haloforge.benchmark.figures import collect_task_outcomes, compute_figures
 from haloforge.benchmark.forms import Question
 from haloforge.core.records import Prompt, VerifiedSample
 from haloforge.judge.tasks.pictures import make_white_picture
@@ -27,6 +27,6 @@ def blank_pictures(asked: Mapping[str, Question]) -> dict[str, Question]:
 def compute_blank_figures(judged: Iterable[VerifiedSample], tasks: Mapping[str, Prompt]) -> dict[str, Any]:
     """How many of these tasks the greedy answers solve that were given to white pictures."""
     found = compute_figures(
-        count_outcomes([one for one in judged if one.sample.prompt_id in tasks], tasks).values(), ()
+        collect_task_outcomes([one for one in judged if one.sample.prompt_id in tasks], tasks).values(), ()
     )
     return {key: found[key] for key in ("tasks", "greedy", "greedy_ci")}

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from haloforge.benchmark.results import Result
+from haloforge.benchmark.results import Result, get_families
 from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
 
 BOOTSTRAP_DRAWS = 10_000
@@ -67,7 +67,7 @@ def compare_results(first: Result, second: Result) -> ResultDifference | None:
     lost = tuple(id_ for id_ in both if a[id_]["greedy"] and not b[id_]["greedy"])
     sampled = [id_ for id_ in common if a[id_]["samples"] and b[id_]["samples"]]
     differences = [_rate(b[id_]) - _rate(a[id_]) for id_ in sampled]
-    family = {id_: a[id_].get("family") or id_ for id_ in common}
+    family = get_families(first)
     wins, losses = (Counter(family[id_] for id_ in ids) for ids in (won, lost))
     return ResultDifference(
         tasks=len(common),

@@ -35,7 +35,7 @@ class TaskOutcome:
     """Whether the greedy answer is the project's own code; None for other tasks."""
 
 
-def count_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, Prompt]) -> dict[str, TaskOutcome]:
+def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, Prompt]) -> dict[str, TaskOutcome]:
     """Task → outcome; the greedy answer is the one drawn at temperature 0."""
     made = {}
     for id_, all_of_it in group_by_prompt([j for j in judged if j.result.status not in UNDECIDED]).items():

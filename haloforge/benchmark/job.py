@@ -84,7 +84,7 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     from haloforge.run.versions import collect_versions
 
     verified, trained_on = measured.verified, measured.trained_on
-    found = figures.count_outcomes(verified, benchmark.tasks)
+    found = figures.collect_task_outcomes(verified, benchmark.tasks)
     generation = benchmark.config.generation
     most = max((outcome.samples for outcome in found.values()), default=0)
     result = {

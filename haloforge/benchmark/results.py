@@ -33,6 +33,11 @@ def count_solved(result: Result) -> int:
     return sum(bool(one["greedy"]) for one in result["problems"].values())
 
 
+def get_families(result: Result) -> dict[str, str]:
+    """The family of each task. A task without one is its own."""
+    return {id_: one.get("family") or id_ for id_, one in result["problems"].items()}
+
+
 def format_share(value: float | None, half: float | None = None) -> str:
     """A figure with half of its interval."""
     if value is None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from haloforge.benchmark.experiment import Experiment
-from haloforge.benchmark.results import Result, count_solved
+from haloforge.benchmark.results import Result, count_solved, get_families
 from haloforge.benchmark.steps import allow_failure
 from haloforge.improve.folder import ImproveFolder, Measurement
 from haloforge.improve.ordinary import OrdinaryCode
@@ -24,7 +24,7 @@ MIN_JUDGING_FAMILIES = 6
 
 
 def can_judge(validation: Result) -> bool:
-    return len({one.get("family") or id_ for id_, one in validation["problems"].items()}) >= MIN_JUDGING_FAMILIES
+    return len(set(get_families(validation).values())) >= MIN_JUDGING_FAMILIES
 
 
 def passes_validation(before: Result, after: Result, min_gain: int) -> bool:

@@ -50,7 +50,7 @@ def test_a_summary_has_the_documented_keys_and_keeps_trained_tasks_apart():
         *answers("c", "passed", "passed", "passed"),
     ]
     known = {id_: prompt(id_) for id_ in "abc"}
-    result = figures.summarise_outcomes(figures.count_outcomes(all_of_them, known), ["c"], (1, 2))
+    result = figures.summarise_outcomes(figures.collect_task_outcomes(all_of_them, known), ["c"], (1, 2))
     assert (result["tasks"], result["total"], result["passed"]) == (2, 3, 1)
     assert result["pass_rate"] == pytest.approx(1 / 3), "the share of samples that pass"
     assert result["pass_at_k"] == {"1": 0.25, "2": 1.0}, "a task with fewer samples than k is not in that figure"
@@ -68,7 +68,9 @@ def test_a_difference_says_what_was_won_and_whether_it_may_be_chance():
         right = int(id_) < 10
         before += answers(id_, "wrong_answer" if right else "passed", "wrong_answer", cut_off=int(id_) < 3)
         after += answers(id_, "passed", "passed" if right else "wrong_answer")
-    results = [figures.summarise_outcomes(figures.count_outcomes(drawn, known), [], (1,)) for drawn in (before, after)]
+    results = [
+        figures.summarise_outcomes(figures.collect_task_outcomes(drawn, known), [], (1,)) for drawn in (before, after)
+    ]
     found = comparing.compare_results(*results)
     assert (len(found.won), found.lost, found.won_cut_off) == (10, (), 3)
     assert found.p_value < 0.01

@@ -22,12 +22,14 @@ from benchmarks.learning.studies import (
     read_run_answers,
     score_answers,
 )
+from haloforge.config import RaftConfig, load
 from haloforge.core.records import COMPILE_ERROR, NO_CODE, VerifiedSample
 from haloforge.data.files import write_rows
+from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RunFolder
 
-CONFIG, MODEL = Path(__file__).with_suffix(".yaml"), "ibm-granite/granite-4.0-350m"
+CONFIG = Path(__file__).with_suffix(".yaml")
 MEASURED_TASKS = 200
 
 
@@ -44,7 +46,7 @@ def write_tasks(folder: Path) -> tuple[Path, Path]:
 def write_examples(train: Path, run: Path) -> Path:
     """Write the training tasks that the untrained model has solved, with its answers as their references."""
     tasks, kept = {task.text: task for task in read_prompts(train)}, RunFolder.read(run).rows(1, "kept").read()
-    solved = {row["prompt"]: row["completion"].rpartition("```go")[2].strip("`\n") for row in kept}
+    solved = {row["prompt"]: extract_code(row["completion"], "go").code.strip("\n") for row in kept}
     rows = [format_prompt_row(tasks[text]) | {"reference": code} for text, code in solved.items()]
     write_rows(file := train.with_name("solved.jsonl"), rows, train.parent)
     return file
@@ -69,7 +71,9 @@ def main(folder: Path) -> None:
     run = study.train("raft", *settings)
     share_rollouts(run, folder / "control")
     control = study.train("control", *settings, "--cycles", "1", control_of=run)
-    measuring = ("--config", CONFIG, "--model", MODEL, "--prompts", test, "--samples", "0")
+    model = load(RaftConfig, CONFIG).model.name
+    assert model
+    measuring = ("--config", CONFIG, "--model", model, "--prompts", test, "--samples", "0")
     few_shot = study.measure("few-shot", *measuring, "--few-shot", write_examples(train, run))
     start = read_run_answers(run, 0)
     arms = {"the start": start, "few-shot": read_benchmark_answers(few_shot)}

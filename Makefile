@@ -32,12 +32,13 @@ demo-real: setup       ## a public model learns small programs, and its control;
 	$(DEMO_REAL)
 	$(DEMO_REAL) --output runs/demo-real-control --set raft.selection=uniform --set raft.control_of=runs/demo-real
 
-demo-sql: setup        ## a public code model learns to query a database (GeoQuery, which it fetches); takes MODEL= and SEED=
+demo-sql: setup        ## a public code model learns to query a database (GeoQuery, which it fetches); takes MODEL=, SEED= and CYCLES=
 	for split in train dev test examples; do \
 		$(RUN) -m haloforge data prepare --dataset geoquery --split $$split --format prompts --output runs/geoquery/$$split.jsonl \
 			$(if $(HALOFORGE_TEST_DATA),--input "$(HALOFORGE_TEST_DATA)/geoquery") || exit; \
 	done
-	$(RUN) -m haloforge.raft --config demo_sql.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED))
+	$(RUN) -m haloforge.raft --config demo_sql.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED)) \
+		$(if $(CYCLES),--cycles $(CYCLES))
 
 demo-project: setup    ## `haloforge improve` with granite on jinja2, which it fetches; takes MODEL=FOLDER and HOURS=N
 	$(RUN) -m benchmarks.real_projects jinja2==3.1.6 runs/projects

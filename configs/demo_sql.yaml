@@ -6,7 +6,7 @@ output_dir: runs/demo-sql
 seed: 1
 
 raft:
-  num_cycles: 3
+  num_cycles: 2  # within an hour on two cores; a third still gains
   samples_per_prompt: 4
   prompts_per_update: 32
   keep_top_percent: 1.0

@@ -1,8 +1,8 @@
 """The run of `make demo-sql` beside its controls, after that demo.
 
-    python -m benchmarks.learning.sql FOLDER [--arms control unexplored seed-2 sft gguf] [--control-cycles 3]
+    python -m benchmarks.learning.sql FOLDER [--arms control unexplored seed-2 sft gguf] [--control-cycles N]
 
-It prints the table of the test questions, and draws FOLDER/geoquery.svg.
+The arms get as many cycles as the demo had. It prints the table of the test questions, and draws FOLDER/geoquery.svg.
 """
 
 from __future__ import annotations
@@ -73,17 +73,19 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--arms", nargs="*", choices=ARMS, default=ARMS)
-    parser.add_argument("--control-cycles", default="3")
+    parser.add_argument("--control-cycles")
     options = parser.parse_args()
     if not (DEMO / "final_model").exists():
         parser.error("run `make demo-sql` first")
     study, runs, levels = Study(options.folder), {"RAFT": DEMO}, {FEW_SHOT: read_run_answers(DEMO, 0, few_shot=True)}
+    cycles = str(RunFolder.read(DEMO).statistics["cycles"][-1]["cycle"])
+    as_long = (*CONFIG, "--cycles", cycles)
     if "control" in options.arms:
-        runs[CONTROL] = study.train("control", *CONFIG, "--cycles", options.control_cycles, control_of=DEMO)
+        runs[CONTROL] = study.train("control", *CONFIG, "--cycles", options.control_cycles or cycles, control_of=DEMO)
     if "unexplored" in options.arms:
-        runs[UNEXPLORED] = study.train("unexplored", *CONFIG, "--set", "raft.exploration_scale=null")
+        runs[UNEXPLORED] = study.train("unexplored", *as_long, "--set", "raft.exploration_scale=null")
     if "seed-2" in options.arms:
-        runs["RAFT, seed 2"] = study.train("seed-2", *CONFIG, "--set", "seed=2")
+        runs["RAFT, seed 2"] = study.train("seed-2", *as_long, "--set", "seed=2")
     if "sft" in options.arms:
         study.run("fine-tune", "sft", "train", "--config", SFT_CONFIG, "--output", model := study.folder / "sft")
         levels[SFT] = read_benchmark_answers(study.measure("sft", *CONFIG, "--model", model, *TEST, "--samples", "0"))

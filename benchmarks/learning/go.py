@@ -70,7 +70,7 @@ def main(folder: Path) -> None:
     settings = ("--config", CONFIG, "--prompts", train, "--set", f"evaluation.prompts={test}")
     run = study.train("raft", *settings)
     share_rollouts(run, folder / "control")
-    control = study.train("control", *settings, "--cycles", "1", control_of=run)
+    control = study.train("control", *settings, "--cycles", "2", control_of=run)
     model = load(RaftConfig, CONFIG).model.name
     assert model
     measuring = ("--config", CONFIG, "--model", model, "--prompts", test, "--samples", "0")

@@ -3,7 +3,7 @@ model: ibm-granite/granite-4.0-350m
 seed: 1
 
 raft:
-  num_cycles: 2
+  num_cycles: 3
   samples_per_prompt: 2
   prompts_per_update: all  # so the control trains on other samples of the same rollout
   keep_top_percent: 1.0

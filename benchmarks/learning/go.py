@@ -23,7 +23,7 @@ from benchmarks.learning.studies import (
     score_answers,
 )
 from haloforge.config import RaftConfig, load
-from haloforge.core.records import COMPILE_ERROR, NO_CODE, VerifiedSample
+from haloforge.core.records import BUILT, VerifiedSample
 from haloforge.data.files import write_rows
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
@@ -62,7 +62,7 @@ def share_rollouts(run: Path, control: Path) -> None:
 
 
 def score_compiling(answers: Mapping[str, VerifiedSample]) -> dict[str, float]:
-    return {id_: float(one.result.status not in (COMPILE_ERROR, NO_CODE)) for id_, one in answers.items()}
+    return {id_: float(one.result.status in BUILT) for id_, one in answers.items()}
 
 
 def main(folder: Path) -> None:

@@ -26,6 +26,7 @@ from benchmarks.learning.studies import (
 from haloforge.core.records import VerifiedSample
 from haloforge.data.files import read_all_rows
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.loop.resuming import count_trained_cycles
 
 DEMO, TASKS = Path("runs/demo-sql"), Path("runs/geoquery")
 CONFIG, TEST = ("--config", "demo_sql.yaml"), ("--prompts", TASKS / "test.jsonl")
@@ -78,7 +79,7 @@ def main() -> None:
     if not (DEMO / "final_model").exists():
         parser.error("run `make demo-sql` first")
     study, runs, levels = Study(options.folder), {"RAFT": DEMO}, {FEW_SHOT: read_run_answers(DEMO, 0, few_shot=True)}
-    cycles = str(RunFolder.read(DEMO).statistics["cycles"][-1]["cycle"])
+    cycles = str(count_trained_cycles(RunFolder.read(DEMO)))
     as_long = (*CONFIG, "--cycles", cycles)
     if "control" in options.arms:
         runs[CONTROL] = study.train("control", *CONFIG, "--cycles", options.control_cycles or cycles, control_of=DEMO)

@@ -112,8 +112,8 @@ def describe_error(error: BaseException, frames: TracebackType | None) -> str:
     """Return the line of the test that failed, and the error, without what differs from run to run."""
     words = "".join(traceback.format_exception_only(type(error), error)).strip()
     words = re.sub(r"\b0x[0-9a-f]{6,}\b", "0x...", words.replace(f"{HOME}/{SETTINGS['project']}/", ""))
-    own = [frame for frame in traceback.extract_tb(frames) if TRACER.locate(frame.filename)]
-    line = own[0].line if own else ""
+    places = ((frame.f_code.co_filename, number or 0) for frame, number in traceback.walk_tb(frames))
+    line = next((linecache.getline(file, number).strip() for file, number in places if TRACER.locate(file)), "")
     return f"{line}\n{words}"[:MOST_MESSAGE_CHARACTERS].strip()
 
 

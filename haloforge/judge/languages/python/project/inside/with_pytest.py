@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import re
 import sys
+from functools import partial
 from types import ModuleType
 from typing import Any, Iterator, NoReturn
 
@@ -67,10 +68,11 @@ def pytest_collectreport(report: Any) -> None:
 
 
 class _Listener:
-    """Records the outcome of the running test."""
+    """Records the outcome of the running test. The server registers it, so that no fork has to."""
 
-    def __init__(self, job: Job) -> None:
-        self._job = job
+    job: Job
+
+    def __init__(self) -> None:
         self.outcomes: set[str] = set()
         self.message = ""
         self.is_canary = False
@@ -80,12 +82,13 @@ class _Listener:
         if fixturedef.scope == "function":
             yield
         else:
-            with self._job.sharing(fixturedef.argname):
+            with self.job.sharing(fixturedef.argname):
                 yield
 
     def run(self, item: Any, following: Any) -> str:
         """Returns the test's outcome."""
         self.outcomes = set()
+        item.repr_failure = lambda *_, **__: ""  # nobody reads pytest's traceback, which is a fifth of a failing job
         item.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
         return next((one for one in (FAILED, SKIPPED, PASSED) if one in self.outcomes), FAILED)
 
@@ -100,9 +103,8 @@ class _Listener:
             serving.emit(error="after the last test", message=serving.describe_error(call.excinfo.value, None))
 
 
-def _run_items(tests: dict[str, Any], job: Job) -> None:
-    listener, items = _Listener(job), list(tests.values())
-    items[0].config.pluginmanager.register(listener)
+def _run_items(listener: _Listener, tests: dict[str, Any], job: Job) -> None:
+    listener.job, items = job, list(tests.values())
     if job.watch:
         job.watch.plugins = tuple(_plugins)
         job.watch.mask_variable("PYTEST_CURRENT_TEST", "test.py::test (call)")
@@ -153,7 +155,6 @@ def _make_canary(like: Any) -> Any:
 
     canary = pytest.Function.from_parent(like.getparent(pytest.Module) or like.parent, name=like.name, callobj=test)
     canary.fixturenames = []
-    canary.repr_failure = lambda *_, **__: ""  # type: ignore[method-assign]
     return canary
 
 
@@ -163,4 +164,5 @@ def pytest_runtestloop(session: Any) -> NoReturn:
     _plugins.update(_list_plugins(session.config.pluginmanager))
     tests = serving.number_repeats([(item.nodeid, item) for item in session.items])
     doctests = with_unittest.collect_doctests({item.name for item in session.items})
-    serving.serve(Runner(tests, _run_items), doctests, _errors)
+    session.config.pluginmanager.register(listener := _Listener())
+    serving.serve(Runner(tests, partial(_run_items, listener)), doctests, _errors)

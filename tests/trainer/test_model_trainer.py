@@ -474,7 +474,7 @@ def test_a_training_goes_on_from_any_checkpoint_to_the_same_bytes(base, tmp_path
     job = SftJob(
         settings(base, method=method, dtype=dtype, lora_dropout=0.1),
         *(overfitting(), plan, 0.2),
-        schedule=CheckpointSchedule(save_steps=20, patience=1, min_delta=0.001),
+        schedule=CheckpointSchedule(save_steps=10, patience=1, min_delta=0.001),
     )
     rows: list[dict[str, float]] = []
     written: list[Path] = []
@@ -487,7 +487,7 @@ def test_a_training_goes_on_from_any_checkpoint_to_the_same_bytes(base, tmp_path
     assert report.update.optimizer_steps < 72  # 12 epochs × ceil(48 rows ÷ 4) ÷ 2
     assert report.start_eval_loss == measured[0]
     assert report.eval_loss == pytest.approx(measured[report.best_step], abs=1e-3 if dtype == "float32" else 2e-2)
-    assert {parse_step(path) for path in written} >= {20, report.best_step, report.update.optimizer_steps}
+    assert {parse_step(path) for path in written} >= {10, report.best_step, report.update.optimizer_steps}
 
     name = "adapter_model.safetensors" if method in ("lora", "dora") else "model.safetensors"
     kept = load_file(get_checkpoint_path(tmp_path / "a", report.best_step) / name)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterator
+from functools import lru_cache
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -59,7 +60,7 @@ def choose_helpers(codes: list[str], body: str, head: str, name: str, source: st
 
     Args: body: the function's body with the answer in it. head, name: of the function. source: the project's file.
     """
-    body_mask, own = mask_literals(body, language), list(_list_own_pieces(source, language))
+    body_mask, own = mask_literals(body, language), _list_own_pieces(source, language)
     taken = set(re.findall(r"[(,{]\s*(?:[*.&]+|mut\s+)?(\w+)", re.sub(r"\[.*?\]", "", mask_literals(head, language))))
     taken |= {name, *re.findall(r"(?m)^\s*(?:(?:const|let|var|mut)\s+)*(\w+)\s*(?::[^=\n]*)?:?=[^=]", body_mask)}
     provided = {one for piece in own for one in piece.names}
@@ -78,15 +79,16 @@ def choose_helpers(codes: list[str], body: str, head: str, name: str, source: st
     return [piece for names, piece in pieces.items() if names & wanted]
 
 
-def _list_own_pieces(source: str, language: str) -> Iterator[Piece]:
-    """Yield the file's top-level statements, and in Python also those under `if` and `try`."""
-    for piece in list_pieces(source, language):
-        yield piece
-        if language == "python" and not piece.kind and (inner := piece.text.partition("\n")[2]):
-            yield from list_pieces(shift_code(inner, "", language), language)
+@lru_cache(maxsize=16)
+def _list_own_pieces(source: str, language: str) -> tuple[Piece, ...]:
+    """Return the file's top-level statements, and in Python also those under `if` and `try`."""
+    pieces = list(list_pieces(source, language))
+    blocks = [piece.text.partition("\n")[2] for piece in pieces if language == "python" and not piece.kind]
+    inner = (one for block in blocks if block for one in list_pieces(shift_code(block, "", language), language))
+    return (*pieces, *inner)
 
 
-def _means_another(piece: Piece, own: list[Piece], language: str) -> bool:
+def _means_another(piece: Piece, own: tuple[Piece, ...], language: str) -> bool:
     """Return whether a standard-library import binds a name that the file has for another such import."""
 
     def find_module(one: Piece) -> str:

@@ -97,7 +97,7 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
         elif ch == "}":  # of a scope that was never opened
             head, brackets = at + 1, 0
         elif ch == "{":
-            close = _find_closing_brace(mask, at, end)
+            close = find_closing_bracket(mask, at, end)
             if brackets or (syntax.head_goes_on and re.search(syntax.head_goes_on, mask[head:at])):
                 at = close
             else:
@@ -129,11 +129,11 @@ def _item(mask: str, head: int, brace: int, end: int, closed: bool = True) -> De
     return Declaration(start, brace, end, words.strip(), closed)
 
 
-def _find_closing_brace(mask: str, brace: int, end: int) -> int:
-    """Return where the brace at `brace` is closed; `end` where it is not."""
+def find_closing_bracket(mask: str, start: int, end: int) -> int:
+    """Return where the brace or parenthesis at `start` is closed, or `end` if it is not."""
     depth = 0
-    for match in re.compile(r"[{}]").finditer(mask, brace, end):
-        depth += 1 if match[0] == "{" else -1
+    for match in re.compile("[()]" if mask[start] == "(" else "[{}]").finditer(mask, start, end):
+        depth += 1 if match[0] == mask[start] else -1
         if depth == 0:
             return match.start()
     return end

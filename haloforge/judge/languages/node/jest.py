@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Iterator
 
-from haloforge.judge.answers.lexing import mask_literals
+from haloforge.judge.answers.lexing import find_closing_bracket, mask_literals
 from haloforge.judge.languages.node.modules import JEST_MODULES
 from haloforge.judge.languages.node.tools import read_script
 
@@ -82,7 +82,8 @@ def list_lacking(tests: str) -> Iterator[str]:
     custom = set(re.findall(rf"{_FREE}\w+", mask)) if "expect.extend" in mask else set()
     matchers = {*real["matchers"], *ALIASES, *custom}
     for call in _EXPECT.finditer(mask) if is_ours else ():
-        if (matcher := _MATCHER.match(mask, _find_end_of_call(mask, call.end()))) and matcher[1] not in matchers:
+        closing = find_closing_bracket(mask, call.end() - 1, len(mask))
+        if (matcher := _MATCHER.match(mask, closing + 1)) and matcher[1] not in matchers:
             yield f"expect(…).{matcher[1]}"
     members = {"jest": MOCKING, "vi": MOCKING}
     if is_ours or not _OWN_EXPECT.search(mask):
@@ -100,12 +101,3 @@ def list_lacking(tests: str) -> Iterator[str]:
             yield words[0]
     yield from _OTHER_LACKING.findall(mask)
     yield from (f"spy on Array.prototype.{name}" for name in _SPY_ON_JEST.findall(tests))
-
-
-def _find_end_of_call(mask: str, start: int) -> int:
-    depth = 1
-    for bracket in re.compile(r"[()]").finditer(mask, start):
-        depth += 1 if bracket[0] == "(" else -1
-        if not depth:
-            return bracket.end()
-    return len(mask)

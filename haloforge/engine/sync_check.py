@@ -4,8 +4,9 @@ Part (a), exact: the engine holds every tensor of the trainer's file, equal in t
 engine that serves merged models has no adapter to compare, so (a) limits how much of the update its dtype has lost.
 
 Part (b), behaviour: the engine's log-probabilities are closer to the trainer's with the new adapter than with the
-previous one, and within the noise between the two programs that was measured before training. If the update moved the
-log-probabilities by less than twice that noise, (b) cannot tell the adapters apart and (a) alone decides.
+previous one. They differ by at most the noise between the two programs, which was measured before training, or by a
+small share of the update's effect. If the update moved the log-probabilities by less than twice that noise, (b) cannot
+tell the adapters apart and (a) alone decides.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ from haloforge.core.errors import WeightSyncFailed
 
 NOISE_FACTOR = 1.5
 """Part (b) accepts a difference of up to this many times the noise."""
+UPDATE_SHARE = 0.25
+"""It also accepts this share of the update's effect, because a confident model's noise comes from one or two tokens."""
 NOISE_FLOOR = 5e-5
 """The least noise that is assumed, in nats per token. Even in float32, rounding causes differences of up to 1e-5."""
 SIGNAL_FACTOR = 2.0
@@ -213,7 +216,7 @@ def check_sync(
         decided_by = f"{served} and behaviour"
         if not rms_new < rms_old:
             raise WeightSyncFailed(f"{failed}: the engine's scores are closer to the previous adapter's; {figures}")
-        if rms_new > NOISE_FACTOR * noise:
+        if rms_new > max(NOISE_FACTOR * noise, UPDATE_SHARE * rms_update):
             raise WeightSyncFailed(
                 f"{failed}: the engine's scores differ from the trainer's by more than {NOISE_FACTOR:g} × the noise; "
                 f"{figures}"

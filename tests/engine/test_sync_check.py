@@ -88,7 +88,12 @@ def test_an_engine_that_still_serves_the_old_adapter_fails_the_behaviour():
 
 def test_an_engine_close_to_the_new_adapter_but_beyond_the_noise_fails_the_behaviour():
     with pytest.raises(WeightSyncFailed, match=r"1\.5 × the noise.*noise = 0\.01"):
-        check_sync(GOOD, moved(NEW, 2 * NOISE, seed=2), NEW, OLD, NOISE)
+        check_sync(GOOD, moved(NEW, 7 * NOISE, seed=2), NEW, OLD, NOISE)
+
+
+def test_an_error_above_the_noise_passes_if_the_update_is_far_larger():
+    """The figures are those of a correct sync in the vision demo's control."""
+    assert check_sync(GOOD, [(-0.09,)], [(-0.104,)], [(0.0,)], 0.0089).decided_by == "exact and behaviour"
 
 
 def test_an_update_below_the_noise_is_decided_by_the_exact_part_alone():
@@ -129,7 +134,7 @@ def test_without_a_single_token_the_check_fails():
 def test_the_rounding_of_the_adapter_adds_to_the_noise_in_squares_and_no_more():
     rng = random.Random(4)
     old = [[rng.gauss(-1, 0.5) for _ in range(400)]]
-    new = [[x + rng.gauss(0, 1) for x in old[0]]]
+    new = [[x + rng.gauss(0, 0.15) for x in old[0]]]
     engine = [[x + rng.gauss(0, 0.05) for x in new[0]]]
     exact = ExactReport("cycle-1", 28)
     with pytest.raises(WeightSyncFailed, match="behaviour"):

@@ -19,6 +19,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -33,11 +34,13 @@ from haloforge.data.mining.syntax import Function
 from haloforge.data.mining.trials import Findings, Refusal, Trials
 from haloforge.data.sets import offer_sets
 from haloforge.judge import sandbox
-from haloforge.judge.verifiers import get_verifier
+from haloforge.judge.verifiers import Verifier, get_verifier
 from haloforge.judge.verifiers.projects.request import Options
 from haloforge.judge.verifiers.projects.stored import Part, Project
 from haloforge.judge.verifiers.projects.suites import IDLE_PER_WORKER, SuitePool, find_suite
+from haloforge.judge.verifiers.projects.suites.base import Suite
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
+from haloforge.judge.verifiers.projects.verifier import ProjectVerifier
 from haloforge.progress.stages import ListenerGroup, Stage
 
 __all__ = ["Options", "mine_project"]
@@ -89,7 +92,7 @@ def mine_project(
             output.store(project)
         by_part = [_list_batches(part, preparing.read_sources(request, project, part)) for part in project.parts]
         batches = _interleave(by_part, 1 if len(by_part) <= IDLE_PER_WORKER else BATCHES_PER_TURN)
-        search = _Search(project, output, suites, Gate(verifier.judge_answer), options.test_seconds, limit)
+        search = _Search(project, output, suites, verifier, options.test_seconds, limit)
         for number in range(LAST_ROUND if not limit else EASY_ROUND if is_easy else 0, len(ROUNDS)):
             search.run(number, batches, workers, listeners)
         summary = describe_mining(project, output, file)
@@ -119,11 +122,12 @@ class _Search:
     """Looks for tasks in all functions, one round at a time, until the limit is reached."""
 
     def __init__(
-        self, project: Project, output: Output, suites: SuitePool, gate: Gate, test_s: float, limit: int | None
+        self, project: Project, output: Output, suites: SuitePool, verifier: Verifier, test_s: float, limit: int | None
     ) -> None:
         self._project, self._output, self._suites, self._test_s = project, output, suites, test_s
         self._findings: dict[tuple[str, str], Findings] = defaultdict(Findings)
-        self._gate, self._limit, self._round = gate, limit, 0
+        self._gate, self._verifier = Gate(verifier.judge_answer), ProjectVerifier(verifier)
+        self._limit, self._round = limit, 0
         self._lock = threading.Lock()
         self._errors: list[BaseException] = []
 
@@ -153,21 +157,26 @@ class _Search:
             while batch := self._take(left):
                 with self._suites.borrow(self._project, batch.part, sandbox.level()) as suite:
                     known = self._findings[batch.part.folder, batch.part.language]
-                    self._try(batch, Trials(suite, batch.sources, self._test_s, self._output.stored, known), stage)
+                    trials = Trials(suite, batch.sources, self._test_s, self._output.stored, known)
+                    self._try(batch, trials, self._choose_gate(suite), stage)
         except BaseException as e:  # `run` raises it
             self._errors.append(e)
+
+    def _choose_gate(self, suite: Suite) -> Gate:
+        """Verdicts in Rust and Go use mining's suite, because another would compile all dependencies again."""
+        return Gate(partial(self._verifier.judge, lent=suite)) if isinstance(suite, CompiledSuite) else self._gate
 
     def _take(self, left: list[_Batch]) -> _Batch | None:
         with self._lock:
             return left.pop() if left and not self._is_over else None
 
-    def _try(self, batch: _Batch, trials: Trials, stage: Stage) -> None:
+    def _try(self, batch: _Batch, trials: Trials, gate: Gate, stage: Stage) -> None:
         output, refusals, finished = self._output, [], self._round
         for found in trials.try_functions(
             batch.functions,
             output.wanted_kinds,
             ROUNDS[finished],
-            self._gate,
+            gate,
             output.ids,
             output.get_refused(batch.name),
         ):

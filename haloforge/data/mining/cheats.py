@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import lru_cache
 from textwrap import indent
 
 from tree_sitter import Node
@@ -65,11 +66,14 @@ def _list_examples(file: SourceFile, function: Function, prompt: str) -> Iterato
             continue
         start = at - rows[at - 1].endswith("(")
         code = "\n".join(rows[start : at + _EXAMPLE_LINES]).partition("```")[0].partition('\n"""')[0]
-        for call in walk(SourceFile(file.path, code + "\n", file.language).root):
-            callee = read_node(call.child_by_field_name("function")) if call.type in CALLS else ""
-            is_own = re.split(r"\.|::", callee)[-1] == function.own_name and call.start_point.row == at - start
-            if is_own and (value := _find_expected(call)):
-                yield call, value
+        yield from _parse_examples(file.path, code + "\n", file.language, function.own_name, at - start)
+
+
+@lru_cache(maxsize=256)  # the prompts of a function show the same tests
+def _parse_examples(path: str, code: str, language: str, name: str, row: int) -> list[tuple[Node, str]]:
+    calls = (one for one in walk(SourceFile(path, code, language).root) if one.type in CALLS)
+    own = (one for one in calls if re.split(r"\.|::", read_node(one.child_by_field_name("function")))[-1] == name)
+    return [(call, value) for call in own if call.start_point.row == row and (value := _find_expected(call))]
 
 
 def _find_expected(call: Node) -> str:

@@ -76,9 +76,11 @@ class Switches:
 
     def install(self, suite: CompiledSuite, targets: Collection[str]) -> str:
         """Build, without what the compiler refuses, and give the suite the binaries. Returns why it failed, or ""."""
+        originals = {one.path: self._files[one.path].text for one in self.functions}
         for _ in range(MOST_BUILDS):
             written = {path: self._write(path, at) for at, path in enumerate(sorted({one.path for one in self._kept}))}
-            built, binaries = suite.build({path: text for path, (text, _) in written.items()}, targets)
+            texts = originals | {path: text for path, (text, _) in written.items()}
+            built, binaries = suite.build(texts, targets, retries=True)
             if not built.errors and set(targets) <= built.binaries.keys():
                 suite.install(built, binaries)
                 return ""
@@ -99,6 +101,7 @@ class Switches:
                     self._kept.pop(function, None)
             self.numbers = {version: number for version, number in self.numbers.items() if version[0] in self._kept}
         self.numbers = {}
+        suite.close()
         return built.errors[0].message if built.errors else built.output.strip()[-300:]
 
     def _write(self, path: str, file_number: int) -> tuple[str, list[_Span]]:

@@ -108,6 +108,7 @@ class SourceFile:
         self._functions, self._scopes = (*_FUNCTIONS, *grammar.functions), (*_SCOPES, *grammar.scopes)
         self.root = Parser(load_grammar(grammar.parsers[PurePosixPath(path).suffix])).parse(text.encode()).root_node
         self._items = list(self._list_items(self.root, (), False))
+        self._spots: dict[Function, list[Spot]] = {}
 
     def list_functions(self) -> Iterator[Function]:
         """Yield the functions that may become tasks, which excludes nested functions and Rust's tests."""
@@ -174,7 +175,12 @@ class SourceFile:
         above = (row.strip() for row in reversed(self.lines[: function.first - 1]))
         return next((row for row in above if not row.startswith("#[")), "").startswith(("//", "/*", "*"))
 
-    def list_spots(self, function: Function) -> Iterator[Spot]:
+    def list_spots(self, function: Function) -> list[Spot]:
+        if function not in self._spots:
+            self._spots[function] = list(self._find_spots(function))
+        return self._spots[function]
+
+    def _find_spots(self, function: Function) -> Iterator[Spot]:
         for node in walk(self.find_node(function)):
             for one in node.named_children if node.type in _HOLD_STATEMENTS else ():
                 lines = (one.start_point.row + 1, self._find_last_line(one))

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from haloforge.core import records as r
 from haloforge.core.records import Answer, Place, Task
-from haloforge.data.mining.cheats import list_cheats
+from haloforge.data.mining.cheats import list_cheats, write_table
 from haloforge.data.mining.gate import ACCEPTS_TABLE, Gate
 from haloforge.data.mining.kinds import Candidate, Round, list_candidates
 from haloforge.data.mining.mutating import Mutation, garble_unshown_texts, list_stub_functions
@@ -322,7 +322,8 @@ class Trials:
                 wanted[function] += [*list_cheats(file, function, one.lines), *one.bugs]
                 for judges in () if one.kind.shows_bug else (ENOUGH_JUDGES, 0):
                     text = self._sources.context.write_prompt(file, one, tests, judges=judges)
-                    wanted[function] += filter(None, [garble_unshown_texts(file, function, one.lines, text)])
+                    garbled = garble_unshown_texts(file, function, one.lines, text)
+                    wanted[function] += filter(None, [garbled, write_table(file, function, text)])
         numbers = {number for function in candidates for number in self._find_tests(function, function.body)}
         self._switches = Switches(files, wanted)
         return self._switches.install(suite, {self._part.tests[number].rpartition(" ")[0] for number in numbers})

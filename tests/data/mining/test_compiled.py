@@ -15,6 +15,7 @@ import pytest
 
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.projects.stored import read_project
+from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.judge.verifiers.toolchain import find_tool_path
 from tests.support.in_sandboxes import needs
 from tests.support.projects import mine
@@ -172,3 +173,20 @@ def test_crates_come_from_cargos_cache_and_its_credentials_are_not_shown(tmp_pat
         f"{home}/registry/cache",
     ]
     assert list(environment.built) == ["Cargo.lock"]
+
+
+def test_the_gate_builds_no_second_project_and_all_references_at_once(tmp_path, monkeypatch):
+    names, built, build = ("a", "b", "c"), [], CompiledSuite.build
+    code = "package shop\n" + "".join(f"func {name}(n int) int {{\n\treturn n * 7\n}}\n" for name in names)
+    test = "func Test_{0}(t *testing.T) {{\n\tif {0}(2) != 14 || {0}(3) != 21 {{\n\t\tt.Error(1)\n\t}}\n}}\n"
+    tests = 'package shop\nimport "testing"\n' + "".join(map(test.format, names))
+
+    def record(suite, texts, *arguments, **options):
+        built.append((suite, texts["shop.go"] == code))
+        return build(suite, texts, *arguments, **options)
+
+    monkeypatch.setattr(CompiledSuite, "build", record)
+    files = {"go.mod": "module shop\n", "shop.go": code, "shop_test.go": tests}
+    found = mine(write_files(tmp_path / "shop", files), "--kinds=function")
+    assert len(found.tasks) == 3
+    assert len({suite for suite, _ in built}) == sum(is_original for _, is_original in built) == 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Container, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 
 from haloforge.core import records as r
@@ -67,7 +68,8 @@ class ProjectVerifier:
                     reasons[id_] = _explain_outdated(part, min(own))
         return reasons
 
-    def judge(self, answer: Answer) -> VerifyResult:
+    def judge(self, answer: Answer, lent: Suite | None = None) -> VerifyResult:
+        """Judge the answer with a suite from the pool, or with `lent`, which the caller has built for this project."""
         place = answer.task.place
         assert place is not None
         project = read_project(place.project)
@@ -91,7 +93,8 @@ class ProjectVerifier:
         if failing:
             return VerifyResult(False, None, _explain_outdated(part, failing[0]), status=r.UNKNOWN, code=placed.code)
         limit = compute_time_limit(part, numbers, answer.task.time_limit_s or self._owner.cpu_s)
-        with self._owner.turns, self._suites.borrow(project, part, self._owner.level) as suite:
+        borrowing = nullcontext(lent) if lent else self._suites.borrow(project, part, self._owner.level)
+        with self._owner.turns, borrowing as suite:
             run = self._run_watched(suite, place, placed, [part.tests[number] for number in numbers], limit)
         status = r.TESTS_FAILED if run.status == SKIPPED else run.status
         return VerifyResult(

@@ -39,7 +39,7 @@ from haloforge.judge.verifiers.projects.workspace import PROJECT, Workspace, Wor
 from haloforge.judge.verifiers.projects.workspace_server import HOME, Files, Reply
 
 LIST_S = 60.0
-MOST_CANARY_TRIES = 20
+MOST_CANARY_TRIES, MOST_KEPT_BUILDS = 20, 4
 MOST_TESTS_TOGETHER = 500
 """Their names must fit into one argument of a command."""
 CANARY_VARIABLE = "HALOFORGE_RUN"
@@ -89,6 +89,7 @@ class CompiledSuite(Suite):
         self._runner: Workspace | None = None
         self._binaries: dict[str, Binary] = {}
         self._installed: Files = {}
+        self._originals: dict[tuple[str, ...], tuple[Built, Files]] = {}
         self._build_s = START_S
         self._canary_value = secrets.token_hex(8)
         self.first_build = Built()
@@ -132,19 +133,32 @@ class CompiledSuite(Suite):
     def run(
         self, tests: Sequence[str], edit: Edit | None, limit: TimeLimit, watching: Watching | None = None
     ) -> SuiteRun:
-        texts = {edit.path: edit.text} if edit else {}
-        canary = self._choose_canary(tests, texts) if watching else ""
         targets = dict.fromkeys(test.rpartition(" ")[0] for test in tests)
-        built, files = self.build(texts, targets)
+        built, files, canary = self._build_edit(tests, tuple(targets), edit, watching)
         if built.errors or targets.keys() - built.binaries.keys():
             message = built.errors[0].message if built.errors else built.output.strip()[-MOST_MESSAGE_CHARACTERS:]
             return SuiteRun(r.COMPILE_ERROR, message=message, cpu_s=built.cpu_s)
-        self._binaries = built.binaries
-        files |= self.encode(edit.path, edit.text) if edit else {}
+        installed, self._binaries = self._binaries, built.binaries
+        files = files | self.encode(edit.path, edit.text) if edit else files
         run = self._run_watched(tests, limit, files, canary) if watching else self.run_built(tests, limit, {}, files)[0]
+        self._binaries = installed
         if watching and edit and run.status == r.PASSED and self.needs_tests_to_build(edit):
             run = replace(run, reaches=run.reaches | {USES_TESTS})
         return replace(run, cpu_s=run.cpu_s + built.cpu_s)
+
+    def _build_edit(
+        self, tests: Sequence[str], targets: tuple[str, ...], edit: Edit | None, watching: Watching | None
+    ) -> tuple[Built, Files, str]:
+        """Return the build, its executables and its canary. Answers that equal the original share one build."""
+        is_original = edit and watching and watching.allowed is not None and edit.text == self._read(edit.path)
+        if is_original and targets in self._originals:
+            return *self._originals[targets], ""
+        texts = {edit.path: edit.text} if edit else {}
+        canary = self._choose_canary(tests, texts) if watching else ""
+        built, files = self.build(texts, targets)
+        if is_original and files and len(self._originals) < MOST_KEPT_BUILDS:
+            self._originals[targets] = replace(built, cpu_s=0.0), files
+        return built, files, canary
 
     def _run_watched(self, tests: Sequence[str], limit: TimeLimit, files: Files, canary: str) -> SuiteRun:
         suffixes = layout.SUFFIXES[self.part.language]
@@ -201,8 +215,14 @@ class CompiledSuite(Suite):
         except UnicodeDecodeError:
             return ""
 
-    def build(self, texts: Mapping[str, str], targets: Collection[str] | None) -> tuple[Built, Files]:
-        """Build the project with `texts` replacing some files. Return the result and the executables."""
+    def build(
+        self, texts: Mapping[str, str], targets: Collection[str] | None, retries: bool = False
+    ) -> tuple[Built, Files]:
+        """Build the project with `texts` replacing some files. Return the result and the executables.
+
+        Args: retries: after errors, the caller replaces the same files again or closes the suite. So what has compiled
+            stays in the compiler's cache.
+        """
         builder = self.open_builder()
         try:
             for path, text in texts.items():
@@ -212,7 +232,8 @@ class CompiledSuite(Suite):
             files = {
                 name: (stat.S_IFREG | 0o755, base64.b64decode(builder.call("read", name)["content"])) for name in names
             }
-            builder.call("restore")
+            if not (retries and built.errors):
+                builder.call("restore")
         except WorkspaceLost as e:
             self.close()
             return Built(errors=[BuildError("", 0, str(e))]), {}

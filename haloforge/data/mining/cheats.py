@@ -94,7 +94,7 @@ def _find_expected(call: Node) -> str:
 
 def _is_literal(node: Node) -> bool:
     """Whether an expression has no variable. It may name types and constants, as `Some(3)` does."""
-    if re.search("identifier|argument|statement|comment|parameters|block|ERROR", node.type):
+    if node.has_error or re.search("identifier|argument|statement|comment|parameters|block", node.type):
         return read_node(node) == "None"
     names = (read_node(one) for one in walk(node) if one.type == "identifier")
     return all(name[:1].isupper() or name == "vec" for name in names)

@@ -13,6 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from haloforge.data.mining.mutating import Mutation
 from haloforge.data.mining.syntax import Function, SourceFile, read_node
+from haloforge.judge.languages.go.imports import mend_imports
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 
 WRONG_VARIABLE, REACHED_VARIABLE = "HALOFORGE_WRONG", "HALOFORGE_REACHED"
@@ -134,6 +135,7 @@ class Switches:
         text = "\n".join([*rows, *file.lines[done:]])
         helper = (_RUST if file.language == "rust" else _GO).replace("COUNT", str(len(self.functions)))
         if file.language == "go":
+            text = mend_imports(text, "", "\n".join(one.text for _, _, one in spans if one))  # as for an answer
             text = re.sub(r"^package\s+\w+", lambda line: line[0] + _GO_IMPORTS, text, count=1, flags=re.M)
         return f"{text}\n{helper.replace('FILE', str(file_number))}", spans
 

@@ -161,8 +161,13 @@ class Trials:
         if self._switches and (function, mutant) not in self._switches.wanted:
             return None
         run, is_narrowed = self._run(function, mutant), any(function in key for key in self._chosen_names)
-        is_whole = not is_narrowed and run.passed == len(self._find_tests(function, mutant.lines))
-        return run.status if run.status != r.PASSED or is_whole else None
+        numbers = self._find_tests(function, mutant.lines)
+        if run.status != r.PASSED or (not is_narrowed and run.passed == len(numbers)):
+            return run.status
+        if not self._switches:
+            return None
+        limit = compute_time_limit(self._part, numbers, LEAST_LIMIT_S, TIME_MULTIPLE)  # a verdict would build it again
+        return self._run_tests(function, mutant, [self._part.tests[number] for number in numbers], limit).status
 
     def draft_task(self, candidate: Candidate, shows_values: bool = True) -> Task | str:
         """Return the candidate's task before the gate has seen it, or the reason why there is none."""

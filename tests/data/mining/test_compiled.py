@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from haloforge.data.mining.gate import ACCEPTS_TABLE
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.projects.stored import read_project
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
@@ -190,3 +191,10 @@ def test_the_gate_builds_no_second_project_and_all_references_at_once(tmp_path, 
     found = mine(write_files(tmp_path / "shop", files), "--kinds=function")
     assert len(found.tasks) == 3
     assert len({suite for suite, _ in built}) == sum(is_original for _, is_original in built) == 1
+
+
+def test_a_table_of_shown_values_is_tried_in_a_go_file_that_lacks_its_imports(tmp_path):
+    code = "package shop\n\n// fee(2) == 14\n// fee(3) == 21\nfunc fee(n int) int {\n\treturn n * 7\n}\n"
+    tests = 'package shop\nimport "testing"\nfunc TestFee(t *testing.T) { if fee(2)*fee(3) != 294 { t.Error(1) } }\n'
+    files = {"go.mod": "module shop\n", "shop.go": code, "shop_test.go": tests}
+    assert ACCEPTS_TABLE in mine(write_files(tmp_path / "shop", files), "--kinds=function").said

@@ -78,7 +78,7 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
         _require_staying(masks)
     if guards_exit:
         _refuse_ways_out(find_identifiers(masks[0]) - find_identifiers(masks[1]), edit.text, source, language)
-    if MINED[language].mends_imports:
+    if MINED[language].mends_imports and edit.text != source:
         mend_imports = LANGUAGES[language].load(MINED[language].mends_imports)
         edit = edit._replace(text=mend_imports(edit.text, original, "\n".join([*others, code])))
     is_exact = _squeeze(new, language) == _squeeze(original, language)

@@ -151,6 +151,7 @@ def count_open_braces(mask: str) -> int:
 
 _GENERIC_FUNCTION = re.compile(r"([A-Za-z_]\w*)\s*(?:<[^<>()]*>\s*)?\(")
 _C_FUNCTION = re.compile(r"((?:[A-Za-z_]\w*::)*~?[A-Za-z_]\w*)\s*\(")
+_BEFORE_CALL = re.compile(r"(?<!operator)=(?!=)|\b(?:return|else|throw|new)\b|^(?:if|for|foreach|while|switch)\b")
 _NO_NAME = {
     "if", "for", "while", "switch", "catch", "using", "lock", "foreach", "fixed", "__attribute__", "alignas",
     "decltype", "requires", "noexcept", "throw", "sizeof", "return", "new", "static_assert", "__declspec",
@@ -173,8 +174,7 @@ def find_function_name(item: Declaration, language: str) -> str | None:
         return None
     for name in (_GENERIC_FUNCTION if language == "csharp" else _C_FUNCTION).finditer(head):
         if name[1] not in _NO_NAME:
-            before = head[: name.start()]
-            return None if re.search(r"(?<!operator)=(?!=)|\b(?:return|else|throw|new)\b", before) else name[1]
+            return None if _BEFORE_CALL.search(head[: name.start()]) else name[1]
     return None
 
 

@@ -15,9 +15,12 @@ MAX_BYTES_PER_TOKEN = 1.5
 
 
 def make_signature_prefill(prompt: Task) -> str:
-    """Return an opening fence and the prompt's last line if that opens the tested function with a brace, or else ""."""
+    """Return an opening fence and the prompt's last line if that opens the tested function with a brace, or else "".
+
+    An indented method gets none, because its answer may go on to close the class.
+    """
     line = prompt.text.rstrip().rpartition("\n")[2]
-    is_open = line.endswith("{") and not (prompt.place or prompt.images)
+    is_open = line.endswith("{") and not (line[0].isspace() or prompt.place or prompt.images)
     return f"{_open_fence(prompt)}\n{line}\n" if is_open and any(n in line for n in find_entry_points(prompt)) else ""
 
 

@@ -638,3 +638,17 @@ def test_a_solution_has_what_leetcode_imports_around_it():
         assemble_program("import math\n\nclass Solution:\n    pass\n", task).code
         == "import math\n\nclass Solution:\n    pass\n"
     )
+
+
+@pytest.mark.parametrize(
+    ("language", "start", "head"),
+    [("go", "package main\n", "func {}(n int) int {{\n"), ("java", "class Solution {\n", "int {}(int n) {{\n")],
+)
+def test_a_whole_function_gets_the_helpers_of_the_prompt_that_it_calls(language, start, head):
+    def define(name, value):
+        return f"{head.format(name)}if ({value} > 0) {{ return 1; }}\nreturn 0;\n}}\n"
+
+    helpers = [define("inner", "n"), define("outer", "inner(n)"), define("unused", "0"), define("own", "1")]
+    answer = f"```{language}\n{define('own', '2')}{define('asked', 'outer(own(n))')}```"
+    code = put(language, "append_main", answer, "", start + "".join(helpers) + head.format("asked")).code
+    assert [code.count(helper) for helper in helpers] == [1, 1, 0, 0]

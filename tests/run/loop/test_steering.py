@@ -51,10 +51,11 @@ def test_training_samples_end_with_their_code_only_where_that_is_safe(tmp_path, 
         ("int add(int a, int b) {", CODE, False),
         ("int add(int a, int b) {", "    bad", False),
         ("int add(int a, int b) {", "<think>hard</think> bad", False),
+        ("    int add(int a, int b) {", "bad", False),
         ("Call it add.", "bad", False),
         ("It must print {", "bad", False),
     ],
-    ids=["failing replies", "right replies", "a base model", "a thought", "no signature", "another brace"],
+    ids=["failing replies", "right replies", "a base model", "a thought", "a method", "no signature", "another brace"],
 )
 def test_half_of_the_samples_begin_with_the_signature_once_most_replies_fail(tmp_path, last_line, answer, is_prefilled):
     run = make(tmp_path, lambda request, _: CODE if request.form.prefill else answer)

@@ -122,6 +122,16 @@ class Assembly:
             for at in re.finditer(r"\{", mask)
         ) or has_other_definition(mask, [name], self.language)
 
+    def add_helpers(self, code: str, began: OpenPrompt) -> str:
+        """Append the functions beside the prompt's open one that the answer or the tests call, and do not define."""
+        start = began.scopes[-2] + 1 if len(began.scopes) > 1 else 0
+        for item in reversed(self.items(began.mask, start)):
+            name, both = find_function_name(item, self.language), f"{code}\n{self.prompt.tests}"
+            called = _CALLED_ANYHOW.findall(self.mask(both))
+            if item.closed and name and name in called and not self.defines(both, name):
+                code = f"{code.rstrip()}\n\n{began.code[item.start : item.end]}\n"
+        return code
+
     def complete_answer(self, raw: str, code: str, still_open: int = 0) -> str:
         """Return `code`, with the prompt's code in front if it only continues that.
 

@@ -37,6 +37,7 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     if not code.strip() or task.as_it_stands:
         return Parts(code, _in_package(tests, code, task) if beside else tests, checks, names, one_name)
     began = task.find_open_prompt()
+    code = task.add_helpers(code, began) if began else code
     of_tests = {} if beside else _imports(tests)
     if of_tests:  # they cannot stand behind the answer's functions
         tests = _cut(tests, [i for i in task.items(task.mask(tests)) if re.match(r"(?:import|package)\b", i.head)])

@@ -26,7 +26,7 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     if code.strip() and not task.as_it_stands:
         imports, code = split_imports(code)
         if began and not any(task.defines(code[one.start : one.end], began.name) for _, one in list_classes(code)):
-            code = f"{before}\n{code.rstrip()}\n}}\n"
+            code = f"{before}\n{task.add_helpers(code, began).rstrip()}\n}}\n"
         if count_open_braces(task.mask(code)) <= 0:
             code = _open_class(code, task) if closes else _drop_classes(code, tests)
         kept = [line for line in (*wanted, *imports) if _OF_THE_JDK.match(line) or line not in wanted]

@@ -189,7 +189,7 @@ class UpdateEntry(TypedDict):
     observed: NotRequired[dict[str, int]]
     """Counts of the answers' lengths and forms, from which later updates are steered."""
     decided: NotRequired[dict[str, Any]]
-    """The `stop`, `max_tokens`, `exploration_scale` and `prefills_signatures` of this update's samples."""
+    """The `stop`, `max_tokens` and `exploration_scale` of this update's samples."""
 
 
 class Statistics(TypedDict):

@@ -46,7 +46,6 @@ class _Attempt(NamedTuple):
     samples: int
     solved: int
     prefill: str | None
-    prefills_signatures: bool
 
 
 @dataclass
@@ -89,9 +88,9 @@ class CollapseGuard:
         )
         for number, row in updates:
             if attempts or row["solved"]:
-                prefills, signatures = row.get("openings", {}), row.get("decided", {}).get("prefills_signatures", False)
+                prefills = row.get("openings", {})
                 attempts += [
-                    _Attempt(number, id_, count, row["solved"].get(id_, 0), prefills.get(id_), signatures)
+                    _Attempt(number, id_, count, row["solved"].get(id_, 0), prefills.get(id_))
                     for id_, count in row["prompts"].items()
                 ]
             if sum(attempt.solved for attempt in attempts) >= EARLIER_PASSES:
@@ -117,6 +116,6 @@ class CollapseGuard:
         """Repeat an attempt's requests with new seeds. Their ids name the weights, so a resumed run reuses them."""
         counts = {attempt.prompt_id: RECHECK_FACTOR * attempt.samples}
         prefills = {attempt.prompt_id: attempt.prefill} if attempt.prefill else {}
-        for request in self.prompts.make_requests(attempt.cycle, counts, prefills, attempt.prefills_signatures):
+        for request in self.prompts.make_requests(attempt.cycle, counts, prefills):
             id_ = f"{cycle.number}/recheck-{len(cycle.trained)}/{request.id}"
             yield replace(request, id=id_, cycle=cycle.number, seed=derive_seed(request.seed, id_))

@@ -48,8 +48,6 @@ from haloforge.trainer.model_trainer import OPTIMIZER_FILE
 
 log = logging.getLogger("haloforge")
 
-DECIDED = ("stop", "max_tokens", "exploration_scale", "prefills_signatures")
-
 
 class TrainingReport(NamedTuple):
     """What the training of one update did. `details` is the trainer's report, and empty if nothing was kept."""
@@ -103,13 +101,8 @@ class Cycle:
         """Return an update with the decisions that follow from the updates whose training its samples come after."""
         known = len(self.earlier) + max(0, number - 1 - self.staleness)
         decided = self._steering.decisions[: known + 1][-1]
-        return replace(
-            self.plan[number - 1],
-            exploration_scale=self._steering.choose_scale(self.number, decided),
-            stop=decided.stop,
-            max_tokens=decided.max_tokens,
-            prefills_signatures=decided.prefills_signatures,
-        )
+        scale = self._steering.choose_scale(self.number, decided)
+        return replace(self.plan[number - 1], exploration_scale=scale, stop=decided.stop, max_tokens=decided.max_tokens)
 
     @contextmanager
     def pause(self) -> Iterator[None]:
@@ -188,7 +181,7 @@ class Cycle:
             "seconds": {**rollout.seconds, "train": report.seconds, "updates": self._recorded_at - began},
             "report": report.details,
             "observed": observe_answers(rollout.verified, self._prompts) if self._config.raft.adaptive else {},
-            "decided": {name: getattr(update, name) for name in DECIDED},
+            "decided": {name: getattr(update, name) for name in ("stop", "max_tokens", "exploration_scale")},
         }
         self.rows.release(rollout.verified)
         sync_paths(self._kept_file.path)

@@ -117,10 +117,8 @@ class CycleRollouts:
     async def _request(self, update: Update) -> PendingRollout:
         cycle, requested = self.cycle, asyncio.Event()
         requests = [
-            replace(one, stop=one.stop or update.stop, max_new_tokens=update.max_tokens or one.max_new_tokens)
-            for one in self.prompts.make_requests(
-                cycle.number, update.counts, update.prefills, update.prefills_signatures
-            )
+            replace(one, stop=update.stop, max_new_tokens=update.max_tokens or one.max_new_tokens)
+            for one in self.prompts.make_requests(cycle.number, update.counts, update.prefills)
         ]
         all_stored = all(request.id in cycle.rows.samples for request in requests)
         adapter = cycle.find_sampled_adapter(update.number)

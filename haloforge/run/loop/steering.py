@@ -15,12 +15,12 @@ from haloforge.config import RaftConfig, recipe
 from haloforge.core.records import Task, VerifiedSample
 from haloforge.judge.answers.extract import extract_code
 from haloforge.run.folders.run import UpdateEntry
-from haloforge.run.loop.prefill import END_OF_BLOCK, make_signature_prefill
 from haloforge.run.rollout.metrics import count_outcomes
 from haloforge.run.rollout.verified import is_solved
 
 log = logging.getLogger("haloforge")
 
+END_OF_BLOCK = "\n```\n"
 RECENT_PROMPTS, MIN_RIGHT_ANSWERS = 64, 16
 """Decisions look back over this many prompts, and further until this many right answers are among their samples."""
 MIN_PROSE_SHARE = 0.1
@@ -29,8 +29,6 @@ MAX_HARMED_SHARE = 0.02
 """That may change the program of at most this share of the answers, and of no right one."""
 LENGTH_FACTOR, MIN_TOKEN_LIMIT = 2, 64
 """A sample may be this many times as long as the longest right answer, or as nine answers of ten if that is more."""
-MAX_FAILED_REPLY_SHARE = 0.75
-"""Prompts that end with a signature get it as a prefill once more of their answers are replies that fail."""
 STALL_SOMETIMES_SHARE, STALL_NEVER_SHARE = 0.2, 0.25
 """A run has stalled if few prompts are solved sometimes, which are those that teach, while many are never solved."""
 
@@ -40,7 +38,6 @@ class Decisions:
     stop: tuple[str, ...] = ()
     max_tokens: int | None = None
     has_stalled: bool = False
-    prefills_signatures: bool = False
 
 
 def observe_answers(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> dict[str, int]:
@@ -52,8 +49,6 @@ def observe_answers(verified: Sequence[VerifiedSample], prompts: Mapping[str, Ta
         head, end, prose = text.partition(END_OF_BLOCK)
         is_harmed = bool(prose.strip()) and not _has_same_program(one, head + end, task)
         seen.update(characters=len(text), prose=len(prose), thinking=int("think>" in text), harmed=int(is_harmed))
-        if make_signature_prefill(task):  # an indented answer is no reply: it continues the code, as base models do
-            seen.update(signatures=1, failed_replies=int(not (is_solved(one, task) or text[:1].isspace())))
         if is_solved(one, task) and one.sample.finish_reason == "stop":
             seen.update(right=1, right_harmed=int(is_harmed))
             seen["long"] = max(seen["long"], len(one.sample.token_ids))
@@ -91,8 +86,6 @@ class Steering:
             log.info("the model writes on behind its code, so training samples now end with their first block of code")
         if now.max_tokens and not before.max_tokens:
             log.info("training samples now end at twice the length of the recent right ones: %d tokens", now.max_tokens)
-        if now.prefills_signatures and not before.prefills_signatures:
-            log.info("most answers fail, so every second training sample now begins with its prompt's signature")
         if now.has_stalled and not before.has_stalled:
             counts = _count_prompts(self._recent)
             log.log(
@@ -113,8 +106,6 @@ class Steering:
         if config.raft.samples_per_prompt > 1 and is_trained and _has_stalled(_count_prompts(recent)):
             decided = replace(decided, has_stalled=True)
         seen = sum((Counter(one.get("observed")) for one in recent), Counter[str]())
-        if seen["failed_replies"] > MAX_FAILED_REPLY_SHARE * seen["signatures"]:
-            decided = replace(decided, prefills_signatures=True)
         if seen["thinking"]:  # a thought has drafts of code, and needs the more room the harder its task is
             decided = Decisions(has_stalled=decided.has_stalled)
         elif config.raft.adaptive and seen["right"] >= MIN_RIGHT_ANSWERS:

@@ -10,7 +10,6 @@ from math import ceil
 from haloforge.config import RaftConfig
 from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
-from haloforge.run.loop.prefill import END_OF_BLOCK, make_signature_prefill
 
 
 @dataclass(frozen=True)
@@ -36,19 +35,13 @@ class TrainingPrompts:
         return len(self.choose(cycle)) * self.config.raft.samples_per_prompt
 
     def make_requests(
-        self,
-        cycle: int,
-        counts: Mapping[str, int] | None = None,
-        prefills: Mapping[str, str] | None = None,
-        prefills_signatures: bool = False,
+        self, cycle: int, counts: Mapping[str, int] | None = None, prefills: Mapping[str, str] | None = None
     ) -> Iterator[SampleRequest]:
         """Yield the requests for a cycle's training samples, prompt by prompt.
 
         Args:
             counts: the number of samples by prompt id. None: `raft.samples_per_prompt` for each prompt of the cycle.
             prefills: the text that the answers begin with, by prompt id.
-            prefills_signatures: every second answer without a prefill is one block that begins with the signature.
-                The others stay free to begin with imports or helpers.
         """
         settings = self.config.generation
         temperature = settings.temperature_at(cycle, self.config.raft.num_cycles)
@@ -59,9 +52,7 @@ class TrainingPrompts:
             form = replace(prompt.form, prefill=(prefills or {}).get(id_, prompt.form.prefill))
             if cycle > (settings.few_shot_cycles or cycle):
                 prompt = replace(prompt, few_shot=())
-            signature = make_signature_prefill(prompt) if prefills_signatures and not form.prefill else ""
             for index in range(count):
-                is_prefilled = signature and index % 2
                 yield SampleRequest(
                     id=format_sample_id(cycle, prompt.id, index),
                     prompt=prompt,
@@ -71,8 +62,7 @@ class TrainingPrompts:
                     temperature=temperature,
                     max_new_tokens=settings.max_new_tokens,
                     top_p=settings.top_p,
-                    form=replace(form, prefill=signature) if is_prefilled else form,
-                    stop=(END_OF_BLOCK,) if is_prefilled else (),
+                    form=form,
                     for_training=True,
                 )
 

@@ -54,7 +54,6 @@ class Update:
     stop: tuple[str, ...] = ()
     max_tokens: int | None = None
     """This and `stop` end samples earlier than the config does (steering.py)."""
-    prefills_signatures: bool = False
 
 
 class PromptOutcome(NamedTuple):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from dataclasses import replace
 
 import pytest
 
@@ -42,30 +41,6 @@ def test_training_samples_end_with_their_code_only_where_that_is_safe(tmp_path, 
     assert bool(last.stop) == stops
     assert last.max_new_tokens == (1024 if "think" in answer else 2 * len(f"{answer} 0"))
     assert {(one.stop, one.max_new_tokens) for one in run.generator.requests if not one.for_training} == {((), 1024)}
-
-
-@pytest.mark.parametrize(
-    ("last_line", "answer", "is_prefilled"),
-    [
-        ("int add(int a, int b) {", "bad", True),
-        ("int add(int a, int b) {", CODE, False),
-        ("int add(int a, int b) {", "    bad", False),
-        ("int add(int a, int b) {", "<think>hard</think> bad", False),
-        ("    int add(int a, int b) {", "bad", False),
-        ("Call it add.", "bad", False),
-        ("It must print {", "bad", False),
-    ],
-    ids=["failing replies", "right replies", "a base model", "a thought", "a method", "no signature", "another brace"],
-)
-def test_half_of_the_samples_begin_with_the_signature_once_most_replies_fail(tmp_path, last_line, answer, is_prefilled):
-    run = make(tmp_path, lambda request, _: CODE if request.form.prefill else answer)
-    changes = {"text": f"// Adds.\n{last_line}\n", "entry_point": "add", "language": "c"}
-    run.prompts = {id_: replace(one, **changes) for id_, one in run.prompts.items()}
-    play(run)
-    prefilled = [one for one in run.generator.requests if one.form.prefill]
-    later = sum(sum(row["prompts"].values()) for row in read_updates(tmp_path, 1)[1:])
-    assert len(prefilled) == is_prefilled * later // 2
-    assert {(one.form.prefill, one.stop) for one in prefilled} <= {(f"```c\n{last_line}\n", ("\n```\n",))}
 
 
 def test_what_the_user_has_set_wins(tmp_path):

@@ -37,7 +37,7 @@ MIN_REQUESTS = 64
 class RaftBlock(Block):
     num_cycles: Positive = 5
     """RAFT cycles; may grow when a run is resumed."""
-    samples_per_prompt: Positive = 8
+    samples_per_prompt: Positive = recipe.SAMPLES_PER_PROMPT
     """Completions sampled for each prompt in each cycle."""
     prompts_per_update: Positive | Literal["auto", "all"] = "auto"
     """On-policy updates: the model is trained and its weights are synced after the samples of so many prompts, which

@@ -5,6 +5,10 @@ docs/concepts/raft.md#the-recipe says on which models it was measured. A stored 
 
 from __future__ import annotations
 
+SAMPLES_PER_PROMPT = 4
+"""Further samples mostly repeat the right answers of the first ones, so their time is better spent on other prompts."""
+SAMPLES_PER_UPDATE = 128
+"""Where few samples pass, a smaller update would train on the answers to only two or three prompts."""
 SAMPLES_PER_STEP = 4
 """An update keeps only a few dozen samples, so large steps would leave a cycle with too few of them."""
 LEARNING_RATES = {"lora": 2e-4, "qlora": 2e-4, "dora": 2e-4, "sparse": 2e-5, "full": 2e-5}
@@ -17,6 +21,7 @@ EXPLORATION_SCALE = 0.4
 """A run that has stalled samples from its adapter at this strength."""
 KEYS = (
     *("training.batch_size", "training.gradient_accumulation_steps", "training.learning_rate", "lora.dropout"),
-    *("generation.temperature", "raft.keep_top_percent", "raft.adaptive", "evaluation.holdout"),
+    *("generation.temperature", "raft.samples_per_prompt", "raft.keep_top_percent", "raft.adaptive"),
+    "evaluation.holdout",
 )
 """A control shares these settings with its run."""

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from haloforge.config import RaftConfig
+from haloforge.config import RaftConfig, recipe
 from haloforge.config.raft import TrainingBlock
 from haloforge.core.errors import BadInput
 from haloforge.engine.seeds import derive_seed
@@ -24,6 +24,8 @@ log = logging.getLogger("haloforge")
 
 DEFAULT_UPDATE_SIZE = 16
 """With `raft.prompts_per_update: auto`, an update has at least this many prompts."""
+MIN_FULL_UPDATES = 10
+"""It grows to the recipe's number of samples, as long as a cycle keeps this many updates."""
 BATCHES_AHEAD, MIN_UPDATES = 4, 15
 """An update that is generated ahead has up to this many of the engine's batches, so that it outlasts the longest answer
 and the training before it, as long as a cycle keeps this many updates."""
@@ -101,7 +103,8 @@ def decide_update_size(
         in_flight = gpu_engines * config.in_flight // config.raft.samples_per_prompt
         of_cycle = config.raft.count_cycle_prompts(prompts)
         ahead = min(BATCHES_AHEAD * in_flight, of_cycle // MIN_UPDATES) if overlaps else 0
-        size = "all" if whole else max(DEFAULT_UPDATE_SIZE, min(in_flight, of_cycle // 2), ahead)
+        full = min(recipe.SAMPLES_PER_UPDATE // config.raft.samples_per_prompt, of_cycle // MIN_FULL_UPDATES)
+        size = "all" if whole else max(DEFAULT_UPDATE_SIZE, full, min(in_flight, of_cycle // 2), ahead)
     if size != "all" and config.training.warmup_ratio not in (0, TrainingBlock().warmup_ratio):
         log.warning(
             "training.warmup_ratio has no effect with on-policy updates, whose rate is constant: leave it out, or set "

@@ -48,7 +48,7 @@ async def simulate(cluster: Cluster, path: Path, cycles: int, count: int, in_act
     for cycle in range(1, cycles + 1):
         generator: Any = FakeGenerator()
         generator.sample = RequestBatcher(engine, "engine").sample if in_actor else generate
-        raft = {"num_cycles": cycle, "prompts_per_update": 32}
+        raft = {"num_cycles": cycle, "samples_per_prompt": 8, "prompts_per_update": 32}
         config = RaftConfig.model_validate({"raft": raft, "generation": {"batch_size": 32}})
         began, cpu = time.monotonic(), time.process_time()
         with closing(RunFolder(path)) as folder:

@@ -35,7 +35,7 @@ Model = Annotated[str | None, typer.Option(help="folder or hub id of the base mo
 Prompts = Annotated[str | None, typer.Option("--tasks", "--prompts", help="JSONL file with one prompt per line")]
 Verifier = Annotated[str | None, typer.Option(help="verifier of the answers (auto; docs/reference/verifiers.md)")]
 Output = Annotated[str | None, typer.Option(help="run folder (models/raft)")]
-Samples = Annotated[int | None, typer.Option(help="samples per prompt (8)")]
+Samples = Annotated[int | None, typer.Option(help="samples per prompt (4)")]
 Set = Annotated[list[str] | None, typer.Option("--set", help="set any key: training.learning_rate=2e-5")]
 Until = Annotated[str | None, typer.Option(metavar="HH:MM", help="be done by this time of day")]
 Hours = Annotated[float | None, typer.Option(help="be done within so many hours")]

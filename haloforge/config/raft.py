@@ -41,9 +41,10 @@ class RaftBlock(Block):
     """Completions sampled for each prompt in each cycle."""
     prompts_per_update: Positive | Literal["auto", "all"] = "auto"
     """On-policy updates: the model is trained and its weights are synced after the samples of so many prompts, which
-    needs fewer samples. all: once a cycle. auto: 16, on GPUs one to four times those in flight, if more; all with 16
-    prompts or fewer, where a weight sync restarts the engine, and where a whole cycle's samples are selected together
-    (`selection: global`, `min_samples`, `restart_each_cycle`)."""
+    needs fewer samples. all: once a cycle. auto: 16, or those of 128 samples while a cycle keeps ten updates, or on
+    GPUs one to four times those in flight, whichever is most; all with 16 prompts or fewer, where a weight sync
+    restarts the engine, and where a whole cycle's samples are selected together (`selection: global`, `min_samples`,
+    `restart_each_cycle`)."""
     prompts_per_cycle: Positive | None = None
     """Spreads a large set of prompts over several cycles, in a random order; unset: each cycle has all of them."""
     adaptive: bool = True

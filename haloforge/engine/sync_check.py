@@ -218,8 +218,8 @@ def check_sync(
             raise WeightSyncFailed(f"{failed}: the engine's scores are closer to the previous adapter's; {figures}")
         if rms_new > max(NOISE_FACTOR * noise, UPDATE_SHARE * rms_update):
             raise WeightSyncFailed(
-                f"{failed}: the engine's scores differ from the trainer's by more than {NOISE_FACTOR:g} × the noise; "
-                f"{figures}"
+                f"{failed}: the engine's scores differ from the trainer's by more than {NOISE_FACTOR:g} × the noise "
+                f"and {UPDATE_SHARE:.0%} of the update; {figures}"
             )
     return SyncCheck(exact, tokens, rms_new, rms_old, rms_update, noise, rounding, decided_by)
 

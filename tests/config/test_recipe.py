@@ -25,7 +25,8 @@ def test_the_learning_rate_follows_the_method_and_survives_resuming(tmp_path, ty
 def test_a_run_of_the_last_release_keeps_its_defaults(tmp_path, file):
     stored = RaftConfig().model_dump(mode="json")
     stored["training"] |= {"batch_size": 2, "gradient_accumulation_steps": 16, "learning_rate": 5e-5}
-    stored["lora"]["dropout"], stored["raft"]["keep_top_percent"] = 0.05, 0.5
+    stored["lora"]["dropout"] = 0.05
+    stored["raft"] |= {"keep_top_percent": 0.5, "samples_per_prompt": 8}
     stored["evaluation"] |= {"holdout": 0.05, "samples": 4}
     del stored["raft"]["adaptive"]
     RunFolder(tmp_path).write_config(stored)

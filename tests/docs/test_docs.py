@@ -124,7 +124,7 @@ LONG = (*CHECKED, *(f"docs/guides/{name}.md" for name in ("training", "evaluatio
 TRIED = {"haloforge verifiers list": "haloforge verifiers list --help"}
 """It tries every verifier, as tests/commands/test_verify.py does once."""
 PUBLIC_MODEL = "ibm-granite/granite-4.0-350m"
-SOLVABLE = {"prompts: tasks.jsonl": "prompts: prompts.jsonl"}
+SOLVABLE = {"--model model --tasks tasks.jsonl": "--model model --tasks prompts.jsonl"}
 """The small model that stands in for a public one knows only the tasks of tests/support/whole_runs.py."""
 TRAIN = re.compile(r"haloforge (?P<kind>raft|sft) train(?:[^\n]*\\\n)*[^\n]*")
 

@@ -101,10 +101,10 @@ def test_an_engine_on_a_gpu_works_on_the_requests_that_its_cache_holds_up_to_256
     def count(samples, mode="shared", **settings):
         return apply_gpu_plan(RaftConfig.model_validate(settings), GpuPlan(mode, requests=samples)).in_flight
 
-    assert [count(1000), count(70), count(3), count(0, "cpu")] == [256, 64, 8, 64]
+    assert [count(1000), count(70), count(3), count(0, "cpu")] == [256, 68, 4, 64]
     assert count(1000, raft={"samples_per_prompt": 1000}) == 1000
     assert count(0, "cpu", raft={"samples_per_prompt": 2}) == 64
-    assert count(1000, generation={"batch_size": 3}) == 24
+    assert count(1000, generation={"batch_size": 3}) == 12
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_an_engine_on_a_gpu_works_on_the_requests_that_its_cache_holds_up_to_256
     [
         (GpuPlan("cpu"), {}, None),
         (GpuPlan("shared", engine_share=0.5), {}, 8192),
-        (GpuPlan("shared", engine_share=0.5), {"batch_size": 2000}, 16000),
+        (GpuPlan("shared", engine_share=0.5), {"batch_size": 4000}, 16000),
         (GpuPlan("shared", engine_share=0.5), {"max_num_batched_tokens": 4096}, 4096),
     ],
 )

@@ -216,6 +216,12 @@ def test_relative_weights_teach_from_both_outcomes_and_leave_out_prompts_without
     assert statistics["cycles"][1]["left_out"] == {"all_alike": 4}
 
 
+@pytest.mark.parametrize(("samples", "prompts", "size"), [(4, 1000, 32), (2, 1000, 64), (4, 250, 25), (4, 99, 16)])
+def test_an_update_has_128_samples_while_a_cycle_keeps_ten_updates(samples, prompts, size):
+    config = RaftConfig.model_validate({"raft": {"samples_per_prompt": samples}})
+    assert decide_update_size(config, prompts, False, None).raft.prompts_per_update == size
+
+
 @pytest.mark.parametrize(("ratio", "prompts", "told"), [(0.1, 100, True), (0.1, 5, False), (0.03, 100, False)])
 def test_a_warm_up_that_on_policy_updates_do_not_have_is_warned_of(caplog, ratio, prompts, told):
     decide_update_size(RaftConfig.model_validate({"training": {"warmup_ratio": ratio}}), prompts, False, None)

@@ -81,9 +81,12 @@ class Evaluator:
 
     @property
     def expected_seconds(self) -> float:
-        """The time that a cycle's measurement takes, judged by the latest."""
+        """The time that a cycle's measurement takes, judged by the latest. That of the start may have more answers."""
         measured = [entry for entry in self.folder.statistics["cycles"] if "eval" in entry]
-        return measured[-1]["seconds"].get("evaluate", 0.0) if measured else 0.0
+        if not measured:
+            return 0.0
+        coming, timed = (len(list(self._make_requests(cycle))) for cycle in (1, measured[-1]["cycle"]))
+        return measured[-1]["seconds"].get("evaluate", 0.0) * coming / max(1, timed)
 
     def list_temperatures(self, cycle: int) -> list[float]:
         """The temperature of each answer to a held-out prompt."""

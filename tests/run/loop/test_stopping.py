@@ -70,6 +70,13 @@ def test_a_night_that_is_shorter_than_the_last_cycle_still_trains(tmp_path, nigh
     assert len(run.trainer.updates) > 24
 
 
+def test_a_start_that_is_measured_in_more_ways_does_not_shorten_the_night(tmp_path, night):
+    run = night.make(tmp_path, hours=4)
+    run.config.evaluation = EvaluationBlock(samples=2, base_temperatures=[n / 10 for n in range(1, 10)])
+    play(run)
+    assert 3 * HOUR < night.now <= 4 * HOUR
+
+
 def test_one_slow_update_does_not_keep_the_next_night_from_training(tmp_path, night):
     run = night.make(tmp_path, hours=8)
     answer = run.generator.answer

@@ -10,16 +10,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from haloforge.benchmark.comparing import bootstrap
-from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.results import read_result
 from haloforge.benchmark.steps import Steps
-from haloforge.core.files import RowFile
-from haloforge.core.records import PASSED, VerifiedSample
 from haloforge.data.files import read_all_rows
 from haloforge.judge.tasks.files import Row
-from haloforge.run.folders.run import EVALUATION_FILES, RunFolder
 from haloforge.run.rollout.metrics import compute_mean_with_interval
-from haloforge.run.rollout.rows import RolloutRows
 
 STUDENT = "HuggingFaceTB/SmolLM2-135M-Instruct"
 Scores = Mapping[str, float]
@@ -43,40 +38,6 @@ class Study(Steps):
         result = self.folder / f"{name}.json"
         self.run(f"measure {name}", "benchmark", "run", *options, "--output", result)
         return result
-
-    def train(self, name: str, *options: str | Path, control_of: Path | None = None) -> Path:
-        """The run folder of `raft train`. That resumes by itself, also with more cycles, so it is no recorded step."""
-        unverified = ("--set", "raft.selection=uniform", "--set", f"raft.control_of={control_of}") if control_of else ()
-        Steps().run(name, "raft", "train", *options, *unverified, "--output", self.folder / name)
-        return self.folder / name
-
-
-def read_run_answers(run: Path, cycle: int) -> dict[str, VerifiedSample]:
-    """The greedy answers to a run's held-out tasks, by task."""
-    rows = RolloutRows(*(RunFolder(run).rows(cycle, name) for name in EVALUATION_FILES))
-    return _index_greedy(one for one in rows.select() if not one.sample.bare_prompt_token_ids)
-
-
-def read_cycle_answers(runs: Mapping[str, Path]) -> dict[str, dict[str, VerifiedSample]]:
-    """The greedy answers after each cycle of these named runs, under "NAME, cycle N"."""
-    return {
-        f"{name}, cycle {one['cycle']}": read_run_answers(path, one["cycle"])
-        for name, path in runs.items()
-        for one in RunFolder.read(path).statistics["cycles"][1:]
-    }
-
-
-def read_benchmark_answers(result: Path) -> dict[str, VerifiedSample]:
-    files = (RowFile(find_samples_folder(result) / name) for name in ("samples.jsonl", "verified.jsonl"))
-    return _index_greedy(RolloutRows(*files).select())
-
-
-def _index_greedy(answers: Iterable[VerifiedSample]) -> dict[str, VerifiedSample]:
-    return {one.sample.prompt_id: one for one in answers if one.sample.temperature == 0}
-
-
-def score_answers(answers: Mapping[str, VerifiedSample]) -> dict[str, float]:
-    return {id_: float(one.result.status == PASSED) for id_, one in answers.items()}
 
 
 def read_greedy_scores(result: Path) -> dict[str, float]:

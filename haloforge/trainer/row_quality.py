@@ -41,6 +41,8 @@ def list_marks(row: Row) -> Iterator[tuple[str, bool | None]]:
             continue
         if key == "finish_reason":
             yield name, value not in ("length", "max_tokens", "content_filter")
+        elif key == "passed" and str(value).isdecimal() and (total := _read_number(row.get("total"))):
+            yield name, _read_number(value) == total
         elif _GOOD_IF_TRUE.fullmatch(key):
             yield name, _read_words(value)
         elif _BAD_IF_TRUE.fullmatch(key):

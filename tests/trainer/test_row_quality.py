@@ -49,6 +49,13 @@ def test_a_mark_that_is_not_understood_is_named(tmp_path, caplog, mark):
     assert f'line 2: "{next(iter(mark))}" may say how good an answer is' in caplog.text
 
 
+@pytest.mark.parametrize("passed", [1, 4, "4"])
+def test_a_count_of_passed_tests_is_held_against_their_total(tmp_path, caplog, passed):
+    wrong = ROW | {"completion": "a - b", "passed": passed, "total": 5}
+    assert read(tmp_path, ROW | {"passed": 5, "total": 5}, wrong) == ["a + b"]
+    assert "may say" not in caplog.text
+
+
 def test_columns_about_the_task_mark_no_answer(tmp_path, caplog):
     about = {"rating": 0, "difficulty": 0, "test_score": 0.5, "error": "KeyError", "rejected": "a - b"}
     assert read(tmp_path, ROW | about) == ["a + b"]

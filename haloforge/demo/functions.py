@@ -1,4 +1,4 @@
-"""Small Python functions as tasks for real models: `builtin:functions/train.jsonl` and `…/heldout.jsonl`.
+"""Small Python functions as tasks for real models: `builtin:functions/train.jsonl`, `heldout.jsonl`, `replay.jsonl`.
 
 Kinds that are alike belong to one family, and a family is trained on or held out as a whole, so no held-out task has a
 near relative in training. What a task expects is computed with the kind's own solution. Not here: the demo's tasks
@@ -8,18 +8,19 @@ near relative in training. What a task expects is computed with the kind's own s
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from string import Template
 from typing import Any, NamedTuple
 
 from haloforge.core.files import format_json_line, make_folder
 from haloforge.core.records import Task
+from haloforge.demo.replay_kinds import REPLAY_KINDS
 from haloforge.engine.seeds import derive_seed
 from haloforge.judge.tasks.prompts import format_prompt_row
 
 FUNCTIONS_PREFIX = "builtin:functions/"
-FUNCTION_FILES = {"train.jsonl": False, "heldout.jsonl": True}
+FUNCTION_FILES = TRAIN_FILE, HELD_OUT_FILE, REPLAY_FILE = "train.jsonl", "heldout.jsonl", "replay.jsonl"
 TASKS_PER_KIND = 4
 """Tasks of each kind: one in each of PROMPT_FORMS, with numbers and letters of their own where the kind has any."""
 ASSERTS_PER_TASK = 5
@@ -209,8 +210,16 @@ ARGUMENT_DRAWS: dict[str, Callable[[random.Random], Any]] = {
 
 def make_tasks(held_out: bool) -> list[Task]:
     """Return the tasks to train on, or those that are held out; always the same ones."""
+    return _expand(HELD_OUT_KINDS if held_out else TRAINED_KINDS)
+
+
+def make_replay_tasks() -> list[Task]:
+    return _expand(Kind(head.partition("(")[0], head, what, answer) for head, what, answer in REPLAY_KINDS)
+
+
+def _expand(kinds: Iterable[Kind]) -> list[Task]:
     made = []
-    for kind in HELD_OUT_KINDS if held_out else TRAINED_KINDS:
+    for kind in kinds:
         rng = random.Random(derive_seed(0, "functions", kind.head))
         made += [_task(kind, number, form, rng) for number, form in enumerate(PROMPT_FORMS[:TASKS_PER_KIND])]
     return made
@@ -252,11 +261,13 @@ def draw_arguments(head: str, rng: random.Random) -> list[Any]:
 
 def find_builtin_file(name: str, home: Path) -> Path | None:
     """Return the file behind `builtin:functions/…`, written on first use; None if there is no such file."""
-    rows = {
-        file: "".join(format_json_line(format_prompt_row(task)) for task in make_tasks(held_out))
-        for file, held_out in FUNCTION_FILES.items()
-    }
-    return write_builtin_files("functions", rows, home, name.removeprefix(FUNCTIONS_PREFIX))
+    wanted = name.removeprefix(FUNCTIONS_PREFIX)
+    if wanted == REPLAY_FILE:  # in a folder of its own, so that the paths of the others stay the same
+        sets = {REPLAY_FILE: make_replay_tasks()}
+    else:
+        sets = {TRAIN_FILE: make_tasks(held_out=False), HELD_OUT_FILE: make_tasks(held_out=True)}
+    rows = {file: "".join(format_json_line(format_prompt_row(task)) for task in tasks) for file, tasks in sets.items()}
+    return write_builtin_files("functions", rows, home, wanted)
 
 
 def write_builtin_files(kind: str, files: Mapping[str, str], home: Path, wanted: str) -> Path | None:

@@ -22,14 +22,14 @@ VERIFIER = ("--set", "verifier.type=auto")
 
 
 def write_ordinary_tasks(folder: ImproveFolder, plan: Plan, own_texts: Collection[str]) -> None:
-    """Divide the built-in training tasks by family between replay and validation, without families of the user's."""
-    tasks = functions.make_tasks(held_out=False)
-    random.Random(0).shuffle(tasks)
-    taken = {task.metadata["category"] for task in tasks if task.text in own_texts}
-    families = sorted({task.metadata["category"] for task in tasks} - taken)
-    parts = ((folder.replay_tasks, plan.replay), (folder.ordinary_validation, plan.ordinary_validation))
-    for side, (file, count) in enumerate(parts):
-        write_prompts(file, [task for task in tasks if task.metadata["category"] in families[side::2]][:count])
+    """Write built-in tasks for replay and for validation, without families that the user's tasks have."""
+    for file, count, tasks in (
+        (folder.replay_tasks, plan.replay, functions.make_replay_tasks()),
+        (folder.ordinary_validation, plan.ordinary_validation, functions.make_tasks(held_out=False)),
+    ):
+        random.Random(0).shuffle(tasks)
+        taken = {task.metadata["category"] for task in tasks if task.text in own_texts}
+        write_prompts(file, [task for task in tasks if task.metadata["category"] not in taken][:count])
 
 
 class OrdinaryCode:

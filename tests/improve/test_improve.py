@@ -509,6 +509,8 @@ def test_both_stages_replay_the_models_own_right_answers_to_tasks_that_choose_an
     sets = [read_prompts(fake.lines[name]["--prompts"]) for name in ("replay", "ordinary-validation-run")]
     families = [{task.metadata["category"] for task in tasks} for tasks in (*sets, functions.make_tasks(True))]
     assert sum(map(len, families)) == len(set.union(*families))
+    several_steps = read_prompts(functions.find_builtin_file("builtin:functions/replay.jsonl", fake.folder))
+    assert {task.text for task in sets[0]} <= {task.text for task in several_steps}
 
 
 @pytest.mark.parametrize(

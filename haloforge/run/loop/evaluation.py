@@ -83,10 +83,11 @@ class Evaluator:
     def expected_seconds(self) -> float:
         """The time that a cycle's measurement takes, judged by the latest. That of the start may have more answers."""
         measured = [entry for entry in self.folder.statistics["cycles"] if "eval" in entry]
-        if not measured:
-            return 0.0
-        coming, timed = (len(list(self._make_requests(cycle))) for cycle in (1, measured[-1]["cycle"]))
-        return measured[-1]["seconds"].get("evaluate", 0.0) * coming / max(1, timed)
+        seconds = measured[-1]["seconds"].get("evaluate", 0.0) if measured else 0.0
+        if not seconds or measured[-1]["cycle"]:
+            return seconds
+        at_start, later = (sum(1 for _ in self._make_requests(cycle)) for cycle in (0, 1))
+        return seconds * later / max(1, at_start)
 
     def list_temperatures(self, cycle: int) -> list[float]:
         """The temperature of each answer to a held-out prompt."""

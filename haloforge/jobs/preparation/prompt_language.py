@@ -73,7 +73,7 @@ def describe_missing_hints(
         yield (
             f"nothing in {len(silent)} {of} says in which language to answer: {_list_first(silent)}. The model "
             "gets a prompt's text, and not its `language`: say it there, or let haloforge add it with "
-            "--set generation.tell_language=true"
+            "the setting generation.tell_language=true"
         )
     if nameless := [(p, found) for p in looked_at if (found := find_unnamed_function(p, system_prompt))]:
         yield (

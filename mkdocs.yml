@@ -73,4 +73,5 @@ nav:
       - Learning: results/learning.md
       - Verifier: results/verifier.md
       - Speed: results/speed.md
+      - Served and exported models: results/serving.md
   - ARCHITECTURE.md

@@ -1,1 +1,1 @@
-"""The studies of docs/results/learning.md that need more than a plain run."""
+"""The studies of docs/results/ that need more than a plain run."""

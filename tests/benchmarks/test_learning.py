@@ -1,4 +1,4 @@
-"""What the studies of docs/results/learning.md count."""
+"""What the studies of docs/results/ count."""
 
 from benchmarks.learning import contest
 from benchmarks.learning.studies import format_gain

@@ -11,6 +11,7 @@ HALOFORGE_HOME.
 from __future__ import annotations
 
 import logging
+import os
 import shutil
 import subprocess
 import sys
@@ -112,9 +113,10 @@ def fetch_source(folder: Path, parts: tuple[str, ...] = SOURCE_PARTS) -> None:
             )
         with tarfile.open(archive, "r|gz") as packed:
             for member in packed:
-                member.name = member.name.partition("/thirdparty/llama.cpp/")[2]
-                if member.isfile() and member.name.startswith(parts):
-                    packed.extract(member, folder, filter="data")
+                name = os.path.normpath(member.name).partition("/thirdparty/llama.cpp/")[2]
+                if member.isfile() and name.startswith(parts) and (content := packed.extractfile(member)):
+                    (folder / name).parent.mkdir(parents=True, exist_ok=True)
+                    (folder / name).write_bytes(content.read())  # `extract` has no safe filter before Python 3.11.4
 
 
 def _compile_quantiser(abi: int, place: Path | None, folder: Path) -> None:

@@ -289,7 +289,7 @@ def run_first_working(commands: Sequence[tuple[Installer, tuple[str, ...]]]) -> 
             return
         lines = [line.strip(" ×├─▶╰│") for line in done.stderr.splitlines() if line.strip()]
         errors = [line for line in lines if line.lower().startswith("error")] or lines
-        why = f"{tool.name} failed ({errors[0] if errors else f'exit status {done.returncode}'})"
+        why = f"{tool.name} failed ({errors[-1] if errors else f'exit status {done.returncode}'})"
     raise BadInput(f"{why}. Is the package index reachable? `pip config list` shows which one is asked")
 
 

@@ -8,9 +8,11 @@ import sys
 import sysconfig
 import tomllib
 import zipfile
+from importlib import metadata
 
 import pytest
 from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.readiness import installing, uv
@@ -101,6 +103,21 @@ def test_the_pins_of_a_profile_are_what_the_package_asks_for(profile):
     for text in [*project["dependencies"], *extras["cluster"], *extras.get(profile, [])]:
         wanted = Requirement(text)
         assert wanted.specifier.contains(pins[wanted.name]), text
+
+
+def test_every_pin_accepts_the_python_of_debian_12():
+    pins = installing.read_pins("cpu", "dev")
+    for package in metadata.distributions():
+        if installing.normalise_name(package.name) in pins:
+            assert "3.11.2" in SpecifierSet(package.metadata.get("Requires-Python", "")), package.name
+
+
+def test_a_failed_install_names_the_package_and_not_the_versions_that_pip_ignored(tmp_path):
+    index = tmp_path / "index.html"
+    index.write_text('<a href="tiny-1.0-py3-none-any.whl" data-requires-python="&gt;=4">tiny</a>')
+    command = (sys.executable, "-m", "pip", "install", "--no-index", f"--find-links={index}", "tiny==1.0")
+    with pytest.raises(BadInput, match=r"tiny==1\.0"):
+        installing.run_first_working([(installing.Installer("pip", (), (), WITHOUT_PIP), command)])
 
 
 def test_the_base_install_fits_beside_any_trainer():

@@ -19,20 +19,26 @@ LOCAL_DASHBOARD_PORT = 8266
 """The first port that the dashboard of a command's own Ray tries. Ray's default, 8265, is left to a cluster's head."""
 PRIVATE_PORTS = range(20_000, 32_768)
 """Ports above those of Ray's workers, and below those that the kernel gives to outgoing connections."""
+_claims: list[socket.socket] = []
 
 
 def find_free_ports(count: int) -> list[int]:
-    """Return ports on which nothing listens. They are random, so that two commands that start at once differ."""
+    """Return ports on which nothing listens. While this process lives, no other haloforge command gets them."""
     ports = random.SystemRandom().sample(PRIVATE_PORTS, 100 * count)
-    return list(islice(filter(_is_free, ports), count))
+    return list(islice(filter(_claim, ports), count))
 
 
-def _is_free(port: int) -> bool:
+def _claim(port: int) -> bool:
+    """Claim a port by an abstract socket of its name, because Ray's agents take seconds to bind the port itself."""
+    claim = socket.socket(socket.AF_UNIX)
     with socket.socket() as probe:
         try:
             probe.bind(("", port))
+            claim.bind(f"\0haloforge-port-{port}")
         except OSError:
+            claim.close()
             return False
+    _claims.append(claim)
     return True
 
 

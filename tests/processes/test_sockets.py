@@ -1,8 +1,10 @@
-"""Temporary folders that leave room for the sockets inside, whatever $TMPDIR is."""
+"""Free ports, and temporary folders that leave room for the sockets inside, whatever $TMPDIR is."""
 
 from __future__ import annotations
 
 import socket
+import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -36,6 +38,15 @@ def test_a_short_tmpdir_is_used_and_where_none_will_do_the_remedy_is_named(tmp_p
     assert folder.parent == tmp_path
     with pytest.raises(BadInput, match="export TMPDIR=<a shorter path>"):
         sockets.make_socket_folder("h-", 100)
+
+
+def test_a_port_that_nothing_has_bound_yet_is_not_given_to_another_command():
+    [port] = sockets.find_free_ports(1)
+    code = (
+        f"from haloforge.processes import sockets as s; s.PRIVATE_PORTS = [{port}] * 100; print(s.find_free_ports(1))"
+    )
+    assert subprocess.check_output([sys.executable, "-c", code], text=True) == "[]\n"
+    socket.create_server(("127.0.0.1", port)).close()
 
 
 def test_adapters_lie_in_memory_only_where_two_of_them_fit(monkeypatch):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import graphlib
+import re
 import subprocess
 import sys
 
@@ -97,6 +98,12 @@ def test_the_modules_of_a_package_import_each_other_without_a_cycle(package):
     graph = {name: {*imports(tree)} - {name} for name, tree in MODULES.items() if room(name) == package}
     assert graph
     graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which lists the modules
+
+
+def test_no_regex_repeats_a_group_possessively():
+    """Before 3.11.5, as in Debian 12, Python can match `(…)*+` wrongly (CPython issue 106052). Write `(?>(…)*)`."""
+    possessive = re.compile(r"(?<!\\)\)(?:[*+?]|\{+[\d,]+\}+)\+")
+    assert [file for file in (ROOT / "haloforge").rglob("*.py") if possessive.search(file.read_text())] == []
 
 
 def test_a_run_knows_nothing_of_the_demo():

@@ -26,8 +26,9 @@ _LONG_IN_CODE = re.compile(r"(?<!\w)\d\w{500}", re.A)
 """Finds long numbers in code. The threshold is low because a number has fewer digits in hexadecimal."""
 _MOST_TRIES = 5
 _PYTHON_TOKENS = re.compile(
-    r"""\#[^\n]* | (?P<quotes>"{3}|'{3}) (?:\\.|(?!(?P=quotes)).)*+ (?P=quotes)"""
-    r""" | "(?:\\.|[^"\\\n])*+" | '(?:\\.|[^'\\\n])*+' | (?<![\w.]) (?P<number>[1-9]\w{500,}+) (?!\.)""",
+    r"""\#[^\n]* | (?P<quotes>"{3}|'{3}) (?>(?:\w++|\\.|(?!(?P=quotes)).)*) (?P=quotes)"""
+    r""" | "(?>(?:\\.|[^"\\\n]++)*)" | '(?>(?:\\.|[^'\\\n]++)*)'"""
+    r" | (?<![\w.]) (?P<number>[1-9]\w{500,}+) (?!\.)",
     re.S | re.X | re.A,
 )
 """Matches long numbers, and the comments and strings in which they are left alone."""

@@ -15,18 +15,18 @@ from haloforge.judge.languages.record import (
     Syntax,
 )
 
-_PLAIN_TEMPLATE = r"`(?:\\.|[^`\\]){0,500}+`"
-_HOLE = rf"\$\{{(?:[^{{}}`]|{_PLAIN_TEMPLATE}|\{{[^{{}}`]{{0,500}}+\}}){{0,500}}+\}}"
+_PLAIN_TEMPLATE = r"`(?>(?:\\.|[^`\\]){0,500})`"
+_HOLE = rf"\$\{{(?>(?:[^{{}}`]|{_PLAIN_TEMPLATE}|\{{[^{{}}`]{{0,500}}+\}}){{0,500}})\}}"
 """An expression in a template. It may have templates and braces, but not within each other."""
 _BEFORE_A_VALUE = r"[(,=:\[!&|?{;>]"
 _REGULAR_EXPRESSION = (
     rf"/(?:(?<={_BEFORE_A_VALUE}/)|(?<={_BEFORE_A_VALUE} /)|(?<=\breturn /)|(?<=\s\s/))"
-    r"(?![*\s])(?:\\[^\n]|\[(?:\\[^\n]|[^\]\\\n]){0,200}+\]|[^/\\\n\[]){1,500}+/"
+    r"(?![*\s])(?>(?:\\[^\n]|\[(?>(?:\\[^\n]|[^\]\\\n]){0,200})\]|[^/\\\n\[]){1,500})/"
 )
 """A regex literal. It matches only where a value can begin: elsewhere a slash divides."""
 _IS_A_FUNCTION = r"(?:async\b\s*)?(?:function\b|[(<]|[\w$]+\s*=>)"
 _SYNTAX = Syntax(
-    (LINE_COMMENT, BLOCK_COMMENT, rf"`(?:\\.|{_HOLE}|[^`\\])*+`?", DOUBLE_QUOTED, SINGLE_QUOTED, _REGULAR_EXPRESSION),
+    (LINE_COMMENT, BLOCK_COMMENT, rf"`(?:\\.|{_HOLE}|[^`\\])*`?", DOUBLE_QUOTED, SINGLE_QUOTED, _REGULAR_EXPRESSION),
     function=rf"\bfunction\b[\s*]*([\w$]+)|\b(?:const|let|var)\s+([\w$]+)\s*(?::[^=]{{0,200}})?=\s*{_IS_A_FUNCTION}",
     defines=r"\b(?:function\b[\s*]*|(?:const|let|var|class)\s+|exports(?:\.|\s*=\s*\{[^{}]{0,200}\b))NAME(?![\w$])",
     header=r"import\b(?!\s*[.(])",

@@ -38,7 +38,7 @@ RECORDS = (
         toolchains="build:TOOLCHAINS",
         twice="print(FACTOR * int(input()))\n",
         out_of_memory=r"^[\w.]*MemoryError\b",
-        traceback=r"Traceback \(most recent call last\):\n(?:[ \t].*\n)*+(?=\S)",
+        traceback=r"Traceback \(most recent call last\):\n(?>(?:[ \t].*\n)*)(?=\S)",
         assembler="assemble:assemble",
         tests_kinds=("python",),
         tests_to_ask_for="plain assert statements that call the function, without a test framework",

@@ -31,9 +31,9 @@ _OTHER_WAYS = (
 """Signs, currencies and markup → what is read below."""
 _NUMBER = r"(?<![\w.])(?>(?:\d{1,3}(?:,\d{3})+(?!\d)|\d+)(?:\.\d+)?)(?!\w)"
 _GAP = r"[ \t]{0,9}+"
-_OPERAND = rf"(?:\({_GAP}){{0,9}}+-?{_NUMBER}(?:{_GAP}(?:\)|%(?!{_GAP}[\d(])))*+"
-_SIDE = rf"{_OPERAND}(?:{_GAP}[-+*/×÷%]{_GAP}{_OPERAND})*+"
-_CHAIN = re.compile(rf"{_SIDE}(?:\s{{0,9}}+[=≈]{_GAP}{_SIDE})*+", re.A)
+_OPERAND = rf"(?>(?:\({_GAP}){{0,9}})-?{_NUMBER}(?>(?:{_GAP}(?:\)|%(?!{_GAP}[\d(])))*)"
+_SIDE = rf"{_OPERAND}(?>(?:{_GAP}[-+*/×÷%]{_GAP}{_OPERAND})*)"
+_CHAIN = re.compile(rf"{_SIDE}(?:\s{{0,9}}+[=≈]{_GAP}{_SIDE})*", re.A)
 _EQUALS = re.compile(r"\s*+[=≈]\s*+")
 _MORE_BEFORE = re.compile(r"[\w)^√]\Z|[-+*/×÷%^√][ \t]*\Z")
 _MORE_BEHIND = re.compile(r"[(^]|[ \t]*[+*/×÷%^][ \t]*[\w(\\]|[ \t]*-[ \t]*(?:\w\b|\()|-\w")

@@ -12,7 +12,7 @@ from haloforge.judge.answers.names import find_bound_names, find_unshared_lines
 
 _MOST_STOPS = 20
 """The maximum number of places at which a cut is tried."""
-_GOES_ON = re.compile(r"(?:\n(?:#.*+|[ \t]*+)(?=\n))*+\n[ \t]+\S")
+_GOES_ON = re.compile(r"(?>(?:\n(?:#.*+|[ \t]*+)(?=\n))*)\n[ \t]+\S")
 """Comments at the margin, and then more of the function."""
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 _GIVE_NAMES = (*_DEFINITIONS, ast.Import, ast.ImportFrom, ast.Assign, ast.AnnAssign)

@@ -221,6 +221,7 @@ def _start_local(options: dict[str, Any]) -> Any:
             with (  # the default ports are left to a head that may start later
                 ray_internals.announce_agent_ports(agent_ports),
                 ray_internals.start_dashboard_from(sockets.LOCAL_DASHBOARD_PORT),
+                ray_internals.prevent_usage_reports(),
             ):
                 return ray.init(
                     **options, address="local", num_cpus=count_cpus(), include_dashboard=True, _temp_dir=sessions

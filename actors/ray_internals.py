@@ -52,6 +52,38 @@ def announce_agent_ports(ports: Sequence[int] = ()) -> Iterator[None]:
         node_class.start_raylet = start_raylet
 
 
+DASHBOARD_WITHOUT_REPORTS = """
+import asyncio, runpy, sys
+from ray.dashboard.modules.usage_stats.usage_stats_head import UsageStatsHead
+UsageStatsHead.run = lambda self: asyncio.sleep(0)
+runpy.run_path(sys.argv.pop(1), run_name="__main__")
+"""
+
+
+@contextmanager
+def prevent_usage_reports() -> Iterator[None]:
+    """Keep the dashboard of a head that starts in this block from contacting anybody.
+
+    Even with usage statistics off, its `UsageStatsHead.run` asks three cloud metadata services, and tells Ray's makers
+    that the statistics are off. No option prevents that. Ray is expected to call `services.start_ray_process`.
+    """
+    from ray._private import ray_constants, services
+
+    start_process = services.start_ray_process
+
+    def start_without_reports(command: list[str], process_type: str, *arguments: Any, **options: Any) -> Any:
+        if process_type == ray_constants.PROCESS_TYPE_DASHBOARD:
+            script = next(place for place, word in enumerate(command) if word.endswith("dashboard.py"))
+            command = [*command[:script], "-P", "-c", DASHBOARD_WITHOUT_REPORTS, *command[script:]]
+        return start_process(command, process_type, *arguments, **options)
+
+    services.start_ray_process = start_without_reports  # type: ignore[assignment]
+    try:
+        yield
+    finally:
+        services.start_ray_process = start_process
+
+
 @contextmanager
 def start_dashboard_from(port: int) -> Iterator[None]:
     """Make `ray.init` in this block give its dashboard the first free port from `port` on, instead of from 8265."""
@@ -126,5 +158,5 @@ if __name__ == "__main__":  # cluster/environment.sh runs `ray start` this way
     from haloforge.hardware.devices import move_amd_visibility
 
     move_amd_visibility()
-    with announce_agent_ports():
+    with announce_agent_ports(), prevent_usage_reports():
         main()

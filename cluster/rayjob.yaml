@@ -11,12 +11,13 @@ spec:
     rayVersion: "2.61.0"
     authOptions: {mode: token}
     headGroupSpec:
-      rayStartParams: &ray {object-store-memory: "1073741824"}
+      rayStartParams: &ray {object-store-memory: "1073741824", disable-usage-stats: "true"}
       template:
         spec:
           containers:
             - name: head
               image: &image registry.example.com/halo-forge:latest
+              command: ["echo {} > ~/ray_bootstrap_config.yaml"]  # without it, Ray asks cloud metadata services
               securityContext: &sandbox  # docs/concepts/sandbox.md#in-containers
                 capabilities: {add: [SYS_ADMIN]}
                 seccompProfile: {type: Unconfined}
@@ -24,6 +25,7 @@ spec:
               env:
                 - {name: HALOFORGE_HOME, value: /data}
                 - {name: HF_HOME, value: /data/huggingface}
+                - {name: RAY_USAGE_STATS_REPORT_URL, value: "off"}  # else Ray reports that its statistics are off
               resources:
                 limits: {cpu: 4, memory: 16Gi}
               volumeMounts:

@@ -27,6 +27,8 @@ for argument in "$@"; do
     break
   fi
 done
+host=${server#*://}
+export no_proxy=${host%%[:/]*},${no_proxy:-${NO_PROXY:-}} # a proxy would get the code and the token
 unset RAY_ADDRESS # it names Ray's own port where it is set, and would win over --address
 exec "$python" -m ray.scripts.scripts job submit --address "$server" --working-dir "$PWD" \
   ${options[@]+"${options[@]}"} -- "$@"

@@ -52,7 +52,9 @@ assert (sft.model_path / "adapter_config.json").exists() and sft.statistics["fin
     assert "Ray: started here" in printed
     printed = run_cell("""
 import ray
-ray.init(include_dashboard=False)
+from haloforge.actors.ray_internals import prevent_usage_reports
+with prevent_usage_reports():
+    ray.init(include_dashboard=False)
 raft = train_raft(
     "run.yaml", model=sft.model_path, tasks=tasks, eval_tasks=held_out, verifier=ends_its_statements,
     output_dir="nb/raft", raft={"num_cycles": 1},

@@ -1,0 +1,89 @@
+"""A Ray that haloforge starts contacts nobody, also not through a proxy.
+
+Each Ray runs in a network namespace that has only loopback. There, a hook in every Python process records and refuses
+each look-up of another host, and each connection to the proxy, before it is made.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+
+import pytest
+
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.internals("ray")
+
+PROXY = "proxy.invalid"
+HOOK = """
+import os, socket, sys
+
+def refuse_other_hosts(event, arguments):
+    if event == "socket.connect" and arguments[0].type == socket.SOCK_STREAM and isinstance(arguments[1], tuple):
+        host = arguments[1][0]
+    elif event in ("socket.getaddrinfo", "socket.gethostbyname"):
+        host = arguments[0]
+    else:
+        return
+    if host and host not in ("localhost", "::1", "::", "0.0.0.0", socket.gethostname()) and host[:4] != "127.":
+        with open(os.environ["REFUSED"], "a") as file:
+            print(host, file=file)
+        raise ConnectionRefusedError(host)
+
+sys.addaudithook(refuse_other_hosts)
+"""
+OWN_RAY = """
+import contextlib, sys, time, ray
+from haloforge.actors import cluster, ray_internals
+
+if "--as-ray-is" in sys.argv:
+    ray_internals.prevent_usage_reports = contextlib.nullcontext
+with cluster.connect("contacts"):
+    print(ray.get(ray.remote(lambda: 6 * 7).remote()))
+    time.sleep(2)
+"""
+HEAD = f"""
+trap '{ROOT}/cluster/stop.sh' EXIT
+{ROOT}/cluster/head.sh --node-ip-address=127.0.0.2 && {ROOT}/cluster/submit.sh python -c 'print(6 * 7)'
+"""
+
+
+def list_refused_hosts(tmp_path, *command, **more_variables):
+    """Runs the command with an empty home, and returns the hosts that it tried to reach."""
+    isolate = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
+    if not shutil.which("ip") or subprocess.run([*isolate, "true"]).returncode:
+        pytest.skip("a network namespace needs root, and iproute2")
+    home, refused = tmp_path / "home", tmp_path / "refused"
+    home.mkdir()
+    refused.touch()
+    (tmp_path / "sitecustomize.py").write_text(HOOK)
+    variables = {name: one for name, one in os.environ.items() if not name.lower().endswith("_proxy")}
+    variables = {name: one for name, one in variables.items() if not name.startswith("RAY_")} | more_variables
+    variables |= {"HOME": str(home), "REFUSED": str(refused), "PYTHONPATH": f"{tmp_path}:{ROOT}"}
+    with tempfile.TemporaryDirectory() as short:  # Ray's sockets need a short path
+        variables |= {"RAY_TMPDIR": short, "PYTHON": sys.executable, "HALOFORGE_HOME": str(tmp_path / "results")}
+        done = subprocess.run([*isolate, *command], env=variables, cwd=home, capture_output=True, text=True)
+    assert "42" in done.stdout.split(), done.stdout + done.stderr
+    assert not (home / "ray_bootstrap_config.yaml").exists()
+    return set(refused.read_text().split())
+
+
+PROXIES = dict.fromkeys(("http_proxy", "https_proxy"), f"http://{PROXY}:3128")
+
+
+def test_a_commands_own_ray_contacts_nobody(tmp_path):
+    assert list_refused_hosts(tmp_path, sys.executable, "-c", OWN_RAY, **PROXIES) == set()
+
+
+@pytest.mark.long
+def test_a_head_and_a_job_for_it_contact_nobody(tmp_path):
+    assert list_refused_hosts(tmp_path, "bash", "-c", HEAD, **PROXIES) == set()
+
+
+@pytest.mark.long
+def test_ray_as_it_is_would_ask_cloud_metadata_services(tmp_path):
+    assert "metadata.google.internal" in list_refused_hosts(tmp_path, sys.executable, "-c", OWN_RAY, "--as-ray-is")

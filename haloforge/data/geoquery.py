@@ -6,17 +6,14 @@ fetched and never shipped.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import random
 import re
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.files import make_folder, stop_on_write_error
+from haloforge.data.pinned_files import fetch_pinned_files
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.prompts import parse_task
@@ -45,7 +42,7 @@ def read_split(split: str, folder: Path | None) -> list[Row]:
     Raises:
         BadInput: the files cannot be had.
     """
-    folder = folder or _fetch()
+    folder = folder or fetch_pinned_files("GeoQuery", URL, COMMIT, SHA256)
     database = next(folder.glob("geography*.sqlite"), None)
     if database is None or not (folder / QUESTIONS).is_file():
         raise BadInput(f"--input is {folder}; expected a folder with {QUESTIONS} and {DATABASE} of {REPOSITORY}")
@@ -93,26 +90,3 @@ def _shorten(sql: str) -> str:
     keywords = "SELECT|DISTINCT|FROM|AS|LEFT|OUTER|JOIN|ON|WHERE|AND|OR|NOT|IN|ALL|GROUP|ORDER|BY|HAVING|DESC|ASC|LIMIT"
     sql = re.sub(rf"\b(?!(?:{keywords})\b)\w+\b(?!\()", lambda name: name[0].lower().replace("alias", ""), sql)
     return re.sub(r"(?<=\() | (?=[),;])", "", sql)
-
-
-def _fetch() -> Path:
-    folder = paths.home() / "cache" / f"geoquery-{COMMIT[:8]}"
-    if not folder.is_dir():
-        contents = {name: _download(name) for name in SHA256}
-        with stop_on_write_error(folder), make_folder(folder, shared=True) as aside:
-            aside.mkdir()
-            for name, content in contents.items():
-                (aside / name).write_bytes(content)
-    return folder
-
-
-def _download(name: str) -> bytes:
-    remedy = f"download {' and '.join(SHA256)} from {URL}/ into a folder, and use --input FOLDER"
-    try:
-        with urllib.request.urlopen(f"{URL}/{name}", timeout=30) as response:
-            content: bytes = response.read()
-    except OSError as e:
-        raise BadInput(f"cannot fetch GeoQuery ({e}); {remedy}") from e
-    if hashlib.sha256(content).hexdigest() != SHA256[name]:
-        raise BadInput(f"the fetched {name} is not the one of commit {COMMIT[:8]}; {remedy}")
-    return content

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from haloforge.data import geoquery
+from haloforge.data import geoquery, structured_regex
 from haloforge.data.hub import HubSource
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.languages import LANGUAGES
@@ -270,6 +270,19 @@ SETS: dict[str, DataSet] = {
         ),
         for_evaluation=("dev", "test"),
         language="sql",
+        has_answers=True,
+    ),
+    "structuredregex": DataSet(
+        "people's descriptions of regular expressions",
+        "MIT",
+        SetRows(
+            structured_regex.REPOSITORY,
+            structured_regex.COMMIT,
+            dict.fromkeys(structured_regex.FILES, ()),
+            read_split=structured_regex.read_split,
+        ),
+        for_evaluation=("dev", "test"),
+        language="python",
         has_answers=True,
     ),
     "textvqa": DataSet(

@@ -1,0 +1,133 @@
+"""StructuredRegex: people's descriptions of regular expressions, with strings that match and strings that do not.
+
+By Ye, Chen, Dillig and Durrett (2020). The set writes its expressions in a language of its own, which is translated to
+Python's here. Several descriptions share an expression, and `tags` names it.
+"""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from haloforge.core.errors import BadInput
+from haloforge.data.pinned_files import fetch_pinned_files
+from haloforge.judge.tasks.files import Row
+
+REPOSITORY, COMMIT = "xiye17/StructuredRegex", "7d49aa2a176677fb5a553b05a6ad7d8fc24bc37d"
+URL = f"https://raw.githubusercontent.com/{REPOSITORY}/{COMMIT}/data/raw"
+FILES = {"train": "train.tsv", "dev": "dev.tsv", "test": "testi.tsv"}
+SHA256 = {
+    "train.tsv": "92eac61318ab8db8f6a18dc0e92efd971fc44ac675ebd7b9a94888e50d42f135",
+    "dev.tsv": "4ed9f19dcaf423ddc132d9019bd04259f3e4e98b1a4828c5fb2ff55d7e06e649",
+    "testi.tsv": "3aa449e0e8c5e9f31fec0e405f6cc96d6eb91f5fe5cb728c8846bd361cd9c633",
+}
+PROMPT = (
+    "Write a regular expression for the strings described here.\n\n{}\n\nReply with only a Python code block that sets "
+    "the variable PATTERN to the expression as a raw string."
+)
+MIN_EXAMPLES = 3
+"""A task needs this many strings that match, and as many that do not."""
+CLASSES = {"<num>": "0-9", "<cap>": "A-Z", "<low>": "a-z", "<let>": "A-Za-z", "<spec>": "-,;.+:!@#_$%&*=^"}
+REPEATS = {"optional": "?", "star": "*", "repeat": "{{{}}}", "repeatatleast": "{{{},}}", "repeatrange": "{{{},{}}}"}
+SURROUNDINGS = {"contain": ".*{}.*", "startwith": "{}.*", "endwith": ".*{}"}
+
+
+class _Term(NamedTuple):
+    """An operator with its operands, or without any a character, a class or a number."""
+
+    name: str
+    operands: list[_Term]
+
+
+def read_split(split: str, folder: Path | None) -> list[Row]:
+    """Return the tasks of a split, without those whose own expression fails its strings.
+
+    Args:
+        folder: has the set's files. None fetches them.
+    """
+    file = (folder or fetch_pinned_files("StructuredRegex", URL, COMMIT, SHA256)) / FILES[split]
+    if not file.is_file():
+        raise BadInput(f"--input is {folder}; expected a folder with {file.name} of {REPOSITORY}")
+    return list(_read_tasks(file, split))
+
+
+def _read_tasks(file: Path, split: str) -> Iterator[Row]:
+    for number, row in enumerate(csv.DictReader(file.read_text(encoding="utf-8").splitlines(), delimiter="\t")):
+        pattern, right, wrong = translate(row["regex"]), row["pos_examples"].split(), row["neg_examples"].split()
+        fits = [text for text in (*right, *wrong) if re.fullmatch(pattern, text)] == right
+        if fits and min(len(right), len(wrong)) >= MIN_EXAMPLES:
+            yield {
+                "id": f"structuredregex/{split}/{number}",
+                "prompt": PROMPT.format(" ".join(row["description"].split())),
+                "language": "python",
+                "tests": f"import re\nassert all(re.fullmatch(PATTERN, s) for s in {right!r})\n"
+                f"assert not any(re.fullmatch(PATTERN, s) for s in {wrong!r})",
+                "reference": f'PATTERN = r"{pattern}"',
+                "tags": [row["problem_id"]],
+            }
+
+
+def translate(expression: str) -> str:
+    """Translate an expression such as `concat(<cap>,star(<num>))` to Python's `[A-Z][0-9]*`."""
+    unclosed = [_Term("", [])]
+    for token in re.findall(r"<.+?>|[a-z]+|\d+|\)", expression):
+        if token == ")":
+            unclosed.pop()
+            continue
+        unclosed[-1].operands.append(term := _Term(token, []))
+        if token.isalpha():
+            unclosed.append(term)
+    return _write(unclosed[0].operands[0])
+
+
+def _write(term: _Term) -> str:
+    name, operands = term
+    if members := _list_members(term):
+        return f"[{members}]" if operands or name in CLASSES else _escape(name)
+    if name == "<any>":
+        return "."
+    first, *others = _flatten(term, name) if name in ("concat", "or", "and") else operands
+    if name in REPEATS:
+        is_atom = not first.operands or first.name in ("or", "notcc")
+        repeat = REPEATS[name].format(*(count.name for count in others)).replace("{1,}", "+")
+        return (_write(first) if is_atom else f"({_write(first)})") + repeat
+    match name:
+        case "const":
+            return _escape(first.name)
+        case "notcc":
+            return f"[^{_list_members(first)}]"
+        case "concat":
+            return "".join(map(_write, (first, *others)))
+        case "or":
+            return f"({'|'.join(map(_write, (first, *others)))})"
+        case "and":
+            return "".join(map(_look_ahead, others)) + _write(first)
+        case "not":
+            return f"{_look_ahead(term)}.*"
+    return SURROUNDINGS[name].format(_write(first))
+
+
+def _look_ahead(term: _Term) -> str:
+    sign, body = ("!", _write(term.operands[0])) if term.name == "not" else ("=", _write(term))
+    return f"(?{sign}{body}$)".replace(".*$)", ")")
+
+
+def _list_members(term: _Term) -> str:
+    """The inside of a character class that matches what the term does, or "" if there is none."""
+    if term.name == "or":
+        parts = [*map(_list_members, term.operands)]
+        return "".join(parts) if all(parts) else ""
+    if term.operands or term.name == "<any>":
+        return ""
+    return CLASSES.get(term.name) or re.sub(r"[-^]", r"\\\g<0>", term.name[1:-1])
+
+
+def _flatten(term: _Term, name: str) -> list[_Term]:
+    return [part for one in term.operands for part in _flatten(one, name)] if term.name == name else [term]
+
+
+def _escape(literal: str) -> str:
+    return re.sub(r"[.+*$^]", r"\\\g<0>", literal[1:-1])

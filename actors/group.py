@@ -211,6 +211,7 @@ def build_engine_settings(start: StartPoint, plan: ClusterPlan) -> EngineSetting
         trust_remote_code=config.model.trust_remote_code,
         system_prompt=generation.system_prompt,
         stop=tuple(generation.stop),
+        stop_repetition=generation.stop_repetition,
         template=config.model.template,
         images=plan.images,
         max_pixels=config.model.max_pixels,

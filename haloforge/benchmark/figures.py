@@ -24,7 +24,7 @@ class TaskOutcome:
     samples: int
     passed: int
     cut_off: int
-    """Samples that ended at the limit of tokens."""
+    """Samples that ended at the limit of tokens, or were ended for repeating themselves."""
     greedy: bool | None
     """Whether the greedy answer solves the task; None: there is none with a verdict."""
     greedy_cut_off: bool
@@ -38,6 +38,8 @@ class TaskOutcome:
     """Whether the greedy query is right but for its presentation; None for tasks without a database."""
     tests: str = ""
     """A digest of what judges the task's answers."""
+    repetitive: int = 0
+    """Answers that were ended for repeating themselves, the greedy one included."""
 
 
 def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, TaskOutcome]:
@@ -50,9 +52,10 @@ def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, 
         made[id_] = TaskOutcome(
             samples=len(sampled),
             passed=sum(is_solved(j, task) for j in sampled),
-            cut_off=sum(j.sample.finish_reason == "length" for j in sampled),
+            cut_off=sum(j.sample.is_cut_off for j in sampled),
             greedy=None if greedy is None else is_solved(greedy, task),
-            greedy_cut_off=greedy is not None and greedy.sample.finish_reason == "length",
+            greedy_cut_off=greedy is not None and greedy.sample.is_cut_off,
+            repetitive=sum(j.sample.finish_reason == "repetition" for j in all_of_it),
             category=str(task.metadata.get("category") or task.metadata.get("difficulty") or ""),
             language=task.language or "",
             family=task.family if task.place else "",

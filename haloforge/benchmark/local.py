@@ -51,8 +51,13 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     require_usable_adapter(start, is_served=True)
     config = fit_to_context(benchmark.config, start.base_dir)
     stored = {} if fresh else read_json_object(benchmark.folder.path / IDENTITY_FILE)
-    if "generation" in stored and config.generation.project_form == "auto":
-        config = set_form(config, schema.fill_defaults(stored, blocks=False)["generation"]["project_form"])
+    if "generation" in stored:
+        begun_with = schema.fill_defaults(stored, blocks=False)["generation"]
+        if config.generation.project_form == "auto":
+            config = set_form(config, begun_with["project_form"])
+        if "stop_repetition" not in benchmark.config.generation.model_fields_set:
+            generation = config.generation.model_copy(update={"stop_repetition": begun_with["stop_repetition"]})
+            config = config.model_copy(update={"generation": generation})
     is_of_project = any(task.place for task in benchmark.tasks.values())
     config = decide_form(config, start, is_of_project)
     benchmark = replace(benchmark, config=config, tasks=apply_form(benchmark.tasks, config))
@@ -90,6 +95,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         settings={
             "dtype": dtype,
             "chat_template": chat,
+            "stop_repetition": config.generation.stop_repetition,
             "chat_template_kwargs": config.model.chat_template_kwargs or None,
             **({"project_form": config.generation.project_form} if is_of_project else {}),
         },

@@ -95,6 +95,8 @@ def format_result(result: Result, file: str) -> list[Any]:
     groups = result["by_language"] if len(result["by_language"]) > 1 else {}
     rows += [*groups.items(), *list_kinds(result).items()]
     notes = ["± is half of a 95% interval over the tasks; cut off: samples that ended at generation.max_new_tokens"]
+    if repetitive := sum(one.get("repetitive", 0) for one in result["problems"].values()):
+        notes[0] += f", or for repeating themselves ({repetitive} of all answers; generation.stop_repetition)"
     if "functions" in result:
         notes.append(
             f"intervals count each of {result['functions']} functions once; exact: the greedy answer is the original"

@@ -139,6 +139,8 @@ class GenerationBlock(Block):
     """Texts that end an answer and belong to it, where the model goes on: ["\\n```\\n"] ends it with its first block of
     code. In training such an answer gets the model's own end, so that it learns to end there. That text also
     matches an opening fence that names no language."""
+    stop_repetition: bool = True
+    """Ends an answer once its last 96 to 256 tokens are one stretch four times over. It is not trained on."""
     top_p: ShareAboveZero = 1.0
     """Samples only from the most likely tokens that together have this probability; 1: from all tokens."""
     batch_size: Positive | None = None
@@ -421,7 +423,12 @@ def select_identity(config: RaftConfig) -> dict[str, Any]:
     return part
 
 
-EARLIER_VALUES = {"raft.prompts_per_update": "all", "raft.adaptive": False, "generation.project_form": "quoted"}
+EARLIER_VALUES = {
+    "raft.prompts_per_update": "all",
+    "raft.adaptive": False,
+    "generation.project_form": "quoted",
+    "generation.stop_repetition": False,
+}
 """What runs did that were begun before these keys existed, where their default is another."""
 
 

@@ -22,6 +22,6 @@ EXPLORATION_SCALE = 0.4
 KEYS = (
     *("training.batch_size", "training.gradient_accumulation_steps", "training.learning_rate", "lora.dropout"),
     *("generation.temperature", "raft.samples_per_prompt", "raft.keep_top_percent", "raft.adaptive"),
-    "evaluation.holdout",
+    *("evaluation.holdout", "generation.stop_repetition"),
 )
 """A control shares these settings with its run."""

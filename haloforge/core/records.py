@@ -420,12 +420,17 @@ class Sample:
     token_ids: tuple[int, ...]
     """Sampled tokens in order; the end token is here only where it was sampled."""
     finish_reason: str
-    """stop: the model ended its answer; length: it was cut off."""
+    """stop: the model ended its answer; length: it was cut off; repetition: it was ended for repeating itself."""
     seed: int = 0
     temperature: float = 1.0
     seen: Seen | None = None
     bare_prompt_token_ids: tuple[int, ...] | None = None
     """The prompt without its few-shot context, which is what the sample is trained on. None: it had no such context."""
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether the engine ended the answer, and not the model."""
+        return self.finish_reason in ("length", "repetition")
 
 
 @dataclass(frozen=True, slots=True)

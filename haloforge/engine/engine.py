@@ -38,6 +38,9 @@ log = logging.getLogger("haloforge")
 KILL_TIMEOUT_S = 30.0
 """The time to wait for a killed process to exit."""
 DEATH_CHECK_INTERVAL_S = 1.0
+REPETITION = {"min_pattern_size": 24, "max_pattern_size": 64, "min_count": 4}
+"""vLLM's rule for an answer that repeats itself. Shorter stretches count by their multiples, so 96 tokens are the least.
+Three in a row would cut a right pattern for IP addresses."""
 _T = TypeVar("_T")
 
 
@@ -267,7 +270,7 @@ class VllmEngine:
             RunStopped: the engine is dead.
         """
         from vllm import SamplingParams
-        from vllm.sampling_params import RequestOutputKind
+        from vllm.sampling_params import RepetitionDetectionParams, RequestOutputKind
 
         from haloforge.model.rendering import decode_answer, find_opened_thought, has_own_marks, normalise_thought_marks
 
@@ -300,6 +303,7 @@ class VllmEngine:
             max_tokens=request.form.limit_tokens(request.max_new_tokens - len(prefill_ids)),
             stop_token_ids=end_ids,
             stop=stop,
+            repetition_detection=RepetitionDetectionParams(**REPETITION) if self.settings.stop_repetition else None,
             include_stop_str_in_output=request.form.keeps_stop,
             logit_bias=self._banned_tokens,  # an image token in an answer would have no image
             # Only a stop string needs the text token by token; otherwise it is decoded once, at the end.

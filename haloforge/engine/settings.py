@@ -100,6 +100,8 @@ class EngineSettings:
     """The system prompt that precedes every prompt."""
     stop: tuple[str, ...] = ()
     """Stop strings, which remain part of the answer."""
+    stop_repetition: bool = False
+    """Whether an answer that repeats itself is ended."""
     template: Mapping[str, Any] | None = None
     """The variables of the chat template (`ModelBlock.template`)."""
     scratch_dir: str | None = None

@@ -157,7 +157,7 @@ class SampleIndex:
         """Note each new sample in the sheet, and yield its id."""
         for offset, row in sheet.samples.read_new():
             number = self.tasks.find_number(row, sheet.held_out, (sheet.samples, offset))
-            few_shot, cut_off = bool(row.get("bare_prompt_token_ids")), row["finish_reason"] == "length"
+            few_shot, cut_off = bool(row.get("bare_prompt_token_ids")), row["finish_reason"] != "stop"
             sheet.by_id[row["id"]] = (number, row["id"].rpartition("/")[2], row["temperature"], few_shot, cut_off)
             yield row["id"]
 

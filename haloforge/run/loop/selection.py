@@ -86,6 +86,8 @@ def find_skip_reason(one: VerifiedSample, prompt: Task, raft: RaftBlock) -> str 
     score = score_sample(one)
     if result.status in UNDECIDED:
         return result.status
+    if one.sample.finish_reason == "repetition":
+        return skip_reasons.REPETITIVE
     if one.sample.finish_reason != "stop":
         in_thought = "<think>" in one.sample.text and not remove_thoughts(one.sample.text).strip()
         return (

@@ -18,6 +18,7 @@ CUT_OFF = "cut_off"
 CUT_OFF_IN_THOUGHT = "cut_off_in_thought"
 RIGHT_BUT_CUT_OFF = "right_but_cut_off"
 OVERLONG = "overlong"
+REPETITIVE = "repetitive"
 ONLY_CHECKED = "only_checked"
 LOW_REWARD = "low_reward"
 REPEATED = "repeated"
@@ -45,6 +46,7 @@ SKIP_REASONS = {
         "generation.max_new_tokens",
     ),
     OVERLONG: SkipReason("ended at twice the length of the recent right answers", key="raft.adaptive"),
+    REPETITIVE: SkipReason("ended because the answer repeated itself"),
     r.NO_CODE: SkipReason("no program in the answer", "ask for one in the prompt, and name its language"),
     r.COMPILE_ERROR: SkipReason("compile error"),
     r.WRONG_ANSWER: SkipReason("wrong output"),

@@ -6,10 +6,10 @@ Adapters still record the driver's path of the base, so that they load on the ma
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import shutil
-from collections.abc import Mapping
 from pathlib import Path
 
 import ray
@@ -19,7 +19,8 @@ from haloforge.actors.cluster import Cluster, Node, pin_to_node
 from haloforge.actors.folders import FileChunk, IncomingFolder, read_files
 from haloforge.core import paths
 from haloforge.core.files import rename_unless_there
-from haloforge.model.checkpoint import fingerprint
+from haloforge.core.fingerprints import fingerprint, has_fingerprint
+from haloforge.model.checkpoint import find_cached_copy
 from haloforge.processes import leash
 
 log = logging.getLogger("haloforge")
@@ -30,18 +31,16 @@ MIB = 2**20
 class ModelStore:
     """A short-lived actor that finds a model on its node, or receives it."""
 
-    def __init__(self, digest: str, sizes: Mapping[str, int]) -> None:
-        self._digest, self._sizes = digest, dict(sizes)
+    def __init__(self, digest: str) -> None:
+        self._digest = digest
         self._cached = paths.locate_cached_model(digest)
         self._partial = self._cached.with_name(f".{digest}.{os.getpid()}")
         self._incoming: IncomingFolder | None = None
 
     def find(self, folder: str) -> str | None:
         """Return the model's path on this node (the driver's path or the cache), or None if it must be sent."""
-        for found in (Path(folder), self._cached):
-            if found.is_dir() and list_file_sizes(found) == self._sizes and fingerprint(found) == self._digest:
-                return str(found)
-        return None
+        found = folder if has_fingerprint(folder, self._digest) else find_cached_copy(self._digest)
+        return str(found) if found else None
 
     def expect(self) -> None:
         parts = (str(self._partial), f"{self._partial}.part")
@@ -53,33 +52,27 @@ class ModelStore:
         self._incoming.add(chunk)
 
     def finish(self) -> str:
-        """Move the received model into the cache. Raises OSError if its sizes or its digest are wrong."""
+        """Move the received model into the cache. Raises OSError if it is not the one that was sent."""
         assert self._incoming is not None
         arrived = self._incoming.finish()
-        if list_file_sizes(arrived) != self._sizes or fingerprint(arrived) != self._digest:
+        if fingerprint(arrived) != self._digest:
             shutil.rmtree(arrived)
             raise OSError(f"model {self._digest} arrived incomplete at {arrived}; run the same command again")
-        shutil.rmtree(self._cached, ignore_errors=True)  # any copy there is incomplete, or `find` had returned it
         rename_unless_there(arrived, self._cached)
         return str(self._cached)
-
-
-def list_file_sizes(folder: Path) -> dict[str, int]:
-    """Return the size in bytes of each file at the top of a model folder, by name."""
-    return {file.name: file.stat().st_size for file in folder.iterdir() if file.is_file()}
 
 
 async def ensure_base_model(cluster: Cluster, node: Node, folder: str) -> str:
     """Return the path of the driver's model on `node`, after sending it there if necessary."""
     if node.id == cluster.here.id:
         return folder
-    digest, sizes = fingerprint(folder), list_file_sizes(Path(folder))
     name = f"models@{node.ip}"
     options = {**pin_to_node(node), "num_cpus": 0}
-    store = ray.remote(ModelStore).options(**options).remote(digest, sizes)
+    store = ray.remote(ModelStore).options(**options).remote(await asyncio.to_thread(fingerprint, folder))
     try:
         found = await await_result(store.find.options(name="find model").remote(folder), name)
         if found is None:
+            sizes = {file.name: file.stat().st_size for file in Path(folder).iterdir() if file.is_file()}
             log.info("sending model %s (%.1f MiB) to %s", folder, sum(sizes.values()) / MIB, node)
             await await_result(store.expect.remote(), name)
             for chunk in read_files(Path(folder), sorted(sizes)):

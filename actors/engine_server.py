@@ -36,13 +36,15 @@ class EngineOrder:
     cpus: float
     gpus: float
     env: dict[str, str]
+    weights: str = ""
+    """The fingerprint of the model, for an engine that is kept."""
 
     def create_generator(self, number: int = 0, is_kept: bool = False) -> RayGenerator:
         place = {**pin_to_node(self.node), "num_cpus": self.cpus, "num_gpus": self.gpus}
         return RayGenerator(self.settings, self.settings.threads, place, self.env, number, is_kept)
 
     def serves(self, other: EngineOrder) -> bool:
-        ours, theirs = ((one.node.id, one.cpus, one.gpus, one.env) for one in (self, other))
+        ours, theirs = ((one.node.id, one.cpus, one.gpus, one.env, one.weights) for one in (self, other))
         return ours == theirs and can_stand_in(self.settings, other.settings)
 
 

@@ -19,6 +19,7 @@ from haloforge.actors.planning import ClusterPlan
 from haloforge.actors.pool import VerifierPool
 from haloforge.actors.trainer import RayTrainer
 from haloforge.core.errors import BadInput
+from haloforge.core.fingerprints import fingerprint
 from haloforge.engine.settings import EngineSettings, serves_adapters
 from haloforge.engine.sync_check import check_tensors
 from haloforge.hardware.budgets import MAX_ENGINE_GPU_SHARE, GpuPlan
@@ -114,7 +115,7 @@ def obtain_generator(
         cluster.engine_server.call("release_engine")
         return order.create_generator()
     roomy = allow_longer_sequences(order.settings, plan, checkpoint.read_context_length(start.base_dir))
-    if cluster.engine_server.call("provide_engine", order, roomy):
+    if cluster.engine_server.call("provide_engine", replace(order, weights=fingerprint(start.base_dir)), roomy):
         log.info("the engine is running already")
     return order.create_generator(is_kept=True)
 

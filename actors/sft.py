@@ -20,8 +20,8 @@ from haloforge.actors.cluster import Cluster, Node, check_code, pin_to_node
 from haloforge.actors.folders import FileChunk, FolderReceiver, read_folder, receive_folder, send_folder
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_write_error
+from haloforge.core.fingerprints import fingerprint, has_fingerprint
 from haloforge.hardware.devices import NO_GPU_ENVIRONMENT
-from haloforge.model.checkpoint import fingerprint
 from haloforge.processes.tuning import KEPT_MEMORY, THREAD_WAITING, pause_collector, preload_jemalloc
 from haloforge.trainer.checkpoints import CheckpointState
 from haloforge.trainer.loading import list_missing_kernels
@@ -65,7 +65,7 @@ class SftActor(FolderReceiver):
 
     def has_folder(self, folder: str, digest: str) -> bool:
         """Whether this node sees the same model or adapter folder under the same path."""
-        return Path(folder).is_dir() and fingerprint(folder) == digest
+        return has_fingerprint(folder, digest)
 
     def train(self, job: SftJob, folder: str, resume: str | None, best: str | None) -> SftReport:
         """Run the training. All ranks write to `folder`, the first rank's scratch folder."""

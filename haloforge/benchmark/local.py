@@ -75,6 +75,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         if (folder.path / IDENTITY_FILE).exists():
             if "served" in (stored := read_json_object(folder.path / IDENTITY_FILE)):
                 raise BadInput(f"{folder.path} holds a served model's answers: choose another --output, or use --fresh")
+            start.renew_digest(stored, "start")
             before = {"start": start.digest, **schema.fill_defaults(stored, blocks=False)}
             begun = datetime.date.fromisoformat(before["model"]["chat_template_date"])
             model_block = config.model.model_copy(update={"chat_template_date": begun})

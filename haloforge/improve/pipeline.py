@@ -15,6 +15,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from haloforge.benchmark.definition import IDENTITY_FILE, find_samples_folder
 from haloforge.benchmark.experiment import TRAIN_STEP, Experiment
 from haloforge.benchmark.results import Result
 from haloforge.benchmark.steps import StepFailed, Steps, allow_failure
@@ -119,7 +120,7 @@ class Pipeline:
             self._steps.limit_time(self._add_slack(self._deadline)),
         ):
             if not self._is_trained:
-                self._check_export_needs()
+                self._check_start_point()
                 self._task_maker.make_tasks()
                 self._collect_replay()
                 self._fine_tune()
@@ -154,11 +155,16 @@ class Pipeline:
 
     # ── before training ─────────────────────────────────────────────────────────────────────────────────────────
 
-    def _check_export_needs(self) -> None:
-        """Raise BadInput now if the export would run out of disk or memory hours later."""
-        base_dir = resolve_start_point(find_model(str(self._config.start_point))).base_dir
+    def _check_start_point(self) -> None:
+        """Raise BadInput if another model was measured here, or the export would lack disk or memory hours later."""
+        start = resolve_start_point(find_model(str(self._config.start_point)))
+        stored = read_json_object(find_samples_folder(self._folder.locate_result(Measurement.START)) / IDENTITY_FILE)
+        if "start" in stored and start.has_weights:
+            start.renew_digest(stored, "start")
+            if stored["start"] != start.digest:
+                raise BadInput(f"{self._folder.path} was begun with other weights: choose another --output")
         try:
-            check_export_needs(base_dir, self._folder.path)
+            check_export_needs(start.base_dir, self._folder.path)
         except MissingTool as e:
             log.warning("the export will be a merged model and no GGUF file, unless this is fixed by then: %s", e)
 

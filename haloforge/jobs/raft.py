@@ -160,4 +160,5 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
 def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedRun) -> None:
     """Raise BadInput, with the differing settings, if the folder holds another run."""
     if (before := folder.statistics["run"].get("identity")) is not None:
+        prepared.start.renew_digest(before)
         folder.require_same(schema.fill_defaults(before), prepared.identity(config))

@@ -60,7 +60,6 @@ def run_job(
         checkpoint: the one to resume from. None: the newest complete one, if there is any.
     """
     from haloforge.run.folders.sft import LOG_FILE
-    from haloforge.run.versions import collect_versions
     from haloforge.trainer.checkpoints import require_complete
 
     config, prepared, folder = _check_inputs(resolved.config, checkpoint)
@@ -70,7 +69,7 @@ def run_job(
     folder.open()
     with closing(folder), log_to_file(folder.path / LOG_FILE):
         log.info("output folder: %s", folder.path)
-        folder.begin(prepared.identity(config), config.model_dump(mode="json"), collect_versions())
+        _require_same_training(folder, config, prepared)
         if checkpoint is not None:
             require_complete(checkpoint)
         if folder.complete:
@@ -95,6 +94,13 @@ def _check_inputs(config: SftConfig, checkpoint: Path | None) -> tuple[SftConfig
     prepared = prepare_sft(config)
     require_sft_memory(config, prepared.start.base_dir)
     return set_form(config, prepared.project_form), prepared, folder
+
+
+def _require_same_training(folder: SftFolder, config: SftConfig, prepared: PreparedSft) -> None:
+    """Raise BadInput, with the differing settings, if the folder holds another training."""
+    if before := folder.statistics["run"].get("identity"):
+        prepared.start.renew_digest(before)
+        folder.require_same_identity(prepared.identity(config))
 
 
 async def _train_on_ray(
@@ -196,7 +202,8 @@ def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint
     folder.require_place()
     if not fresh:
         folder.load()
-        folder.require_same_identity(prepared.identity(config))
+        if prepared.start.has_weights:
+            _require_same_training(folder, config, prepared)
     from_ = None if fresh else require_complete(checkpoint) if checkpoint else folder.find_newest_checkpoint()
     train_rows, eval_rows = split_rows(prepared.rows, config.data.validation_split, config.seed)
     start = prepared.start

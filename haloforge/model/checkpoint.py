@@ -7,8 +7,8 @@ the hub only the small files are fetched here; its weights follow once a run beg
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import json
+import logging
 import math
 import re
 import shutil
@@ -19,7 +19,10 @@ from typing import Any
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import make_folder
+from haloforge.core.fingerprints import fingerprint, fingerprint_by_sizes
 from haloforge.model import hub
+
+log = logging.getLogger("haloforge")
 
 _CONTEXT_KEYS = ("max_position_embeddings", "n_positions", "max_sequence_length", "seq_length")
 TOKEN_LAYERS = ("embed_tokens", "wte", "embed_in", "word_embeddings", "tok_embeddings", "lm_head", "embed_out")
@@ -67,6 +70,16 @@ class StartPoint:
     def digest(self) -> str:
         """Fingerprints of the folders; the same files give the same digest wherever they lie."""
         return " ".join(map(fingerprint, self._folders()))
+
+    def renew_digest(self, stored: dict[str, Any], key: str = "start_digest") -> None:
+        """If a stored identity has an earlier release's digest of this start point, put today's in its place."""
+        if stored.get(key) == " ".join(map(fingerprint_by_sizes, self._folders())):
+            log.warning(
+                "this output was begun by a release that knew weights only by their size: if those of %s are not the "
+                "ones that it began with, begin anew",
+                self.adapter_dir or self.base_dir,
+            )
+            stored[key] = self.digest
 
     def _folders(self) -> list[Path]:
         return [Path(folder) for folder in (self.base_dir, self.adapter_dir) if folder]
@@ -266,17 +279,6 @@ def read_tensor_shapes(file: Path) -> dict[str, list[int]]:
     return {name: tensor["shape"] for name, tensor in (_read_header(file) or ({}, 0))[0].items()}
 
 
-def fingerprint(folder: str | Path) -> str:
-    """Hash a model or adapter folder: the content of its JSON files, and the names and sizes of the others."""
-    digest = hashlib.sha256()
-    for file in sorted(Path(folder).iterdir()):
-        if file.suffix == ".json":
-            digest.update(f"{file.name}\0".encode() + file.read_bytes())
-        elif file.is_file():
-            digest.update(f"{file.name}\0{file.stat().st_size}\0".encode())
-    return digest.hexdigest()[:16]
-
-
 def ensure_permanent_folder(folder: str) -> str:
     """Return the folder or, if it is in a job's temporary directory, a copy under HALOFORGE_HOME that is made once.
 
@@ -284,11 +286,19 @@ def ensure_permanent_folder(folder: str) -> str:
     """
     if not paths.is_temporary(Path(folder)):
         return folder
-    kept = paths.locate_cached_model(fingerprint(folder))
-    if not kept.is_dir():
-        with make_folder(kept, shared=True) as aside:
+    digest = fingerprint(folder)
+    if find_cached_copy(digest) is None:
+        with make_folder(paths.locate_cached_model(digest), shared=True) as aside:
             shutil.copytree(folder, aside)
-    return str(kept)
+    return str(paths.locate_cached_model(digest))
+
+
+def find_cached_copy(digest: str) -> Path | None:
+    """Return this node's copy of the model with this fingerprint. One that has changed since is removed."""
+    kept = paths.locate_cached_model(digest)
+    if kept.is_dir() and fingerprint(kept) != digest:
+        shutil.rmtree(kept)
+    return kept if kept.is_dir() else None
 
 
 def read_text_config(model_dir: str | Path) -> dict[str, Any]:

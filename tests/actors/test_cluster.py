@@ -16,14 +16,16 @@ import pytest
 
 from haloforge import config as schema
 from haloforge.actors import cluster, working_dir
-from haloforge.actors.base_models import ModelStore, list_file_sizes
+from haloforge.actors.base_models import ModelStore
 from haloforge.actors.cluster import check_answers, check_port_free, connect
 from haloforge.actors.folders import read_folder
 from haloforge.actors.working_dir import check_size, list_packed_files
 from haloforge.config import ClusterBlock, RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
-from haloforge.model.checkpoint import ensure_permanent_folder, fingerprint
+from haloforge.core.fingerprints import fingerprint, fingerprint_by_sizes
+from haloforge.model.checkpoint import ensure_permanent_folder
 from tests.support.paths import ROOT
+from tests.support.tiny_models import change_last_weight
 
 SCRIPTS = sorted((ROOT / "cluster").glob("*.sh"))
 
@@ -160,7 +162,7 @@ def model(folder: Path) -> Path:
 
 def test_a_model_is_found_where_it_is_or_received_whole_and_then_found(tmp_path, home):
     here = model(tmp_path / "here")
-    store = ModelStore(fingerprint(here), list_file_sizes(here))
+    store = ModelStore(fingerprint(here))
     assert store.find(str(here)) == str(here), "a node that sees the driver's folder needs no copy"
     assert store.find(str(tmp_path / "elsewhere")) is None
     store.expect()
@@ -172,13 +174,13 @@ def test_a_model_is_found_where_it_is_or_received_whole_and_then_found(tmp_path,
     assert (there / "model.safetensors").read_bytes() == (here / "model.safetensors").read_bytes()
     assert store.find(str(tmp_path / "elsewhere")) == str(there)
     assert [p.name for p in there.parent.iterdir()] == [there.name]
-    (there / "model.safetensors").write_bytes(b"cut off")
-    assert store.find(str(tmp_path / "elsewhere")) is None
+    change_last_weight(there)
+    assert store.find(str(model(tmp_path / "other"))) is None, "neither the path nor the cache has these weights"
 
 
 def test_a_model_that_did_not_arrive_whole_is_not_put_in_place(tmp_path, home):
     here = model(tmp_path / "here")
-    store = ModelStore(fingerprint(here), list_file_sizes(here))
+    store = ModelStore(fingerprint(here))
     store.expect()
     store.receive(next(read_folder(here)))
     with pytest.raises(OSError, match="arrived incomplete"):
@@ -194,11 +196,22 @@ def test_a_model_that_came_with_a_job_is_kept_where_it_stays(tmp_path, home, mon
     monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", json.dumps(job))
     kept = Path(ensure_permanent_folder(str(in_copy)))
     assert kept == home / "cache/models" / fingerprint(in_copy)
-    assert list_file_sizes(kept) == list_file_sizes(in_copy)
+    assert dict(read_folder(kept)) == dict(read_folder(in_copy))
     assert ensure_permanent_folder("mine/base") == str(kept)
     assert ensure_permanent_folder(str(outside)) == str(outside)
     monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", json.dumps({"runtime_env": {}}))
     assert ensure_permanent_folder(str(in_copy)) == str(in_copy), "without --working-dir the folder is the user's own"
+
+
+def test_a_job_never_gets_a_cached_copy_of_other_weights(tmp_path, home, monkeypatch):
+    first, second = model(tmp_path / "copy/first"), model(tmp_path / "copy/second")
+    shutil.copytree(first, home / "cache/models" / fingerprint_by_sizes(second))  # as an earlier release kept it
+    monkeypatch.chdir(tmp_path / "copy")
+    monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", json.dumps({"runtime_env": {"working_dir": "gcs://1.zip"}}))
+    for sent in (first, second, first):
+        kept = Path(ensure_permanent_folder(str(sent)))
+        assert dict(read_folder(kept)) == dict(read_folder(sent))
+        change_last_weight(kept)
 
 
 def test_the_config_for_two_machines_loads():

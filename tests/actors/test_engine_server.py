@@ -66,6 +66,12 @@ def test_an_engine_is_replaced_only_if_it_would_answer_differently(made, changes
     assert [one.is_killed for one in made] == ([False] if is_kept else [True, False])
 
 
+def test_an_engine_is_replaced_if_its_folder_has_other_weights_by_now(made):
+    held = EngineServer(ExitStack())
+    kept = [held.provide_engine(replace(ORDER, weights=weights), SETTINGS) for weights in "aab"]
+    assert kept == [False, True, False]
+
+
 def test_an_engine_that_died_between_two_steps_is_replaced(made):
     held = EngineServer(ExitStack())
     held.provide_engine(ORDER, ORDER.settings)

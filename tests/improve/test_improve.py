@@ -21,6 +21,7 @@ from haloforge.benchmark.steps import StepFailed
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, MissingTool, RunStopped
+from haloforge.core.fingerprints import fingerprint
 from haloforge.demo import functions
 from haloforge.export import preflight
 from haloforge.improve import defaults, pipeline
@@ -38,7 +39,7 @@ from tests.support.cli import app
 from tests.support.projects import CALC, TEST, write_project
 from tests.support.published_tokenizers import read_trl_template
 from tests.support.small_project import FUNCTIONS, write_files, write_small_project
-from tests.support.tiny_models import build_model
+from tests.support.tiny_models import build_model, change_last_weight
 from tests.support.whole_runs import CASES, PHRASES, command, finish
 
 pytestmark = pytest.mark.xdist_group("runs")
@@ -402,6 +403,15 @@ def test_a_teacher_is_asked_about_the_training_tasks_that_are_never_solved(fake,
     assert (asked, f"Fine-tuning had {len(service.asked)} right answers" in summary) == (unsolved, True)
     for words in (["--url=x"], ["--teacher=m", "--url=http://127.0.0.1:9", "--max-cost=1"]):
         assert CliRunner().invoke(app, ["improve", str(fake.tasks), "--hours=1", *words]).exit_code == 2
+
+
+def test_a_pipeline_does_not_go_on_with_other_weights_than_it_has_measured(fake):
+    write_files(fake.folder / "before.samples", {"identity.json": json.dumps({"start": fingerprint(fake.model)})})
+    (fake.folder / "request.json").write_text("{}")
+    change_last_weight(fake.model)
+    with pytest.raises(BadInput, match="begun with other weights"):
+        fake.improve()
+    assert fake.typed == []
 
 
 def test_a_folder_of_an_earlier_release_goes_on_with_raft_alone(fake):

@@ -26,10 +26,12 @@ from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.config.blocks import Block
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.fingerprints import fingerprint_by_sizes
 from haloforge.run.folders.output import OutputFolder
 from haloforge.trainer import checkpoints
 from haloforge.trainer.plan import StepPlan
 from haloforge.trainer.schedule import CheckpointSchedule, EvalHistory, is_due
+from tests.support.tiny_models import change_last_weight
 
 # ── when something is due, and when a training ends ─────────────────────────────────────────────────────────────────
 
@@ -334,6 +336,20 @@ def test_other_settings_are_refused_with_the_difference_and_fresh_moves_the_fold
     assert sft(*GOOD, "--fresh", "--epochs", "5") == 0
     assert len(list(place.glob("out.before-*/checkpoint-2"))) == 1
     assert trainer.calls[-1].resume is None
+
+
+def test_a_training_of_an_earlier_release_resumes_and_from_then_on_knows_its_weights(place, trainer, capsys):
+    trainer.break_after, file = 4, place / "out/sft_statistics.json"
+    assert sft(*GOOD) == 3
+    stored = json.loads(file.read_text())
+    stored["run"]["identity"]["start_digest"] = fingerprint_by_sizes(place / "model")
+    file.write_text(json.dumps(stored))
+    trainer.break_after = 6
+    assert sft(*GOOD) == 3
+    assert trainer.calls[-1].resume.name == "checkpoint-2"
+    change_last_weight(place / "model")
+    assert sft(*GOOD) == 2
+    assert "start_digest" in capsys.readouterr().err
 
 
 def test_an_adapter_is_continued_on_its_own_base(place, trainer):

@@ -16,7 +16,6 @@ from haloforge.model.checkpoint import (
     StartPoint,
     count_parameters,
     find_model,
-    fingerprint,
     is_complete_adapter,
     is_model,
     read_context_length,
@@ -262,16 +261,6 @@ def test_the_context_length_is_read_where_families_keep_it(tmp_path):
     assert read_context_length(model(tmp_path / "b", n_positions=1024)) == 1024
     assert read_context_length(model(tmp_path / "c", text_config={"max_position_embeddings": 64})) == 64
     assert read_context_length(model(tmp_path / "d")) is None
-
-
-def test_a_fingerprint_changes_with_config_and_with_the_size_of_weights(tmp_path):
-    (tmp_path / "config.json").write_text("{}")
-    (tmp_path / "model.safetensors").write_bytes(b"1234")
-    first = fingerprint(tmp_path)
-    (tmp_path / "model.safetensors").write_bytes(b"12345")
-    second = fingerprint(tmp_path)
-    (tmp_path / "config.json").write_text('{"a": 1}')
-    assert len({first, second, fingerprint(tmp_path)}) == 3
 
 
 def shaped(file: Path, shapes: dict[str, list[int]]) -> None:

@@ -147,3 +147,10 @@ def edit_adapter(source: Path, folder: Path, change: Any) -> Path:
     (folder / "adapter_config.json").write_text(json.dumps(config))
     save_file(change(load_file(source / "adapter_model.safetensors")), folder / "adapter_model.safetensors")
     return folder
+
+
+def change_last_weight(folder: Path) -> None:
+    """Flip a bit in the weights of a model or adapter. All names and sizes stay."""
+    (file,) = folder.glob("*.safetensors")
+    content = file.read_bytes()
+    file.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))

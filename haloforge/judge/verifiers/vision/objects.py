@@ -5,7 +5,6 @@ The model is the user's choice: a folder or hub id that transformers loads for o
 
 from __future__ import annotations
 
-import hashlib
 import json
 import re
 from functools import cache, cached_property, lru_cache, partial
@@ -14,6 +13,7 @@ from typing import Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.fingerprints import fingerprint
 from haloforge.core.records import ImageFile
 from haloforge.judge.tasks.image_files import open_image
 from haloforge.judge.verifiers.vision.remembered import find_with_cache
@@ -46,13 +46,7 @@ class Detector:
     @cached_property
     def identity(self) -> str:
         """An identifier that changes with the model."""
-        if self._revision:
-            return self._revision
-        digest = hashlib.sha256()
-        for file in sorted(Path(self._source).iterdir()):
-            small = file.read_bytes() if file.suffix == ".json" else b""
-            digest.update(f"{file.name}\0{file.stat().st_size}\0".encode() + small)
-        return digest.hexdigest()[:16]
+        return self._revision or fingerprint(self._source)
 
     def find_named_objects(self, text: str) -> set[str]:
         """Return the objects that a text names, in singular or plural."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import shutil
 from importlib.util import find_spec
 
 import pytest
@@ -12,8 +13,10 @@ from haloforge.core.records import ImageFile, Solution, Task
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.vision import reading
 from haloforge.judge.verifiers.vision.arithmetic import find_steps
+from haloforge.judge.verifiers.vision.objects import Detector
 from haloforge.judge.verifiers.vision.scores import score_answer
 from haloforge.judge.verifiers.vision.verifier import read_answer
+from tests.support.tiny_models import change_last_weight
 
 
 def judged(text, *answers, metric="exact", shows=None, asked="What is it?", images=()):
@@ -317,6 +320,13 @@ def test_objects_that_the_question_names_are_no_claims(picture, detector):
         stages(get_verifier("vision", max_workers=1, detector=detector).verify("The cat has 4. Answer: 4", task))
         == "+ 0 0"
     )
+
+
+def test_what_a_detector_found_is_not_taken_for_one_with_other_weights(detector, tmp_path):
+    other = shutil.copytree(detector, tmp_path / "other")
+    assert Detector(str(other)).identity == Detector(detector).identity
+    change_last_weight(other)
+    assert Detector(str(other)).identity != Detector(detector).identity
 
 
 def test_a_detector_must_be_one(tmp_path):

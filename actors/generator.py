@@ -18,7 +18,7 @@ from haloforge.actors.batching import BatchedSampling, RequestBatcher
 from haloforge.actors.calls import await_result, describe_gpus, describe_process, format_call_name
 from haloforge.actors.cluster import check_code
 from haloforge.actors.folders import FileChunk, IncomingFolder, list_files, push_files
-from haloforge.core.records import Sample, SampleRequest, TrainingExample
+from haloforge.core.records import PAUSED, Sample, SampleRequest, TrainingExample
 from haloforge.engine.engine import VllmEngine
 from haloforge.engine.launch import SOCKET_NAME_LENGTH
 from haloforge.engine.settings import EngineSettings
@@ -26,7 +26,7 @@ from haloforge.engine.sync_check import ExactReport, MergedModel
 from haloforge.processes import leash, sockets
 from haloforge.processes.tuning import KEPT_MEMORY
 from haloforge.run.rollout.metrics import BusyClock
-from haloforge.trainer.model_trainer import OPTIMIZER_FILE
+from haloforge.trainer.model_trainer import TRAINING_STATE
 
 
 class GeneratorActor(BatchedSampling):
@@ -77,8 +77,8 @@ class GeneratorActor(BatchedSampling):
             self._running -= 1
             if not self._running:
                 self._activity = "idle"
-        self._generated += 1
-        self._tokens += len(sample.token_ids)
+        self._generated += sample.finish_reason != PAUSED
+        self._tokens += len(sample.token_ids) - len(request.begun)
         return sample
 
     async def score(self, sequences: Sequence[TrainingExample]) -> list[tuple[float, ...]]:
@@ -222,7 +222,7 @@ class RayGenerator:
     async def load_adapter(self, folder: Path, cycle: int) -> None:
         self._cycle = cycle
         call = f"send adapter · cycle {cycle}"
-        files = [name for name in list_files(folder) if name != OPTIMIZER_FILE]
+        files = [name for name in list_files(folder) if Path(name).parts[0] not in TRAINING_STATE]
         size = sum((folder / name).stat().st_size for name in files)
         await await_result(self._actor.expect_adapter.options(name=call).remote(folder.name, size), self.name)
         self._adapter_id = await push_files(

@@ -77,7 +77,7 @@ def prevent_usage_reports() -> Iterator[None]:
             command = [*command[:script], "-P", "-c", DASHBOARD_WITHOUT_REPORTS, *command[script:]]
         return start_process(command, process_type, *arguments, **options)
 
-    services.start_ray_process = start_without_reports  # type: ignore[assignment]
+    services.start_ray_process = start_without_reports
     try:
         yield
     finally:

@@ -28,7 +28,7 @@ from haloforge.trainer import offload
 from haloforge.trainer.loading import list_missing_kernels
 from haloforge.trainer.memory import TrainingOutOfMemory
 from haloforge.trainer.model_trainer import LogRow, ModelTrainer
-from haloforge.trainer.plan import CyclePart, UpdatePlan, plan_part, plan_steps
+from haloforge.trainer.plan import CyclePart, UpdatePlan, fit_groups, plan_part, plan_steps
 from haloforge.trainer.scoring import TokenScores
 from haloforge.trainer.settings import TrainerSettings
 
@@ -261,7 +261,7 @@ class RayTrainer:
     ) -> None:
         """Train, and copy the result to `into`. Each row passed to `on_log` also has `steps`, the planned total."""
         plan = replace(self._plan, learning_rate=learning_rate, seed=seed)
-        plan = plan_part(plan, part) if part else plan
+        plan = fit_groups(examples, plan_part(plan, part) if part else plan)
         steps = plan_steps(len(examples), plan).steps if examples else 0
         self._cycle = cycle
         call = self._call_all("update", f"train · cycle {cycle}", examples, plan, cycle)

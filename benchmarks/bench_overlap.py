@@ -85,7 +85,8 @@ async def measure(rounds: int, prompts: int) -> None:
                 requests = run.training_prompts.make_requests(cycle)
                 began = time.monotonic()
                 stage = Stage("generate & verify", cycle)
-                rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, chosen, TRAINING_FILES)
+                files = [run_folder.rows(cycle, name) for name in TRAINING_FILES]
+                rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, chosen, files)
                 times[name].append(time.monotonic() - began)
                 run_folder.close()
                 return {j.sample.id: j.sample for j in rollout.verified}

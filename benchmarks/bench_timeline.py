@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from haloforge.config import RaftConfig
-from haloforge.core.records import Sample, SampleRequest, VerifyResult
+from haloforge.core.records import PAUSED, Sample, SampleRequest, VerifyResult
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.raft import run_raft
 from haloforge.run.loop.run import RaftRun
@@ -74,13 +74,14 @@ class Engine(FakeGenerator):
     async def sample(self, request: SampleRequest) -> Sample:
         task, own = random.Random(request.prompt.id), random.Random(request.seed)
         length = round(self._median * task.lognormvariate(0, 0.5) * own.lognormvariate(0, 0.35))
-        tokens = (1,) * min(length, request.max_new_tokens)
+        limit = min(length, request.max_new_tokens)
+        tokens = (1,) * min(limit, len(request.begun) + (request.budget or limit))
         async with self._places:
             self.running += 1
-            await self._ends.setdefault(self._step + len(tokens), asyncio.Event()).wait()
+            await self._ends.setdefault(self._step + len(tokens) - len(request.begun), asyncio.Event()).wait()
             self.running -= 1
         text = f"{'good' if own.random() < task.betavariate(0.45, 1) else 'bad'} {request.index}"
-        end = "stop" if length == len(tokens) else "length"
+        end = "stop" if length == len(tokens) else "length" if limit == len(tokens) else PAUSED
         return Sample(request.id, request.prompt.id, request.cycle, request.index, text, (1,) * 32, tokens, end)
 
     async def load_adapter(self, folder: Path, cycle: int) -> None:
@@ -114,7 +115,7 @@ class Verifier(FakeVerifier):
 
 async def simulate(path: Path, machine: Machine, median: int, limit: int, count: int) -> float:
     """Run a cycle, and return the seconds in which the engine had under half a batch."""
-    raft = {"num_cycles": 1, "keep_top_percent": 1.0}
+    raft = {"num_cycles": 1, "samples_per_prompt": SAMPLES}
     generation = {"batch_size": machine.batch // SAMPLES, "max_new_tokens": limit}
     config = RaftConfig.model_validate({"raft": raft, "generation": generation})
     config = decide_update_size(config, count, False, None, gpu_engines=1, overlaps=True)

@@ -6,6 +6,7 @@ output_dir: runs/demo-sql
 
 raft:
   num_cycles: 1
+  references: false
 
 evaluation:
   prompts:

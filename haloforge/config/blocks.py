@@ -125,7 +125,7 @@ class OptimizerBlock(Block):
     GPU. Only for method lora."""
     warmup_ratio: Share = 0.03
     """Share of the steps in which the learning rate warms up; at most a tenth of them. In RAFT only with one update a
-    cycle: on-policy updates (`raft.prompts_per_update`) have a constant rate and no warm-up."""
+    cycle: on-policy updates (`raft.prompts_per_update`) have `warmup_steps` instead."""
     weight_decay: NotNegative = 0.0
     """Weight decay of AdamW."""
     max_grad_norm: AboveZero = 1.0

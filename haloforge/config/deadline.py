@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
@@ -26,6 +28,24 @@ class Deadline:
     def format_option(self) -> tuple[str, str]:
         """As another command takes it."""
         return "--hours", f"{max(self.seconds_left / 3600, 0.001):.3f}"
+
+
+class TimeIsUp(Exception):
+    """A deadline has ended the work that was under way."""
+
+
+@asynccontextmanager
+async def keep_deadline(deadline: Deadline | None) -> AsyncIterator[None]:
+    """Cancel the block at the deadline, if there is one, and raise TimeIsUp."""
+    import asyncio
+
+    try:
+        async with asyncio.timeout(deadline.seconds_left if deadline else None) as timeout:
+            yield
+    except TimeoutError:
+        if timeout.expired():
+            raise TimeIsUp from None
+        raise
 
 
 def parse_deadline(until: str | None, hours: float | None, now: datetime | None = None) -> Deadline | None:

@@ -36,7 +36,12 @@ MIN_REQUESTS = 64
 
 class RaftBlock(Block):
     num_cycles: Positive = 5
-    """RAFT cycles; may grow when a run is resumed."""
+    """Cycles, those on references included; may grow when a run is resumed."""
+    references: Literal["auto"] | bool = "auto"
+    """Up to three first cycles train on the tasks' references, if validation shows that they help
+    (docs/concepts/raft.md#references-first). auto: not from an adapter, for a model that thinks, or in a demo."""
+    teacher_answers: str | None = None
+    """A file that `haloforge data answer` wrote. Its answers count as the references of their tasks."""
     samples_per_prompt: Positive = recipe.SAMPLES_PER_PROMPT
     """Completions sampled for each prompt in each cycle."""
     prompts_per_update: Positive | Literal["auto", "all"] = "auto"
@@ -47,8 +52,13 @@ class RaftBlock(Block):
     `restart_each_cycle`)."""
     prompts_per_cycle: Positive | None = None
     """Spreads a large set of prompts over several cycles, in a random order; unset: each cycle has all of them."""
+    min_prompts: Positive = recipe.MIN_PROMPTS
+    """Kept samples wait for later updates until they answer this many prompts, or the cycle ends."""
+    max_undos: Count = recipe.MAX_UNDOS
+    """So many times, an update after which endless answers jump or passes collapse is undone, and the learning rate
+    halved. After that, a collapse stops the run."""
     adaptive: bool = True
-    """The run adapts its training samples to what it observes: it ends them with their code, limits their length, and
+    """The run adapts its training samples to what it observes: it ends them with their code, pauses long ones, and
     explores once it stalls (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
     dynamic_sampling: bool = False
     """Dynamic sampling, from a prompt's second turn on: prompts that were always solved
@@ -71,7 +81,8 @@ class RaftBlock(Block):
     sample_weight: Literal["passed", "relative"] = "passed"
     """passed: the model learns from the samples that are selected, each with the same weight. relative: from all
     samples of prompts that are solved sometimes, failed ones too, each weighted by its leave-one-out advantage (RLOO)
-    on pass or fail. relative measured no better at equal samples."""
+    on pass or fail, with an importance ratio to the sampler. A step then has the samples of `training.batch_size`
+    prompts, at `training.refining_rate`."""
     selection: Literal["per_prompt", "global", "uniform"] = "per_prompt"
     """per_prompt: the best of each prompt. global: the best of all prompts together, halo-forge's rule.
     uniform: the control, which ignores the verdicts and keeps as many samples at random."""
@@ -86,7 +97,8 @@ class RaftBlock(Block):
     restart_each_cycle: bool = False
     """Starts each cycle's adapter afresh from the start point (ReST-EM) instead of continuing the last one."""
     lr_decay: ShareAboveZero = 0.85
-    """Learning rate of cycle N = learning_rate × lr_decay^(N−1). The decay stops at 1e-6."""
+    """Learning rate of cycle N = learning_rate × lr_decay^(N−1), down to 1e-6. After cycles on references, N counts
+    from 1 again."""
 
     @model_validator(mode="after")
     def _control_needs_uniform(self) -> RaftBlock:
@@ -209,6 +221,16 @@ class TrainingBlock(OptimizerBlock):
     learning_rate: LearningRate = recipe.LEARNING_RATES["lora"]
     """Learning rate of the first cycle; see raft.lr_decay. The methods sparse and full get a tenth of this default.
     Lower it if kinds of tasks that you do not train on get worse."""
+    refining_rate: LearningRate | None = None
+    """Takes the place of learning_rate in RAFT after references, and with `sample_weight: relative`; unset: a quarter
+    of it."""
+    warmup_steps: Count = recipe.WARMUP_STEPS
+    """With on-policy updates: steps over which the learning rate of a new optimizer rises."""
+    keep_optimizer: bool = True
+    """With on-policy updates: a cycle continues the optimizer of the one before."""
+    average_steps: Count = recipe.AVERAGE_STEPS
+    """With on-policy updates: the adapter that is measured and delivered is a running mean over about this many steps,
+    and fewer in a short run. 0: it is the last step's."""
     min_steps: Positive = 8
     """Fewest optimizer steps in a cycle, of which each update has its share; reached by less accumulation, then smaller
     batches, then more epochs."""
@@ -426,6 +448,12 @@ def select_identity(config: RaftConfig) -> dict[str, Any]:
 EARLIER_VALUES = {
     "raft.prompts_per_update": "all",
     "raft.adaptive": False,
+    "raft.references": False,
+    "raft.min_prompts": 1,
+    "raft.max_undos": 0,
+    "training.warmup_steps": 0,
+    "training.keep_optimizer": False,
+    "training.average_steps": 0,
     "generation.project_form": "quoted",
     "generation.stop_repetition": False,
 }

@@ -12,6 +12,15 @@ SAMPLES_PER_UPDATE = 128
 SAMPLES_PER_STEP = 4
 """An update keeps only a few dozen samples, so large steps would leave a cycle with too few of them."""
 LEARNING_RATES = {"lora": 2e-4, "qlora": 2e-4, "dora": 2e-4, "sparse": 2e-5, "full": 2e-5}
+REFINING_SHARE = 0.25
+"""At the whole learning rate, RAFT loses a part of what references taught, and wrong answers break the model."""
+WARMUP_STEPS = 16
+"""Adam's first steps move every weight by the whole rate, whatever the gradient. Four of them can break a model."""
+MIN_PROMPTS = 4
+AVERAGE_STEPS = 50
+MAX_UNDOS = 3
+TRIAL_REFERENCES = 256
+"""The first cycle trains on at most this many references, so that a loss shows early."""
 DROPOUT = 0.0
 """Each sample is trained on once, and dropout costs a sixth of a step on a CPU."""
 TEMPERATURE = 0.7
@@ -22,6 +31,7 @@ EXPLORATION_SCALE = 0.4
 KEYS = (
     *("training.batch_size", "training.gradient_accumulation_steps", "training.learning_rate", "lora.dropout"),
     *("generation.temperature", "raft.samples_per_prompt", "raft.keep_top_percent", "raft.adaptive"),
-    *("evaluation.holdout", "generation.stop_repetition"),
+    *("evaluation.holdout", "generation.stop_repetition", "raft.references", "raft.teacher_answers"),
+    *("raft.min_prompts", "training.warmup_steps", "training.keep_optimizer", "training.average_steps"),
 )
 """A control shares these settings with its run."""

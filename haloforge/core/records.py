@@ -48,6 +48,8 @@ UNDECIDED = (UNKNOWN, INFRA_ERROR)
 """Statuses that say nothing about the sample: reward null, in no rate, never trained on."""
 BUILT = (PASSED, COMPILED, WRONG_ANSWER, TESTS_FAILED, RUNTIME_ERROR, TIMEOUT, MEMORY_LIMIT, OUTPUT_LIMIT)
 """Statuses that only a sample which compiled can have."""
+PAUSED = "paused"
+"""The finish reason of an answer that a later request is to continue."""
 
 
 # Default limits, for the config block `limits` and the verifiers. The task or the user may override them.
@@ -394,6 +396,11 @@ class SampleRequest:
     """Whether the few-shot context precedes the prompt, and the form's prefill counts among the answer's tokens."""
     stop: tuple[str, ...] = ()
     """Further texts that end the answer as those of `generation.stop` do."""
+    wants_logprobs: bool = False
+    budget: int | None = None
+    """An answer that has not ended after this many further tokens comes back with the finish reason PAUSED."""
+    begun: tuple[int, ...] = ()
+    """The `token_ids` of the paused answer that this request continues."""
     adapter_id: int | None = None
     """The engine's id of the adapter that answers: the served one, or the one before it. None: the served one."""
 
@@ -420,12 +427,15 @@ class Sample:
     token_ids: tuple[int, ...]
     """Sampled tokens in order; the end token is here only where it was sampled."""
     finish_reason: str
-    """stop: the model ended its answer; length: it was cut off; repetition: it was ended for repeating itself."""
+    """stop: the model ended its answer; length: it was cut off; repetition: it was ended for repeating itself; or
+    PAUSED, with which it has no text yet."""
     seed: int = 0
     temperature: float = 1.0
     seen: Seen | None = None
     bare_prompt_token_ids: tuple[int, ...] | None = None
     """The prompt without its few-shot context, which is what the sample is trained on. None: it had no such context."""
+    logprobs: tuple[float | None, ...] | None = None
+    """The sampler's log-probability of each token, if the request wanted them. None for one that was not sampled."""
 
     @property
     def is_cut_off(self) -> bool:
@@ -506,3 +516,5 @@ class TrainingExample:
     seen: Seen | None = None
     weight: float = 1.0
     """The factor on this example's loss. Below 0, the model learns to make the completion less likely."""
+    logprobs: tuple[float | None, ...] = ()
+    """Those of the sample. With them, `weight` is an advantage (haloforge/trainer/loss.py)."""

@@ -16,15 +16,17 @@ import tempfile
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
 from haloforge.core.errors import BadInput, ProcessLost, RunStopped
-from haloforge.core.records import ImageFile, Sample, SampleRequest, Seen, TrainingExample
+from haloforge.core.records import PAUSED, ImageFile, Sample, SampleRequest, Seen, TrainingExample
 from haloforge.engine import output, vllm_internals
 from haloforge.engine.launch import SOCKET_NAME_LENGTH, build_engine_arguments, set_environment
 from haloforge.engine.middles import cut_sample
+from haloforge.engine.pausing import find_pause
+from haloforge.engine.seeds import derive_seed
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import ExactReport
 from haloforge.judge.tasks.image_files import open_image
@@ -39,7 +41,7 @@ KILL_TIMEOUT_S = 30.0
 """The time to wait for a killed process to exit."""
 DEATH_CHECK_INTERVAL_S = 1.0
 REPETITION = {"min_pattern_size": 24, "max_pattern_size": 64, "min_count": 4}
-"""vLLM's rule for an answer that repeats itself. Shorter stretches count by their multiples, so 96 tokens are the least.
+"""vLLM's rule for an answer that repeats itself. Shorter stretches count by their multiples, so it takes 96 tokens.
 Three in a row would cut a right pattern for IP addresses."""
 _T = TypeVar("_T")
 
@@ -296,14 +298,19 @@ class VllmEngine:
         stop = [*self._stop_strings, *self.settings.stop, *request.stop, *request.form.stop]
         marked = has_own_marks(self._tokenizer) and not request.form.continues
         end_ids = [*self._stop_token_ids, *(list_middle_ends(self._tokenizer) if form.infills else ())]
+        begun = request.begun[len(prefill_ids) :]
+        tokens_left = request.form.limit_tokens(request.max_new_tokens - len(prefill_ids)) - len(begun)
+        budget = min(tokens_left, request.budget or tokens_left) if not form.gap else tokens_left
+        repetition = RepetitionDetectionParams(**REPETITION) if self.settings.stop_repetition else None
         params = SamplingParams(
             temperature=request.temperature,
             top_p=1.0 if greedy else request.top_p,
-            seed=None if greedy else request.seed,
-            max_tokens=request.form.limit_tokens(request.max_new_tokens - len(prefill_ids)),
+            seed=None if greedy else derive_seed(request.seed, len(begun)) if begun else request.seed,
+            max_tokens=budget,
+            logprobs=0 if request.wants_logprobs else None,
             stop_token_ids=end_ids,
             stop=stop,
-            repetition_detection=RepetitionDetectionParams(**REPETITION) if self.settings.stop_repetition else None,
+            repetition_detection=repetition,
             include_stop_str_in_output=request.form.keeps_stop,
             logit_bias=self._banned_tokens,  # an image token in an answer would have no image
             # Only a stop string needs the text token by token; otherwise it is decoded once, at the end.
@@ -312,15 +319,22 @@ class VllmEngine:
             output_kind=RequestOutputKind.FINAL_ONLY,
         )
         loaded = {None: self._served, 0: None} | {one.id: one for one in (self._previous, self._served) if one}
-        output = await self._run(request.id, prompt_ids + prefill_ids, params, loaded[request.adapter_id], images)
-        prompt_ids = tuple(output.prompt_token_ids) if images else prompt_ids
+        context = prompt_ids + prefill_ids + begun
+        output = await self._run(request.id, context, params, loaded[request.adapter_id], images)
+        if images:
+            prompt_ids = tuple(output.prompt_token_ids[: len(output.prompt_token_ids) - len(begun)])
         completion = output.outputs[0]
-        token_ids = tuple(completion.token_ids)
-        text = normalise_thought_marks(completion.text) if marked else completion.text
+        token_ids, finish_reason = begun + tuple(completion.token_ids), completion.finish_reason
+        decode = partial(decode_answer, self._tokenizer, continues=bool(request.form.prefill) or form.continues)
+        if finish_reason == "length" and budget < tokens_left:
+            if not (repetition and vllm_internals.is_repetitive(token_ids, repetition)):
+                kept = prefill_ids + token_ids[: max(len(begun) + 1, find_pause(token_ids, stop, decode))]
+                return Sample(request.id, request.prompt.id, request.cycle, request.index, "", (), kept, PAUSED)
+            finish_reason = "repetition"
+        text = decode(begun) + completion.text
+        text = normalise_thought_marks(text) if marked else text
         if not stop:
-            ended = bool(token_ids) and token_ids[-1] in self._stop_token_ids
-            continues = bool(request.form.prefill) or request.form.continues
-            text = decode_answer(self._tokenizer, token_ids[:-1] if ended else token_ids, continues)
+            text = decode(token_ids[:-1] if token_ids and token_ids[-1] in self._stop_token_ids else token_ids)
         elif completion.stop_reason in (*self.settings.stop, *request.stop):
             text += "" if request.form.keeps_stop else completion.stop_reason
             token_ids += (self._end,) if len(prefill_ids + token_ids) < request.max_new_tokens else ()
@@ -332,13 +346,14 @@ class VllmEngine:
             text=find_opened_thought(self._tokenizer, prompt_ids + prefill_ids) + request.form.prefill + text,
             prompt_token_ids=prompt_ids,
             token_ids=prefill_ids + token_ids,
-            finish_reason=completion.finish_reason,
+            finish_reason=finish_reason,
             seed=request.seed,
             temperature=request.temperature,
             seen=seen,
             bare_prompt_token_ids=bare,
         )
-        return cut_sample(sample, form, self._tokenizer, end_ids) if form.gap else sample
+        sample = cut_sample(sample, form, self._tokenizer, end_ids) if form.gap else sample
+        return _add_logprobs(sample, completion, len(prefill_ids + begun)) if request.wants_logprobs else sample
 
     async def score(
         self, sequences: Sequence[TrainingExample], adapter: Literal["current", "none"] = "current"
@@ -505,6 +520,13 @@ class VllmEngine:
             if not self._in_flight[adapter_id] and (self._previous is not None or self.sleeping):
                 async with self._changed:
                     self._changed.notify_all()
+
+
+def _add_logprobs(sample: Sample, completion: Any, given: int) -> Sample:
+    """The first `given` tokens were not sampled, nor was an end token that took the place of others."""
+    drawn = dict(enumerate(completion.logprobs, given))
+    found = (drawn.get(place, {}).get(token) for place, token in enumerate(sample.token_ids))
+    return replace(sample, logprobs=tuple(None if one is None else one.logprob for one in found))
 
 
 async def _read_last(outputs: AsyncIterator[Any]) -> Any:

@@ -12,6 +12,7 @@ from haloforge.export.prompting import fix_prompt
 from haloforge.export.source import ExportSource
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.model.checkpoint import count_parameters, read_json_object
+from haloforge.run.reports.report import has_taught
 from haloforge.trainer.merging import merge_adapter
 
 log = logging.getLogger("haloforge")
@@ -57,6 +58,9 @@ def require_room(out: Path, size: int) -> None:
 def build_model_card(source: ExportSource) -> str:
     """A model card with the run's figures."""
     base = read_json_object(Path(source.start.base_dir) / "config.json").get("_name_or_path") or source.start.base_dir
+    taught_by = "its own programs that passed their tests" if source.run else "given answers"
+    if source.run and any(has_taught(entry, source.run.statistics) for entry in source.run.statistics["cycles"]):
+        taught_by = "the tasks' references, and in any later cycles on its own programs that passed their tests"
     lines = [
         "---",
         "library_name: transformers",
@@ -67,7 +71,7 @@ def build_model_card(source: ExportSource) -> str:
         f"# {source.name}",
         "",
         f"{Path(str(base)).name}, improved with [haloforge](https://github.com/haloforge/haloforge): "
-        f"trained on {'its own programs that passed their tests' if source.run else 'given answers'}.",
+        f"trained on {taught_by}.",
     ]
     if source.run:
         lines += ["", *format_cycle_table(source.run.statistics["cycles"])]

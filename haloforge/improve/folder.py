@@ -99,9 +99,11 @@ class ImproveFolder:
 
     def create(self, request: Mapping[str, Any], overrides: Mapping[str, Any]) -> RaftConfig:
         """Store the request and its settings. `overrides` are the user's settings for `raft train`, by dotted key."""
-        settings = {} if "evaluation.holdout" in overrides else {"evaluation.prompts": str(self.validation)}
+        settings: dict[str, Any] = (
+            {} if "evaluation.holdout" in overrides else {"evaluation.prompts": str(self.validation)}
+        )
         settings |= defaults.choose_settings(overrides)
-        settings |= {"prompts": str(self.train), "output_dir": str(self.run)}
+        settings |= {"raft.references": False, "prompts": str(self.train), "output_dir": str(self.run)}
         config = schema.resolve(RaftConfig, [schema.ConfigLayer("command line", settings)]).config
         config = defaults.turn_off_reasoning(config)
         with stop_on_write_error(self.path):

@@ -113,6 +113,7 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
         "dry run: nothing was started, and everything but the cluster was checked",
         f"start point: {prepared.start.adapter_dir or prepared.start.base_name}",
         f"prompts: {len(prepared.prompts)} to train on; held out: {held_out}",
+        f"references to try first: {len(prepared.references.texts) if prepared.references else 'none'}",
         f"samples per cycle: {samples}; cycles: {config.raft.num_cycles}; verifier: {config.verifier.type}",
         *_describe_recipe(config, len(prepared.prompts)),
         f"run folder: {prepared.output}{resumes}",

@@ -77,6 +77,9 @@ async def set_up_run(
         watched = {engine.name: engine.status for engine in actors.generator.engines}
         watched["trainer-0"] = actors.trainer.status
         await open_until_end.enter_async_context(watch_gpus(metrics, watched))
+        merged = not takes_adapters(start, plan)
+        if merged and prepared.references:
+            log.warning("the references are not tried, which takes an engine that serves adapters: see `sft train`")
         run = RaftRun(
             config,
             folder,
@@ -86,7 +89,7 @@ async def set_up_run(
             actors.verifier,
             actors.trainer,
             start_adapter=adapter,
-            merged=not takes_adapters(start, plan),
+            merged=merged,
             overlaps=plan.overlaps,
             deadline=deadline,
             control_of=prepared.control_of,
@@ -95,6 +98,7 @@ async def set_up_run(
             sheet=sheet,
             engines=actors.generator.engines,
             replay=prepared.replay,
+            references=None if merged else prepared.references,
         )
         sheet.book_remainder(None)
         yield run

@@ -14,6 +14,7 @@ from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, comp
 from haloforge.page.samples import SampleIndex
 from haloforge.page.tasks import name_group
 from haloforge.run.folders.run import Statistics
+from haloforge.run.reports.report import describe_references
 
 
 def summarise_run(statistics: Statistics, config: dict[str, Any], samples: SampleIndex) -> dict[str, Any]:
@@ -68,5 +69,7 @@ def _list_notes(statistics: Statistics, last: int) -> Iterator[str]:
             f"final_model is {f'that of cycle {best}' if best else 'the start point'}. The best of several scores "
             "flatters, so this page judges by the last one."
         )
+    if any("references" in entry for entry in statistics["cycles"]) and statistics["best_cycle"] is not None:
+        yield f"{describe_references(statistics).capitalize()}."
     if list_criteria(statistics) - {"passed"}:
         yield "A task without tests counts as solved when its program compiles."

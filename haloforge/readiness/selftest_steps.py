@@ -172,7 +172,8 @@ async def run_with_model(
     )
     with steps.step(STANDARD_STEPS[-1]) as found:
         stage, requests = run.monitor.make_stage("generate & verify", 1), run.training_prompts.make_requests(1)
-        rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, TRAINING_FILES)
+        files = [run.folder.rows(1, name) for name in TRAINING_FILES]
+        rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)
         judged, speed = rollout.verified, rollout.tokens / rollout.seconds["generate"]
         solved = sum(one.result.success for one in judged)
         found.append(f"{len(judged)} samples, {solved} right, {speed:.0f} tokens per second")

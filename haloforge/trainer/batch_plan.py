@@ -15,7 +15,14 @@ from haloforge.model.shape import UnknownModelSize, read_model_shape
 from haloforge.trainer.batches import Collator, join_tokens
 from haloforge.trainer.loading import set_checkpointing
 from haloforge.trainer.memory import TREE_MEMORY_FACTOR, PassRunner, measure_free_gpu_bytes, plan_passes
-from haloforge.trainer.plan import StepPlan, UpdatePlan, group_by_prompt, order_batches, order_groups
+from haloforge.trainer.plan import (
+    StepPlan,
+    UpdatePlan,
+    group_by_prompt,
+    order_batches,
+    order_groups,
+    order_whole_groups,
+)
 from haloforge.trainer.prefix_tree import is_worthwhile
 from haloforge.trainer.probes import RowProbes
 from haloforge.trainer.settings import TrainerSettings
@@ -59,7 +66,10 @@ def plan_batches(
     lengths = [len(e.prompt_token_ids) + len(e.token_ids) for e in examples]
     order, longest = order_batches(lengths, steps, plan.seed), max(lengths)
     groups, per_pass = group_by_prompt(examples), _count_pass_samples(settings, steps, longest)
-    tree_steps = _join_steps(order_groups(groups, steps, plan.seed) if groups else order, steps)
+    tree_order = order_groups(groups, steps, plan.seed) if groups else order
+    if any(example.logprobs for example in examples):
+        order = tree_order = order_whole_groups(examples, steps, plan.seed)
+    tree_steps = _join_steps(tree_order, steps)
     sampled = ([join_tokens(examples[i]) for i in step] for step in tree_steps[:SAMPLED_STEPS])
     # A tree also packs, and each long sample keeps flash attention, which the mask over a packed row rules out.
     packs_on_gpu = plan.packing and _is_on_gpu(probes.model)

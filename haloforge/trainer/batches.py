@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, pairwise
@@ -13,7 +14,7 @@ from haloforge.trainer.prefix_tree import count_shared_tokens
 IGNORED_LABEL = -100
 Batch = dict[str, Any]
 """A model's input tensors by name, and `labels`. Optional keys are `images` (a list of those of each row), `weights`
-(each token's loss weight) and `tree` (True if the padded rows are to be merged into a prefix tree)."""
+and `sampled_logprobs` (of each token; see loss.py) and `tree` (True if the padded rows are to be merged into one)."""
 
 
 def join_tokens(example: TrainingExample) -> tuple[int, ...]:
@@ -29,31 +30,26 @@ def collate(examples: Sequence[TrainingExample], pad_id: int, packed: bool) -> B
     """
     import torch
 
-    rows = [list(join_tokens(e)) for e in examples]
-    labels = [[IGNORED_LABEL] * len(e.prompt_token_ids) + list(e.token_ids) for e in examples]
-    if packed:
-        batch = {
-            "input_ids": torch.tensor([[id for row in rows for id in row]]),
-            "labels": torch.tensor([[label for row in labels for label in row]]),
-            "position_ids": torch.tensor([[i for row in rows for i in range(len(row))]]),
-        }
-    else:
+    def lay_out(rows: Sequence[Sequence[float]], padding: float) -> Any:
+        if packed:
+            return torch.tensor([[value for row in rows for value in row]])
         width = max(map(len, rows))
-        batch = {
-            "input_ids": torch.tensor([row + [pad_id] * (width - len(row)) for row in rows]),
-            "labels": torch.tensor([row + [IGNORED_LABEL] * (width - len(row)) for row in labels]),
-        }
+        return torch.tensor([[*row, *[padding] * (width - len(row))] for row in rows])
+
+    rows = [join_tokens(e) for e in examples]
+    labels = [[IGNORED_LABEL] * len(e.prompt_token_ids) + list(e.token_ids) for e in examples]
+    batch = {"input_ids": lay_out(rows, pad_id), "labels": lay_out(labels, IGNORED_LABEL)}
+    if packed:
+        batch["position_ids"] = lay_out([range(len(row)) for row in rows], 0)
     if any(e.seen for e in examples):
         assert not packed, "samples with images cannot be packed"
         batch["images"] = [e.seen for e in examples]
-    if any(e.weight != 1 for e in examples):
-        weights = [[e.weight] * len(row) for e, row in zip(examples, rows, strict=True)]
-        width = batch["labels"].shape[1]
-        batch["weights"] = torch.tensor(
-            [[weight for row in weights for weight in row]]
-            if packed
-            else [row + [0.0] * (width - len(row)) for row in weights]
-        )
+    if any(e.weight != 1 or e.logprobs for e in examples):
+        batch["weights"] = lay_out([[float(e.weight)] * len(join_tokens(e)) for e in examples], 0.0)
+    if any(e.logprobs for e in examples):
+        known = [[math.nan if one is None else one for one in e.logprobs] for e in examples]
+        filled = [[math.nan] * (len(row) - len(end)) + end for row, end in zip(rows, known, strict=True)]
+        batch["sampled_logprobs"] = lay_out(filled, math.nan)
     sampled = sum(len(e.token_ids) for e in examples)
     counted = int((batch["labels"] != IGNORED_LABEL).sum())
     assert counted == sampled, f"{counted} labels for {sampled} completion tokens"

@@ -8,12 +8,15 @@ from typing import Any
 from transformers import TrainerCallback
 
 from haloforge.trainer.checkpoints import CheckpointState, get_checkpoint_path, write_progress
-from haloforge.trainer.plan import StepPlan
+from haloforge.trainer.plan import StepPlan, UpdatePlan
 from haloforge.trainer.ranks import gather_from_ranks, get_rank, wait_for_ranks
 from haloforge.trainer.schedule import is_due
+from haloforge.trainer.weights import Weights, get_trainable
 
 DEADLINE_DECAY_SHARE = 0.5
 """With `deadline_decay`, the learning rate falls to 0 in this last share of the time."""
+YOUNG_AVERAGE_PARTS = 4
+"""Until it has its full length, a running mean covers about the last of this many parts of all steps."""
 
 
 class LogCallback(TrainerCallback):
@@ -35,6 +38,25 @@ class LogCallback(TrainerCallback):
         if logs and "loss" in logs:
             loss, rate = float(logs["loss"]), float(logs["learning_rate"])
             self.emit(state.global_step, state.epoch, train_loss=loss, learning_rate=rate)
+
+
+class ContinuedSteps(TrainerCallback):
+    """Warms up an optimizer that has taken `earlier_steps`, and continues the running mean of the weights in RAM."""
+
+    def __init__(self, plan: UpdatePlan, earlier_steps: int, average: Weights | None) -> None:
+        self._plan, self._step, self.average = plan, earlier_steps, dict(average or {})
+
+    def on_step_begin(self, args: Any, state: Any, control: Any, optimizer: Any = None, **_: Any) -> None:
+        self._step += 1
+        for group in optimizer.param_groups:
+            group["lr"] = self._plan.learning_rate * min(1.0, self._step / max(1, self._plan.optimizer_warmup_steps))
+
+    def on_step_end(self, args: Any, state: Any, control: Any, model: Any = None, **_: Any) -> None:
+        if self._plan.average_steps:
+            share = max(1 / self._plan.average_steps, YOUNG_AVERAGE_PARTS / (self._step + YOUNG_AVERAGE_PARTS - 1))
+            for name, weight in get_trainable(model).items():
+                latest = weight.detach().cpu()
+                self.average[name] = self.average.get(name, latest).lerp(latest, share)
 
 
 class EpochEvalCallback(TrainerCallback):

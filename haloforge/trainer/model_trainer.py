@@ -42,7 +42,10 @@ if TYPE_CHECKING:
     from haloforge.trainer.sparse import WeightMasks
 
 OPTIMIZER_FILE = "optimizer.pt"
-"""The file in an update's folder from which the cycle's next update continues the optimizer."""
+"""The file in an update's folder from which the next update continues the optimizer."""
+AVERAGE_FOLDER = "average"
+"""The adapter in an update's folder that is the running mean of the recent steps."""
+TRAINING_STATE = (OPTIMIZER_FILE, AVERAGE_FOLDER)
 
 LogRow = dict[str, float]
 
@@ -130,7 +133,8 @@ class ModelTrainer:
         )
         self._previous: Weights | None = None
         self.optimizer_state: dict[int, Any] | None = None
-        """The optimizer's state after the cycle's latest update."""
+        """The optimizer's state after the latest update."""
+        self._average: Weights | None = None
         if settings.has_adapter:
             self.start_adapter(None)
 
@@ -163,6 +167,10 @@ class ModelTrainer:
 
         self._load(previous)
         before = copy_weights(self._model)
+        self._average = None
+        if current and (average := Path(current) / AVERAGE_FOLDER).is_dir():
+            self._load(average)
+            self._average = {name: weight.cpu() for name, weight in copy_weights(self._model).items()}
         self._load(current)
         self._previous = before
         optimizer = Path(current) / OPTIMIZER_FILE if current else None
@@ -178,9 +186,16 @@ class ModelTrainer:
         self._probes.model = self._base
 
     def save(self, out_dir: str | Path) -> None:
-        """Write the current weights atomically, as a plain PEFT adapter or a full model."""
+        """Write the current weights atomically, as a plain PEFT adapter or a full model, with any TRAINING_STATE."""
+        import torch
+
         with make_folder(Path(out_dir)) as folder:
             self._write(folder, self.settings.written_dtype)
+            if self.optimizer_state:
+                torch.save(self.optimizer_state, folder / OPTIMIZER_FILE)
+            if average := self._average:
+                with use_weights(self._model, lambda: set_weights(self._model, average)):
+                    self._write(folder / AVERAGE_FOLDER, self.settings.written_dtype)
 
     def write_random_adapter(self, out_dir: str | Path) -> None:
         """Give the adapter random weights and save it, to test the weight sync. `restore` brings back a new one."""
@@ -213,22 +228,20 @@ class ModelTrainer:
             LossNotFinite: a loss was NaN or infinite. The weights are rolled back, and nothing is written.
             TrainingOutOfMemory: a single sample does not fit in memory. The weights are rolled back too.
         """
-        import torch
-
-        from haloforge.trainer.callbacks import LogCallback
+        from haloforge.trainer.callbacks import ContinuedSteps, LogCallback
         from haloforge.trainer.fitting import fit
 
-        continues = plan.number not in (None, 1)
+        begins_cycle = plan.number in (None, 1)
+        state = self.optimizer_state if plan.number and (plan.keeps_optimizer or not begins_cycle) else None
+        earlier_steps = max((int(one["step"]) for one in (state or {}).values()), default=0)
+        continued = ContinuedSteps(plan, earlier_steps, self._average)
         with self._training(examples, plan) as training:
             callbacks = [*self._make_sparse_masks(), LogCallback(on_log, training.setup.steps)]
-            state = fit(training.setup, callbacks, self.optimizer_state if continues else None)
-        if not continues or self._previous is None:
+            state = fit(training.setup, [*callbacks, continued] if plan.number else callbacks, state)
+        if begins_cycle or self._previous is None:
             self._previous = training.weights_before
-        self.optimizer_state = state if plan.number else None
-        with make_folder(Path(out_dir)) as folder:
-            self._write(folder, self.settings.written_dtype)
-            if plan.number:
-                torch.save(state, folder / OPTIMIZER_FILE)
+        self.optimizer_state, self._average = (state, continued.average) if plan.number else (None, None)
+        self.save(out_dir)
         return training.report(training.setup.steps.steps, measure_change(self._model, self._previous))
 
     def fine_tune(

@@ -49,7 +49,13 @@ class UpdatePlan:
     """The loss before and after is measured on about this many tokens. None allows up to MAX_MEASURED examples."""
     number: int | None = None
     """The update's number within its cycle, from 1. The first starts an optimizer that the others continue, and its
-    state is saved beside the weights. With None the optimizer is not kept."""
+    state is saved beside the weights. With None the optimizer is not kept, and the next three have no effect."""
+    keeps_optimizer: bool = False
+    """Whether a cycle's first update continues the optimizer too."""
+    optimizer_warmup_steps: int = 0
+    """The learning rate rises over this many first steps of an optimizer, whichever updates they fall in."""
+    average_steps: int = 0
+    """A running mean of the weights over about this many steps is saved beside them. With 0 there is none."""
     always_tiles: bool = False
     """Small passes get the tiled loss too, so that a tiny model can test its kernels."""
 
@@ -143,14 +149,34 @@ def order_batches(lengths: Sequence[int], steps: StepPlan, seed: int) -> list[li
     return order
 
 
-def group_by_prompt(examples: Sequence[TrainingExample]) -> list[list[int]] | None:
-    """Group the examples' indices by prompt, or return None if repeated prompts are too few of the tokens."""
+def _list_groups(examples: Sequence[TrainingExample]) -> dict[tuple[int, ...], list[int]]:
     groups: dict[tuple[int, ...], list[int]] = {}
     for index, example in enumerate(examples):
         groups.setdefault(tuple(example.prompt_token_ids), []).append(index)
+    return groups
+
+
+def group_by_prompt(examples: Sequence[TrainingExample]) -> list[list[int]] | None:
+    """Group the examples' indices by prompt, or return None if repeated prompts are too few of the tokens."""
+    groups = _list_groups(examples)
     repeated = sum((len(prompt) - 1) * (len(members) - 1) for prompt, members in groups.items())
     total = sum(len(e.prompt_token_ids) + len(e.token_ids) for e in examples)
     return list(groups.values()) if repeated >= MIN_REPEATED_SHARE * total else None
+
+
+def fit_groups(examples: Sequence[TrainingExample], plan: UpdatePlan) -> UpdatePlan:
+    """Make `batch_size` count prompts if the examples have advantages, which only balance within their prompt."""
+    if not any(example.logprobs for example in examples):
+        return plan
+    largest = max(map(len, _list_groups(examples).values()))
+    return replace(plan, batch_size=plan.batch_size * largest, min_steps=0)
+
+
+def order_whole_groups(examples: Sequence[TrainingExample], steps: StepPlan, seed: int) -> list[list[int]]:
+    """Return micro-batches that divide no prompt's samples."""
+    rng, groups, count = random.Random(seed), _list_groups(examples), ceil(len(examples) / steps.batch_size)
+    epochs = (rng.sample([*groups.values()], len(groups)) for _ in range(steps.epochs))
+    return [[index for group in shuffled[at::count] for index in group] for shuffled in epochs for at in range(count)]
 
 
 def order_groups(groups: Sequence[Sequence[int]], steps: StepPlan, seed: int) -> list[list[int]]:

@@ -25,8 +25,6 @@ class Predictions:
     """The row (P,) and the column (P,) of the model's output at which each prediction is made."""
     targets: torch.Tensor
     """The token ids (P,) to predict."""
-    weights: torch.Tensor | None = None
-    """The factor (P,) of each prediction's loss. None means 1 for all."""
     by_label: torch.Tensor | None = None
     """The prediction (K,) of each label, in row order. None means that each label has its own."""
 
@@ -35,27 +33,25 @@ def plan_predictions(model: Any, batch: Batch, image_encoder: ImageEncoder | Non
     """Build the model's inputs for a padded, packed or tree batch, and find where its labels are predicted."""
     labels = batch["labels"][:, 1:]
     places = (labels != IGNORED_LABEL).nonzero(as_tuple=True)
-    targets, weights = labels[places], batch["weights"][:, 1:][places] if "weights" in batch else None
+    targets = labels[places]
     if batch.get("tree") and len(labels) > 1:
         # Nothing is predicted at a sample's last token, so it needs no node.
         tree = PrefixTree(batch["input_ids"], [length - 1 for length in list_lengths(batch)])
-        return _merge_equal(tree.build_inputs(), tree.nodes[places], targets, weights)
+        return _merge_equal(tree.build_inputs(), tree.nodes[places], targets)
     inputs: dict[str, Any] = {name: batch[name] for name in ("input_ids", "position_ids") if name in batch}
     if "images" in batch:
         assert image_encoder is not None, "the trainer was not told that samples have images"
         inputs |= image_encoder.tensors(unwrap_adapter(model), batch["images"], batch["input_ids"])
-    return Predictions(inputs, places, targets, weights)
+    return Predictions(inputs, places, targets)
 
 
-def _merge_equal(inputs: dict[str, Any], nodes: Any, targets: Any, weights: Any) -> Predictions:
-    """Make one prediction of all labels that have the same node and token, with the sum of their weights."""
+def _merge_equal(inputs: dict[str, Any], nodes: Any, targets: Any) -> Predictions:
+    """Make one prediction of all labels that have the same node and token."""
     import torch
 
     base = int(targets.max()) + 1
     pairs, by_label = torch.unique(nodes * base + targets, return_inverse=True)
-    each = torch.ones_like(targets, dtype=torch.float32) if weights is None else weights.float()
-    summed = each.new_zeros(len(pairs)).index_add_(0, by_label, each)
-    return Predictions(inputs, (torch.zeros_like(pairs), pairs // base), pairs % base, summed, by_label)
+    return Predictions(inputs, (torch.zeros_like(pairs), pairs // base), pairs % base, by_label)
 
 
 def compute_logits(model: Any, predictions: Predictions, part: slice = slice(None)) -> torch.Tensor:

@@ -98,7 +98,7 @@ class RowProbes:
 
         def capture(_module: Any, args: tuple[Any, ...]) -> tuple[Any, ...]:
             found.append(args[0][0].float())
-            return (args[0][:, -1:], *args[1:])
+            return (args[0][0, -1:][None], *args[1:])  # other strides make torch copy the head's weights
 
         with self.model.get_output_embeddings().register_forward_pre_hook(capture):
             self.model(**inputs, use_cache=False)

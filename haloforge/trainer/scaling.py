@@ -8,7 +8,7 @@ from pathlib import Path
 
 from haloforge.core.files import make_folder
 from haloforge.model.checkpoint import read_json_object
-from haloforge.trainer.model_trainer import OPTIMIZER_FILE
+from haloforge.trainer.model_trainer import TRAINING_STATE
 
 
 def is_scalable(adapter: Path) -> bool:
@@ -22,5 +22,5 @@ def scale_adapter(adapter: Path, factor: float, into: Path) -> None:
     config = read_json_object(adapter / "adapter_config.json")
     config["lora_alpha"] *= factor
     with make_folder(into) as aside:
-        shutil.copytree(adapter, aside, ignore=shutil.ignore_patterns(OPTIMIZER_FILE), dirs_exist_ok=True)
+        shutil.copytree(adapter, aside, ignore=shutil.ignore_patterns(*TRAINING_STATE), dirs_exist_ok=True)
         (aside / "adapter_config.json").write_text(json.dumps(config, indent=2) + "\n", encoding="utf-8")

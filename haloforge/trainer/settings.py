@@ -154,6 +154,9 @@ def build_raft_update(config: RaftConfig) -> UpdatePlan:
         packing=training.packing,
         logging_steps=1,
         measured_tokens=MEASURED_TOKENS,
+        keeps_optimizer=training.keep_optimizer,
+        optimizer_warmup_steps=training.warmup_steps,
+        average_steps=training.average_steps,
         seed=config.seed,
         **_optimizer(training),
     )

@@ -20,6 +20,7 @@ from haloforge.hardware.needs import MAX_DENSE_LOGITS, MAX_DENSE_LOGITS_ON_GPU
 from haloforge.trainer.batches import IGNORED_LABEL
 from haloforge.trainer.folders import load_model_weights
 from haloforge.trainer.loading import unwrap_adapter
+from haloforge.trainer.loss import sum_losses
 from haloforge.trainer.memory import PassRunner
 from haloforge.trainer.predictions import Predictions, compute_logits, plan_predictions
 from haloforge.trainer.ranks import BatchDealer, average_gradients
@@ -115,12 +116,16 @@ class LeanTrainer(SFTTrainer):
     ) -> Any:
         predictions = plan_predictions(model, inputs, self.image_encoder)
         if "images" not in inputs and (self.always_tiles or self._has_many_logits(predictions)):
-            losses = -_compute_tiled_logprobs(model, predictions)
+            logprobs = _compute_tiled_logprobs(model, predictions)
         else:
             logits = compute_logits(model, predictions)
-            losses = torch.nn.functional.cross_entropy(logits, predictions.targets, reduction="none")
-        tokens = (inputs["labels"][:, 1:] != IGNORED_LABEL).sum() if num_items_in_batch is None else num_items_in_batch
-        loss = (losses if predictions.weights is None else losses * predictions.weights).sum() / tokens
+            logprobs = -torch.nn.functional.cross_entropy(logits, predictions.targets, reduction="none")
+        logprobs = logprobs if predictions.by_label is None else logprobs[predictions.by_label]
+        has_label = inputs["labels"] != IGNORED_LABEL
+        of_labels = {name: inputs[name][has_label] for name in ("weights", "sampled_logprobs") if name in inputs}
+        loss = sum_losses(logprobs, **of_labels) / (
+            has_label.sum() if num_items_in_batch is None else num_items_in_batch
+        )
         if not torch.isfinite(loss):
             raise LossNotFinite(
                 f"loss is {loss.item()} at optimizer step {self.state.global_step + 1}: lower training.learning_rate, "

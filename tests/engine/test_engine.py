@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 
 from haloforge.core.errors import BadInput, RunStopped, WeightSyncFailed
-from haloforge.core.records import Form, SampleRequest, Task, TrainingExample, Turn
+from haloforge.core.records import PAUSED, Form, SampleRequest, Task, TrainingExample, Turn
 from haloforge.engine.engine import VllmEngine
+from haloforge.engine.pausing import find_pause
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import check_sync, rms_difference
 from haloforge.model import rendering
@@ -206,6 +207,55 @@ def test_an_answer_ends_with_a_text_that_the_user_chose_and_learns_to_end_there(
         assert (s.finish_reason, s.text.count("e")) == ("stop", 1)
         assert s.token_ids[-1] == tokenizer.convert_tokens_to_ids("<|im_end|>")
         assert tokenizer.decode(s.token_ids[:-1], skip_special_tokens=True).startswith(s.text)
+
+
+async def sample_in_pieces(engine, request, budget):
+    """Returns the whole answer, and the number of its pauses."""
+    pauses, request = 0, replace(request, budget=budget)
+    while (sample := await engine.sample(request)).finish_reason == PAUSED:
+        assert 0 < len(sample.token_ids) - len(request.begun) <= budget + len(request.form.prefill)
+        pauses, request = pauses + 1, replace(request, begun=sample.token_ids)
+    return sample, pauses
+
+
+def test_a_greedy_answer_is_the_same_however_often_it_pauses(qwen, monkeypatch):
+    tokenizer = qwen.engine._tokenizer
+    broken = {id: -100.0 for id in range(len(tokenizer)) if not tokenizer.decode([id]).isascii()}
+    monkeypatch.setattr(qwen.engine, "_banned_tokens", broken)
+    plain = requests(3, temperature=0, per_prompt=1)
+    whole = qwen.samples(plain)
+    asked = [*plain, *(replace(one, form=Form(prefill="ab"), for_training=True) for one in plain)]
+    asked += [
+        replace(one, stop=(sample.text[9:12],)) for one, sample in zip(plain, whole, strict=True) if sample.text[12:]
+    ]
+    for budget in (5, 7):
+        in_pieces = [qwen.run(sample_in_pieces(qwen.engine, request, budget)) for request in asked]
+        assert [sample for sample, _ in in_pieces] == [qwen.run(qwen.engine.sample(request)) for request in asked]
+        assert max(pauses for _, pauses in in_pieces) > 3
+
+
+def test_a_pause_divides_neither_a_character_nor_a_stop_string():
+    def decode(tokens):
+        return bytes(tokens).decode(errors="replace")
+
+    assert [find_pause(text, ["\n```\n"], decode) for text in (b"ab", b"ab\n``", "aé".encode()[:2])] == [2, 2, 1]
+
+
+@pytest.mark.parametrize("budget", [None, 30])
+def test_an_answer_that_repeats_itself_ends_early(qwen, monkeypatch, budget):
+    monkeypatch.setattr(qwen.engine, "_banned_tokens", {40: 100.0})  # so the model says nothing else
+    (request,) = requests(1, temperature=0, new=150)
+    for stops, ending in ((False, ("length", 150)), (True, ("repetition", 120 if budget else 96))):
+        monkeypatch.setattr(qwen.engine, "settings", replace(qwen.engine.settings, stop_repetition=stops))
+        sample, _ = qwen.run(sample_in_pieces(qwen.engine, request, budget or 150))
+        assert (sample.finish_reason, len(sample.token_ids)) == ending
+
+
+def test_a_sample_carries_the_log_probabilities_that_scoring_gives_its_tokens(qwen):
+    asked = [replace(one, wants_logprobs=True, form=Form(prefill="a"), for_training=True) for one in requests(2, 0.7)]
+    samples = qwen.samples(asked)
+    for sample, scores in zip(samples, qwen.run(qwen.engine.score(examples(samples))), strict=True):
+        assert sample.logprobs == (None, *(pytest.approx(score, abs=1e-3) for score in scores[1:]))
 
 
 def test_a_text_to_stop_at_changes_nothing_in_an_answer_without_it(qwen, monkeypatch):

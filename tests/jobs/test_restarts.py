@@ -46,13 +46,11 @@ def test_what_is_no_deadline_is_refused(until, hours):
         parse_deadline(until, hours)
 
 
-def test_a_run_out_of_time_ends_with_a_measured_cycle_and_goes_on_later(tmp_path):
+def test_a_run_without_time_does_nothing_and_goes_on_later(tmp_path):
     run = make_run(tmp_path / "late")
     run.deadline = Deadline.after(0)
-    run.config = run.config.model_copy(update={"evaluation": run.config.evaluation.model_copy(update={"every": 3})})
-    statistics = play(run)
-    assert [(entry["cycle"], "eval" in entry) for entry in statistics["cycles"]] == [(0, True), (1, True)]
-    assert statistics["best_cycle"] == 1
+    assert play(run)["best_cycle"] is None
+    assert not run.trainer.updates
     again = make_run(tmp_path / "late")
     again.deadline = Deadline.after(3600)
     play(again)

@@ -78,6 +78,10 @@ class Following(FakeGenerator):
         if not self.random:
             self.adapter = read_adapter(folder)
 
+    async def unload_adapter(self):
+        await super().unload_adapter()
+        self.adapter = 0
+
     async def sample(self, request):
         self.from_adapter[request.id] = self.adapter
         return await super().sample(request)
@@ -102,7 +106,11 @@ class Scaling(Following):
 
 def make_small(path, generator=None, verifier=None, trainer=None, overlaps=False, **raft):
     made = make_run(
-        path, generator or Following(), verifier, trainer, **{"num_cycles": 2, "prompts_per_update": 3, **raft}
+        path,
+        generator or Following(),
+        verifier,
+        trainer,
+        **{"num_cycles": 2, "prompts_per_update": 3, "min_prompts": 1, **raft},
     )
     made.overlaps = overlaps
     return made

@@ -25,7 +25,7 @@ from haloforge.core.records import (
 )
 from haloforge.engine.sync_check import ExactReport
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
-from haloforge.trainer.model_trainer import OPTIMIZER_FILE
+from haloforge.trainer.model_trainer import AVERAGE_FOLDER, OPTIMIZER_FILE
 from haloforge.trainer.plan import CyclePart
 
 
@@ -105,6 +105,8 @@ class FakeGenerator:
             self.loaded.append(cycle)
 
     async def unload_adapter(self) -> None:
+        if not self.random:
+            self.loaded.append(0)
         self.random = False
 
     async def sleep(self) -> None:
@@ -146,6 +148,9 @@ class FakeScores:
 
 class FakeTrainer:
     """Writes adapter folders whose content tells what they were trained on."""
+
+    averages = False
+    """Whether an update also writes an average, whose content differs in the last bit."""
 
     def __init__(self) -> None:
         self.updates: list[tuple[int, list[str], float]] = []
@@ -192,8 +197,11 @@ class FakeTrainer:
             on_log(row)
         self.updates.append((cycle, [e.id for e in examples], learning_rate))
         shutil.rmtree(into, ignore_errors=True)
-        self.history = zlib.crc32(repr((self.history, [(e.id, e.weight) for e in examples])).encode())
+        if examples:
+            self.history = zlib.crc32(repr((self.history, [(e.id, e.weight) for e in examples])).encode())
         write_adapter(into, self.history)
+        if part and self.averages:
+            write_adapter(into / AVERAGE_FOLDER, self.history ^ 1)
         if part:
             with zipfile.ZipFile(into / OPTIMIZER_FILE, "w") as archive:  # as torch.save writes one
                 archive.writestr("state", f"{part.number}")

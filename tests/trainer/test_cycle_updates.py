@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 
 import pytest
+import torch
+from safetensors.torch import load_file
 
+from haloforge.core.records import TrainingExample
+from haloforge.trainer.loss import sum_losses
 from haloforge.trainer.model_trainer import ModelTrainer
-from haloforge.trainer.plan import CyclePart, UpdatePlan, plan_part
+from haloforge.trainer.plan import CyclePart, UpdatePlan, fit_groups, order_whole_groups, plan_part, plan_steps
 from tests.support.tiny_models import build_model
 from tests.support.training import examples, flat, settings
 
@@ -42,6 +47,55 @@ def test_a_trainer_restored_within_a_cycle_continues_to_the_same_bytes(base, tmp
     again.optimizer_state = None
     train(again, 3, tmp_path / "forgetful")
     assert weights("forgetful") != weights("through-3"), "the optimizer's state matters"
+
+
+GENTLE = replace(WHOLE, min_steps=0, keeps_optimizer=True, optimizer_warmup_steps=4, average_steps=2)
+
+
+def test_warm_up_optimizer_and_average_go_on_across_cycles_and_restores(base, tmp_path):
+    trainer, log, weights = ModelTrainer(settings(base)), [], []
+    for step, number in enumerate((1, 2, 3, 1, 2, 3, 1)):
+        if step == 6:
+            (trainer := ModelTrainer(settings(base))).restore(tmp_path / "5", None)
+        trainer.update(
+            examples(4, seed=step), plan_part(GENTLE, CyclePart(number, 3)), tmp_path / str(step), log.append
+        )
+        weights.append(load_file(tmp_path / str(step) / "adapter_model.safetensors"))
+    assert [row["learning_rate"] / 5e-3 for row in log] == pytest.approx([0.25, 0.5, 0.75, 1, 1, 1, 1])
+    for name, average in load_file(tmp_path / "6/average/adapter_model.safetensors").items():
+        wanted = 0
+        for share, step in zip((1, 4 / 5, 4 / 6, 4 / 7, 1 / 2, 1 / 2, 1 / 2), weights, strict=True):
+            wanted = (1 - share) * wanted + share * step[name]
+        assert torch.allclose(average, wanted, atol=1e-6)
+    assert (tmp_path / "6/average/adapter_config.json").read_text() == (tmp_path / "6/adapter_config.json").read_text()
+
+
+def test_the_ratio_to_the_sampler_stops_wrong_answers_from_being_pushed_down_without_end(base, tmp_path):
+    plan, fallen = UpdatePlan(learning_rate=2e-3, batch_size=1, min_steps=0, epochs=30, number=1), {}
+    (row,) = examples(1, seed=5)
+    for has_ratio in (False, True):
+        trainer = ModelTrainer(settings(base))
+        (before,) = trainer.score([row]).logprobs
+        trainer.update([replace(row, weight=-1.0, logprobs=before if has_ratio else ())], plan, tmp_path / "out")
+        fallen[has_ratio] = sum(before) - sum(trainer.score([row]).logprobs[0])
+    assert 0 < fallen[True] < 0.8 * fallen[False]
+
+
+def test_a_tokens_gradient_is_its_advantage_times_its_ratio_until_it_has_moved_far_enough():
+    ratios = torch.tensor([0.5, 1.2, 1.3, 0.7, 0.9, 2.0, 3.5, math.nan])
+    logprobs = torch.full((8,), -2.0, requires_grad=True)
+    sum_losses(logprobs, torch.tensor([2.0] * 3 + [-1.0] * 5), -2 - ratios.log()).backward()
+    assert (-logprobs.grad).tolist() == pytest.approx([1.0, 2.4, 0, 0, -0.9, -2.0, 0, -1.0])
+
+
+def test_samples_with_advantages_train_in_the_step_of_their_prompt():
+    sizes = (4, 4, 3, 4, 12, 4, 2, 4, 4, 4, 4)
+    rows = [TrainingExample("", (n,), (1,), logprobs=(-1.0,)) for n, size in enumerate(sizes) for _ in range(size)]
+    steps = plan_steps(len(rows), fit_groups(rows, replace(WHOLE, batch_size=2)))
+    batches = order_whole_groups(rows, steps, seed=1)
+    assert len(batches) == steps.steps == 3
+    assert sorted(index for batch in batches for index in batch) == [*range(len(rows))]
+    assert sum(len({rows[index].prompt_token_ids for index in batch}) for batch in batches) == len(sizes)
 
 
 def test_previous_is_what_the_cycle_began_with(base, tmp_path):

@@ -7,7 +7,7 @@ modules run inside vLLM's workers.
 from __future__ import annotations
 
 import multiprocessing
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -43,6 +43,13 @@ def get_dead_engine_error() -> type[Exception]:
     from vllm.v1.engine.exceptions import EngineDeadError
 
     return EngineDeadError
+
+
+def is_repetitive(token_ids: Sequence[int], rule: Any) -> bool:
+    """Apply vLLM's RepetitionDetectionParams to the end of these tokens, as its scheduler does."""
+    from vllm.v1.core.sched.utils import check_sequence_repetition
+
+    return bool(check_sequence_repetition(token_ids, rule))
 
 
 def list_cpu_head_sizes() -> list[int]:

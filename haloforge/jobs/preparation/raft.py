@@ -19,6 +19,7 @@ from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks
 from haloforge.jobs.preparation.lengths import check_lengths
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_language_hint
 from haloforge.jobs.preparation.queries import drop_unusable_queries
+from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
 from haloforge.jobs.preparation.replay import read_replay_examples
 from haloforge.jobs.preparation.start import find_start, require_method, warn_of_limits
 from haloforge.jobs.preparation.tasks import choose_tasks, make_bad_rows
@@ -53,6 +54,7 @@ class PreparedRun:
     project_form: ProjectForm = "auto"
     """The decided `generation.project_form`."""
     replay: Sequence[TrainingExample] = ()
+    references: ReferenceAnswers | None = None
 
     @property
     def every_prompt(self) -> list[Task]:
@@ -160,7 +162,8 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     forms = [prompt.form if prompt.place else None for prompt in prepared.every_prompt]
     first = check_lengths(config, start.base_dir, prepared.every_prompt, forms)
     replay = read_replay_examples(config, start.base_dir, first.longest_tokens + config.generation.max_new_tokens)
-    return replace(prepared, first_prompt=first, project_form=config.generation.project_form, replay=replay)
+    prepared = replace(prepared, references=collect_references(config, start, prepared.prompts), replay=replay)
+    return replace(prepared, first_prompt=first, project_form=config.generation.project_form)
 
 
 def _drop_leaks(prepared: PreparedRun, stored_identity: Mapping[str, Any]) -> PreparedRun:

@@ -14,8 +14,9 @@ import dataclasses
 import json
 import shutil
 from collections.abc import Iterable
+from itertools import filterfalse
 from pathlib import Path
-from typing import Any, NamedTuple, NotRequired, TypedDict, cast
+from typing import Any, Literal, NamedTuple, NotRequired, TypedDict, cast
 
 from haloforge.core.files import RowFile, format_json_line
 from haloforge.core.records import ImageFile, Sample, Seen, VerifyResult
@@ -26,6 +27,7 @@ STATISTICS_FILE = "raft_statistics.json"
 # Each pair names a cycle's file of samples and its file of verdicts, as `RunFolder.rows` takes them.
 TRAINING_FILES = ("samples", "verified")
 EVALUATION_FILES = ("eval_samples", "eval_verified")
+VALIDATION_FILES = ("validation_samples", "validation_verified")
 FORECAST_FILES = ("forecast_samples", "forecast_verified")
 RECHECK_FILES = ("recheck_samples", "recheck_verified")
 
@@ -45,6 +47,7 @@ class StageSeconds(TypedDict, total=False):
     swap: float
     """The time of the weight syncs, without the check that follows the last one."""
     evaluate: float
+    validate: float
 
 
 class Evaluation(TypedDict, total=False):
@@ -92,6 +95,8 @@ class CycleEntry(TypedDict, total=False):
     seconds: StageSeconds
     warnings: list[str]
     """Warnings of the cycle, which are also in the log."""
+    references: Literal["tried", "kept", "dropped"]
+    """Present if the cycle trains on references instead of samples. Later cycles start from it unless it is dropped."""
 
     # generate and verify
     samples: int
@@ -161,6 +166,10 @@ class CycleEntry(TypedDict, total=False):
     """Mean entropy of the next token's distribution on some of the kept samples, after their update, in nats."""
     eval: dict[str, Evaluation]
     """Figures by held-out set."""
+    eval_unfinished: int
+    """The number of held-out prompts that `eval` lacks, because the deadline came."""
+    validation: float
+    """The greedy share of the validation prompts, in a run that learns from references."""
     eval_update: int
     """In a cycle that is not complete, the update after which `eval` was measured."""
     earlier_evals: dict[str, dict[str, Evaluation]]
@@ -177,19 +186,23 @@ class UpdateEntry(TypedDict):
     openings: dict[str, str]
     """The prefill by prompt id (`raft.prefill_from_reference`)."""
     solved: dict[str, int]
-    """The number of solving samples by prompt id. Prompts without any are left out."""
+    """The number of solving samples that ended in this update, by prompt id. Prompts without any are left out."""
     kept: int
-    """Samples that were trained on; where there are none, the model stayed as it was."""
+    """Samples that were chosen for training, in this update or with a later one (`raft.min_prompts`)."""
     kept_distinct: int
     left_out: dict[str, int]
     tokens: int
     seconds: StageSeconds
     report: dict[str, Any]
-    """The trainer's report, with its log rows; empty where nothing was kept."""
+    """The trainer's report, with its log rows; empty where the model stayed as it was."""
+    unended: NotRequired[int]
+    """Samples of these prompts that were paused or cut off."""
+    undone: NotRequired[str]
+    """The harm that these samples showed. The update's adapter is then a copy of an earlier one."""
     observed: NotRequired[dict[str, int]]
     """Counts of the answers' lengths and forms, from which later updates are steered."""
     decided: NotRequired[dict[str, Any]]
-    """The `stop`, `max_tokens` and `exploration_scale` of this update's samples."""
+    """The `stop`, `budget`, `max_tokens` and `exploration_scale` of this update's samples."""
 
 
 class Statistics(TypedDict):
@@ -198,7 +211,8 @@ class Statistics(TypedDict):
     schema: int
     run: dict[str, Any]
     """What the run is: `identity` (settings and digests), `name`, `base`, `noise` (nats per token), `left_out`,
-    `best_update` (if `final_model` is from within its cycle) and `seconds` (haloforge.progress.time_sheet)."""
+    `validation` (prompt ids), `best_update` (if `final_model` is from within its cycle) and
+    `seconds` (haloforge.progress.time_sheet)."""
     best_cycle: int | None
     """0: the start point. None: nothing was trained."""
     cycles: list[CycleEntry]
@@ -253,9 +267,29 @@ class RunFolder(OutputFolder):
         return new
 
     def last_trained(self, cycle: int) -> int:
-        """The last cycle up to this one that trained; 0: none did, so the start point is served."""
-        trained = (e["cycle"] for e in self.statistics["cycles"] if e["cycle"] <= cycle and e.get("trained"))
-        return max(trained, default=0)
+        """The last cycle up to this one whose training counts; 0: there is none, so the start point is served."""
+        trained = (e["cycle"] for e in self.statistics["cycles"] if e.get("trained") and not is_dropped(e))
+        return max((number for number in trained if number <= cycle), default=0)
+
+    def has_begun(self, cycle: int) -> bool:
+        return self.rows(cycle, "updates").path.exists()
+
+    @property
+    def reference_cycles(self) -> dict[int, str]:
+        """What became of each cycle on references. They are the run's first."""
+        return {entry["cycle"]: entry["references"] for entry in self.statistics["cycles"] if "references" in entry}
+
+    @property
+    def has_kept_references(self) -> bool:
+        return "kept" in self.reference_cycles.values()
+
+    def list_sampled_cycles(self, before: int) -> range:
+        """The cycles before this one that trained on the model's own samples."""
+        return range(1 + len(self.reference_cycles), before)
+
+    def list_validation(self) -> list[str]:
+        """The ids of the training prompts that are set aside. A run that drops its first references takes them back."""
+        return [] if self.reference_cycles.get(1) == "dropped" else self.statistics["run"].get("validation", [])
 
     def save(self) -> None:
         self.write_json(STATISTICS_FILE, self.statistics)
@@ -267,6 +301,10 @@ class RunFolder(OutputFolder):
 
     def final(self, cycle: int) -> Path:
         return self.path / f"cycle_{cycle}_final"
+
+    def training_state(self, cycle: int) -> Path:
+        """The cycle's last adapter with its optimizer, if the next cycle continues these and not the final one."""
+        return self.path / f"cycle_{cycle}_state"
 
     def update_adapter(self, cycle: int, update: int) -> Path:
         return self.path / f"cycle_{cycle}_update_{update}"
@@ -286,13 +324,17 @@ class RunFolder(OutputFolder):
         suffix = f"_at_{update}" if update and update != self.cycle(cycle).get("eval_update") else ""
         return [self.rows(cycle, name + suffix) for name in EVALUATION_FILES]
 
+    def validation_rows(self, checkpoint: Checkpoint) -> list[RowFile]:
+        suffix = f"_at_{checkpoint.update}" if checkpoint.update else ""
+        return [self.rows(checkpoint.cycle, name + suffix) for name in VALIDATION_FILES]
+
     def list_checkpoints(self) -> dict[Checkpoint, float | None]:
         """List the start point and the trained models in order, each with its greedy rate on the first held-out set."""
         found: dict[Checkpoint, dict[str, Evaluation]] = {}
-        for entry in self.statistics["cycles"]:
+        for entry in filterfalse(is_dropped, self.statistics["cycles"]):
             cycle = entry["cycle"]
             found |= {Checkpoint(cycle, int(at)): sets for at, sets in entry.get("earlier_evals", {}).items()}
-            if not cycle or "eval_update" in entry or (entry.get("complete") and entry.get("trained")):
+            if not cycle or "eval_update" in entry or (entry.get("trained") and entry.keys() & {"complete", "eval"}):
                 found[Checkpoint(cycle, entry.get("eval_update"))] = entry.get("eval", {})
         return {
             one: next(iter(sets.values())).get("greedy") if sets else None
@@ -303,8 +345,8 @@ class RunFolder(OutputFolder):
     @property
     def is_mid_cycle(self) -> bool:
         """Whether the run has opened a cycle that it has not completed."""
-        complete = max((entry["cycle"] for entry in self.statistics["cycles"] if entry.get("complete")), default=0)
-        return self.rows(complete + 1, "updates").path.exists()
+        complete = max((entry["cycle"] for entry in self.statistics["cycles"] if entry.get("complete")), default=-1)
+        return self.has_begun(complete + 1) or (complete < 0 and bool(self.statistics["cycles"]))
 
     def scaled_adapter(self, cycle: int, whole: Path) -> Path:
         """The copy of an adapter that explores. It is removed with the updates' adapters."""
@@ -339,6 +381,10 @@ class RunFolder(OutputFolder):
             (self.path / name).unlink()
 
 
+def is_dropped(entry: CycleEntry) -> bool:
+    return entry.get("references") == "dropped"
+
+
 def _read_fields(record: Sample | VerifyResult) -> dict[str, Any]:
     """Return the record's fields as a dict, without the deep copy of every token that `dataclasses.asdict` makes."""
     return {name: getattr(record, name) for name in record.__dataclass_fields__}
@@ -348,7 +394,7 @@ def make_sample_row(sample: Sample, prompt_text: str) -> dict[str, Any]:
     row = _read_fields(sample)
     row["completion"] = row.pop("text")
     row["seen"] = sample.seen and dataclasses.asdict(sample.seen)
-    for name in ("seen", "bare_prompt_token_ids"):
+    for name in ("seen", "bare_prompt_token_ids", "logprobs"):
         if row[name] is None:
             del row[name]
     return {"id": row.pop("id"), "prompt": prompt_text, **row}
@@ -359,8 +405,7 @@ def parse_sample_row(row: dict[str, Any]) -> Sample:
     fields["text"] = row["completion"]
     fields["prompt_token_ids"] = tuple(row["prompt_token_ids"])
     fields["token_ids"] = tuple(row["token_ids"])
-    if bare := row.get("bare_prompt_token_ids"):
-        fields["bare_prompt_token_ids"] = tuple(bare)
+    fields |= {name: tuple(row[name]) for name in ("bare_prompt_token_ids", "logprobs") if row.get(name)}
     if seen := row.get("seen"):
         fields["seen"] = Seen(tuple(ImageFile(**image) for image in seen["images"]), tuple(seen["token_ids"]))
     return Sample(**fields)

@@ -1,7 +1,7 @@
-"""Stops a run whose training has broken the model.
+"""Notices that training has harmed the model: its endless answers jump, or its passes collapse.
 
 Updates without a passing sample prove nothing, because each update has other prompts, which may just be hard. So the
-guard rechecks: it samples the prompts of the last successful updates again, under the same conditions. The run stops
+guard rechecks: it samples the prompts of the last successful updates again, under the same conditions. It is a collapse
 only if none of these samples passes.
 
 The recheck takes every prompt of those updates, not only the solved ones, which were partly lucky. Then a model that
@@ -11,16 +11,18 @@ whatever its pass rates are. Prompts that were solved come first, so a healthy m
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import takewhile
-from typing import NamedTuple
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import UNDECIDED, SampleRequest
 from haloforge.engine.seeds import derive_seed
-from haloforge.run.folders.run import RECHECK_FILES, RunFolder
+from haloforge.run.folders.run import RECHECK_FILES, RunFolder, UpdateEntry
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.rollouts import RolloutRunner
 from haloforge.run.loop.training_prompts import TrainingPrompts
@@ -36,6 +38,16 @@ EARLIER_PASSES = 10
 """The recheck goes back over as many updates as it takes to include this many passing samples."""
 RECHECK_FACTOR = 3
 """Each prompt gets this many times the samples that it had then."""
+COMPARED_UPDATES, MIN_ROOM_LEFT = 4, 0.8
+MIN_JUMP, MIN_JUMP_ERRORS = 0.15, 3.3
+"""Endless answers have jumped if their share exceeds that of the updates before by this much, and by this many standard
+errors. A prompt's samples count as one, because they often fail alike."""
+
+
+class Harm(NamedTuple):
+    sign: str
+    weights_before: Path | None
+    """The last weights that are known to be healthy. None: the base model."""
 
 
 class _Attempt(NamedTuple):
@@ -58,34 +70,53 @@ class CollapseGuard:
     _cleared: tuple[int, int] | None = None
     """The cycle and the count of trained updates that identify the last weights to pass a recheck."""
 
-    async def check(self, cycle: Cycle) -> None:
-        """Raise RunStopped if the newest weights fail every prompt of the last successful updates."""
-        failed = list(takewhile(lambda entry: not entry["solved"], reversed(cycle.done)))
-        version = (cycle.number, len(cycle.trained))
-        if not self.enabled or len(failed) < FAILED_UPDATES or version == self._cleared:
-            return
-        attempts = self._list_recent_attempts(cycle.number)
-        solved, samples = sum(one.solved for one in attempts), sum(one.samples for one in attempts)
-        failed_samples = sum(sum(entry["prompts"].values()) for entry in failed)
-        if solved < EARLIER_PASSES or failed_samples * solved / samples < MISSED_PASSES:
-            return
-        if await self._recheck(cycle, attempts):
-            self._cleared = version
-            return
-        last_good = len(cycle.done) - len(failed)
+    async def find_harm(self, cycle: Cycle, entry: UpdateEntry) -> Harm | None:
+        """Look for harm that an update's samples show. Raises RunStopped for a collapse that may not be undone."""
+        if not self.enabled or cycle.is_of_references:
+            return None
+        if any("undone" in one for one in cycle.done[len(cycle.done) - cycle.staleness :]):
+            return None  # these samples too came from the weights that were undone
+        raft = self.prompts.config.raft
+        can_undo = raft.update_size is not None and cycle.count_undos() < raft.max_undos
+        if can_undo and (sign := _find_jump([*cycle.earlier, *cycle.done], entry, cycle.staleness)):
+            return Harm(sign, self._find_sampled_weights(cycle, len(cycle.done)))
+        since_undo = takewhile(lambda one: "undone" not in one, reversed([*cycle.done, entry]))
+        failed = list(takewhile(lambda one: not one["solved"], since_undo))
+        if not (sign := await self._find_collapse(cycle, failed)):
+            return None
+        last_good = entry["update"] - len(failed)
+        if can_undo:
+            return Harm(sign, self._find_sampled_weights(cycle, last_good))
         fallback = f". {cycle.describe_fallback(cycle.find_sampled_adapter(last_good))}" if last_good else ""
         raise RunStopped(
-            f"the training has broken the model: after update {len(cycle.done)} of cycle {cycle.number}, none of "
-            f"{RECHECK_FACTOR * samples} samples passes on prompts where {solved} of {samples} passed before; lower "
+            f"the training has broken the model: after update {entry['update']} of cycle {cycle.number}, {sign}; lower "
             f"training.learning_rate{fallback}"
         )
+
+    def _find_sampled_weights(self, cycle: Cycle, update: int) -> Path | None:
+        """Of the cycles before, only the average is left, in which their last steps weigh little."""
+        adapter = cycle.find_sampled_adapter(update)
+        return adapter if adapter and adapter.exists() else self.weights.get_delivered(cycle.number - 1)
+
+    async def _find_collapse(self, cycle: Cycle, failed: Sequence[UpdateEntry]) -> str | None:
+        """Describe the collapse, if the newest weights fail every prompt of the last successful updates."""
+        version = (cycle.number, len(cycle.trained))
+        if len(failed) < FAILED_UPDATES or version == self._cleared:
+            return None
+        attempts = self._list_recent_attempts(cycle.number)
+        solved, samples = sum(one.solved for one in attempts), sum(one.samples for one in attempts)
+        if solved < EARLIER_PASSES or _count_samples(failed) * solved / samples < MISSED_PASSES:
+            return None
+        if await self._recheck(cycle, attempts):
+            self._cleared = version
+            return None
+        return f"none of {RECHECK_FACTOR * samples} samples passes on prompts where {solved} of {samples} passed before"
 
     def _list_recent_attempts(self, cycle: int) -> list[_Attempt]:
         """List the prompts of the newest updates, back to EARLIER_PASSES passing samples, the most solved first."""
         attempts: list[_Attempt] = []
-        updates = (
-            (n, row) for n in range(cycle, 0, -1) for row in reversed(list(self.folder.rows(n, "updates").read()))
-        )
+        cycles = reversed(self.folder.list_sampled_cycles(cycle + 1))
+        updates = ((number, row) for number in cycles for row in reversed(self.folder.read_updates([number])))
         for number, row in updates:
             if attempts or row["solved"]:
                 prefills = row.get("openings", {})
@@ -119,3 +150,28 @@ class CollapseGuard:
         for request in self.prompts.make_requests(attempt.cycle, counts, prefills):
             id_ = f"{cycle.number}/recheck-{len(cycle.trained)}/{request.id}"
             yield replace(request, id=id_, cycle=cycle.number, seed=derive_seed(request.seed, id_))
+
+
+def _find_jump(earlier: Sequence[UpdateEntry], entry: UpdateEntry, staleness: int) -> str | None:
+    """Describe a jump of endless answers, if the weights have been trained since the update before was sampled."""
+    if len(earlier) <= staleness or not (cause := earlier[-1 - staleness])["report"] or "undone" in cause:
+        return None
+    healthy = [one for one in earlier if "unended" in one and "undone" not in one][-COMPARED_UPDATES:]
+    if not (alike := [one for one in healthy if _was_sampled_alike(one["decided"], entry["decided"])]):
+        return None
+    before, now, both = (
+        sum(one["unended"] for one in some) / _count_samples(some) for some in (alike, [entry], [*alike, entry])
+    )
+    error = math.sqrt(both * (1 - both) * (1 / len(entry["prompts"]) + 1 / sum(len(one["prompts"]) for one in alike)))
+    has_jumped = now - before > max(MIN_JUMP, MIN_JUMP_ERRORS * error)
+    return f"{now:.0%} of the answers do not end, against {before:.0%} before" if has_jumped else None
+
+
+def _was_sampled_alike(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
+    """Exploration, or much less room for an answer, would explain more answers that do not end."""
+    room_before, room_now = (one["budget"] or one["max_tokens"] or math.inf for one in (before, now))
+    return before["exploration_scale"] == now["exploration_scale"] and room_now >= MIN_ROOM_LEFT * room_before
+
+
+def _count_samples(updates: Sequence[UpdateEntry]) -> int:
+    return sum(sum(one["prompts"].values()) for one in updates)

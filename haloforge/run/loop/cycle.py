@@ -6,22 +6,24 @@ adapter is written. An interrupted cycle continues from them, on a CPU with exac
 
 from __future__ import annotations
 
+import itertools
 import json
 import logging
+import math
 import os
 import shutil
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 
-from haloforge.config import RaftConfig
+from haloforge.config.raft import GenerationBlock
 from haloforge.core.files import make_folder, sync_paths
-from haloforge.core.records import Task
+from haloforge.core.records import Sample, TrainingExample
 from haloforge.model.project_form import record_form
 from haloforge.run.folders.run import (
     FORECAST_FILES,
@@ -30,30 +32,32 @@ from haloforge.run.folders.run import (
     StageSeconds,
     UpdateEntry,
     make_verdict_row,
+    parse_sample_row,
 )
 from haloforge.run.loop.diagnostics import warn_of_empty_updates
 from haloforge.run.loop.monitor import Monitor
+from haloforge.run.loop.paused import PausedAnswers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
 from haloforge.run.loop.selection import Selection
 from haloforge.run.loop.steering import Steering, observe_answers
-from haloforge.run.loop.training_prompts import format_sample_id, parse_prompt_id
-from haloforge.run.loop.update_planning import Update
+from haloforge.run.loop.training_prompts import (
+    TrainingPrompts,
+    format_sample_id,
+    make_training_example,
+)
+from haloforge.run.loop.update_planning import Update, plan_updates
 from haloforge.run.reports import skip_reasons
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
 from haloforge.run.rollout.sampling import Rollout
 from haloforge.run.rollout.verified import is_solved
-from haloforge.trainer.model_trainer import OPTIMIZER_FILE
+from haloforge.trainer.model_trainer import TRAINING_STATE
 
 log = logging.getLogger("haloforge")
 
-
-class TrainingReport(NamedTuple):
-    """What the training of one update did. `details` is the trainer's report, and empty if nothing was kept."""
-
-    details: dict[str, Any]
-    seconds: float
+LAST_BUDGETS = 3
+"""In a cycle's last update nothing can pause, so an answer gets this many budgets at most."""
 
 
 class Cycle:
@@ -62,34 +66,39 @@ class Cycle:
     def __init__(
         self,
         number: int,
-        plan: Sequence[Update],
+        prompts: TrainingPrompts,
+        monitor: Monitor,
+        *,
         staleness: int,
         initial_adapter: Path | None,
-        prompts: Mapping[str, Task],
-        config: RaftConfig,
-        folder: RunFolder,
-        monitor: Monitor,
         can_explore: bool,
         control_of: Path | None,
     ) -> None:
-        self.number, self.plan = number, plan
+        config, folder = prompts.config, prompts.folder
+        self.number, self.plan = number, plan_updates(prompts, number, control_of)
         self.staleness = staleness
         """The number of updates by which the weights that generate samples are behind. 0 is on-policy."""
         self.initial_adapter = initial_adapter
         """The adapter that the cycle began with. None: the base model."""
-        self._prompts, self._config, self._folder, self._monitor = prompts, config, folder, monitor
+        self.is_of_references, self.number_in_stage = number in folder.reference_cycles, prompts.count_in_stage(number)
+        self._prompts, self._config, self._folder, self._monitor = prompts.by_id, config, folder, monitor
         self._updates_file, self._kept_file = folder.rows(number, "updates"), folder.rows(number, "kept")
         self.done = folder.read_updates([number])
-        finished = self._drop_unfinished_updates()
+        self._drop_unfinished_updates()
         followed, self._is_control = RunFolder(control_of) if control_of else folder, control_of is not None
-        self.earlier = followed.read_updates(range(1, number))
-        """The updates of the earlier cycles; in a control, those of its run."""
-        current = followed.read_updates([number]) if control_of else self.done
-        self._steering = Steering(config, can_explore, [*self.earlier, *current])
+        self.earlier = followed.read_updates(folder.list_sampled_cycles(number))
+        """The updates of RAFT's earlier cycles; in a control, those of its run."""
+        self._current = followed.read_updates([number]) if control_of else self.done
+        self._steering = Steering(config, can_explore, [*self.earlier, *self._current])
+        self.waiting = self._read_waiting()
+        """The kept samples that have not been trained on yet."""
+        self.paused = PausedAnswers(folder.rows(number, "paused"), since=len(self.done) - staleness)
+        finished = {id_ for entry in self.done for id_ in entry["prompts"]} - self.paused.list_prompts()
         self.rows = RolloutRows(*(folder.rows(number, name) for name in TRAINING_FILES), released=finished)
         self.reuse_first_samples(folder, FORECAST_FILES)
         name = "generate & verify" if config.raft.update_size is None else "learn"
-        self.stage = monitor.make_stage(name, number, total=sum(sum(update.counts.values()) for update in plan))
+        total = sum(sum(update.counts.values()) for update in self.plan)
+        self.stage = monitor.make_stage("learn references" if self.is_of_references else name, number, total=total)
         self._shown = ExitStack()
         self._recorded_at = time.monotonic()
 
@@ -99,10 +108,22 @@ class Cycle:
 
     def steer_update(self, number: int) -> Update:
         """Return an update with the decisions that follow from the updates whose training its samples come after."""
+        if self.is_of_references:
+            return self.plan[number - 1]
         known = len(self.earlier) + max(0, number - 1 - self.staleness)
         decided = self._steering.decisions[: known + 1][-1]
-        scale = self._steering.choose_scale(self.number, decided)
-        return replace(self.plan[number - 1], exploration_scale=scale, stop=decided.stop, max_tokens=decided.max_tokens)
+        scale = self._steering.choose_scale(self.number_in_stage, decided)
+        update = replace(self.plan[number - 1], exploration_scale=scale, stop=decided.stop)
+        if number + self.staleness < len(self.plan):
+            return replace(update, budget=decided.budget)
+        is_default_limit = self._config.generation.max_new_tokens == GenerationBlock().max_new_tokens
+        if is_default_limit and known and decided.budget:
+            return replace(update, max_tokens=LAST_BUDGETS * decided.budget)
+        return update
+
+    def list_continued(self, update: int) -> list[Sample]:
+        """The paused answers that go on in this update: those of the last update that it waits for."""
+        return sorted(self.paused.of_update(update - 1 - self.staleness), key=lambda sample: sample.id)
 
     @contextmanager
     def pause(self) -> Iterator[None]:
@@ -115,8 +136,12 @@ class Cycle:
 
     @property
     def trained(self) -> list[UpdateEntry]:
-        """The finished updates that had samples to train on."""
-        return [entry for entry in self.done if entry["kept"]]
+        """The finished updates that wrote an adapter."""
+        return [entry for entry in self.done if entry["report"]]
+
+    def count_undos(self) -> int:
+        """Count the updates that the run has undone so far; in a control, those of its run."""
+        return sum("undone" in entry for entry in (*self.earlier, *self._current[: len(self.done)]))
 
     @property
     def newest_adapter(self) -> Path | None:
@@ -142,7 +167,13 @@ class Cycle:
         self.rows.count_into(self.stage, self._prompts)
         if self.rows.samples:
             log.info("Loading cached samples... (%d generated, %d verified)", len(self.rows.samples), self.stage.done)
-        with closing(self.rows), closing(self._updates_file), closing(self._kept_file), self._shown:
+        with (
+            closing(self.rows),
+            closing(self._updates_file),
+            closing(self._kept_file),
+            closing(self.paused),
+            self._shown,
+        ):
             self._shown.enter_context(self._monitor.progress.during(self.stage))
             for entry in self.done:
                 self.show_log_rows(entry["report"].get("log", []))
@@ -159,44 +190,65 @@ class Cycle:
             self.stage.loss = row.get("train_loss", self.stage.loss)
             self._monitor.progress.row(self.number, row)
 
-    def save_kept(self, selection: Selection) -> None:
-        """Append the samples to cycle_N_kept.jsonl, with their `weight` if they differ in it."""
+    def keep(self, selection: Selection) -> None:
+        """Let the samples wait for training, and append them to cycle_N_kept.jsonl with any `weight`."""
         for one in selection.kept:
             row = make_verdict_row(one.sample, self._prompts[one.sample.prompt_id].text, one.result)
             self._kept_file.append(row | {"weight": selection.weights[row["id"]]} if selection.weights else row)
+            self.waiting.append(make_training_example(one.sample, selection.get_weight(one)))
 
-    def record(self, update: Update, rollout: Rollout, selection: Selection, report: TrainingReport) -> None:
-        """Write the update's row. From here on, a resumed run does not repeat the update."""
+    def _read_waiting(self) -> list[TrainingExample]:
+        since = self.done[self.trained[-1]["update"] if self.trained else 0 :]
+        if not (count := sum(entry["kept"] for entry in since)):
+            return []
+        weights = {row["id"]: row.get("weight", 1.0) for row in deque(self._kept_file.read(), maxlen=count)}
+        stored = self._folder.rows(self.number, TRAINING_FILES[0]).read()
+        samples = {row["id"]: parse_sample_row(row) for row in stored if row["id"] in weights}
+        return [make_training_example(samples[id_], weight) for id_, weight in weights.items()]
+
+    def describe(self, update: Update, rollout: Rollout, selection: Selection) -> UpdateEntry:
+        """Return the update's row, as far as it is known before training."""
         solved = [one for one in rollout.verified if is_solved(one, self._prompts[one.sample.prompt_id])]
-        began, self._recorded_at = self._recorded_at, time.monotonic()
-        entry: UpdateEntry = {
+        answers = (*self.paused.of_update(update.number), *(one.sample for one in rollout.verified))
+        new = [sample for sample in answers if sample.prompt_id in update.counts]
+        observes = self._config.raft.adaptive and not self.is_of_references
+        return {
             "update": update.number,
             "prompts": update.counts,
             "openings": update.prefills,
             "solved": dict(Counter(one.sample.prompt_id for one in solved)),
+            "unended": sum(sample.finish_reason != "stop" for sample in new),
             "kept": len(selection.kept),
             "kept_distinct": len({(one.sample.prompt_id, one.result.code) for one in selection.kept}),
             "left_out": dict(selection.left_out.most_common()),
             "tokens": rollout.tokens,
-            "seconds": {**rollout.seconds, "train": report.seconds, "updates": self._recorded_at - began},
-            "report": report.details,
-            "observed": observe_answers(rollout.verified, self._prompts) if self._config.raft.adaptive else {},
-            "decided": {name: getattr(update, name) for name in ("stop", "max_tokens", "exploration_scale")},
+            "seconds": {**rollout.seconds, "train": 0.0},
+            "report": {},
+            "observed": observe_answers(rollout.verified, new, self._prompts) if observes else {},
+            "decided": {name: getattr(update, name) for name in ("stop", "budget", "max_tokens", "exploration_scale")},
         }
+
+    def record(self, entry: UpdateEntry, rollout: Rollout) -> None:
+        """Write the update's row. From here on, a resumed run does not repeat the update."""
+        began, self._recorded_at = self._recorded_at, time.monotonic()
+        entry["seconds"]["updates"] = self._recorded_at - began
+        if entry["report"]:
+            self.waiting = []
         self.rows.release(rollout.verified)
+        self.paused.release(before=entry["update"] - self.staleness)
         sync_paths(self._kept_file.path)
         self._updates_file.append(entry)
         sync_paths(self._updates_file.path, self._folder.path)
         self.done.append(entry)
         log.debug(
-            "cycle %d, update %d of %d: %d of %d samples solved, trained on %d%s",
-            *(self.number, update.number, len(self.plan), len(solved), sum(update.counts.values()), entry["kept"]),
-            f", loss {report.details['loss_before']:.4f}" if report.details else "",
+            "cycle %d, update %d of %d: %d of %d samples solved, %d kept",
+            *(self.number, entry["update"], len(self.plan), sum(entry["solved"].values()), len(rollout.verified)),
+            entry["kept"],
         )
         for old in self.trained[: -2 - self.staleness]:
             shutil.rmtree(self._folder.update_adapter(self.number, old["update"]), ignore_errors=True)
         warn_of_empty_updates(self.number, self._config, self.done)
-        if not self._is_control:
+        if not (self._is_control or self.is_of_references):
             self._steering.add(entry)
 
     def record_statistics(self) -> None:
@@ -214,16 +266,19 @@ class Cycle:
         entry["kept"] = sum(update["kept"] for update in self.done)
         entry["kept_distinct"] = sum(update["kept_distinct"] for update in self.done)
         entry["left_out"], entry["selection"] = dict(left_out.most_common()), self._config.raft.selection
+        if self.is_of_references:  # these rates would say nothing of the model
+            entry |= {"pass_rate": None, "compile_rate": None, "outcomes": {}, "selection": "references"}
         self._folder.save()
         self._log_statistics()
 
     def _log_statistics(self) -> None:
         entry = self._folder.cycle(self.number)
         rates = ("–" if rate is None else f"{rate:.3f}" for rate in (entry["pass_rate"], entry["compile_rate"]))
-        log.info(
-            "cycle %d: %d samples in %.1f s, pass rate %s, compile rate %s",
-            *(self.number, entry["samples"], entry["seconds"]["generate_and_verify"], *rates),
-        )
+        if not self.is_of_references:
+            log.info(
+                "cycle %d: %d samples in %.1f s, pass rate %s, compile rate %s",
+                *(self.number, entry["samples"], entry["seconds"]["generate_and_verify"], *rates),
+            )
         if (kept := entry["kept"]) < (least := self._config.raft.min_samples):
             log.warning(
                 "Cycle %d: only %d samples are good enough to train on, fewer than raft.min_samples %d; training on "
@@ -232,17 +287,25 @@ class Cycle:
             )
         reasons = skip_reasons.join_skip_reasons(entry, self._config.model_dump()) or "none"
         if kept:
-            log.info(
-                "cycle %d: training on %d of %d samples; left out: %s", self.number, kept, entry["samples"], reasons
-            )
+            what = f"{entry['samples']} {'references' if self.is_of_references else 'samples'}"
+            log.info("cycle %d: training on %d of %s; left out: %s", self.number, kept, what, reasons)
         else:
             log.warning(
                 "Cycle %d: no sample can be trained on, so the model stays as it is; left out: %s", self.number, reasons
             )
 
-    def write_adapter(self, into: Path) -> None:
-        """Store the newest adapter for good, with a report that covers all updates so far."""
-        reports = [entry["report"] for entry in self.trained]
+    def write_adapter(self, weights: Path, into: Path, leave_out: Sequence[str] = TRAINING_STATE) -> None:
+        """Store these weights for good, with a report that covers all updates so far."""
+        with make_folder(into) as stored:
+            ignored = shutil.ignore_patterns(*leave_out, UPDATE_REPORT_FILE)
+            shutil.copytree(weights, stored, ignore=ignored, copy_function=_link_or_copy)
+            (stored / UPDATE_REPORT_FILE).write_text(json.dumps(self._add_up_reports()), encoding="utf-8")
+            record_form(stored, self._config.generation.project_form)
+
+    def _add_up_reports(self) -> dict[str, Any]:
+        reports = [entry["report"] for entry in self.trained if "undone" not in entry]
+        if not reports:
+            return {"trained": bool(self.trained), "optimizer_steps": 0, "log": []}
         report: dict[str, Any] = {
             **reports[-1],
             "updates": len(reports),
@@ -255,30 +318,26 @@ class Cycle:
         if measured := [one for one in reports if "entropy" in one]:  # updates of earlier releases lack it
             report["entropy_before"] = measured[0]["entropy_before"]
             report["entropy"] = fmean(one["entropy"] for one in measured)
-        assert self.newest_adapter is not None
-        with make_folder(into) as final:
-            ignored = shutil.ignore_patterns(OPTIMIZER_FILE, UPDATE_REPORT_FILE)
-            shutil.copytree(self.newest_adapter, final, ignore=ignored, copy_function=_link_or_copy)
-            (final / UPDATE_REPORT_FILE).write_text(json.dumps(report), encoding="utf-8")
-            record_form(final, self._config.generation.project_form)
+        return report
 
-    def _drop_unfinished_updates(self) -> set[str]:
-        """Go back to the last update whose adapter is whole, and return the ids of the prompts up to there."""
+    def _drop_unfinished_updates(self) -> None:
+        """Go back to the last update whose adapter is whole."""
         while self.newest_adapter and not is_adapter_whole(self.newest_adapter):
             self.done.pop()
-        finished = {id_ for entry in self.done for id_ in entry["prompts"]}
         self._updates_file.open(keep_while=lambda row: row["update"] <= len(self.done))
-        self._kept_file.open(keep_while=lambda row: parse_prompt_id(row["id"]) in finished)
-        return finished
+        kept, places = sum(entry["kept"] for entry in self.done), itertools.count()
+        self._kept_file.open(keep_while=lambda _: next(places) < kept)
 
     def reuse_first_samples(self, folder: RunFolder, files: tuple[str, str]) -> None:
         """Take over the run's first update's samples from files that hold samples of the same start point."""
-        if self.number > 1 or self.done:
+        if self.number > 1 or self.done or self.is_of_references:
             return
         stored = RolloutRows(*(folder.rows(1, name) for name in files))
+        budget = self.steer_update(1).budget or math.inf
         for prompt_id, count in self.plan[0].counts.items():
             for id_ in (format_sample_id(1, prompt_id, index) for index in range(count)):
-                if id_ in stored.results and id_ not in self.rows.samples:
+                is_new = id_ in stored.results and id_ not in self.rows.samples
+                if is_new and len(stored.samples[id_].token_ids) < budget:
                     self.rows.add_sample(stored.samples[id_], self._prompts[prompt_id])
                     self.rows.add_result(stored.samples[id_], self._prompts[prompt_id], stored.results[id_])
 

@@ -7,7 +7,7 @@ import re
 import statistics
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import takewhile
+from typing import Literal
 
 from haloforge.config import RaftConfig
 from haloforge.core.records import COMPILED, INFRA_ERROR, UNKNOWN
@@ -25,19 +25,26 @@ MAX_SHARED_PROGRAMS = 0.25
 MIN_LENGTH_LEFT = 0.5
 """Without tests, haloforge warns if the kept programs' median length falls below this share of the first cycle's."""
 EMPTY_UPDATES = 4
-"""haloforge warns if this many updates in a row have nothing to train on."""
+MIN_SOLVED_SHARE = 0.02
+"""haloforge warns, once a cycle, if so many updates in a row have a smaller share of right samples than this."""
 _CASE = re.compile(r"^case \d+ of \d+: ")
 
 
 def warn_of_empty_updates(cycle: int, config: RaftConfig, done: Sequence[UpdateEntry]) -> None:
-    """Warn, right after the update that shows it, that a cycle has nothing to learn from."""
-    empty = list(takewhile(lambda update: not update["kept"], reversed(done)))
-    if len(empty) == EMPTY_UPDATES and not any(one["solved"] for one in empty) and config.raft.selection != "uniform":
-        left_out = sum((Counter(update["left_out"]) for update in empty), Counter[str]())
+    """Warn, right after the update that shows it, that a cycle has almost nothing to learn from."""
+
+    def count(end: int, key: Literal["solved", "prompts"]) -> int:
+        return sum(sum(update[key].values()) for update in done[end - EMPTY_UPDATES : end])
+
+    ends = range(EMPTY_UPDATES, len(done) + 1)
+    first = next((end for end in ends if count(end, "solved") < MIN_SOLVED_SHARE * count(end, "prompts")), None)
+    if first == len(done) and config.raft.selection != "uniform":
+        left_out = sum((Counter(update["left_out"]) for update in done[-EMPTY_UPDATES:]), Counter[str]())
         reasons = skip_reasons.join_skip_reasons({"left_out": dict(left_out)}, config.model_dump())
         log.warning(
-            "Cycle %d: no sample of the last %d updates could be trained on: %s. %s",
-            *(cycle, len(empty), reasons, skip_reasons.suggest_changes(None)),
+            "Cycle %d: %d of the %d samples of the last %d updates are right, too few to learn from. Left out: %s. %s",
+            *(cycle, count(first, "solved"), count(first, "prompts"), EMPTY_UPDATES, reasons),
+            skip_reasons.suggest_changes(None),
         )
 
 
@@ -49,7 +56,8 @@ def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
     """
     warnings = [*_warn_of_unknown(folder, cycle), *_warn_of_refused(folder.cycle(cycle))]
     warnings += _warn_of_trivial_programs(folder, cycle)
-    entropy = {e["cycle"]: e["entropy"] for e in folder.statistics["cycles"] if e["cycle"] and "entropy" in e}
+    sampled = map(folder.cycle, folder.list_sampled_cycles(cycle + 1))
+    entropy = {entry["cycle"]: entry["entropy"] for entry in sampled if "entropy" in entry}
     first = min(entropy, default=cycle)
     if cycle in entropy and entropy[cycle] < 0.5 * entropy[first]:
         warnings.append(

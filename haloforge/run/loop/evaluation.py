@@ -8,20 +8,29 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import groupby
+from pathlib import Path
 
 from haloforge.config import RaftConfig
+from haloforge.config.deadline import Deadline, TimeIsUp, keep_deadline
 from haloforge.config.raft import EvaluationBlock
+from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
 from haloforge.engine.seeds import derive_seed
 from haloforge.progress.time_sheet import WALL_CLOCK
-from haloforge.run.folders.run import EVALUATION_FILES, Checkpoint, Evaluation, RunFolder
+from haloforge.run.folders.run import EVALUATION_FILES, Checkpoint, Evaluation, RunFolder, is_dropped
 from haloforge.run.loop.cycle import Cycle, measure_update
-from haloforge.run.loop.final_model import choose_final_model
+from haloforge.run.loop.final_model import choose_final_model, count_changes, read_held_out
 from haloforge.run.loop.monitor import Monitor
+from haloforge.run.loop.references import ReferenceStage
+from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.rollouts import RolloutRunner
+from haloforge.run.loop.training_prompts import shuffle_ids
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout import metrics
+from haloforge.run.rollout.rows import RolloutRows
 from haloforge.run.rollout.verified import is_solved
 
 log = logging.getLogger("haloforge")
@@ -45,23 +54,34 @@ class Evaluator:
     folder: RunFolder
     monitor: Monitor
     weights: WeightSync
+    reference_stage: ReferenceStage
     same_start: RunFolder | None
     """Another run, whose samples of the start point are reused."""
-    has_deadline: bool
+    deadline: Deadline | None
 
-    async def evaluate(self, cycle: int, force: bool = False) -> None:
-        """Measure the model if that is due, mark the cycle as complete, and update `final_model`."""
+    async def evaluate(self, cycle: int, force: bool = False) -> bool:
+        """Measure the model if that is due, and update `final_model`. Return whether the cycle is complete.
+
+        It is not if the deadline has ended the measurement, which a resumed run then finishes.
+        """
         entry, settings = self.folder.cycle(cycle), self.config.evaluation
         self._put_aside_figures(cycle)
         is_asked_for = settings != EvaluationBlock() or self.config.early_stopping.enabled
         due = cycle % settings.every == 0 and (is_asked_for or self._is_cheap(1) or self._can_afford())
-        if force or due or cycle in (0, self.config.raft.num_cycles):
-            await self._record(cycle)
-        entry["complete"] = True
+        due = due or force or cycle in (0, self.config.raft.num_cycles)
+        entry.pop("complete", None)
+        with suppress(TimeIsUp):
+            if due or "references" in entry:
+                await self._validate(Checkpoint(cycle), self.weights.get_delivered(cycle))
+                self.reference_stage.judge(cycle)
+            if due and not is_dropped(entry):
+                await self._measure(cycle, self.weights.get_delivered(cycle))
+            entry["complete"] = True
+            self.monitor.progress.cycle(entry)
         self.folder.save_seconds(self.monitor.sheet)
-        self.monitor.progress.cycle(entry)
         if cycle:
             self._choose_best()
+        return "complete" in entry
 
     async def evaluate_within(self, cycle: Cycle) -> None:
         """Measure the newest adapter of a long cycle, if the last figure is an hour old."""
@@ -75,19 +95,19 @@ class Evaluator:
         """Measure the newest adapter of a run that its deadline ends in this cycle."""
         if cycle.trained:
             await self._evaluate_partial(cycle)
-        elif self.held_out and "eval" not in self.folder.cycle(cycle.number - 1):
-            async with self.weights.pin(None, cycle.number):
-                await self.evaluate(cycle.number - 1, force=True)
+        elif self.held_out and "eval" not in self.folder.cycle(last := self.folder.last_trained(cycle.number - 1)):
+            await self.evaluate(last, force=True)
 
     @property
     def expected_seconds(self) -> float:
         """The time that a cycle's measurement takes, judged by the latest. That of the start may have more answers."""
         measured = [entry for entry in self.folder.statistics["cycles"] if "eval" in entry]
-        seconds = measured[-1]["seconds"].get("evaluate", 0.0) if measured else 0.0
-        if not seconds or measured[-1]["cycle"]:
-            return seconds
-        at_start, later = (sum(1 for _ in self._make_requests(cycle)) for cycle in (0, 1))
-        return seconds * later / max(1, at_start)
+        seconds = measured[-1].get("seconds", {}) if measured else {}
+        held_out_s = seconds.get("evaluate", 0.0)
+        if held_out_s and not measured[-1]["cycle"]:
+            at_start, later = (sum(1 for _ in self._make_requests(cycle)) for cycle in (0, 1))
+            held_out_s *= later / max(1, at_start)
+        return held_out_s + (seconds.get("validate", 0.0) if self.folder.list_validation() else 0.0)
 
     def list_temperatures(self, cycle: int) -> list[float]:
         """The temperature of each answer to a held-out prompt."""
@@ -95,7 +115,7 @@ class Evaluator:
         samples, others = settings.samples, settings.base_temperatures if cycle == 0 else ()
         if samples is None:
             is_few = (1 + DEFAULT_SAMPLES) * sum(map(len, self.held_out.values())) <= MAX_DEFAULT_ANSWERS
-            is_cheap = is_few and not self.has_deadline and self._is_cheap(1 + DEFAULT_SAMPLES)
+            is_cheap = is_few and not self.deadline and self._is_cheap(1 + DEFAULT_SAMPLES)
             samples = DEFAULT_SAMPLES if is_cheap or settings.base_temperatures else 0
         return [0.0] + [temperature for temperature in (1.0, *others) for _ in range(samples)]
 
@@ -113,9 +133,12 @@ class Evaluator:
             self._put_aside_figures(cycle.number)
             entry["eval_update"] = len(cycle.done)
             self.folder.save()
-        async with self.weights.pin(cycle.newest_adapter, cycle.number):
-            await self._record(cycle.number)
-        cycle.write_adapter(self.folder.locate(Checkpoint(cycle.number, len(cycle.done))))
+        assert cycle.newest_adapter is not None
+        checkpoint = Checkpoint(cycle.number, len(cycle.done))
+        cycle.write_adapter(find_average(cycle.newest_adapter), adapter := self.folder.locate(checkpoint))
+        with suppress(TimeIsUp):
+            await self._validate(checkpoint, adapter)
+            await self._measure(cycle.number, adapter)
         self._choose_best()
         self.folder.save_seconds(self.monitor.sheet)
 
@@ -129,40 +152,90 @@ class Evaluator:
                 if (file := self.folder.rows(cycle, name).path).exists():
                     file.replace(aside.path)
             entry.setdefault("earlier_evals", {})[str(update)] = entry.pop("eval", {})
+            entry.pop("eval_unfinished", None)
+            entry.pop("validation", None)
             self.folder.save()
 
-    async def _record(self, cycle: int) -> None:
-        entry, began = self.folder.cycle(cycle), time.monotonic()
-        if self.held_out and "eval" not in entry:
-            entry["eval"] = await self._measure(cycle)
-            entry.setdefault("seconds", {})["evaluate"] = time.monotonic() - began
-            rates = "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items())
-            within = f" after update {entry['eval_update']}" if "eval_update" in entry else ""
-            log.info("cycle %d%s, held-out prompts: %s", cycle, within, rates)
+    async def _validate(self, checkpoint: Checkpoint, adapter: Path | None) -> None:
+        """Answer the validation prompts, if there are any. A part of them decides nothing, so it is not counted."""
+        prompts = {id_: self.reference_stage.prompts[id_] for id_ in self.folder.list_validation()}
+        if not prompts or "validation" in self.folder.cycle(checkpoint.cycle):
+            return
+        cycle, files = checkpoint.cycle, self.folder.validation_rows(checkpoint)
+        requests = [self._make_greedy_request(prompt, cycle) for prompt in prompts.values()]
+        verified = await self._answer("validate", cycle, adapter, requests, files)
+        if len(verified) < len(requests):
+            files[1].path.unlink(missing_ok=True)
+            log.warning("the deadline came before this model was validated; the same command goes on from here")
+            raise TimeIsUp
+        self.folder.cycle(cycle)["validation"] = rate = _summarise(verified, prompts).get("greedy", 0.0)
+        self.folder.save()
+        log.info("%s, validation prompts: greedy %.3f", _name_checkpoint(checkpoint), rate)
 
-    async def _measure(self, cycle: int) -> dict[str, Evaluation]:
-        prompts = {prompt.id: prompt for prompts in self.held_out.values() for prompt in prompts.values()}
-        requests = list(self._make_requests(cycle))
+    async def _measure(self, cycle: int, adapter: Path | None) -> None:
+        """Measure the held-out sets. At the deadline, record what is finished and raise TimeIsUp."""
+        entry = self.folder.cycle(cycle)
+        if not self.held_out or ("eval" in entry and "eval_unfinished" not in entry):
+            return
+        requests, checkpoint = list(self._make_requests(cycle)), Checkpoint(cycle, entry.get("eval_update"))
         if cycle == 0 and self.same_start:
             self._reuse_start_samples(self.same_start, requests)
-        stage = self.monitor.make_stage("evaluate", cycle, total=len(requests))
-        runner = replace(self.runner, in_flight=self.config.in_flight)  # one engine answers all held-out prompts
-        with self.monitor.sheet.spend("evaluate"):
-            rollout = await runner.run_stage(stage, self.monitor.progress, requests, prompts, EVALUATION_FILES)
-        return {name: _summarise(rollout.verified, members) for name, members in self.held_out.items()}
+        verified = await self._answer("evaluate", cycle, adapter, requests, self.folder.evaluation_rows(checkpoint))
+        entry.pop("eval_unfinished", None)
+        entry["eval"] = {name: _summarise(verified, members) for name, members in self.held_out.items()}
+        rates = "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items())
+        log.info("%s, held-out prompts: %s", _name_checkpoint(checkpoint), rates)
+        if len(verified) < len(requests):
+            self._record_unfinished(checkpoint)
+            raise TimeIsUp
+
+    def _record_unfinished(self, checkpoint: Checkpoint) -> None:
+        prompts = {id_: prompt for members in self.held_out.values() for id_, prompt in members.items()}
+        finished, start = (read_held_out(self.folder, one, prompts) for one in (checkpoint, Checkpoint(0)))
+        self.folder.cycle(checkpoint.cycle)["eval_unfinished"] = len(prompts) - len(finished)
+        changes = ", on which the model won {} and lost {}".format(*count_changes(finished, start))
+        log.warning(
+            "the deadline ended this measurement after %d of the %d held-out prompts, taken in a random order%s; the "
+            "same command goes on from here",
+            *(len(finished), len(prompts), changes if checkpoint.cycle else ""),
+        )
+
+    async def _answer(
+        self, name: str, cycle: int, adapter: Path | None, requests: Sequence[SampleRequest], files: Sequence[RowFile]
+    ) -> list[VerifiedSample]:
+        """Return the requests' verified answers; at the deadline, those of the prompts before the first unfinished one.
+
+        Later prompts that are finished have the short answers, so they would distort the rate. Their samples stay.
+        """
+        prompts, began = {request.prompt.id: request.prompt for request in requests}, time.monotonic()
+        stage = self.monitor.make_stage(name, cycle, total=len(requests))
+        runner = replace(self.runner, in_flight=self.config.in_flight)  # one engine answers all of them
+        try:
+            async with keep_deadline(self.deadline), self.weights.pin(adapter, cycle):
+                with self.monitor.sheet.spend("evaluate"):
+                    return (await runner.run_stage(stage, self.monitor.progress, requests, prompts, files)).verified
+        except TimeIsUp:
+            return _keep_finished_beginning(requests, files)
+        finally:
+            seconds = self.folder.cycle(cycle).setdefault("seconds", {})
+            seconds["validate" if name == "validate" else "evaluate"] = time.monotonic() - began
+
+    def _make_greedy_request(self, prompt: Task, cycle: int) -> SampleRequest:
+        length = self.config.generation.max_new_tokens
+        return SampleRequest(f"{cycle}/eval/{prompt.id}/0", prompt, cycle, 0, 0, 0.0, length, form=prompt.form)
 
     def _make_requests(self, cycle: int) -> Iterator[SampleRequest]:
         """Yield each prompt's greedy and sampled requests, and for the start point one with the few-shot context."""
-        length, temperatures = self.config.generation.max_new_tokens, self.list_temperatures(cycle)
-        for prompts in self.held_out.values():
-            for prompt in prompts.values():
-                greedy = SampleRequest(f"0/eval/{prompt.id}/help", prompt, cycle, 0, 0, 0.0, length, form=prompt.form)
-                for index, temperature in enumerate(temperatures):
-                    seed = derive_seed(self.config.seed, "evaluate", cycle, prompt.id, index)
-                    id_ = f"{cycle}/eval/{prompt.id}/{index}"
-                    yield replace(greedy, id=id_, index=index, seed=seed, temperature=temperature)
-                if cycle == 0 and prompt.few_shot:
-                    yield replace(greedy, for_training=True)
+        prompts = {id_: prompt for members in self.held_out.values() for id_, prompt in members.items()}
+        temperatures = self.list_temperatures(cycle)
+        for prompt_id in shuffle_ids(prompts, self.config.seed) if self.deadline else prompts:
+            greedy = self._make_greedy_request(prompts[prompt_id], cycle)
+            for index, temperature in enumerate(temperatures):
+                seed = derive_seed(self.config.seed, "evaluate", cycle, prompt_id, index)
+                id_ = f"{cycle}/eval/{prompt_id}/{index}"
+                yield replace(greedy, id=id_, index=index, seed=seed, temperature=temperature)
+            if cycle == 0 and greedy.prompt.few_shot:
+                yield replace(greedy, id=f"0/eval/{prompt_id}/help", for_training=True)
 
     def _reuse_start_samples(self, other: RunFolder, requests: Sequence[SampleRequest]) -> None:
         name = EVALUATION_FILES[0]
@@ -173,6 +246,21 @@ class Evaluator:
 
     def _choose_best(self) -> None:
         choose_final_model(self.folder, next(iter(self.held_out.values()), {}), self.weights.start_adapter)
+
+
+def _keep_finished_beginning(requests: Sequence[SampleRequest], files: Sequence[RowFile]) -> list[VerifiedSample]:
+    """Keep only the verdicts of the prompts before the first unfinished one, so that all readers count the same."""
+    rows, ids = RolloutRows(*files), set[str]()
+    for _, of_prompt in groupby(requests, key=lambda request: request.prompt.id):
+        if not rows.results.keys() >= (wanted := {request.id for request in of_prompt}):
+            break
+        ids |= wanted
+    write_text(files[1].path, "".join(format_json_line(row) for row in files[1].read() if row["id"] in ids))
+    return rows.select(ids)
+
+
+def _name_checkpoint(checkpoint: Checkpoint) -> str:
+    return f"cycle {checkpoint.cycle}" + (f" after update {checkpoint.update}" if checkpoint.update else "")
 
 
 def _summarise(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Evaluation:

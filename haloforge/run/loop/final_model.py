@@ -1,20 +1,28 @@
-"""Chooses `final_model`: the latest checkpoint, unless an earlier one is clearly better on the held-out prompts."""
+"""Chooses `final_model`.
+
+In a run that learns from references, the validation prompts choose. Otherwise it is the latest checkpoint, unless an
+earlier one is clearly better on the held-out prompts.
+"""
 
 from __future__ import annotations
 
 import logging
+import math
 import shutil
-from collections.abc import Mapping
+from collections.abc import Container, Iterable, Mapping, Sequence
 from pathlib import Path
 
-from haloforge.core.records import Task
+from haloforge.core.files import RowFile
+from haloforge.core.records import UNDECIDED, Task
 from haloforge.run.folders.run import Checkpoint, RunFolder
-from haloforge.run.rollout.metrics import select_decided
-from haloforge.run.rollout.rows import RolloutRows
+from haloforge.run.loop.training_prompts import parse_prompt_id
 from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
-from haloforge.run.rollout.verified import is_solved
+from haloforge.run.rollout.verified import solves
 
 log = logging.getLogger("haloforge")
+
+Outcomes = Mapping[str, bool]
+"""Whether the greedy answer solves a prompt, by the prompt's id."""
 
 
 def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_adapter: Path | None) -> None:
@@ -29,12 +37,15 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
         folder.unlink("final_model")
         return folder.save()
     rates = {one: rate for one, rate in reversed(checkpoints.items()) if rate is not None}  # so the later wins a tie
-    last, ranked = next(iter(rates), latest), sorted(rates, key=lambda one: -rates[one])
-    higher = (one for one in ranked if rates[one] > rates[last])
-    best = next((one for one in higher if _is_clearly_better(folder, prompts, one, last)), latest)
+    ranked = sorted(rates, key=lambda one: -rates[one])
+    if folder.list_validation():
+        best = _choose_by_validation(folder, checkpoints)
+    else:
+        last = read_held_out(folder, next(iter(rates), latest), prompts)
+        best = next((one for one in ranked if _is_clearly_better(read_held_out(folder, one, prompts), last)), latest)
     target = folder.locate(best) if best.cycle else start_adapter
     if target is None:
-        log.warning("the start point is clearly better on the held-out prompts, so it stays final_model")
+        log.warning("the trained model is not the better one, so the start point stays final_model")
         target = Path(folder.statistics["run"]["base"])
     folder.link("final_model", target)
     folder.statistics["best_cycle"], folder.statistics["run"]["best_update"] = best
@@ -44,13 +55,44 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
             shutil.rmtree(folder.locate(one))
 
 
-def _is_clearly_better(folder: RunFolder, prompts: Mapping[str, Task], one: Checkpoint, other: Checkpoint) -> bool:
-    ours, theirs = (_read_greedy_outcomes(folder, prompts, checkpoint) for checkpoint in (one, other))
-    changes = [ours[id_] - theirs[id_] for id_ in ours.keys() & theirs.keys()]
-    return sum(changes) > 0 and mcnemar(changes.count(1), changes.count(-1)) < CHANCE_LEVEL
+def _choose_by_validation(folder: RunFolder, checkpoints: Iterable[Checkpoint]) -> Checkpoint:
+    best, stages = Checkpoint(0), dict.fromkeys(folder.reference_cycles, "references") | {0: "start"}
+    for one in checkpoints:
+        ours, is_new_stage = read_validation(folder, one), stages.get(one.cycle) != stages.get(best.cycle)
+        if ours and is_improvement(ours, read_validation(folder, best), is_new_stage):
+            best = one
+    return best
 
 
-def _read_greedy_outcomes(folder: RunFolder, prompts: Mapping[str, Task], checkpoint: Checkpoint) -> dict[str, bool]:
-    rows = RolloutRows(*folder.evaluation_rows(checkpoint))
-    greedy = select_decided(rows.select([f"{checkpoint.cycle}/eval/{id_}/0" for id_ in prompts]))
-    return {one.sample.prompt_id: is_solved(one, prompts[one.sample.prompt_id]) for one in greedy}
+def is_improvement(later: Outcomes, earlier: Outcomes, is_new_stage: bool) -> bool:
+    """A new way of training must gain more than one standard error. More of the same must only not lose as much."""
+    won, lost = count_changes(later, earlier)
+    error = math.sqrt(won + lost + 2)  # the 2 keeps a change of two prompts from counting
+    return won - lost > error if is_new_stage else lost - won <= error
+
+
+def _is_clearly_better(one: Outcomes, other: Outcomes) -> bool:
+    won, lost = count_changes(one, other)
+    return won > lost and mcnemar(won, lost) < CHANCE_LEVEL
+
+
+def count_changes(later: Outcomes, earlier: Outcomes) -> tuple[int, int]:
+    """Count the prompts that were won and lost, of those that both have a verdict for."""
+    changes = [later[id_] - earlier[id_] for id_ in later.keys() & earlier.keys()]
+    return changes.count(1), changes.count(-1)
+
+
+def read_validation(folder: RunFolder, checkpoint: Checkpoint) -> Outcomes:
+    return _read_outcomes(folder.validation_rows(checkpoint), untested=())
+
+
+def read_held_out(folder: RunFolder, checkpoint: Checkpoint, prompts: Mapping[str, Task]) -> Outcomes:
+    untested = {id_ for id_, prompt in prompts.items() if not prompt.has_checks}
+    outcomes = _read_outcomes(folder.evaluation_rows(checkpoint), untested)
+    return {id_: outcomes[id_] for id_ in prompts.keys() & outcomes.keys()}
+
+
+def _read_outcomes(files: Sequence[RowFile], untested: Container[str]) -> Outcomes:
+    greedy = (row for row in files[1].read() if row["id"].endswith("/0") and row["status"] not in UNDECIDED)
+    by_prompt = {parse_prompt_id(row["id"]).removeprefix("eval/"): row for row in greedy}
+    return {id_: solves(row["status"], row["metadata"], id_ not in untested) for id_, row in by_prompt.items()}

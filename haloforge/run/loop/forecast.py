@@ -89,7 +89,8 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
     await run.weights.check_start(run.merged)
     stage, began = run.monitor.make_stage("forecast", 1), time.monotonic()
     requests = _make_requests_until(began + seconds, run.training_prompts)
-    verified = (await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, FORECAST_FILES)).verified
+    files = [run.folder.rows(1, name) for name in FORECAST_FILES]
+    verified = (await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)).verified
     per_sample_s = (time.monotonic() - began) / max(1, stage.done - stage.cached)
     per_token_s = await _measure_training_speed(run.trainer, run.weights, verified)
     held_out = sum(map(len, run.held_out.values())) * len(run.evaluator.list_temperatures(1))

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, Protocol
 
-from haloforge.core.records import TrainingExample
+from haloforge.core.records import Sample, SampleRequest, TrainingExample
 from haloforge.engine.sync_check import ExactReport, MergedModel
 from haloforge.run.rollout import sampling
 from haloforge.trainer.plan import CyclePart
@@ -37,8 +37,9 @@ class Generator(sampling.Generator, Protocol):
 class Trainer(Protocol):
     """Trains an adapter or a full model. It holds the current weights, and the previous ones, which began the cycle.
 
-    `update` writes the new weights and a report into a folder. With a `part` it also saves the optimizer's state, from
-    which the cycle's next update continues. `write_random_adapter` switches to random weights and writes them.
+    `update` writes the new weights and a report into a folder. With a `part` it also saves the optimizer's state and
+    the average of recent weights, which the next update continues. Without examples it writes what it holds.
+    `write_random_adapter` switches to random weights and writes them.
     `sleep` and `wake` work as the generator's do; the trainer starts asleep.
     """
 
@@ -59,6 +60,14 @@ class Trainer(Protocol):
     async def write_random_adapter(self, into: Path) -> None: ...
     async def sleep(self) -> None: ...
     async def wake(self) -> None: ...
+
+
+class References(Protocol):
+    """The right answers that came with the tasks."""
+
+    @property
+    def texts(self) -> Mapping[str, str]: ...
+    def make_sample(self, request: SampleRequest) -> Sample: ...
 
 
 class Scores(Protocol):

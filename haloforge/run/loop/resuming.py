@@ -13,19 +13,25 @@ from haloforge.progress.stages import ProgressListener
 from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RunFolder, parse_verdict_row
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.training_prompts import parse_prompt_id
-from haloforge.trainer.model_trainer import OPTIMIZER_FILE
+from haloforge.trainer.model_trainer import AVERAGE_FOLDER, OPTIMIZER_FILE
 
 
 def is_cycle_trained(folder: RunFolder, cycle: int) -> bool:
     """Whether the cycle's final adapter is there. A cycle that kept no sample has a copy of the adapter before it."""
-    return is_adapter_whole(folder.final(cycle))
+    state = folder.training_state(cycle)
+    return is_adapter_whole(folder.final(cycle)) and (not state.exists() or is_adapter_whole(state))
 
 
 def is_adapter_whole(adapter: Path) -> bool:
-    """Whether the weights, the report and the optimizer's state, if there is one, have all reached the disk."""
-    optimizer = adapter / OPTIMIZER_FILE
-    has_report = bool(read_json_object(adapter / UPDATE_REPORT_FILE))
-    return is_whole(adapter) and has_report and (not optimizer.exists() or zipfile.is_zipfile(optimizer))
+    """Whether the weights, the report, and any optimizer's state and average have all reached the disk."""
+    optimizer, has_report = adapter / OPTIMIZER_FILE, bool(read_json_object(adapter / UPDATE_REPORT_FILE))
+    has_weights = is_whole(adapter) and is_whole(find_average(adapter))
+    return has_weights and has_report and (not optimizer.exists() or zipfile.is_zipfile(optimizer))
+
+
+def find_average(adapter: Path) -> Path:
+    """Return the weights of an update that are measured and delivered: its average, if it has one."""
+    return adapter / AVERAGE_FOLDER if (adapter / AVERAGE_FOLDER).exists() else adapter
 
 
 def is_cycle_complete(folder: RunFolder, cycle: int) -> bool:

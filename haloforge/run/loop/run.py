@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 
 from haloforge.config import RaftConfig
-from haloforge.config.deadline import Deadline
+from haloforge.config.deadline import Deadline, TimeIsUp
 from haloforge.config.former_keys import rename_former_keys
 from haloforge.core.records import Task, TrainingExample
 from haloforge.judge.verdicts.cache import VerdictCache
@@ -23,11 +23,13 @@ from haloforge.run.loop.collapse import CollapseGuard
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.evaluation import Evaluator
 from haloforge.run.loop.monitor import Monitor
-from haloforge.run.loop.protocols import Generator, Trainer
+from haloforge.run.loop.protocols import Generator, References, Trainer
+from haloforge.run.loop.references import ReferenceStage
 from haloforge.run.loop.rollouts import CycleRollouts, RolloutRunner
+from haloforge.run.loop.stopping import announce_end
 from haloforge.run.loop.training import Training
 from haloforge.run.loop.training_prompts import TrainingPrompts
-from haloforge.run.loop.update_planning import plan_updates, read_update_size
+from haloforge.run.loop.update_planning import read_update_size
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.sampling import Verifier
 
@@ -60,6 +62,7 @@ class RaftRun:
     """The single engines, if `generator` is a group of them."""
     replay: Sequence[TrainingExample] = ()
     """The answers to ordinary tasks that each update mixes in."""
+    references: References | None = None
 
     @cached_property
     def monitor(self) -> Monitor:
@@ -67,13 +70,18 @@ class RaftRun:
 
     @cached_property
     def training_prompts(self) -> TrainingPrompts:
-        return TrainingPrompts(self.prompts, self.config)
+        return TrainingPrompts(self.prompts, self.config, self.folder, self.references)
+
+    @cached_property
+    def reference_stage(self) -> ReferenceStage:
+        control_of = RunFolder.read(self.control_of) if self.control_of else None
+        return ReferenceStage(self.references, self.prompts, self.config, self.folder, control_of)
 
     @cached_property
     def rollout_runner(self) -> RolloutRunner:
         in_flight = self.config.in_flight * max(1, len(self.engines))
         max_faults = self.config.verifiers.max_infra_errors
-        return RolloutRunner(self.generator, self.verifier, self.cache, self.folder, in_flight, max_faults)
+        return RolloutRunner(self.generator, self.verifier, self.cache, in_flight, max_faults)
 
     @cached_property
     def weights(self) -> WeightSync:
@@ -95,8 +103,9 @@ class RaftRun:
             self.folder,
             self.monitor,
             self.weights,
+            self.reference_stage,
             self._same_start,
-            self.deadline is not None,
+            self.deadline,
         )
 
     @cached_property
@@ -118,6 +127,7 @@ class RaftRun:
     async def resume(self) -> None:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""
         write_excerpts(self.folder.path, self.prompts, self.held_out)
+        self.reference_stage.set_validation_aside()
         resuming.replay_progress(self.folder, self.progress)
         resuming.remember_verdicts(self.folder, self.cache, [self.prompts, *self.held_out.values()])
         if last := resuming.count_trained_cycles(self.folder):
@@ -130,23 +140,27 @@ class RaftRun:
     @asynccontextmanager
     async def open_cycle(self, number: int) -> AsyncIterator[tuple[Cycle, CycleRollouts]]:
         """Plan a cycle's updates, load those that are done already, and keep its files open for the others."""
-        plan = plan_updates(self.training_prompts, self.config, self.folder, number, self.control_of)
-        staleness = 1 if self.overlaps else 0
-        initial = self.weights.get_adapter(number - 1)
-        # Scaling would also weaken what an adapter had learned before this run.
-        can_explore = self.config.raft.update_size is not None and not (
-            self.start_adapter or self.config.raft.exploration_scale
+        self.reference_stage.begin_cycle(number)
+        # Scaling would also weaken what an adapter had learned before RAFT.
+        is_fine_tuned = self.start_adapter or self.folder.has_kept_references
+        cycle = Cycle(
+            number,
+            self.training_prompts,
+            self.monitor,
+            staleness=1 if self.overlaps else 0,
+            initial_adapter=self.weights.get_adapter(number - 1),
+            can_explore=bool(self.config.raft.update_size)
+            and not (is_fine_tuned or self.config.raft.exploration_scale),
+            control_of=self.control_of,
         )
-        parts = self.prompts, self.config, self.folder, self.monitor
-        cycle = Cycle(number, plan, staleness, initial, *parts, can_explore, self.control_of)
         if self._same_start and read_update_size(self._same_start.path) == self.config.raft.prompts_per_update:
             cycle.reuse_first_samples(self._same_start, TRAINING_FILES)
         await self.training.resume(cycle)
+        deadline = self.deadline and Deadline(self.deadline.at - self.evaluator.expected_seconds)
+        parts = self.training_prompts, self.rollout_runner, self.weights, self.sheet
         with cycle.open(), self.sheet.spend("wait"):
-            if cycle.is_finished:  # the run was interrupted, or stopped, in the check after its last update
-                await self.collapse_guard.check(cycle)
-            async with asyncio.TaskGroup() as tasks:
-                yield (
-                    cycle,
-                    CycleRollouts(cycle, self.training_prompts, self.rollout_runner, self.weights, self.sheet, tasks),
-                )
+            try:
+                async with asyncio.TaskGroup() as tasks:
+                    yield cycle, CycleRollouts(cycle, *parts, tasks, deadline)
+            except* TimeIsUp:
+                announce_end(cycle)

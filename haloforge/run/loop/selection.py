@@ -47,6 +47,8 @@ def _apply_rule(
     verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], config: RaftConfig, update: Update
 ) -> Selection:
     raft, seed = config.raft, derive_seed(config.seed, "select", update.cycle)
+    if update.is_of_references:
+        return select_best(verified, prompts, RaftBlock(), seed)
     if raft.sample_weight == "relative":
         return weigh_by_advantage(verified, prompts, raft)
     solved = find_always_solved(verified, prompts, update) if update.exploration_scale else set()
@@ -63,6 +65,7 @@ def find_always_solved(verified: Sequence[VerifiedSample], prompts: Mapping[str,
         id_
         for id_, group in group_by_prompt(verified).items()
         if id_ not in update.prefills
+        and len(group) == update.counts.get(id_)
         and all(is_solved(one, prompts[id_]) and not one.sample.bare_prompt_token_ids for one in group)
     }
 

@@ -10,9 +10,10 @@ import logging
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from statistics import fmean
 
 from haloforge.config import RaftConfig, recipe
-from haloforge.core.records import Task, VerifiedSample
+from haloforge.core.records import PAUSED, Sample, Task, VerifiedSample
 from haloforge.judge.answers.extract import extract_code
 from haloforge.run.folders.run import UpdateEntry
 from haloforge.run.rollout.metrics import count_outcomes
@@ -27,22 +28,28 @@ MIN_PROSE_SHARE = 0.1
 """Answers are ended with their first block of code once this share of all text comes behind it."""
 MAX_HARMED_SHARE = 0.02
 """That may change the program of at most this share of the answers, and of no right one."""
-LENGTH_FACTOR, MIN_TOKEN_LIMIT = 2, 64
-"""A sample may be this many times as long as the longest right answer, or as nine answers of ten if that is more."""
+MIN_BUDGET, FIRST_BUDGET_SHARE, BUDGET_UPDATES = 64, 0.25, 2
+"""An update gives each answer the tokens in which nine of ten recent ones ended; at first, a share of the limit."""
 STALL_SOMETIMES_SHARE, STALL_NEVER_SHARE = 0.2, 0.25
 """A run has stalled if few prompts are solved sometimes, which are those that teach, while many are never solved."""
 
 
 @dataclass(frozen=True)
 class Decisions:
+    budget: int | None = None
     stop: tuple[str, ...] = ()
-    max_tokens: int | None = None
     has_stalled: bool = False
 
 
-def observe_answers(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> dict[str, int]:
-    """Count what decisions need to know of an update's answers."""
-    lengths = sorted(len(one.sample.token_ids) for one in verified) or [0]
+def observe_answers(
+    verified: Sequence[VerifiedSample], new: Sequence[Sample], prompts: Mapping[str, Task]
+) -> dict[str, int]:
+    """Count what decisions need to know of an update's answers.
+
+    Args:
+        new: the answers that began in this update. One that is paused is taken to be half done.
+    """
+    lengths = sorted(len(one.token_ids) * (2 if one.finish_reason == PAUSED else 1) for one in new) or [0]
     seen = Counter(answers=len(verified), long=lengths[len(lengths) * 9 // 10])
     for one in verified:
         text, task = one.sample.text, prompts[one.sample.prompt_id]
@@ -51,7 +58,6 @@ def observe_answers(verified: Sequence[VerifiedSample], prompts: Mapping[str, Ta
         seen.update(characters=len(text), prose=len(prose), thinking=int("think>" in text), harmed=int(is_harmed))
         if is_solved(one, task) and one.sample.finish_reason == "stop":
             seen.update(right=1, right_harmed=int(is_harmed))
-            seen["long"] = max(seen["long"], len(one.sample.token_ids))
     return dict(+seen)
 
 
@@ -68,7 +74,7 @@ class Steering:
     def __init__(self, config: RaftConfig, can_explore: bool, updates: Iterable[UpdateEntry]) -> None:
         self._config, self._explores = config, can_explore and config.raft.adaptive
         self._recent: list[UpdateEntry] = []
-        self.decisions = [Decisions()]
+        self.decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
         for update in updates:
             self._decide(update)
 
@@ -78,14 +84,18 @@ class Steering:
             return scale if cycle > 1 else None
         return recipe.EXPLORATION_SCALE if decisions.has_stalled and self._explores else None
 
+    def _limit_budget(self, tokens: float) -> int | None:
+        """None: no answer pauses. Advantages need all of a prompt's samples in one update."""
+        raft, budget = self._config.raft, max(MIN_BUDGET, round(tokens))
+        can_pause = raft.adaptive and raft.sample_weight != "relative"
+        return budget if can_pause and budget < self._config.generation.max_new_tokens else None
+
     def add(self, update: UpdateEntry) -> None:
         """Take a new update into account, and log each decision that it brings."""
         self._decide(update)
         before, now = self.decisions[-2:]
         if now.stop and not before.stop:
             log.info("the model writes on behind its code, so training samples now end with their first block of code")
-        if now.max_tokens and not before.max_tokens:
-            log.info("training samples now end at twice the length of the recent right ones: %d tokens", now.max_tokens)
         if now.has_stalled and not before.has_stalled:
             counts = _count_prompts(self._recent)
             log.log(
@@ -106,18 +116,16 @@ class Steering:
         if config.raft.samples_per_prompt > 1 and is_trained and _has_stalled(_count_prompts(recent)):
             decided = replace(decided, has_stalled=True)
         seen = sum((Counter(one.get("observed")) for one in recent), Counter[str]())
-        if seen["thinking"]:  # a thought has drafts of code, and needs the more room the harder its task is
-            decided = Decisions(has_stalled=decided.has_stalled)
+        lengths = [one.get("observed", {}).get("long", 0) for one in recent[-BUDGET_UPDATES:]]
+        decided = replace(decided, budget=self._limit_budget(fmean(lengths)))
+        if seen["thinking"]:  # a thought has drafts of code
+            decided = replace(decided, stop=())
         elif config.raft.adaptive and seen["right"] >= MIN_RIGHT_ANSWERS:
             is_safe = (
                 _is_enough(recent) and not seen["right_harmed"] and seen["harmed"] <= MAX_HARMED_SHARE * seen["answers"]
             )
             if is_safe and seen["prose"] > MIN_PROSE_SHARE * seen["characters"] and not config.generation.stop:
                 decided = replace(decided, stop=(END_OF_BLOCK,))
-            long = max(one.get("observed", {}).get("long", 0) for one in recent)
-            limit, allowed = max(MIN_TOKEN_LIMIT, LENGTH_FACTOR * long), config.generation.max_new_tokens
-            is_default = allowed == type(config.generation)().max_new_tokens
-            decided = replace(decided, max_tokens=limit if is_default and limit < allowed else None)
         self.decisions.append(decided)
 
 
@@ -127,7 +135,8 @@ def _is_enough(updates: Sequence[UpdateEntry]) -> bool:
 
 
 def _count_prompts(updates: Sequence[UpdateEntry]) -> dict[str, int]:
-    return count_outcomes((one["solved"].get(id_, 0), n) for one in updates for id_, n in one["prompts"].items())
+    solved, samples = (sum((Counter(one[key]) for one in updates), Counter[str]()) for key in ("solved", "prompts"))
+    return count_outcomes((min(solved[id_], count), count) for id_, count in samples.items())
 
 
 def _has_stalled(counts: Mapping[str, int]) -> bool:

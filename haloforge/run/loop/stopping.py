@@ -46,7 +46,7 @@ def is_finished(folder: RunFolder, config: RaftConfig) -> bool:
 
 
 def schedule_updates(cycle: Cycle, evaluator: Evaluator, deadline: Deadline | None) -> Iterator[Update]:
-    """Yield the cycle's pending updates, as long as one and a measurement fit. The run's first update always starts."""
+    """Yield the cycle's pending updates, as long as one and a measurement fit, as far as their times are known."""
     stored = [measure_update(one) for one in (*cycle.earlier, *cycle.done)]
     resumed_at = len(cycle.done)
     while not cycle.is_finished:
@@ -58,13 +58,15 @@ def schedule_updates(cycle: Cycle, evaluator: Evaluator, deadline: Deadline | No
             ahead = min(1 + cycle.staleness, len(cycle.plan) - len(cycle.done))
             needed_s = ahead * max(recent) + MEASUREMENT_MARGIN * evaluator.expected_seconds
             if needed_s >= deadline.seconds_left:
-                log.info(
-                    "the time is nearly up: the run ends after %d of the %d updates of cycle %d; the same command "
-                    "continues it",
-                    *(len(cycle.done), len(cycle.plan), cycle.number),
-                )
-                return
+                return announce_end(cycle)
         yield cycle.steer_update(len(cycle.done) + 1)
+
+
+def announce_end(cycle: Cycle) -> None:
+    log.info(
+        "the time is nearly up: the run ends after %d of the %d updates of cycle %d; the same command continues it",
+        *(len(cycle.done), len(cycle.plan), cycle.number),
+    )
 
 
 def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> bool:

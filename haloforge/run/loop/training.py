@@ -5,25 +5,29 @@ from __future__ import annotations
 import json
 import logging
 import random
+import shutil
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
-from haloforge.config import RaftConfig
+from haloforge.config import RaftConfig, recipe
 from haloforge.core.errors import LossNotFinite
 from haloforge.core.records import TrainingExample
 from haloforge.engine.seeds import derive_seed
 from haloforge.model.project_form import record_form
-from haloforge.run.folders.run import CycleEntry, RunFolder
-from haloforge.run.loop.cycle import Cycle, TrainingReport
+from haloforge.run.folders.run import CycleEntry, RunFolder, UpdateEntry
+from haloforge.run.loop.collapse import Harm
+from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE, Trainer
+from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.selection import Selection
-from haloforge.run.loop.training_prompts import make_training_example
-from haloforge.run.loop.update_planning import Update
+from haloforge.run.loop.training_prompts import parse_prompt_id
 from haloforge.run.loop.weight_sync import WeightSync
+from haloforge.run.reports import skip_reasons
 from haloforge.trainer.plan import CyclePart
 
 log = logging.getLogger("haloforge")
@@ -36,9 +40,11 @@ REPORTED_KEYS = (
 """The keys that are copied from the trainer's report to raft_statistics.json."""
 
 
-def compute_learning_rate(config: RaftConfig, cycle: int) -> float:
+def compute_learning_rate(config: RaftConfig, cycle: int, refines: bool = False) -> float:
     """The learning rate after decay. The floor limits the decay, and never raises a rate that the user set lower."""
     initial = config.training.learning_rate
+    if refines:
+        initial = config.training.refining_rate or recipe.REFINING_SHARE * initial
     return max(min(initial, MIN_DECAYED_LEARNING_RATE), initial * config.raft.lr_decay ** (cycle - 1))
 
 
@@ -52,25 +58,48 @@ class Training:
     replay: Sequence[TrainingExample] = ()
 
     async def resume(self, cycle: Cycle) -> None:
-        """Load the newest adapter of an interrupted cycle into the trainer, with its optimizer's state."""
-        if cycle.newest_adapter:
+        """Give the trainer the newest adapter of an interrupted cycle, or the weights that RAFT starts from."""
+        follows_references = cycle.number > 1 and cycle.number_in_stage == 1
+        if cycle.newest_adapter or follows_references:
             async with self.weights.trainers_turn():
-                await self.trainer.restore(cycle.newest_adapter, cycle.initial_adapter)
+                await self.trainer.restore(cycle.newest_adapter or cycle.initial_adapter, cycle.initial_adapter)
 
-    async def train(self, cycle: Cycle, update: Update, selection: Selection) -> TrainingReport:
-        """Train on the kept samples, if there are any, and write the update's adapter."""
-        if not selection.kept:
-            return TrainingReport({}, 0.0)
-        cycle.save_kept(selection)
-        examples = [make_training_example(one.sample, selection.get_weight(one)) for one in selection.kept]
-        examples += self._choose_replay(
-            len(examples), derive_seed(self.config.seed, "replay", cycle.number, update.number)
-        )
-        async with self.weights.training_step(cycle.number, update.is_last):
+    async def train(self, cycle: Cycle, entry: UpdateEntry, selection: Selection) -> UpdateEntry:
+        """Train on the kept samples once they answer enough prompts, and return the update's row with the report."""
+        cycle.keep(selection)
+        number, is_last = entry["update"], entry["update"] == len(cycle.plan)
+        if len({parse_prompt_id(one.id) for one in cycle.waiting}) < (1 if is_last else self.config.raft.min_prompts):
+            return entry
+        replay = self._choose_replay(len(cycle.waiting), derive_seed(self.config.seed, "replay", cycle.number, number))
+        async with self.weights.training_step(cycle.number, is_last):
             began = time.monotonic()
             with self.monitor.sheet.spend("train"):
-                details = await self._run_trainer(cycle, update, examples)
-            return TrainingReport(details, time.monotonic() - began)
+                report = await self._run_trainer(cycle, number, [*cycle.waiting, *replay])
+            return entry | {"report": report, "seconds": entry["seconds"] | {"train": time.monotonic() - began}}
+
+    async def undo(self, cycle: Cycle, entry: UpdateEntry, harm: Harm) -> UpdateEntry:
+        """Make the weights from before the harm this update's adapter, and return its row."""
+        into = self.folder.update_adapter(cycle.number, entry["update"])
+        async with self.weights.trainers_turn():
+            await self.trainer.restore(harm.weights_before, cycle.initial_adapter)
+            await self.trainer.update([], 0.0, 0, cycle.number, into, lambda _: None)
+        log.warning(
+            "Cycle %d, update %d: %s. The training before it is undone, and the learning rate halved",
+            *(cycle.number, entry["update"], harm.sign),
+        )
+        left_out = dict(Counter(entry["left_out"]) + Counter({skip_reasons.UNDONE: entry["kept"]}))
+        return entry | {
+            "undone": harm.sign,
+            "report": _read_report(into),
+            "kept": 0,
+            "kept_distinct": 0,
+            "left_out": left_out,
+        }
+
+    def _choose_learning_rate(self, cycle: Cycle) -> float:
+        is_gentle = self.folder.has_kept_references or self.config.raft.sample_weight == "relative"
+        rate = compute_learning_rate(self.config, cycle.number_in_stage, is_gentle and not cycle.is_of_references)
+        return rate / 2 ** cycle.count_undos()
 
     def _choose_replay(self, kept: int, seed: int) -> list[TrainingExample]:
         """Their number is rounded at random, so that small updates get their share too."""
@@ -78,12 +107,12 @@ class Training:
         count = int(self.config.replay.ratio * kept + chance.random())
         return chance.sample(self.replay, min(count, len(self.replay)))
 
-    async def _run_trainer(self, cycle: Cycle, update: Update, examples: list[TrainingExample]) -> dict[str, Any]:
+    async def _run_trainer(self, cycle: Cycle, update: int, examples: list[TrainingExample]) -> dict[str, Any]:
         """Return the trainer's report, with steps numbered from the start of the cycle."""
-        raft, into = self.config.raft, self.folder.update_adapter(cycle.number, update.number)
+        raft, into = self.config.raft, self.folder.update_adapter(cycle.number, update)
         earlier_steps = sum(entry["report"]["optimizer_steps"] for entry in cycle.trained)
         part = CyclePart(len(cycle.trained) + 1, len(cycle.plan)) if raft.update_size else None
-        seed = derive_seed(self.config.seed, "train", cycle.number, *([update.number] if part else []))
+        seed = derive_seed(self.config.seed, "train", cycle.number, *([update] if part else []))
         if not part:  # a whole cycle's training is long enough for a progress line of its own
             cycle.show_training_stage()
 
@@ -96,9 +125,9 @@ class Training:
             cycle.show_log_rows([renumber(row)])
 
         if raft.restart_each_cycle:
-            await self.trainer.restore(self.weights.start_adapter, None)
+            await self.trainer.restore(self.weights.get_delivered(cycle.number - cycle.number_in_stage), None)
         try:
-            rate = compute_learning_rate(self.config, cycle.number)
+            rate = self._choose_learning_rate(cycle)
             await self.trainer.update(examples, rate, seed, cycle.number, into, show, part)
         except LossNotFinite as e:
             raise LossNotFinite(f"{e}. {cycle.describe_fallback(cycle.newest_adapter)}") from e
@@ -110,13 +139,16 @@ class Training:
     async def save_final_adapter(self, cycle: Cycle) -> None:
         """Write the cycle's statistics and its final adapter, whose presence marks the cycle as trained."""
         cycle.record_statistics()
-        if cycle.trained:
-            cycle.write_adapter(self.folder.final(cycle.number))
+        if newest := cycle.newest_adapter:
+            if (self.config.training.keep_optimizer and self.config.raft.update_size) or find_average(newest) != newest:
+                cycle.write_adapter(newest, self.folder.training_state(cycle.number), leave_out=())
+            cycle.write_adapter(find_average(newest), self.folder.final(cycle.number))
+        elif trained := self.folder.last_trained(cycle.number):
+            cycle.write_adapter(self.folder.final(trained), self.folder.final(cycle.number))
         else:  # without examples the trainer writes its weights unchanged
             await self.trainer.update([], 0.0, 0, cycle.number, self.folder.final(cycle.number), lambda _: None)
         self.record_report(cycle.number)
-        if cycle.trained:
-            entry = self.folder.cycle(cycle.number)
+        if "loss_before" in (entry := self.folder.cycle(cycle.number)):
             figures = (entry["kept"], entry["optimizer_steps"], entry["loss_before"], entry["loss_after"])
             log.info("cycle %d: trained on %d samples, %d steps, loss %.4f → %.4f", cycle.number, *figures)
             for notice in () if self.config.raft.update_size else entry["notices"]:
@@ -134,6 +166,8 @@ class Training:
         record_form(self.folder.final(cycle), self.config.generation.project_form)
         self.folder.save()
         self.folder.remove_update_adapters(cycle)
+        for old in range(self.folder.last_trained(cycle - 1)):  # a damaged cycle is trained again from the one before
+            shutil.rmtree(self.folder.training_state(old), ignore_errors=True)
         self.monitor.progress.trained(cycle, report.get("log", []))
 
 

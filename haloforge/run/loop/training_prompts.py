@@ -7,19 +7,28 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from math import ceil
 
-from haloforge.config import RaftConfig
+from haloforge.config import RaftConfig, recipe
 from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.loop.protocols import References
 
 
 @dataclass(frozen=True)
 class TrainingPrompts:
     by_id: Mapping[str, Task]
     config: RaftConfig
+    folder: RunFolder
+    references: References | None = None
 
     def choose(self, cycle: int) -> list[str]:
         """The ids of the cycle's prompts: all, or the next `raft.prompts_per_cycle` of a random order."""
-        ids, size = list(self.by_id), self.config.raft.prompts_per_cycle
+        aside, size = set(self.folder.list_validation()), self.config.raft.prompts_per_cycle
+        ids = [id_ for id_ in self.by_id if id_ not in aside]
+        if self.references and cycle in self.folder.reference_cycles:
+            ids = [id_ for id_ in ids if id_ in self.references.texts]
+            if cycle == 1 and self.config.raft.num_cycles > 2:
+                return shuffle_ids(ids, derive_seed(self.config.seed, "trial"))[: recipe.TRIAL_REFERENCES]
         if size is None or size >= len(ids):
             return ids
         cycles_per_epoch = ceil(len(ids) / size)
@@ -34,6 +43,10 @@ class TrainingPrompts:
     def count_samples(self, cycle: int) -> int:
         return len(self.choose(cycle)) * self.config.raft.samples_per_prompt
 
+    def count_in_stage(self, cycle: int) -> int:
+        """The cycle's number among those of its kind, from 1. Schedules begin anew after the references."""
+        return cycle if cycle in self.folder.reference_cycles else cycle - len(self.folder.reference_cycles)
+
     def make_requests(
         self, cycle: int, counts: Mapping[str, int] | None = None, prefills: Mapping[str, str] | None = None
     ) -> Iterator[SampleRequest]:
@@ -44,13 +57,14 @@ class TrainingPrompts:
             prefills: the text that the answers begin with, by prompt id.
         """
         settings = self.config.generation
-        temperature = settings.temperature_at(cycle, self.config.raft.num_cycles)
+        own_cycle, skipped = self.count_in_stage(cycle), len(self.folder.reference_cycles)
+        temperature = settings.temperature_at(own_cycle, self.config.raft.num_cycles - skipped)
         if counts is None:
             counts = dict.fromkeys(self.choose(cycle), self.config.raft.samples_per_prompt)
         for id_, count in counts.items():
             prompt = self.by_id[id_]
             form = replace(prompt.form, prefill=(prefills or {}).get(id_, prompt.form.prefill))
-            if cycle > (settings.few_shot_cycles or cycle):
+            if own_cycle > (settings.few_shot_cycles or own_cycle):
                 prompt = replace(prompt, few_shot=())
             for index in range(count):
                 yield SampleRequest(
@@ -64,7 +78,12 @@ class TrainingPrompts:
                     top_p=settings.top_p,
                     form=form,
                     for_training=True,
+                    wants_logprobs=self.config.raft.sample_weight == "relative",
                 )
+
+    def continue_request(self, paused: Sample, prefills: Mapping[str, str]) -> SampleRequest:
+        *_, request = self.make_requests(paused.cycle, {paused.prompt_id: paused.index + 1}, prefills)
+        return replace(request, begun=paused.token_ids)
 
 
 def shuffle_ids(ids: Iterable[str], seed: int) -> list[str]:
@@ -83,4 +102,4 @@ def parse_prompt_id(sample_id: str) -> str:
 def make_training_example(sample: Sample, weight: float = 1.0) -> TrainingExample:
     """The sample's tokens after its prompt. The few-shot context is left out, so the model learns to do without it."""
     prompt = sample.bare_prompt_token_ids or sample.prompt_token_ids
-    return TrainingExample(sample.id, prompt, sample.token_ids, sample.seen, weight)
+    return TrainingExample(sample.id, prompt, sample.token_ids, sample.seen, weight, sample.logprobs or ())

@@ -51,11 +51,16 @@ class Update:
     """The text that the answers begin with, by prompt id."""
     control_count: int | None
     """In a control run, the number of samples that the real run kept in this update."""
+    is_of_references: bool = False
+    """Whether the references take the place of samples."""
     exploration_scale: float | None = None
     """The factor on the adapter that generates the samples. None: this update does not explore."""
     stop: tuple[str, ...] = ()
+    """Texts that end the samples, beside those of the config (steering.py)."""
+    budget: int | None = None
+    """An answer pauses after this many tokens, and goes on beside the samples of a later update."""
     max_tokens: int | None = None
-    """This and `stop` end samples earlier than the config does (steering.py)."""
+    """Where the cycle has no such later update, an answer is cut off after this many further tokens."""
 
 
 class PromptOutcome(NamedTuple):
@@ -107,8 +112,8 @@ def decide_update_size(
         size = "all" if whole else max(DEFAULT_UPDATE_SIZE, full, min(in_flight, of_cycle // 2), ahead)
     if size != "all" and config.training.warmup_ratio not in (0, TrainingBlock().warmup_ratio):
         log.warning(
-            "training.warmup_ratio has no effect with on-policy updates, whose rate is constant: leave it out, or set "
-            "raft.prompts_per_update to all"
+            "training.warmup_ratio has no effect with on-policy updates, which have training.warmup_steps: leave it "
+            "out, or set raft.prompts_per_update to all"
         )
     return config.model_copy(update={"raft": config.raft.model_copy(update={"prompts_per_update": size})})
 
@@ -119,21 +124,21 @@ def read_update_size(folder: Path) -> int | Literal["all"]:
     return size if isinstance(size, int) else "all"
 
 
-def plan_updates(
-    prompts: TrainingPrompts, config: RaftConfig, folder: RunFolder, cycle: int, control_of: Path | None
-) -> list[Update]:
+def plan_updates(prompts: TrainingPrompts, cycle: int, control_of: Path | None) -> list[Update]:
     """Plan a cycle. A control run gets the prompts, prefills and numbers of kept samples that its run had."""
-    raft = config.raft
+    raft, folder = prompts.config.raft, prompts.folder
+    is_of_references = cycle in folder.reference_cycles
     adapts = raft.dynamic_sampling or raft.prefill_from_reference
     outcomes = read_outcomes(folder, cycle) if adapts else {}
     ids = prompts.shuffle(cycle) if raft.update_size else prompts.choose(cycle)
-    counts = allocate_samples(ids, raft.samples_per_prompt, outcomes if raft.dynamic_sampling else {}, cycle)
+    samples = 1 if is_of_references else raft.samples_per_prompt
+    counts = allocate_samples(ids, samples, outcomes if raft.dynamic_sampling else {}, cycle)
     groups = split_evenly(counts, raft.update_size * raft.samples_per_prompt) if raft.update_size else [counts]
     prefills, kept = _plan_prefills(prompts, outcomes), list[int]()
     if control_of:
         run = RunFolder(control_of)
         rows = run.read_updates([cycle])
-        if run.rows(cycle, "updates").path.exists() and not run.final(cycle).exists():
+        if run.has_begun(cycle) and not run.final(cycle).exists():
             raise BadInput(
                 f"{control_of} (raft.control_of) is in the middle of cycle {cycle}: let it finish that first"
             )
@@ -151,6 +156,7 @@ def plan_updates(
             counts=group,
             prefills={id_: prefills[id_] for id_ in group if raft.prefill_from_reference and prefills.get(id_)},
             control_count=kept[number - 1] if kept else None,
+            is_of_references=is_of_references,
         )
         for number, group in enumerate(groups, 1)
     ]
@@ -177,9 +183,11 @@ def _plan_prefills(prompts: TrainingPrompts, outcomes: Mapping[str, PromptOutcom
 def read_outcomes(folder: RunFolder, cycle: int) -> dict[str, PromptOutcome]:
     """Read each prompt's latest outcome from the cycles before this one."""
     outcomes: dict[str, PromptOutcome] = {}
-    for row in folder.read_updates(range(1, cycle)):
+    for row in folder.read_updates(folder.list_sampled_cycles(cycle)):
         for id_, samples in row["prompts"].items():
-            outcomes[id_] = PromptOutcome(samples, row["solved"].get(id_, 0), row.get("openings", {}).get(id_, ""))
+            outcomes[id_] = PromptOutcome(samples, 0, row.get("openings", {}).get(id_, ""))
+        for id_, solved in row["solved"].items():  # a paused answer ends in a later update than its prompt's
+            outcomes[id_] = outcomes[id_]._replace(solved=outcomes[id_].solved + solved)
     return outcomes
 
 

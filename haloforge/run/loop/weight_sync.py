@@ -66,14 +66,20 @@ class WeightSync:
     monitor: Monitor
     start_adapter: Path | None
     _served: tuple[Path | None, float | None] = (None, None)
-    """The update's adapter that the generator has, and its scale. None: the weights that the cycle began with."""
+    """The adapter that the generator has, and its scale. None: the base model."""
     _in_use: asyncio.Lock = field(default_factory=asyncio.Lock)
     _update_sync_s: float = 0.0
     _final_scores: _TrainerScores | None = None
 
+    def get_delivered(self, cycle: int) -> Path | None:
+        """The model that the run has after this cycle. Before any training it is the start adapter, if there is one."""
+        trained = self.folder.last_trained(cycle)
+        return self.folder.final(trained) if trained else self.start_adapter
+
     def get_adapter(self, cycle: int) -> Path | None:
-        """The adapter that a cycle ended with. For cycle 0 it is the one that the run starts from, if any."""
-        return self.folder.final(cycle) if cycle else self.start_adapter
+        """The weights from which training and sampling go on after this cycle."""
+        state = self.folder.training_state(self.folder.last_trained(cycle))
+        return state if state.exists() else self.get_delivered(cycle)
 
     @asynccontextmanager
     async def trainers_turn(self) -> AsyncIterator[None]:
@@ -92,17 +98,20 @@ class WeightSync:
     async def pin(self, adapter: Path | None, cycle: int, scale: float | None = None) -> AsyncIterator[None]:
         """Give the requests that are made in the block this update's adapter, or a scaled copy of it.
 
-        Requests that were made before go on with their own adapter, so the engine has two at most.
+        Without an adapter they get the weights that the cycle began with. Requests that were made before go on with
+        their own adapter, so the engine has two at most.
         """
         async with self._in_use:
-            if (adapter, scale) != self._served and (whole := adapter or self.get_adapter(cycle - 1)):
-                if scale:
-                    scale_adapter(whole, scale, scaled := self.folder.scaled_adapter(cycle, whole))
-                    await self._load(scaled, cycle)
-                    shutil.rmtree(scaled)
-                else:
-                    await self._load(whole, cycle)
-                self._served = adapter, scale
+            whole = adapter or self.get_adapter(cycle - 1)
+            if whole is None and self._served[0]:
+                await self.generator.unload_adapter()
+            elif whole and scale and (whole, scale) != self._served:
+                scale_adapter(whole, scale, scaled := self.folder.scaled_adapter(cycle, whole))
+                await self._load(scaled, cycle)
+                shutil.rmtree(scaled)
+            elif whole and (whole, scale) != self._served:
+                await self._load(whole, cycle)
+            self._served = whole, scale
             yield
 
     async def _load(self, adapter: Path, cycle: int) -> None:
@@ -131,13 +140,12 @@ class WeightSync:
     async def sync_final_adapter(self, cycle: int) -> None:
         """Load and check the adapter that a cycle ended with, unless the cycle had nothing to train on."""
         if not self.folder.cycle(cycle)["trained"]:
-            async with self.pin(None, cycle):  # the generator may still have a scaled copy
-                return
+            return
         if self._final_scores is None:
             async with self.trainers_turn():
                 self._final_scores = await self._score_in_trainer(cycle)
         await self._load_and_check(cycle, self._final_scores)
-        self._served, self._update_sync_s, self._final_scores = (None, None), 0.0, None
+        self._update_sync_s, self._final_scores = 0.0, None
 
     async def restore(self, cycle: int) -> None:
         """Load a finished cycle's adapter into both sides of a resumed run, and check it."""
@@ -148,9 +156,12 @@ class WeightSync:
 
     async def _load_and_check(self, cycle: int, scores: _TrainerScores | None) -> None:
         monitor, entry, began = self.monitor, self.folder.cycle(cycle), time.monotonic()
+        adapter = self.get_adapter(cycle)
+        assert adapter is not None, "the cycle has trained"
         with monitor.progress.during(monitor.make_stage(STAGE_NAME, cycle)), monitor.sheet.spend("proofs"):
             with monitor.sheet.spend("swap"):
-                await self.generator.load_adapter(self.folder.final(cycle), cycle)
+                await self.generator.load_adapter(adapter, cycle)
+                self._served = adapter, None
             loaded = time.monotonic()
             entry["swap"] = {"seconds": loaded - began, "proof": None}
             result = await self._check_served(scores)
@@ -234,6 +245,7 @@ class WeightSync:
             if self.start_adapter:
                 await self.generator.drop_previous()
                 self._record_check(0, result, began, loaded)
+                self._served = adapter, None
             else:
                 await self.generator.unload_adapter()
                 shutil.rmtree(adapter)

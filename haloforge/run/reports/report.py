@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from haloforge.core import paths
 from haloforge.progress.time_sheet import WALL_CLOCK, Part
-from haloforge.run.folders.run import CycleEntry, Statistics
+from haloforge.run.folders.run import CycleEntry, Statistics, is_dropped
 from haloforge.run.reports import skip_reasons
 
 if TYPE_CHECKING:
@@ -94,7 +94,9 @@ def _collect_seconds(cycles: Sequence[CycleEntry]) -> Columns:
 
 
 def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
-    """Yield the columns of each held-out set."""
+    """Yield the columns of the validation prompts, and of each held-out set."""
+    if any("validation" in entry for entry in statistics["cycles"]):
+        yield {"validation": [_share(entry.get("validation")) for entry in statistics["cycles"]]}
     for name in _sets(statistics):
         figures = [entry.get("eval", {}).get(name, {}) for entry in statistics["cycles"]]
         columns = {f"{name} greedy": [_share(one.get("greedy"), one.get("greedy_ci")) for one in figures]}
@@ -149,6 +151,11 @@ def list_notes(statistics: Statistics) -> list[str]:
         for entry in statistics["cycles"]
         if entry.keys() >= {"eval", "eval_update"}
     ]
+    lines += [
+        f"cycle {entry['cycle']}'s figures lack {entry['eval_unfinished']} held-out prompts, because the deadline came"
+        for entry in statistics["cycles"]
+        if "eval_unfinished" in entry
+    ]
     if _sets(statistics):
         sampled = "; pass@1 is at T = 1.0" if _has_pass_at_1(statistics) else ""
         lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")
@@ -173,6 +180,7 @@ def format_ending(statistics: Statistics, folder: Path, state: str = "finished")
         adapter = f" (LoRA adapter of {statistics['run']['base']})" if (model / "adapter_config.json").exists() else ""
         within = f" after update {update}" if (update := statistics["run"].get("best_update")) else ""
         lines.append(f"best cycle: {best or '0, the start point'}{within}, model: {model}{adapter}")
+        lines.append(describe_references(statistics))
     elif tried:
         lines.append(
             f"the model was not changed, because no sample could be trained on. {skip_reasons.suggest_changes(None)}"
@@ -186,6 +194,20 @@ def format_ending(statistics: Statistics, folder: Path, state: str = "finished")
     if best is not None:
         lines.append(f"curves: tensorboard --logdir {quote_path(folder)}")
     return lines
+
+
+def describe_references(statistics: Statistics) -> str:
+    """Say whether `final_model` was trained on references."""
+    tried = [entry for entry in statistics["cycles"] if "references" in entry]
+    used = [str(entry["cycle"]) for entry in tried if has_taught(entry, statistics)]
+    if used:
+        return f"the model was trained on the tasks' references, in cycle{'s' * (len(used) > 1)} {', '.join(used)}"
+    return "the run trained on no references" if not tried else "references were tried, and are not in the model"
+
+
+def has_taught(entry: CycleEntry, statistics: Statistics) -> bool:
+    """Whether this is a cycle on references that `final_model` has learned from."""
+    return "references" in entry and not is_dropped(entry) and entry["cycle"] <= (statistics["best_cycle"] or 0)
 
 
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:

@@ -19,6 +19,7 @@ CUT_OFF_IN_THOUGHT = "cut_off_in_thought"
 RIGHT_BUT_CUT_OFF = "right_but_cut_off"
 OVERLONG = "overlong"
 REPETITIVE = "repetitive"
+UNDONE = "undone"
 ONLY_CHECKED = "only_checked"
 LOW_REWARD = "low_reward"
 REPEATED = "repeated"
@@ -45,8 +46,9 @@ SKIP_REASONS = {
         "set model.chat_template_kwargs.enable_thinking to false, if the model's template knows it, or raise",
         "generation.max_new_tokens",
     ),
-    OVERLONG: SkipReason("ended at twice the length of the recent right answers", key="raft.adaptive"),
+    OVERLONG: SkipReason("cut off at the end of a cycle, for being far longer than the others", key="raft.adaptive"),
     REPETITIVE: SkipReason("ended because the answer repeated itself"),
+    UNDONE: SkipReason("right, but from weights that were undone"),
     r.NO_CODE: SkipReason("no program in the answer", "ask for one in the prompt, and name its language"),
     r.COMPILE_ERROR: SkipReason("compile error"),
     r.WRONG_ANSWER: SkipReason("wrong output"),
@@ -78,8 +80,8 @@ def suggest_changes(final_model: Path | None) -> str:
         else f"start a run with --checkpoint {final_model} and another --output"
     )
     return (
-        "Change what these lines name, or try easier prompts, more samples per prompt (--samples) or a model that was "
-        f"fine-tuned first (docs/guides/fine-tuning.md); then {again}"
+        "Change what these lines name, or try easier prompts, more samples per prompt (--samples), or references, "
+        f"which a run learns first (a row's `reference`, or `haloforge data answer`); then {again}"
     )
 
 

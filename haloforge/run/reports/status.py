@@ -23,7 +23,10 @@ RUN_FOLDER_PATTERNS = ("models/*", "runs/*", "improved/*/run", "runs/*/run", "*/
 RUN_FILES = (CONFIG_FILE, STATISTICS_FILE, PROGRESS_FILE)
 """One of these is in every run folder; the last is the first that is written."""
 ROW_FILES = ("samples", "verified", "kept", "updates", "eval_samples", "eval_verified")
-SUMMARY_FIGURES = ("cycle", "complete", "samples", "pass_rate", "compile_rate", "kept", "distinct_solutions", "eval")
+SUMMARY_FIGURES = (
+    *("cycle", "complete", "samples", "pass_rate", "compile_rate", "kept", "distinct_solutions"),
+    *("eval", "references", "validation"),
+)
 """The figures of each cycle that the JSON status includes. raft_statistics.json has all of them."""
 
 

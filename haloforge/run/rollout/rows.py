@@ -65,8 +65,8 @@ class RolloutRows:
 
 def _shrink_sample(sample: Sample) -> Sample:
     as_many = cast(tuple[int, ...], range(len(sample.token_ids)))
-    digest = _digest(sample.text)
-    return replace(sample, text=digest, prompt_token_ids=(), token_ids=as_many, seen=None, bare_prompt_token_ids=None)
+    emptied = replace(sample, prompt_token_ids=(), seen=None, bare_prompt_token_ids=None, logprobs=None)
+    return replace(emptied, text=_digest(sample.text), token_ids=as_many)
 
 
 def _shrink_result(result: VerifyResult) -> VerifyResult:

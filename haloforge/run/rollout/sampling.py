@@ -19,7 +19,7 @@ from itertools import groupby
 from typing import Protocol
 
 from haloforge.core.files import RowFile
-from haloforge.core.records import Answer, Sample, SampleRequest, Task, VerifiedSample, VerifyResult
+from haloforge.core.records import PAUSED, Answer, Sample, SampleRequest, Task, VerifiedSample, VerifyResult
 from haloforge.judge.judging import FaultCounter, fill_slots
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener, Stage
@@ -104,12 +104,14 @@ async def fill_rows(
     stage: Stage,
     while_generating: Callable[[], AbstractContextManager[None]] = nullcontext,
     on_requested: Callable[[], None] = lambda: None,
+    on_paused: Callable[[Sample], None] = lambda _: None,
 ) -> Rollout:
     """Generate and verify what `rows` lack of these requests. For most arguments see `generate_and_verify_rows`.
 
     Args:
         while_generating: a context that surrounds each request.
         on_requested: called once the generator has the last request.
+        on_paused: gets each answer that has used up its request's budget. It is not stored or verified here.
     """
     asked, running, tokens = list[str](), 0, 0
     waiting: asyncio.Queue[Sample | None] = asyncio.Queue()
@@ -137,14 +139,16 @@ async def fill_rows(
         with generating, while_generating():
             sample = await generator.sample(request)
         running -= 1
-        tokens += len(sample.token_ids)
+        finished.set()
+        tokens += len(sample.token_ids) - len(request.begun)
         stage.in_flight -= 1
+        stage.tokens += len(sample.token_ids) - len(request.begun)
+        if sample.finish_reason == PAUSED:
+            return on_paused(sample)
         stage.generated += 1
-        stage.tokens += len(sample.token_ids)
         rows.add_sample(sample, request.prompt)
         if request.id not in rows.results:
             queue(sample)
-        finished.set()
 
     def queue(sample: Sample) -> None:
         backlog.add()

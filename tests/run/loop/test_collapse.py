@@ -1,10 +1,11 @@
-"""A run stops when training has broken the model, and never because its prompts are hard."""
+"""Training that has harmed the model is undone or stops the run. Prompts that are hard do neither."""
 
 from __future__ import annotations
 
 import asyncio
 import random
 from contextlib import nullcontext
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -15,7 +16,7 @@ from haloforge.core.records import PASSED, WRONG_ANSWER
 from haloforge.run.loop.collapse import CollapseGuard
 from haloforge.run.loop.training_prompts import TrainingPrompts
 from tests.support.fake_runs import Following, make_small, play, read_updates
-from tests.support.fakes import FakeTrainer, judged, prompt
+from tests.support.fakes import CutOff, FakeTrainer, judged, prompt, read_adapter
 
 PROMPTS, SAMPLES, PER_UPDATE, CYCLES = 400, 8, 16, 5
 PASS_RATES = {
@@ -30,7 +31,7 @@ def test_a_model_that_training_has_broken_ends_the_run_with_the_last_good_one(tm
     generator = Following(lambda *_: "good" if len(trainer.updates) < 3 else "bad")
     told = r"none of 36 samples passes on prompts where 12 of 12 passed before.*learning_rate.*cycle_1_update_2"
     with pytest.raises(RunStopped, match=told):
-        play(make_small(tmp_path / "run", generator, trainer=trainer, prompts_per_update=1))
+        play(make_small(tmp_path / "run", generator, trainer=trainer, prompts_per_update=1, max_undos=0))
     assert (tmp_path / "run/cycle_1_update_2/adapter_model.safetensors").exists()
     assert len((tmp_path / "run/cycle_1_recheck_verified.jsonl").read_text().splitlines()) == 36
 
@@ -41,7 +42,11 @@ def test_a_run_that_was_stopped_after_its_last_update_stops_again(tmp_path):
     for _ in range(2):
         generator.loaded.clear()
         with pytest.raises(RunStopped, match="after update 10 of cycle 1"):
-            play(make_small(tmp_path / "run", generator, trainer=trainer, prompts_per_update=1, num_cycles=1))
+            play(
+                make_small(
+                    tmp_path / "run", generator, trainer=trainer, prompts_per_update=1, num_cycles=1, max_undos=0
+                )
+            )
     assert not (tmp_path / "run/cycle_1_final").exists()
 
 
@@ -55,6 +60,77 @@ def test_hard_prompts_after_easy_ones_do_not_stop_a_healthy_run(tmp_path, overla
     entry = play(run)["cycles"][1]
     assert (entry["complete"], entry["samples"], entry["kept"]) == (True, 40, 12)
     assert sum("recheck" in request.id for request in generator.requests) == 12, "one prompt, once"
+
+
+class Breaking(Following):
+    """The adapter of the third training is broken, and so is every one that is trained from it."""
+
+    def __init__(self, trainer, finish_reason):
+        super().__init__(
+            lambda request, _: "bad" if self.adapter in trainer.broken else "poor" if request.index == 3 else "good"
+        )
+        self.trainer, self.finish_reason = trainer, finish_reason
+
+    async def sample(self, request):
+        sample = await super().sample(request)
+        return replace(sample, finish_reason=self.finish_reason) if sample.text.startswith("bad") else sample
+
+
+class BreakingTrainer(FakeTrainer):
+    def __init__(self):
+        super().__init__()
+        self.broken = set()
+
+    async def update(self, examples, learning_rate, seed, cycle, into, *more):
+        breaks = self.history in self.broken or (examples and into.name == "cycle_1_update_3")
+        await super().update(examples, learning_rate, seed, cycle, into, *more)
+        if breaks:
+            self.broken.add(self.history)
+
+
+def make_breaking(path, finish_reason, overlaps, broken=None, **raft):
+    trainer = BreakingTrainer()
+    trainer.broken = set() if broken is None else broken
+    generator = Breaking(trainer, finish_reason)
+    run = make_small(path, generator, None, trainer, overlaps, prompts_per_update=16, num_cycles=1, **raft)
+    run.prompts = {str(number): prompt(str(number)) for number in range(160)}
+    return run
+
+
+@pytest.mark.parametrize("overlaps", [False, True])
+@pytest.mark.parametrize(("finish_reason", "sign"), [("length", "do not end"), ("stop", "passed before")])
+def test_a_harmful_update_is_undone_and_the_run_goes_on_at_half_the_rate(tmp_path, finish_reason, sign, overlaps):
+    entry = play(run := make_breaking(tmp_path / "whole", finish_reason, overlaps))["cycles"][1]
+    (undone,) = [row for row in read_updates(tmp_path / "whole", 1) if "undone" in row]
+    assert sign in undone["undone"]
+    assert entry["eval"]["seen"]["greedy"] == 1
+    rates = [rate for _, examples, rate in run.trainer.updates if examples]
+    assert (rates[0], rates[-1]) == (0.001, 0.0005)
+
+    cut = make_breaking(tmp_path / "cut", finish_reason, overlaps)
+    cut.generator.fail_after = len(run.generator.requests) - 150
+    with pytest.raises(CutOff):
+        play(cut)
+    play(make_breaking(tmp_path / "cut", finish_reason, overlaps, cut.trainer.broken))
+    assert read_adapter(tmp_path / "cut/final_model") == read_adapter(tmp_path / "whole/final_model")
+
+
+def test_a_run_that_may_not_undo_ends_as_broken(tmp_path):
+    with pytest.raises(RunStopped, match="has broken the model"):
+        play(make_breaking(tmp_path, "length", False, max_undos=0))
+
+
+@pytest.mark.parametrize("share", [0.02, 0.1, 0.4])
+def test_prompts_that_are_always_endless_cause_no_undo(tmp_path, share):
+    class Endless(Following):
+        async def sample(self, request):
+            is_endless = random.Random(request.prompt.id).random() < share
+            return replace(await super().sample(request), finish_reason="length" if is_endless else "stop")
+
+    run = make_small(tmp_path, Endless(), prompts_per_update=16, num_cycles=1, samples_per_prompt=2)
+    run.prompts = {str(number): prompt(str(number)) for number in range(480)}
+    play(run)
+    assert not any("undone" in row for row in read_updates(tmp_path, 1))
 
 
 class FakeRunner:
@@ -75,28 +151,30 @@ async def is_stopped(rate, seed, breaks_in_cycle=None):
     """Whether the real guard stops a simulated run, whose model does not change unless it breaks."""
     rng, updates = random.Random(seed), {}
     runner = FakeRunner(rate, rng)
-    prompts = TrainingPrompts({str(number): prompt(str(number)) for number in range(PROMPTS)}, RaftConfig())
     weights = SimpleNamespace(pin=lambda *_: nullcontext())
     folder = SimpleNamespace(
-        rows=lambda cycle, name: SimpleNamespace(
-            read=lambda: updates[cycle] if name == "updates" else [], close=lambda: None
-        )
+        rows=lambda cycle, name: SimpleNamespace(read=list, close=lambda: None),
+        read_updates=lambda cycles: updates[cycles[0]],
+        list_sampled_cycles=lambda before: range(1, before),
+        reference_cycles={},
     )
+    prompts = TrainingPrompts({str(number): prompt(str(number)) for number in range(PROMPTS)}, RaftConfig(), folder)
     guard = CollapseGuard(prompts, runner, weights, folder, enabled=True)
     for number in range(1, CYCLES + 1):
         ids, updates[number] = rng.sample(list(prompts.by_id), PROMPTS), []
         runner.is_broken = number == breaks_in_cycle
         cycle = SimpleNamespace(number=number, done=updates[number], trained=[], newest_adapter=None, staleness=0)
+        cycle.is_of_references = False
         cycle.stage, cycle.describe_fallback, cycle.find_sampled_adapter = SimpleNamespace(total=0), str, str
         for first in range(0, PROMPTS, PER_UPDATE):
             solved = {id: sum(runner.passes(id) for _ in range(SAMPLES)) for id in ids[first : first + PER_UPDATE]}
             entry = {"prompts": dict.fromkeys(solved, SAMPLES), "solved": {id: n for id, n in solved.items() if n}}
-            cycle.done.append(entry)
-            cycle.trained += [entry] * bool(entry["solved"])
             try:
-                await guard.check(cycle)
+                await guard.find_harm(cycle, entry | {"update": len(cycle.done) + 1})
             except RunStopped:
                 return True
+            cycle.done.append(entry)
+            cycle.trained += [entry] * bool(entry["solved"])
     return False
 
 

@@ -38,7 +38,7 @@ def test_whichever_file_is_cut_short_the_run_ends_in_the_same_adapter(tmp_path, 
         os.truncate(path / name, int(left * (path / name).stat().st_size))
         trained = len(resume(path).trainer.updates)
         assert read_adapter(path / "cycle_2_final") == wanted, name
-        if not name.startswith(("cycle_1_final", "cycle_2_updates")):  # these were on the disk before the last update
+        if not name.startswith(("cycle_1_final", "cycle_1_state", "cycle_2_updates")):  # these were safe before
             assert trained == 1 + name.startswith("cycle_2_update_3"), name
 
 

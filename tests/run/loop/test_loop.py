@@ -46,8 +46,9 @@ def test_the_statistics_have_the_documented_keys_and_no_others(tmp_path):
     start, *cycles = play(make_run(tmp_path / "run"))["cycles"]
     assert set(start) == {"cycle", "eval", "seconds", "entropy", "complete"}
     for entry in cycles:
-        assert set(entry) | {"warnings", "eval_update", "earlier_evals"} == CycleEntry.__optional_keys__
-        assert set(entry["seconds"]) == StageSeconds.__optional_keys__
+        rare = {"warnings", "eval_update", "earlier_evals", "eval_unfinished", "references", "validation"}
+        assert set(entry) | rare == CycleEntry.__optional_keys__
+        assert set(entry["seconds"]) | {"validate"} == StageSeconds.__optional_keys__
         assert set(entry["swap"]) == SyncRecord.__required_keys__
         absent = {"temperatures", "refused", "greedy_with_help", "greedy_lenient"}
         assert set(entry["eval"]["seen"]) | absent == Evaluation.__optional_keys__

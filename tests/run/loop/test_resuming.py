@@ -38,7 +38,7 @@ def test_listeners_are_not_told_of_a_cycle_whose_evaluation_was_interrupted(tmp_
 def test_within_a_cycle_the_trainer_gets_the_newest_adapter_and_the_one_that_the_cycle_began_with(tmp_path):
     interrupt(tmp_path, 12 + 40 + 12 + 34)
     play(run := make_small(tmp_path))
-    assert run.trainer.restored == (tmp_path / "cycle_2_update_3", tmp_path / "cycle_1_final")
+    assert run.trainer.restored == (tmp_path / "cycle_2_update_3", tmp_path / "cycle_1_state")
 
 
 def test_a_final_adapter_that_was_written_just_before_the_interruption_counts(tmp_path, monkeypatch):

@@ -212,7 +212,12 @@ def test_each_cycle_breaks_ties_anew():
 
 def test_exploring_keeps_a_prompt_that_is_always_solved_only_with_a_prefill():
     samples = [judged("easy", 0), judged("hard", 0)]
-    assert select_in_update(samples, RaftBlock(), exploration_scale=0.4, prefills={"hard": "int"}) == ["1/hard/0"]
+    update = {"exploration_scale": 0.4, "counts": {"easy": 1, "hard": 1}}
+    assert select_in_update(samples, RaftBlock(), prefills={"hard": "int"}, **update) == ["1/hard/0"]
+
+
+def test_exploring_keeps_a_right_answer_that_ends_in_a_later_update_than_its_prompts_others():
+    assert select_in_update([judged("hard", 3)], RaftBlock(), exploration_scale=0.4) == ["1/hard/3"]
 
 
 @pytest.mark.parametrize(("count", "kept"), [(None, 1), (0, 0), (2, 2)])

@@ -39,7 +39,6 @@ def test_training_samples_end_with_their_code_only_where_that_is_safe(tmp_path, 
     assert [bool(row["decided"]["stop"]) for row in read_updates(tmp_path, 1)] == [False] * 4 + [stops] * 3
     last = [request for request in run.generator.requests if request.for_training][-1]
     assert bool(last.stop) == stops
-    assert last.max_new_tokens == (1024 if "think" in answer else 2 * len(f"{answer} 0"))
     assert {(one.stop, one.max_new_tokens) for one in run.generator.requests if not one.for_training} == {((), 1024)}
 
 

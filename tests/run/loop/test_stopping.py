@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from itertools import pairwise
 
@@ -10,11 +11,14 @@ import pytest
 from haloforge.config.deadline import Deadline
 from haloforge.config.raft import EvaluationBlock
 from haloforge.core.errors import BadInput
+from haloforge.core.files import RowFile
 from haloforge.progress.listeners import ProgressFile, closing_progress
 from haloforge.progress.time_sheet import TimeSheet
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.loop.training_prompts import shuffle_ids
 from haloforge.run.reports.report import format_ending
 from haloforge.run.reports.status import read_status
-from tests.support.fake_runs import Following, make_run, make_small, play, results
+from tests.support.fake_runs import Following, make_small, play, results
 from tests.support.fakes import prompt, read_adapter
 
 HOUR = 3600
@@ -58,7 +62,8 @@ def test_two_nights_end_on_time_and_in_the_adapter_of_one_long_run(tmp_path, nig
     entry = play(night.make(path, hours=9, overlaps=overlaps))["cycles"][1]
     assert entry["complete"]
     assert "eval_update" not in entry
-    assert [one.name for one in path.glob("cycle_1_*/")] == [(path / "final_model").resolve().name] == ["cycle_1_final"]
+    assert {one.name for one in path.glob("cycle_1_*/")} == {"cycle_1_final", "cycle_1_state"}
+    assert (path / "final_model").resolve().name == "cycle_1_final"
     play(night.make(tmp_path / "long", overlaps=overlaps))
     nights, long = ({k: v for k, v in results(tmp_path / n).items() if "eval" not in k} for n in ("nights", "long"))
     assert nights == long
@@ -128,7 +133,57 @@ def test_evaluation_that_nobody_sized_keeps_to_its_share(tmp_path, night, raft):
     assert 0.1 < sum(asked) / len(asked) <= 0.15
 
 
-def test_a_run_that_its_deadline_ends_has_its_last_cycle_evaluated(tmp_path):
-    run = make_run(tmp_path / "run")
-    run.config.evaluation.every, run.deadline = 3, Deadline.after(0)
+def test_a_run_that_its_deadline_ends_has_its_last_cycle_evaluated(tmp_path, night):
+    run = night.make(tmp_path, hours=1.5, prompts_per_cycle=9, prompts_per_update="all", num_cycles=9)
+    run.config.evaluation.every = 3
     assert [(entry["cycle"], "eval" in entry) for entry in play(run)["cycles"]] == [(0, True), (1, True)]
+
+
+class Slow(Following):
+    """Answers four requests at once, each in as many steps of the clock as `count_steps` says."""
+
+    def __init__(self, night, count_steps, answer):
+        super().__init__(answer)
+        self.night, self.count_steps, self.places = night, count_steps, asyncio.Semaphore(4)
+
+    async def sample(self, request):
+        async with self.places:
+            for _ in range(self.count_steps(request)):
+                self.night.now += 1
+                await asyncio.sleep(0)
+        return await super().sample(request)
+
+
+def make_slow(night, path, hours, count_steps):
+    """Held-out prompts with an odd number are never solved."""
+    run = night.make(path, hours=hours, held_out=60)
+    is_right = lambda request: request.for_training or int(request.prompt.id.strip("h")) % 2 == 0  # noqa: E731
+    run.generator = Slow(night, count_steps, lambda request, _: "good" if is_right(request) else "bad")
+    return run
+
+
+def test_an_evaluation_that_takes_far_longer_ends_on_time_and_favours_no_short_answer(tmp_path, night):
+    def count_steps(request):
+        has_become_endless = request.cycle and not request.for_training and int(request.prompt.id[1:]) % 2
+        return 100 if has_become_endless else 5
+
+    statistics = play(make_slow(night, tmp_path, 1, count_steps))
+    assert HOUR <= night.now < 1.01 * HOUR
+    entry = statistics["cycles"][1]
+    counted = [row["id"].split("/")[2] for row in RowFile(tmp_path / "cycle_1_eval_verified.jsonl").read()]
+    asked = shuffle_ids([f"h{n}" for n in range(60)], 0)
+    assert 5 < len(counted) == entry["eval"]["heldout"]["prompts"] == 60 - entry["eval_unfinished"]
+    assert set(counted) == set(asked[: len(counted)])
+    assert sum(1 for _ in RowFile(tmp_path / "cycle_1_eval_samples.jsonl").read()) > len(counted)
+    assert f"lack {60 - len(counted)} held-out prompts" in str(format_ending(statistics, tmp_path))
+
+
+@pytest.mark.parametrize("slow", ["0/eval/", "1/1", "1/eval/"])
+def test_what_the_deadline_interrupts_is_finished_by_the_next_night(tmp_path, night, slow):
+    play(make_slow(night, tmp_path / "cut", 0.5, lambda request: 900 if request.id.startswith(slow) else 1))
+    assert night.now < 1.01 * HOUR / 2
+    assert RunFolder.read(tmp_path / "cut").is_mid_cycle
+    for name in ("cut", "whole"):
+        entry = play(make_slow(night, tmp_path / name, 9, lambda _: 1))["cycles"][1]
+        assert (entry["complete"], entry["eval"]["heldout"]["prompts"], "eval_unfinished" in entry) == (True, 60, False)
+    assert read_adapter(tmp_path / "cut/final_model") == read_adapter(tmp_path / "whole/final_model")

@@ -28,7 +28,7 @@ def test_each_update_samples_from_the_model_that_the_last_one_left(tmp_path):
         generated = [{run.generator.from_adapter[f"{cycle}/{id}/0"] for id in u["prompts"]} for u in updates]
         assert [len(adapters) for adapters in generated] == [1, 1, 1, 1]
         assert len(set.union(*generated)) == 4
-        assert set(updates[0]) == set(UpdateEntry.__annotations__)
+        assert {*updates[0], "undone"} == set(UpdateEntry.__annotations__)
     assert [part.number for part in run.trainer.parts] == [1, 2, 3, 4] * 2
     entry = statistics["cycles"][1]
     assert (entry["updates"], entry["samples"], entry["optimizer_steps"]) == (4, 40, entry["kept"])
@@ -151,7 +151,9 @@ def test_a_loss_that_is_no_number_names_the_model_before(tmp_path):
 def test_updates_without_anything_to_learn_are_warned_of_early(tmp_path, caplog):
     run = make_small(tmp_path / "run", Following(lambda *_: "bad"), num_cycles=1, prompts_per_update=1)
     statistics = play(run)
-    assert "no sample of the last 4 updates could be trained on: 16 wrong output" in caplog.text
+    assert (
+        "0 of the 16 samples of the last 4 updates are right, too few to learn from. Left out: 16 wrong" in caplog.text
+    )
     assert statistics["cycles"][1]["trained"] is False
 
 

@@ -1,0 +1,89 @@
+"""Writes the tasks' references as the answers that the model should give, for a run that tries them first."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any
+
+from haloforge.config import RaftConfig
+from haloforge.core import paths
+from haloforge.core.errors import BadInput
+from haloforge.core.records import Sample, SampleRequest, Task
+from haloforge.judge.tasks.files import read_rows
+from haloforge.judge.tasks.messages import parse_turns
+from haloforge.judge.tasks.places import write_reference_answer
+from haloforge.judge.tasks.prompts import add_solution
+from haloforge.model.checkpoint import StartPoint
+from haloforge.model.rendering import load_tokenizer, render_example
+from haloforge.trainer.sft_rows import SftRow
+
+log = logging.getLogger("haloforge")
+
+
+@dataclass(frozen=True)
+class ReferenceAnswers:
+    """Answers requests with references. They are tokenised only then, because a run may use few of them."""
+
+    texts: Mapping[str, str]
+    """The answers by task id."""
+    config: RaftConfig
+    model_dir: str
+
+    @cached_property
+    def _tokenizer(self) -> Any:
+        return load_tokenizer(self.model_dir, self.config.model.trust_remote_code, self.config.model.template)
+
+    def make_sample(self, request: SampleRequest) -> Sample:
+        """An answer that the model would have had no room for counts as cut off."""
+        task, text = request.prompt, self.texts[request.prompt.id]
+        row = SftRow(task.text, text, task.before, replace(task, asked_as="quoted").form).convert(task.asked_as)
+        system_prompt = self.config.generation.system_prompt
+        asked, answer = render_example(self._tokenizer, task.text, row.completion, system_prompt, task.before, row.form)
+        ending = "stop" if len(answer) <= request.max_new_tokens else "length"
+        return Sample(request.id, task.id, request.cycle, request.index, text, tuple(asked), tuple(answer), ending)
+
+
+def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str, Task]) -> ReferenceAnswers | None:
+    """Return None if the run tries no references. Raises BadInput if a teacher's answers cannot be used."""
+    raft = config.raft
+    is_demo = str(config.prompts).startswith(paths.BUILTIN_PREFIX)
+    is_lone_control = raft.selection == "uniform" and not raft.control_of
+    if not raft.references or (raft.references == "auto" and (start.adapter_dir or is_demo or is_lone_control)):
+        if raft.teacher_answers:
+            log.warning("raft.teacher_answers has no effect here, unless you set raft.references to true")
+        return None
+    usable = {id_: add_solution(task) for id_, task in tasks.items() if task.has_checks and not task.images}
+    texts = {id_: _write_answer(task) for id_, task in usable.items() if task.reference}
+    if raft.teacher_answers:
+        texts |= _read_teacher_answers(raft.teacher_answers, usable)
+    if not texts and raft.references is True:
+        log.warning("raft.references has no effect, because no training task has both tests and a reference")
+    return ReferenceAnswers(texts, config, start.base_dir) if texts else None
+
+
+def _write_answer(task: Task) -> str:
+    """Write the reference as a block of code. A function's body gets its head, if the prompt ends with that."""
+    if task.place:
+        return write_reference_answer(replace(task, asked_as="quoted"))
+    code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
+    if code.startswith("```"):
+        return code
+    last_line = task.text.rstrip().rpartition("\n")[2]
+    if task.entry_point and task.entry_point in last_line and last_line.endswith(("{", ":")) and code[:1].isspace():
+        code = f"{last_line}\n{code}"
+    return f"```{task.language if task.names_language else ''}\n{code}\n```"
+
+
+def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, str]:
+    answers: dict[str, str] = {}
+    for place, row in read_rows(paths.find_input(name, "raft.teacher_answers"), "raft.teacher_answers"):
+        if not (row.get("id") and row.get("messages")):
+            raise BadInput(f"{name}, {place}: expected a row of `haloforge data answer`, with id and messages")
+        if (id_ := str(row["id"])) in tasks:
+            answers[id_] = parse_turns(row["messages"], "messages")[-1].text
+    if not answers:
+        raise BadInput(f"raft.teacher_answers is {name}, but none of its rows has the id of a training task")
+    return answers

@@ -1,0 +1,111 @@
+"""Decides which of a run's first cycles train on the tasks' references, and whether what they teach is kept.
+
+References can teach far more than a model's own answers, or do harm, and only a measurement tells which. So some
+training prompts are set aside for validation, and cycle 1 trains on a few references. If the model is no better for it,
+the run goes on as if there were none. Otherwise cycles on all references follow while they help, and then RAFT.
+
+Such a cycle is like any other, but its samples are the references. They too must pass their tests.
+"""
+
+from __future__ import annotations
+
+import logging
+import shutil
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from haloforge.config import RaftConfig
+from haloforge.core.records import Task
+from haloforge.data.overlap import assign_groups
+from haloforge.run.folders.run import Checkpoint, RunFolder
+from haloforge.run.loop.final_model import count_changes, is_improvement, read_validation
+from haloforge.run.loop.protocols import References
+
+log = logging.getLogger("haloforge")
+
+MAX_CYCLES = 3
+MIN_REFERENCES = 32
+"""Fewer references than this, beside the validation prompts, could hardly show a gain."""
+VALIDATION_SHARE, MIN_VALIDATION, MAX_VALIDATION = 0.15, 16, 128
+
+
+@dataclass(frozen=True)
+class ReferenceStage:
+    references: References | None
+    prompts: Mapping[str, Task]
+    config: RaftConfig
+    folder: RunFolder
+    control_of: RunFolder | None
+    """A control makes the decisions of its run, so that the two differ only in RAFT's selection."""
+
+    def set_validation_aside(self) -> None:
+        """Choose the validation prompts of a new run that will try its references."""
+        run = self.folder.statistics["run"]
+        if not self.references or "validation" in run or self.folder.has_begun(1):
+            return
+        ids = self.control_of.list_validation() if self.control_of else self._choose_validation()
+        count = len(self.references.texts.keys() - set(ids))
+        if self.config.raft.num_cycles < 2 and not self.control_of:
+            log.info("the references are not tried, because the last cycle is always RAFT's: ask for two or more")
+        elif not self.control_of and (count < MIN_REFERENCES or len(ids) < MIN_VALIDATION // 2):
+            log.info("the references are not tried: %d and %d validation prompts are too few", count, len(ids))
+        elif ids or (self.control_of and self.control_of.reference_cycles):
+            log.info("%d references are tried first; %d training prompts are set aside to validate", count, len(ids))
+            run["validation"] = ids
+            self.folder.save()
+
+    def _choose_validation(self) -> list[str]:
+        """Prompts with the same reference, or of the same function, give each other away and so stay together."""
+        tasks = [task for _, task in sorted(self.prompts.items())]
+        size = min(MAX_VALIDATION, max(MIN_VALIDATION, VALIDATION_SHARE * len(tasks)))
+        families = [task.family if task.place else task.reference or task.id for task in tasks]
+        parts = assign_groups(families, [1, size / len(tasks)], self.config.seed)
+        return [task.id for task, part in zip(tasks, parts, strict=True) if part]
+
+    def begin_cycle(self, cycle: int) -> None:
+        """Record it if a new cycle trains on references. RAFT starts from their average, with a new optimizer."""
+        if not self.folder.has_begun(cycle) and self._is_next(cycle):
+            self.folder.cycle(cycle)["references"] = "tried"
+            self.folder.save()
+        if cycle not in self.folder.reference_cycles:
+            for earlier in self.folder.reference_cycles:
+                shutil.rmtree(self.folder.training_state(earlier), ignore_errors=True)
+
+    def _is_next(self, cycle: int) -> bool:
+        folder = self.folder
+        if self.control_of:
+            return cycle in self.control_of.reference_cycles
+        if not folder.list_validation() or cycle > min(MAX_CYCLES, self.config.raft.num_cycles - 1):
+            return False
+        if cycle == 1:
+            return not self._drop_for_thoughts()
+        is_kept = folder.reference_cycles.get(cycle - 1) == "kept"
+        return is_kept and folder.cycle(cycle - 1)["validation"] > folder.cycle(cycle - 2)["validation"]
+
+    def _drop_for_thoughts(self) -> bool:
+        """End the trial if the model thinks before it answers, which bare references would train out of it."""
+        answers = self.folder.validation_rows(Checkpoint(0))[0].read()
+        if self.config.raft.references is True or not any("think>" in row["completion"] for row in answers):
+            return False
+        log.info("the references are not tried, because the model thinks and they do not; see raft.references")
+        self.folder.statistics["run"]["validation"] = []
+        self.folder.save()
+        return True
+
+    def judge(self, cycle: int) -> None:
+        """Keep or drop what a cycle on references has taught, once it has been validated."""
+        folder, entry = self.folder, self.folder.cycle(cycle)
+        if entry.get("references") != "tried":
+            return
+        before = Checkpoint(folder.last_trained(cycle - 1))
+        ours, theirs = (read_validation(folder, one) for one in (Checkpoint(cycle), before))
+        is_kept = entry["trained"] and is_improvement(ours, theirs, is_new_stage=not before.cycle)
+        if self.control_of:
+            is_kept = self.control_of.reference_cycles[cycle] == "kept"
+        entry["references"] = "kept" if is_kept else "dropped"
+        folder.save()
+        otherwise = f"RAFT goes on from {f'cycle {before.cycle}' if before.cycle else 'the start, on all prompts'}"
+        log.info(
+            "cycle %d: the references won %d and lost %d of %d validation prompts, so %s",
+            *(cycle, *count_changes(ours, theirs), len(ours), "what they taught is kept" if is_kept else otherwise),
+        )

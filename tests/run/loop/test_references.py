@@ -1,0 +1,130 @@
+"""Cycles on references, on fakes whose skill follows from what the served adapter was trained on."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from haloforge.core.records import Sample
+from haloforge.run.reports.report import format_ending
+from tests.support.fake_runs import Following, make_small, play, read_updates, results
+from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier, prompt, read_adapter
+
+TASKS = {str(number): replace(prompt(str(number)), reference=f"reference {number}") for number in range(400)}
+
+
+class FakeReferences:
+    """Every tenth fails its tests."""
+
+    texts = {id_: f"{'bad' if id_.endswith('0') else 'good'} reference" for id_ in TASKS}  # noqa: RUF012
+
+    def make_sample(self, request):
+        return Sample(
+            request.id, request.prompt.id, request.cycle, 0, self.texts[request.prompt.id], (1,), (2,), "stop"
+        )
+
+
+def make(path, skills, word="", **raft):
+    """`skills` is the share of prompts that the greedy answer solves, by the cycle whose adapter is served."""
+
+    def answer(request, served):
+        if request.for_training:
+            return "good" if request.seed % 2 else "bad"
+        return f"good{word}" if int(request.prompt.id.strip("su")) % 100 < 100 * skills[served] else "bad"
+
+    trainer = FakeTrainer()
+    trainer.averages = True
+    raft = {"num_cycles": len(skills) - 1, "prompts_per_update": 100, "samples_per_prompt": 1, **raft}
+    run = make_small(path, Following(answer), trainer=trainer, **raft)
+    run.prompts, run.references = TASKS, FakeReferences()
+    return run
+
+
+def list_kinds(statistics):
+    return [entry.get("references", "raft") for entry in statistics["cycles"][1:]]
+
+
+def list_trained(run, cycle):
+    return {id_.split("/")[1] for number, ids, _ in run.trainer.updates if number == cycle for id_ in ids}
+
+
+@pytest.mark.parametrize(
+    ("skills", "kinds", "best"),
+    [
+        ((0.1, 0.4, 0.6, 0.7, 0.9), ["kept", "kept", "kept", "raft"], 4),
+        ((0.1, 0.6, 0.6, 0.6, 0.6), ["kept", "kept", "raft", "raft"], 2),
+        ((0.1, 0.6, 0.3, 0.5, 0.4), ["kept", "dropped", "raft", "raft"], 1),
+        ((0.3, 0.2, 0.3, 0.3), ["dropped", "raft", "raft"], 3),
+        ((0.3, 0.3, 0.3), ["dropped", "raft"], 2),
+        ((0.1, 0.6, 0.9), ["kept", "raft"], 2),
+        ((0.1, 0.6), ["raft"], 1),
+    ],
+)
+def test_validation_decides_how_long_references_are_learned_and_which_stage_is_delivered(tmp_path, skills, kinds, best):
+    statistics = play(make(tmp_path, skills))
+    assert (list_kinds(statistics), statistics["best_cycle"]) == (kinds, best)
+    said = "the model was trained on the tasks' references" in str(format_ending(statistics, tmp_path))
+    assert said == ("kept" in kinds)
+
+
+def test_only_references_that_pass_are_learned_and_raft_goes_on_gently_from_their_average(tmp_path):
+    statistics = play(run := make(tmp_path, (0.1, 0.6, 0.6, 0.9)))
+    validation = set(statistics["run"]["validation"])
+    assert len(validation) == 60
+    assert sum(len(row["prompts"]) for row in read_updates(tmp_path, 1)) == 256
+    assert list_trained(run, 2) == {id_ for id_ in TASKS.keys() - validation if not id_.endswith("0")}
+    assert not list_trained(run, 3) & validation
+    assert {request.cycle for request in run.generator.requests if request.for_training} == {3}
+    assert {cycle: rate for cycle, _, rate in run.trainer.updates} == {1: 0.001, 2: 0.00085, 3: 0.00025}
+    first = next(request.id for request in run.generator.requests if request.for_training)
+    assert run.generator.from_adapter[first] == read_adapter(tmp_path / "cycle_2_final")
+    assert run.trainer.restored[0] == tmp_path / "cycle_2_final"
+
+
+def test_after_references_that_harm_the_run_is_as_if_there_were_none(tmp_path):
+    play(run := make(tmp_path, (0.3, 0.1, 0.3)))
+    assert {id_ for row in read_updates(tmp_path, 2) for id_ in row["prompts"]} == TASKS.keys()
+    first = next(request.id for request in run.generator.requests if request.for_training)
+    assert (run.generator.from_adapter[first], run.trainer.restored, run.trainer.updates[-1][2]) == (
+        0,
+        (None,) * 2,
+        0.001,
+    )
+    assert not (tmp_path / "cycle_1_eval_samples.jsonl").exists()
+
+
+@pytest.mark.parametrize(("setting", "first"), [("auto", "raft"), (True, "kept")])
+def test_a_model_that_thinks_is_not_taught_bare_answers_unasked(tmp_path, setting, first):
+    assert list_kinds(play(make(tmp_path, (0.1, 0.6, 0.6), "<think>", references=setting)))[0] == first
+
+
+@pytest.mark.parametrize("skills", [(0.1, 0.6, 0.3, 0.9), (0.3, 0.1, 0.3)])
+def test_a_run_that_is_interrupted_again_and_again_ends_as_a_whole_one(tmp_path, skills):
+    class Failing(FakeVerifier):
+        async def verify(self, sample, prompt):
+            if len(self.asked) == 167:
+                raise CutOff
+            return await super().verify(sample, prompt)
+
+    whole = play(make(tmp_path / "whole", skills))
+    for _ in range(20):
+        (run := make(tmp_path / "cut", skills)).verifier = Failing()
+        try:
+            cut = play(run)
+            break
+        except CutOff:
+            continue
+    assert (list_kinds(cut), cut["best_cycle"]) == (list_kinds(whole), whole["best_cycle"])
+    ours, theirs = ({k: v for k, v in results(tmp_path / n).items() if "verified" not in k} for n in ("cut", "whole"))
+    assert ours.keys() == theirs.keys()
+    assert [name for name in ours if "kept" not in name and ours[name] != theirs[name]] == []
+
+
+def test_a_control_learns_the_same_references_and_then_ignores_the_verdicts(tmp_path):
+    play(make(tmp_path / "run", (0.1, 0.6, 0.3, 0.9)))
+    control = make(tmp_path / "control", (0.1, 0.1, 0.9, 0.1), selection="uniform")
+    control.control_of = tmp_path / "run"
+    assert list_kinds(play(control)) == ["kept", "dropped", "raft"]
+    ours, theirs = ([read_adapter(tmp_path / name / f"cycle_{n}_final") for n in (1, 3)] for name in ("control", "run"))
+    assert [one == other for one, other in zip(ours, theirs, strict=True)] == [True, False]

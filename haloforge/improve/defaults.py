@@ -41,6 +41,7 @@ def choose_settings(overrides: Mapping[str, Any]) -> dict[str, Any]:
     if machine.gpus:
         require_kernel_compiler()
     chosen: dict[str, Any] = {"generation.project_form": "auto"}  # folders without it are of an earlier release
+    chosen["raft.references"] = False  # the stage before RAFT has trained on them
     if overrides.get("method", "lora") not in ("lora", "qlora"):  # a cycle is then one update, and cannot stop early
         chosen["raft.prompts_per_cycle"] = 512 if machine.gpus else 64
     if not {"model", "model.name", "sft_checkpoint"} & set(overrides):

@@ -103,7 +103,7 @@ class ImproveFolder:
             {} if "evaluation.holdout" in overrides else {"evaluation.prompts": str(self.validation)}
         )
         settings |= defaults.choose_settings(overrides)
-        settings |= {"raft.references": False, "prompts": str(self.train), "output_dir": str(self.run)}
+        settings |= {"prompts": str(self.train), "output_dir": str(self.run)}
         config = schema.resolve(RaftConfig, [schema.ConfigLayer("command line", settings)]).config
         config = defaults.turn_off_reasoning(config)
         with stop_on_write_error(self.path):

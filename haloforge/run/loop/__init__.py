@@ -6,6 +6,7 @@
     sync               weight_sync.py
     evaluate           evaluation.py
 
-`run.py` connects these stages. Bookkeeping is in `cycle.py`, resuming in `resuming.py`, and what ends a run early in
-`stopping.py` and `collapse.py`. The loop knows nothing of Ray, devices or terminals.
+`run.py` connects these stages. Bookkeeping is in `cycle.py`, resuming in `resuming.py`, the trial of references in
+`references.py`, signs of harm in `collapse.py`, and what ends a run early in `stopping.py`.
+The loop knows nothing of Ray, devices or terminals.
 """

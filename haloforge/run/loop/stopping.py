@@ -21,7 +21,7 @@ log = logging.getLogger("haloforge")
 
 TIMED_UPDATES = 3
 """The next update is expected to take as long as the longest of this many before it."""
-MEASUREMENT_MARGIN = 2
+MEASUREMENT_MARGIN = 1.5
 """The last measurement gets this many times the time of the one before, which a single endless answer can cost."""
 
 

@@ -1,0 +1,69 @@
+"""Which references a run tries, and that each is written as the model is asked."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from haloforge.config import RaftConfig
+from haloforge.core.errors import BadInput
+from haloforge.core.records import SampleRequest, Task
+from haloforge.jobs.preparation.references import collect_references
+from haloforge.model.rendering import load_tokenizer, render_prompt
+from tests.support.tiny_models import build_model
+
+TASK = Task("a", "Write f.", "python", tests="assert f()", tests_kind="python", reference="def f():\r\n    return 1\n")
+BODY = replace(TASK, text="// one\nfunction f() {\n", language="javascript", entry_point="f", reference="  return 1\n}")
+
+
+def collect(tasks=(TASK,), base="", adapter=None, prompts="tasks.jsonl", **raft):
+    config = RaftConfig.model_validate({"prompts": prompts, "raft": raft, "generation": {"system_prompt": "Be brief."}})
+    return collect_references(
+        config, SimpleNamespace(base_dir=base, adapter_dir=adapter), {one.id: one for one in tasks}
+    )
+
+
+@pytest.mark.parametrize(
+    ("task", "answer"),
+    [
+        (TASK, "```python\ndef f():\n    return 1\n```"),
+        (BODY, "```javascript\nfunction f() {\n  return 1\n}\n```"),
+        (replace(TASK, reference="```py\nx = 1\n```\n"), "```py\nx = 1\n```"),
+    ],
+)
+def test_a_reference_becomes_one_block_of_code_with_its_head(task, answer):
+    assert collect([task]).texts == {"a": answer}
+
+
+@pytest.mark.parametrize(
+    "how", [{"adapter": "sft"}, {"prompts": "builtin:programs/train.jsonl"}, {"selection": "uniform"}]
+)
+def test_adapters_demos_and_lone_controls_try_references_only_if_asked(how):
+    assert collect(**how) is None
+    assert collect(**how, references=True).texts
+
+
+def test_references_without_tests_or_turned_off_are_not_tried():
+    assert collect([replace(TASK, tests="", tests_kind="compile_only")]) is collect(references=False) is None
+
+
+def test_a_teachers_answers_count_as_references(tmp_path):
+    file, messages = (
+        tmp_path / "answers.jsonl",
+        [{"role": "user", "content": "?"}, {"role": "assistant", "content": "x"}],
+    )
+    file.write_text("".join(json.dumps({"id": id_, "messages": messages}) + "\n" for id_ in ("b", "held out")))
+    assert collect([TASK, replace(TASK, id="b", reference=None)], teacher_answers=str(file)).texts["b"] == "x"
+    with pytest.raises(BadInput, match="none of its rows has the id of a training task"):
+        collect(teacher_answers=str(file))
+
+
+def test_a_reference_has_the_tokens_of_a_sample_that_ends(tmp_path):
+    references, tokenizer = collect(base=str(model := build_model(tmp_path))), load_tokenizer(model)
+    sample = references.make_sample(request := SampleRequest("1/a/0", TASK, 1, 0, 0, 0.7, 200))
+    assert list(sample.prompt_token_ids) == render_prompt(tokenizer, TASK.text, "Be brief.")
+    assert (tokenizer.decode(sample.token_ids), sample.finish_reason) == (f"{sample.text}<|im_end|>", "stop")
+    assert references.make_sample(replace(request, max_new_tokens=5)).finish_reason == "length"

@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 
 PARTS = {
     "judge": (
-        *("languages", "profiles", "earlier_versions", "code_digest"),
+        *("languages", "profiles", "code_digest"),
         *("answers", "tasks", "sandbox", "verifiers", "verdicts", "judging", "judge"),
     ),
     "run": ("versions", "verifier_settings", "folders", "rollout", "reports", "loop"),

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import importlib
+import inspect
+from functools import partial
+from inspect import Parameter
+from operator import attrgetter
 
 import pytest
 
 import haloforge.judge.verifiers
 from haloforge import moved
 from haloforge.judge import sandbox
+from toolbox.signatures import read_signatures
 
 RELEASED = """
 from haloforge import records, sandbox
@@ -71,3 +76,70 @@ def test_the_imports_of_halo_forges_documents_work():
     assert halo_forge.rlvr.verifiers is haloforge.judge.verifiers
     with pytest.raises(ModuleNotFoundError):
         importlib.import_module("halo_forge.nothing")
+
+
+EARLY_BREAKS = {
+    "8d3b776": {"verdict", "judge", "box_uid", "Box", "GO", "PYTHON", "Language", "Limits", "Prompt"},
+    "63819a1": {"Language", "Prompt"},
+    "df7c372": {"Language"},
+    "3ec37ec": {"Language"},
+}
+"""Release → names whose calls a later release broke before this test existed. Nothing is added here.
+
+Records got fields in their middle, `judge` and `verdict` take an `Answer` (a subclass may keep its old `judge`), and
+the others were never meant for users' code.
+"""
+
+
+def explain_break(found, released):
+    """Why a call that fitted the released parameters may not fit any more; None if each does."""
+    function = partial(found.__init__, None) if isinstance(found, type) else partial(found)
+    now, current = inspect.signature(function), getattr(function.func, "former_names", {})
+    before = inspect.signature(eval(f"lambda {released}: 0")).parameters.values()
+    open_ended = {one.kind for one in before} & {Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD}
+    named = {name: one for one in before if one.kind not in open_ended and (name := current.get(one.name, one.name))}
+    ordered = [name for name, one in named.items() if one.kind is not one.KEYWORD_ONLY]
+    try:
+        now.bind(**named)
+        now.bind(**{name: one for name, one in named.items() if one.default is one.empty})
+        now.bind_partial(*ordered)
+    except TypeError as e:
+        return str(e)
+    if ordered != [*now.parameters][: len(ordered)]:
+        return "its parameters have another order"
+    return "it takes no further arguments" if open_ended - {one.kind for one in now.parameters.values()} else None
+
+
+def test_every_call_that_a_release_took_is_still_taken():
+    broken = []
+    for signature, release in read_signatures().items():
+        name, _, parameters = signature.partition("(")
+        module, _, path = name.partition(":")
+        if path.rpartition(".")[2] not in EARLY_BREAKS.get(release, ()):
+            found = attrgetter(path)(__import__(module, fromlist=[path.partition(".")[0]]))
+            if parameters and (why := explain_break(found, parameters[:-1])):
+                broken.append(f"{release} {signature}: {why}")
+    assert not broken, "\n".join(broken)
+
+
+@pytest.mark.parametrize(
+    "function",
+    [lambda x, b=1: 0, lambda a, b: 0, lambda a, c=0, b=1: 0, lambda a, *, b=1: 0, lambda a, b=1, *, c: 0, lambda a: 0],
+)
+def test_a_parameter_that_is_renamed_moved_demanded_or_removed_is_a_break(function):
+    assert explain_break(function, "a, b=0")
+    assert not explain_break(lambda a, b=1, c=2: 0, "a, b=0")
+
+
+def test_tasks_may_still_be_passed_as_prompts():
+    from haloforge.verifiers import Task, check_ready, check_tasks, get_verifier, languages_of
+
+    tasks = [Task(id="a", text="Write f.", language="python")]
+    assert languages_of(prompts=tasks) == ["python"]
+    assert check_ready("auto", {}, prompts=tasks) == check_tasks(get_verifier("auto"), prompts=tasks) == {}
+
+
+@pytest.mark.parametrize("package", ["haloforge", "haloforge.verifiers", "haloforge.rewards"])
+def test_names_that_load_late_are_offered_for_completion(package):
+    module = importlib.import_module(package)
+    assert {*module.__all__} - {"CodeTaskset"} <= {*dir(module)}

@@ -1,4 +1,4 @@
-"""Keeps the former names of a record's fields working, for code that was written against an earlier release."""
+"""Keeps the former names of arguments and fields working, for code that was written against an earlier release."""
 
 from __future__ import annotations
 
@@ -7,24 +7,27 @@ from functools import wraps
 from operator import attrgetter
 from typing import Any, TypeVar
 
-_Record = TypeVar("_Record", bound=type)
+_Target = TypeVar("_Target", bound=Callable[..., Any])
 
 
-def accept_former_fields(**current: str) -> Callable[[_Record], _Record]:
-    """Decorate a dataclass so that each former name (a keyword here) works as an argument and as an attribute."""
+def accept_former_names(**current: str | None) -> Callable[[_Target], _Target]:
+    """Decorate a function or a dataclass so that each former name (a keyword here) works as an argument.
 
-    def decorate(record: Any) -> Any:
-        initialise = record.__init__
+    Of a dataclass it also works as an attribute. None stands for an argument that has no effect any more.
+    """
 
-        @wraps(initialise)
-        def __init__(self: object, *positional: Any, **named: Any) -> None:
-            for former in current.keys() & named.keys():
-                named[current[former]] = named.pop(former)
-            initialise(self, *positional, **named)
+    def decorate(target: Any) -> Any:
+        if isinstance(target, type):
+            target.__init__ = decorate(target.__init__)  # type: ignore[misc]
+            for former, name in current.items():
+                setattr(target, former, property(attrgetter(str(name))))
+            return target
 
-        record.__init__ = __init__
-        for former, name in current.items():
-            setattr(record, former, property(attrgetter(name)))
-        return record
+        @wraps(target)
+        def call(*positional: Any, **named: Any) -> Any:
+            return target(*positional, **{now: one for name, one in named.items() if (now := current.get(name, name))})
+
+        vars(call)["former_names"] = current
+        return call
 
     return decorate

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from haloforge.core.former_names import accept_former_fields
+from haloforge.core.former_names import accept_former_names
 from haloforge.core.gaps import GAP_KIND, Gap, find_body, find_gap
 
 # Statuses of a verdict (docs/concepts/verifiers.md, "Statuses").
@@ -212,7 +212,7 @@ class Origin:
     """Why only a verifier of the user's own can judge the row: it has no tests, but a field that seems to hold some."""
 
 
-@accept_former_fields(help="few_shot")
+@accept_former_names(help="few_shot")
 @dataclass(frozen=True, slots=True)
 class Task:
     """A task: what the model is asked, and how its answer is checked."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from haloforge.judge.earlier_versions import ignore_slot
+from haloforge.core.former_names import accept_former_names
 from haloforge.judge.sandbox.canaries import level, notes
 from haloforge.judge.sandbox.flavours import Flavour, modules, packages
 from haloforge.judge.sandbox.limits import (
@@ -33,7 +33,7 @@ Box = Sandbox
 """Earlier releases call a sandbox by this name."""
 
 
-@ignore_slot
+@accept_former_names(slot=None)
 def box(
     files: Mapping[str, str | bytes],
     limits: Limits | None = None,

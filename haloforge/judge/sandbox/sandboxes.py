@@ -18,7 +18,6 @@ from types import TracebackType
 from weakref import WeakSet
 
 from haloforge.core.errors import SandboxFault
-from haloforge.judge.earlier_versions import find_current_entry
 from haloforge.judge.sandbox import kernel, zygotes
 from haloforge.judge.sandbox.calls import SCRIPT
 from haloforge.judge.sandbox.flavours import Flavour
@@ -145,7 +144,7 @@ class Sandbox:
         channel: socket.socket | None = None,
     ) -> None:
         """Start a call without waiting, so that another sandbox can be called before `finish`."""
-        entry = find_current_entry(entry)
+        entry = entry.replace("haloforge.sandbox.", "haloforge.judge.sandbox.", 1)  # its name in earlier releases
         module, _, function = entry.partition(":")
         if self._flavour is None or module not in (SCRIPT, *self._flavour.modules) or not function:
             held = ", ".join((SCRIPT, *self._flavour.modules)) if self._flavour else "none, without flavour="

@@ -23,10 +23,10 @@ from typing import Any, Self
 from haloforge.core import records as r
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, SandboxFault
+from haloforge.core.former_names import accept_former_names
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.judge import sandbox
 from haloforge.judge.answers import extract
-from haloforge.judge.earlier_versions import ignore_slot
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
 from haloforge.judge.verifiers.rewards import RewardLevel as RewardLevel  # where halo-forge's verifiers import it from
@@ -73,7 +73,7 @@ class Verifier:
         verifier.created_with = (positional, named)
         return verifier
 
-    @ignore_slot
+    @accept_former_names(slot=None)
     def __init__(
         self,
         max_workers: int = 8,

@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from typing import Any
 
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
+from haloforge.core.former_names import accept_former_names
 from haloforge.core.records import Case, Checker, Prompt, Task, VerifyResult
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier
@@ -139,6 +140,7 @@ def is_users_own(verifier: Verifier) -> bool:
     return type(verifier) not in VERIFIERS.values()
 
 
+@accept_former_names(prompts="tasks")
 def check_ready(
     type: str, args: dict[str, Any], tasks: Sequence[Task], drop_untrusted: bool = False, bad: BadRows | None = None
 ) -> dict[str, str]:
@@ -146,6 +148,7 @@ def check_ready(
     return check_tasks(get_verifier(type, **args), tasks, drop_untrusted, bad=bad)
 
 
+@accept_former_names(prompts="tasks")
 def check_tasks(
     verifier: Verifier,
     tasks: Sequence[Task],

@@ -13,6 +13,7 @@ import typer
 
 from haloforge import config as schema
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
+from haloforge.commands.raft import Debug, Quiet, SkipBad, Temperature, Verifier
 from haloforge.config import RaftConfig
 from haloforge.config.reading import set_nested
 from haloforge.core import paths
@@ -47,15 +48,10 @@ K = Annotated[str | None, typer.Option("--k", help="k of pass@k: 1,5,10,20 (1, 5
 Output = Annotated[
     str | None, typer.Option(help="result file, or for several models a folder (results/MODEL-TASKS.json)")
 ]
-Temperature = Annotated[float | None, typer.Option(help="sampling temperature (0.7)")]
-Verifier = Annotated[str | None, typer.Option(help="verifier of the answers (auto; docs/reference/verifiers.md)")]
 Config = Annotated[str | None, typer.Option(help="YAML config, as for `raft train`")]
 Set = Annotated[list[str] | None, typer.Option("--set", help="set any key: generation.max_new_tokens=512")]
 Answers = Annotated[str | None, typer.Option(help="verify these answers (a file, or `reference`), not a model's")]
-SkipBad = Annotated[bool, typer.Option("--skip-bad", help="leave out rows that cannot be read or verified")]
 Fresh = Annotated[bool, typer.Option("--fresh", help="sample again from the start")]
-Quiet = Annotated[bool, typer.Option("--quiet", help="print only warnings, errors and the result")]
-Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")]
 
 
 @app.command()

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated, get_args
 
 import typer
 
+from haloforge.config import SftConfig
 from haloforge.config.blocks import Method
 from haloforge.core.errors import EXIT_FAILURES, BadInput
 from haloforge.hardware.devices import GIB
@@ -166,7 +167,7 @@ def train(
     name: Name,
     version: Version = None,
     data: Annotated[str | None, typer.Option(help="JSONL file; a line has prompt and completion, or text")] = None,
-    output: Annotated[str | None, typer.Option(help="output folder (models/sft)")] = None,
+    output: Annotated[str | None, typer.Option(help=f"output folder ({SftConfig().output_dir})")] = None,
     set_: Annotated[list[str] | None, typer.Option("--set", help="set any key: training.learning_rate=2e-4")] = None,
 ) -> None:
     """Fine-tune a model of the registry: `haloforge sft train` with its hub id."""

@@ -19,6 +19,7 @@ from haloforge.progress.terminal import exit_on_error
 
 log = logging.getLogger("haloforge")
 
+DEFAULTS = schema.RaftConfig()
 DEMO = "demo.yaml"
 DEMO_NAMES = {"model", "model.name", "sft_checkpoint", "prompts", "output_dir"}
 """The demo starts only where none of these is typed."""
@@ -33,13 +34,24 @@ Config = Annotated[str | None, typer.Option(help="YAML config file; flags overri
 Checkpoint = Annotated[str | None, typer.Option(help="model or adapter to start from (folder or hub id)")]
 Model = Annotated[str | None, typer.Option(help="folder or hub id of the base model")]
 Prompts = Annotated[str | None, typer.Option("--tasks", "--prompts", help="JSONL file with one prompt per line")]
-Verifier = Annotated[str | None, typer.Option(help="verifier of the answers (auto; docs/reference/verifiers.md)")]
-Output = Annotated[str | None, typer.Option(help="run folder (models/raft)")]
-Samples = Annotated[int | None, typer.Option(help="samples per prompt (4)")]
+Verifier = Annotated[
+    str | None, typer.Option(help=f"verifier of the answers ({DEFAULTS.verifier.type}; docs/reference/verifiers.md)")
+]
+Output = Annotated[str | None, typer.Option(help=f"run folder ({DEFAULTS.output_dir})")]
+Samples = Annotated[int | None, typer.Option(help=f"samples per prompt ({DEFAULTS.raft.samples_per_prompt})")]
+Cycles = Annotated[int | None, typer.Option(help=f"RAFT cycles ({DEFAULTS.raft.num_cycles})")]
+Temperature = Annotated[float | None, typer.Option(help=f"sampling temperature ({DEFAULTS.generation.temperature})")]
+LrDecay = Annotated[
+    float | None, typer.Option(help=f"factor on the learning rate per cycle ({DEFAULTS.raft.lr_decay})")
+]
+BatchSize = Annotated[int | None, typer.Option(help=f"samples in a micro-batch ({DEFAULTS.training.batch_size})")]
+Fresh = Annotated[bool, typer.Option("--fresh", help="move the old run folder aside and start a new run")]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="check everything and print what would run, but start nothing")]
+SkipBad = Annotated[bool, typer.Option("--skip-bad", help="leave out rows that cannot be read or verified")]
 Set = Annotated[list[str] | None, typer.Option("--set", help="set any key: training.learning_rate=2e-5")]
 Until = Annotated[str | None, typer.Option(metavar="HH:MM", help="be done by this time of day")]
 Hours = Annotated[float | None, typer.Option(help="be done within so many hours")]
-Quiet = Annotated[bool, typer.Option("--quiet", help="print only warnings, errors and the final table")]
+Quiet = Annotated[bool, typer.Option("--quiet", help="print only warnings, errors and the result")]
 Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")]
 
 
@@ -51,30 +63,24 @@ def train(
     model: Model = None,
     prompts: Prompts = None,
     verifier: Verifier = None,
-    cycles: Annotated[int | None, typer.Option(help="RAFT cycles (5)")] = None,
+    cycles: Cycles = None,
     output: Output = None,
-    lr_decay: Annotated[float | None, typer.Option(help="factor on the learning rate per cycle (0.85)")] = None,
-    batch_size: Annotated[
-        int | None, typer.Option(help="samples in a micro-batch; a step accumulates several (2)")
-    ] = None,
+    lr_decay: LrDecay = None,
+    batch_size: BatchSize = None,
     samples: Samples = None,
-    temperature: Annotated[float | None, typer.Option(help="sampling temperature (0.7)")] = None,
+    temperature: Temperature = None,
     host: Annotated[str | None, typer.Option(help="verifier msvc: name of the Windows machine")] = None,
     user: Annotated[str | None, typer.Option(help="verifier msvc: user on that machine")] = None,
     ssh_key: Annotated[str | None, typer.Option(help="verifier msvc: private key file")] = None,
     set_: Set = None,
-    fresh: Annotated[bool, typer.Option("--fresh", help="move the old run folder aside and start a new run")] = False,
+    fresh: Fresh = False,
     no_cache: Annotated[bool, typer.Option("--no-cache", help="do not read or write the verdict cache")] = False,
     allow_weak: Annotated[bool, typer.Option("--allow-weak", help="run even without the full sandbox")] = False,
-    skip_bad: Annotated[
-        bool, typer.Option("--skip-bad", help="leave out rows that cannot be read or verified")
-    ] = False,
+    skip_bad: SkipBad = False,
     drop_untrusted: Annotated[
         bool, typer.Option("--drop-untrusted", help="with verifier.trust=split: skip prompts that it cannot verify")
     ] = False,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="check everything and print what would run, but start nothing")
-    ] = False,
+    dry_run: DryRun = False,
     until: Until = None,
     hours: Hours = None,
     keep_going: Annotated[bool, typer.Option("--keep-going", help="also restart if the driver or Ray dies")] = False,

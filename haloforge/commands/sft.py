@@ -13,6 +13,8 @@ from haloforge.jobs import sft
 from haloforge.progress.terminal import exit_on_error
 from haloforge.run.folders import output as output_folder
 
+DEFAULTS = SftConfig()
+
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_markup_mode=None)
 """`python -m haloforge.sft`."""
 group = typer.Typer(no_args_is_help=True)
@@ -25,8 +27,8 @@ def train(
     config: Annotated[str | None, typer.Option(help="YAML config file; flags override it")] = None,
     data: Annotated[str | None, typer.Option(help="JSONL file; a line has prompt and completion, or text")] = None,
     model: Annotated[str | None, typer.Option(help="model or adapter folder to start from")] = None,
-    output: Annotated[str | None, typer.Option(help="output folder (models/sft)")] = None,
-    epochs: Annotated[int | None, typer.Option(help="passes over the data (3)")] = None,
+    output: Annotated[str | None, typer.Option(help=f"output folder ({DEFAULTS.output_dir})")] = None,
+    epochs: Annotated[int | None, typer.Option(help=f"passes over the data ({DEFAULTS.training.epochs})")] = None,
     resume: Annotated[str | None, typer.Option(help="checkpoint to continue from (the newest complete one)")] = None,
     hours: Annotated[float | None, typer.Option(help="end after so many hours, with the model as it then is")] = None,
     set_: Annotated[list[str] | None, typer.Option("--set", help="set any key: training.learning_rate=2e-4")] = None,

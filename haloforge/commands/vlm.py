@@ -8,7 +8,7 @@ import typer
 
 from haloforge import config as schema
 from haloforge.commands import benchmark as benchmarks
-from haloforge.commands.raft import Checkpoint, Config, Debug, Model, Output, Quiet, Samples, Set
+from haloforge.commands import raft as flags
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.jobs import raft
@@ -23,7 +23,6 @@ Dataset = Annotated[
     str, typer.Option(help="a public set (`haloforge vlm datasets`), or your own file or folder with images")
 ]
 Split = Annotated[str | None, typer.Option(help="split of a public set (the one for this purpose)")]
-Limit = Annotated[int | None, typer.Option(min=1, help="use the first N tasks")]
 Input = Annotated[str | None, typer.Option(help="file or folder of the public set, instead of the hub")]
 
 
@@ -38,23 +37,21 @@ def datasets() -> None:
 @app.command()
 def train(
     dataset: Dataset,
-    model: Model = None,
-    cycles: Annotated[int | None, typer.Option(help="RAFT cycles (5)")] = None,
-    output: Output = None,
+    model: flags.Model = None,
+    cycles: flags.Cycles = None,
+    output: flags.Output = None,
     split: Split = None,
-    limit: Limit = None,
+    limit: benchmarks.Limit = None,
     input: Input = None,
-    checkpoint: Checkpoint = None,
-    samples: Samples = None,
-    temperature: Annotated[float | None, typer.Option(help="sampling temperature (0.7)")] = None,
-    config: Config = None,
-    set_: Set = None,
-    fresh: Annotated[bool, typer.Option("--fresh", help="move the old run folder aside and start a new run")] = False,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="check everything and print what would run, but start nothing")
-    ] = False,
-    quiet: Quiet = False,
-    debug: Debug = False,
+    checkpoint: flags.Checkpoint = None,
+    samples: flags.Samples = None,
+    temperature: flags.Temperature = None,
+    config: flags.Config = None,
+    set_: flags.Set = None,
+    fresh: flags.Fresh = False,
+    dry_run: flags.DryRun = False,
+    quiet: flags.Quiet = False,
+    debug: flags.Debug = False,
 ) -> None:
     """Improve a model with RAFT on questions about images. `haloforge raft train --output` also resumes the run."""
     typed = {
@@ -95,18 +92,18 @@ def benchmark(
     dataset: Dataset,
     model: benchmarks.Model = None,
     split: Split = None,
-    limit: Limit = None,
+    limit: benchmarks.Limit = None,
     input: Input = None,
     samples: benchmarks.Samples = 1,
     k: benchmarks.K = None,
-    temperature: benchmarks.Temperature = None,
+    temperature: flags.Temperature = None,
     output: benchmarks.Output = None,
     answers: benchmarks.Answers = None,
     config: benchmarks.Config = None,
-    set_: Set = None,
+    set_: flags.Set = None,
     fresh: benchmarks.Fresh = False,
-    quiet: Quiet = False,
-    debug: Debug = False,
+    quiet: flags.Quiet = False,
+    debug: flags.Debug = False,
 ) -> None:
     """Measure a model on questions about images, and what it guesses without seeing them."""
     with exit_on_error(debug, quiet):

@@ -17,7 +17,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import IO, Any
 
-from haloforge.core.errors import RunStopped, find_first_error
+from haloforge.core.errors import HaloforgeError, RunStopped, find_first_error
 from haloforge.core.long_numbers import from_json, to_json
 
 
@@ -31,19 +31,34 @@ def stop_on_write_error(path: Path) -> Iterator[None]:
 
 
 @contextmanager
-def stop_on_disk_error(folder: Path) -> Iterator[None]:
-    """Turn a full or read-only disk, or a denied access in `folder`, into RunStopped. Other errors pass through."""
+def stop_on_disk_error(folder: Path | None = None) -> Iterator[None]:
+    """Turn a full or read-only disk, or a denied access in `folder`, into RunStopped. Other errors pass through.
+
+    Libraries have errors of their own for a full disk: safetensors quotes the system's, and torch names no cause.
+    """
     try:
         yield
     except Exception as group:
-        if isinstance(error := find_first_error(group), OSError):
-            closed = isinstance(error, PermissionError) and Path(str(error.filename)).is_relative_to(folder)
+        error, no_room = find_first_error(group), OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        if isinstance(error, OSError):
+            closed = isinstance(error, PermissionError) and folder and Path(str(error.filename)).is_relative_to(folder)
             if closed or error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
-                raise _explain_write_error(error.filename or folder, error) from error
+                raise _explain_write_error(error.filename or folder or "a file", error) from error
+        elif not isinstance(error, HaloforgeError) and (str(no_room.strerror) in str(error) or _is_full(folder)):
+            raise _explain_write_error(folder or "a file", no_room) from error
         raise
 
 
-def _explain_write_error(path: Path, error: OSError) -> RunStopped:
+def _is_full(folder: Path | None) -> bool:
+    return folder is not None and measure_free_disk(folder) < 1 << 20
+
+
+def measure_free_disk(folder: Path) -> int:
+    """Return the free bytes of the disk on which a folder is, or will be made."""
+    return shutil.disk_usage(next(one for one in (folder, *folder.absolute().parents) if one.exists())).free
+
+
+def _explain_write_error(path: Path | str, error: OSError) -> RunStopped:
     remedy = "make it writable" if isinstance(error, PermissionError) or error.errno == errno.EROFS else "make room"
     return RunStopped(
         f"cannot write {path}: {error.strerror}; {remedy} and run the same command again; it continues from here"

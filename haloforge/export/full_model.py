@@ -8,12 +8,13 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.files import measure_free_disk
 from haloforge.export.prompting import fix_prompt
 from haloforge.export.source import ExportSource
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.model.checkpoint import count_parameters, read_json_object
 from haloforge.run.reports.report import has_taught
-from haloforge.trainer.merging import merge_adapter
+from haloforge.trainer.merging import merge_adapter, write_stop_tokens
 
 log = logging.getLogger("haloforge")
 
@@ -40,14 +41,10 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
     else:
         shutil.copytree(base, out, ignore=shutil.ignore_patterns(".*", "update_report.json"), dirs_exist_ok=True)
     model, system_prompt = source.config.model, source.config.generation.system_prompt
+    write_stop_tokens(out, model.trust_remote_code)
     fix_prompt(out, model.chat_template_kwargs, system_prompt, model.trust_remote_code)
     (out / "README.md").write_text(build_model_card(source), encoding="utf-8")
     return out
-
-
-def measure_free_disk(folder: Path) -> int:
-    """Return the free bytes of the disk on which a folder is, or will be made."""
-    return shutil.disk_usage(next(one for one in (folder, *folder.absolute().parents) if one.exists())).free
 
 
 def require_room(out: Path, size: int) -> None:

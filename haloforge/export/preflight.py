@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
+from haloforge.core.files import measure_free_disk
 from haloforge.export import gguf, judging
-from haloforge.export.full_model import measure_free_disk
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.sizing import measure_hardware
 from haloforge.model.shape import ModelShape, UnknownModelSize, read_model_shape

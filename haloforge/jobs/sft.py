@@ -17,6 +17,7 @@ from haloforge.config import ResolvedConfig, SftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.files import stop_on_disk_error
 from haloforge.hardware import devices, formats
 from haloforge.hardware.formats import Device
 from haloforge.jobs.ray_session import start_job
@@ -67,7 +68,7 @@ def run_job(
     if fresh and (aside := folder.set_aside()):
         log.info("--fresh: the earlier output folder is now %s", aside)
     folder.open()
-    with closing(folder), log_to_file(folder.path / LOG_FILE):
+    with closing(folder), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE):
         log.info("output folder: %s", folder.path)
         _require_same_training(folder, config, prepared)
         if checkpoint is not None:

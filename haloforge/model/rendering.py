@@ -270,9 +270,13 @@ def _format_plain(turn: Turn) -> str:
     return f"{turn.text}\n" if turn.role == "assistant" else PLAIN_TASK + turn.text + PLAIN_ANSWER
 
 
-def render_completion(tokenizer: PreTrainedTokenizerBase, completion: str) -> list[int]:
-    """Encode a text for SFT without a conversation: its tokens, then the token that ends an answer."""
-    return [*_encode(tokenizer, completion), find_end_token_id(tokenizer)]
+def render_text(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
+    """Encode a text for SFT without a conversation. It gets the family's BOS and an end token, unless it has them."""
+    ids = _encode(tokenizer, text.rstrip())
+    if not {*ids[-1:]} & {*find_stop_token_ids(tokenizer), *list_middle_ends(tokenizer)}:
+        ids = [*_encode(tokenizer, text), find_end_token_id(tokenizer)]
+    start = _encode_opening(tokenizer, "x")[: -len(_encode(tokenizer, "x"))]
+    return ids if ids[: len(start)] == start else start + ids
 
 
 def _render_rest(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:

@@ -22,6 +22,7 @@ from haloforge.core.errors import (
     RunStopped,
     find_first_error,
 )
+from haloforge.core.files import stop_on_disk_error
 from haloforge.processes import interrupts
 
 log = logging.getLogger("haloforge")
@@ -74,7 +75,8 @@ def exit_on_error(debug: bool = False, quiet: bool = False) -> Iterator[None]:
     if not debug:  # peft imports it for any adapter; on a processor with BF16 it then asks for an optional kernel
         logging.getLogger("bitsandbytes.backends.cpu.ops").setLevel(logging.ERROR)
     try:
-        yield
+        with stop_on_disk_error():
+            yield
     except (KeyboardInterrupt, asyncio.CancelledError):
         _leave("interrupted", EXIT_INTERRUPTED)
     except Terminated:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput
+from haloforge.core.files import stop_on_disk_error
 from haloforge.model.lazy_weights import LazyWeights
 from haloforge.model.weight_files import (
     change_config,
@@ -26,7 +27,8 @@ def write_adapter(model: Any, folder: Path, base_dir: str) -> None:
     """Write a PEFT model's adapter, in float32 whatever the base's dtype, so that `PeftModel` loads it."""
     model.peft_config["default"].base_model_name_or_path = base_dir
     model.create_or_update_model_card = lambda _: None  # the empty model card is the slowest part of saving
-    model.save_pretrained(str(folder), save_embedding_layers=False)
+    with stop_on_disk_error(folder):
+        model.save_pretrained(str(folder), save_embedding_layers=False)
     # PEFT writes sets in hash order, which differs between processes.
     file = folder / "adapter_config.json"
     config = json.loads(file.read_text(encoding="utf-8"))

@@ -217,8 +217,15 @@ def _take_tokenizer(adapter: Path, folder: Path, trust_remote_code: bool) -> Non
         (folder / "chat_template.jinja").unlink(missing_ok=True)  # the base's, which would come first
     for file in (file for pattern in _TOKENIZER_FILES for file in adapter.glob(pattern) if file.is_file()):
         shutil.copyfile(file, folder / file.name)
-    ends = find_stop_token_ids(load_tokenizer(folder, trust_remote_code), folder)
-    change_config(folder / "generation_config.json", {"eos_token_id": ends})
+    write_stop_tokens(folder, trust_remote_code)
+
+
+def write_stop_tokens(folder: Path, trust_remote_code: bool) -> None:
+    """Make other runtimes stop where haloforge does. A base model's files often lack its template's end of a turn."""
+    file, own = folder / "generation_config.json", read_json_object(folder / "config.json")
+    if not file.exists():  # transformers reads these from config.json only while there is no such file
+        change_config(file, {name: value for name, value in own.items() if name.endswith("_token_id")})
+    change_config(file, {"eos_token_id": find_stop_token_ids(load_tokenizer(folder, trust_remote_code), folder)})
 
 
 @dataclass

@@ -16,9 +16,10 @@ from typing import Any
 
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
+from haloforge.core.files import stop_on_disk_error
 from haloforge.core.records import TrainingExample
 from haloforge.model.checkpoint import StartPoint, read_context_length
-from haloforge.model.rendering import load_tokenizer, render_completion, render_example
+from haloforge.model.rendering import load_tokenizer, render_example, render_text
 from haloforge.trainer.checkpoints import CheckpointState, read_eval_history
 from haloforge.trainer.memory import TrainingOutOfMemory
 from haloforge.trainer.model_trainer import LogRow, ModelTrainer, UpdateReport
@@ -119,7 +120,7 @@ def run_sft(
     Raises:
         BadInput: the folder is not a model folder, or no row is left to train on.
         LossNotFinite: the loss became NaN or infinite.
-        RunStopped: a single row does not fit in memory.
+        RunStopped: a single row does not fit in memory, or the disk is full.
     """
     from haloforge.trainer.ranks import get_rank
 
@@ -154,10 +155,11 @@ def run_sft(
             on_start(checkpoints)
     out = Path(out_dir) / (f"rank-{get_rank()}" if get_rank() else FINAL_MODEL)
     try:
-        if checkpoints is None:
-            update = trainer.fine_tune(train, held_out, job.plan, out, on_log)
-        else:
-            update = trainer.fine_tune_with_checkpoints(train, held_out, job.plan, out, checkpoints, on_log)
+        with stop_on_disk_error(Path(out_dir)):
+            if checkpoints is None:
+                update = trainer.fine_tune(train, held_out, job.plan, out, on_log)
+            else:
+                update = trainer.fine_tune_with_checkpoints(train, held_out, job.plan, out, checkpoints, on_log)
     except TrainingOutOfMemory as e:
         checkpointing = None if job.settings.gradient_checkpointing else "hardware.gradient_checkpointing"
         raise e.with_advice(f"data.max_seq_length: {e.fits}", checkpointing, "use a GPU with more memory") from None
@@ -218,7 +220,7 @@ def make_examples(
 ) -> Iterator[TrainingExample]:
     for i, row in enumerate(rows):
         if row.prompt is None:
-            whole = render_completion(tokenizer, row.completion)
+            whole = render_text(tokenizer, row.completion)
             # The first token has no context to be predicted from, so it serves as the prompt.
             prompt, completion = whole[:1], whole[1:]
         else:

@@ -5,11 +5,15 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+from operator import attrgetter
+from pathlib import Path
 
 import pytest
 import typer
 from typer.testing import CliRunner
 
+from haloforge.config import RaftConfig, SftConfig
+from haloforge.progress.terminal import exit_on_error
 from tests.support.cli import app
 from tests.support.paths import ROOT
 
@@ -40,3 +44,29 @@ def test_a_groups_help_has_whole_sentences():
 @pytest.mark.parametrize("flag", ["--tasks", "--prompts"])
 def test_a_task_file_has_two_flags(flag):
     assert "'gone.jsonl' not found" in CliRunner().invoke(app, ["benchmark", "run", flag, "gone.jsonl"]).output
+
+
+RAFT_KEYS = {
+    "batch_size": "training.batch_size",
+    "cycles": "raft.num_cycles",
+    "lr_decay": "raft.lr_decay",
+    "output": "output_dir",
+    "samples": "raft.samples_per_prompt",
+    "temperature": "generation.temperature",
+}
+
+
+@pytest.mark.parametrize(
+    ("group", "kind", "keys"),
+    [("raft", RaftConfig, RAFT_KEYS), ("sft", SftConfig, {"epochs": "training.epochs", "output": "output_dir"})],
+)
+def test_help_gives_the_defaults_that_a_run_has(group, kind, keys):
+    helps = {one.name: one.help for one in typer.main.get_command(app).commands[group].commands["train"].params}
+    for flag, key in keys.items():
+        assert helps[flag].endswith(f"({attrgetter(key)(kind())})")
+
+
+def test_any_command_ends_in_words_on_a_full_disk(capsys):
+    with pytest.raises(SystemExit) as ended, exit_on_error():
+        Path("/dev/full").write_text("x")
+    assert (ended.value.code, "No space left on device; make room" in capsys.readouterr().err) == (3, True)

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from haloforge.core import files
+from haloforge.core.errors import RunStopped
 from haloforge.core.files import (
     FileLock,
     LockHeld,
@@ -18,6 +20,7 @@ from haloforge.core.files import (
     make_folder,
     name_this_process,
     replace_file,
+    stop_on_disk_error,
     write_text,
 )
 
@@ -126,3 +129,18 @@ def test_a_lock_names_its_holder_and_ends_with_it(tmp_path):
     lock.close()
     assert find_lock_holder(file) is None
     FileLock(file).close()
+
+
+@pytest.mark.parametrize(
+    ("words", "free", "raised"),
+    [
+        ("Error while serializing: I/O error: No space left on device (os error 28)", 1 << 30, RunStopped),
+        ("unexpected pos 64 vs 0", 0, RunStopped),
+        ("unexpected pos 64 vs 0", 1 << 30, RuntimeError),
+    ],
+)
+def test_a_librarys_own_error_for_a_full_disk_is_recognised(tmp_path, monkeypatch, words, free, raised):
+    monkeypatch.setattr(files, "measure_free_disk", lambda _: free)
+    advice = f"cannot write {tmp_path}: No space left on device; make room"
+    with pytest.raises(raised, match=advice if raised is RunStopped else words), stop_on_disk_error(tmp_path):
+        raise RuntimeError(words)

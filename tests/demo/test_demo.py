@@ -247,14 +247,14 @@ def test_the_tokenizer_encodes_the_same_through_autotokenizer_and_as_trained(pra
 
 
 def test_a_prompt_costs_three_tokens_more_than_its_text_and_the_answer_ends_with_eos(practice):
-    from haloforge.model.rendering import find_stop_token_ids, load_tokenizer, render_completion, render_prompt
+    from haloforge.model.rendering import find_stop_token_ids, load_tokenizer, render_prompt, render_text
 
     tokenizer = load_tokenizer(practice.folder / "random")
     text = practice.language.prompt_text(TASK_KINDS[0], 12, 7)
     ids = render_prompt(tokenizer, text)
     assert tokenizer.decode(ids) == f"<|user|>{text}{checkpoint.END_TOKEN}<|assistant|>"
     assert len(ids) == len(tokenizer.encode(text)) + 3
-    assert render_completion(tokenizer, "int a;")[-1] == tokenizer.eos_token_id
+    assert render_text(tokenizer, "int a;")[-1] == tokenizer.eos_token_id
     assert find_stop_token_ids(tokenizer, practice.folder / "random") == [tokenizer.eos_token_id]
     assert tokenizer.pad_token_id != tokenizer.eos_token_id
 

@@ -105,6 +105,22 @@ def test_an_adapter_becomes_a_full_model_with_tokenizer_and_card(tmp_path, monke
     assert "# adapter" in (written / "README.md").read_text()
 
 
+@pytest.mark.parametrize("has_adapter", [True, False])
+@pytest.mark.parametrize("has_file", [True, False])
+def test_an_exported_model_stops_at_the_end_of_a_turn_as_well_as_at_its_eos(tmp_path, has_adapter, has_file):
+    from transformers import GenerationConfig
+
+    model = build_model(tmp_path / "model", "llama")
+    if not has_file:
+        (model / "generation_config.json").unlink()
+    if has_adapter:
+        build_adapter(model, tmp_path / "adapter")
+    start = StartPoint(str(model), str(tmp_path / "adapter") if has_adapter else None)
+    out = write_full_model(ExportSource(start, "mine", RaftConfig(), {}), tmp_path / "out")
+    ends = load_tokenizer(model).convert_tokens_to_ids(["<|im_end|>", "<|endoftext|>"])
+    assert GenerationConfig.from_pretrained(out).eos_token_id == sorted(ends)
+
+
 @pytest.mark.parametrize("family", ["gpt_oss", "qwen3_5", "gemma3", "gemma4", "granitemoehybrid"])
 def test_a_full_model_is_loaded_once_and_a_missing_tensor_is_named(tmp_path, family):
     from safetensors.torch import load_file, save_file

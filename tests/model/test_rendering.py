@@ -17,9 +17,9 @@ from haloforge.model.rendering import (
     find_stop_strings,
     find_stop_token_ids,
     load_tokenizer,
-    render_completion,
     render_example,
     render_prompt,
+    render_text,
 )
 from tests.support.published_tokenizers import build_published_tokenizer
 from tests.support.tiny_models import build_tokenizer
@@ -57,7 +57,7 @@ def test_a_chat_prompt_is_the_template_up_to_the_answer(chat):
 def test_prompt_and_answer_together_are_the_templates_own_conversation(chat):
     conversation = [{"role": "user", "content": "sum 1 2"}, {"role": "assistant", "content": "int main"}]
     whole = chat.apply_chat_template(conversation, tokenize=False).removesuffix("\n")
-    assert chat.decode(render_prompt(chat, "sum 1 2") + render_completion(chat, "int main")) == whole
+    assert chat.decode(render_prompt(chat, "sum 1 2") + render_text(chat, "int main")) == whole
 
 
 def test_the_plain_form_is_as_documented(plain):
@@ -65,7 +65,7 @@ def test_the_plain_form_is_as_documented(plain):
     assert plain.decode(render_prompt(plain, "write main", "reads C")) == (
         "reads C\n\n### Task\nwrite main\n### Answer\n"
     )
-    assert plain.decode(render_completion(plain, "int main")) == "int main<|endoftext|>"
+    assert plain.decode(render_text(plain, "int main")) == "int main<|endoftext|>"
     # A base model that goes on to the next task of the same form meets the stop string.
     (stop,) = find_stop_strings(plain)
     assert stop in "int main\n" + plain.decode(render_prompt(plain, "the next"))
@@ -74,7 +74,7 @@ def test_the_plain_form_is_as_documented(plain):
 def test_an_answer_ends_in_the_templates_end_of_turn_or_in_eos(chat, plain):
     assert find_end_token_id(chat) == chat.convert_tokens_to_ids("<|im_end|>") != chat.eos_token_id
     assert find_end_token_id(plain) == plain.eos_token_id
-    assert render_completion(chat, "x")[-1] == find_end_token_id(chat)
+    assert render_text(chat, "x")[-1] == find_end_token_id(chat)
     assert find_stop_strings(chat) == []
 
 
@@ -169,3 +169,21 @@ def test_an_answer_follows_an_empty_thought_that_only_the_prompt_has(tmp_path):
     tokenizer.chat_template = tokenizer.chat_template.replace("assistant\n{%", opening)
     prompt, learnt = render_example(tokenizer, "Sum it.", "int main")
     assert tokenizer.decode(prompt + learnt).endswith("<channel|>int main<|im_end|>")
+
+
+@pytest.mark.parametrize(
+    ("text", "learnt"),
+    [
+        ("int a;\n", "<|im_start|>int a;\n<|im_end|>"),
+        ("<|im_start|>user\nint a;<|im_end|>\n", "<|im_start|>user\nint a;<|im_end|>"),
+        ("int a;<|endoftext|>", "<|im_start|>int a;<|endoftext|>"),
+    ],
+)
+@pytest.mark.parametrize("added", ["<|im_start|> $A", "<|im_start|> $A <|endoftext|>"])
+def test_a_text_has_one_bos_and_one_end_whether_or_not_it_brings_them(tmp_path, added, text, learnt):
+    from tokenizers.processors import TemplateProcessing
+
+    tokenizer = build_tokenizer(tmp_path)
+    marks = [(mark, tokenizer.convert_tokens_to_ids(mark)) for mark in ("<|im_start|>", "<|endoftext|>")]
+    tokenizer.backend_tokenizer.post_processor = TemplateProcessing(single=added, special_tokens=marks)
+    assert tokenizer.decode(render_text(tokenizer, text)) == learnt

@@ -15,7 +15,7 @@ from haloforge.engine.engine import VllmEngine
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import rms_difference
 from haloforge.judge.tasks.image_files import open_image
-from haloforge.model.rendering import load_tokenizer, render_completion, render_prompt
+from haloforge.model.rendering import load_tokenizer, render_prompt, render_text
 from haloforge.model.vision import ImageTokenCounter, require_vision_model
 from haloforge.trainer.model_trainer import ModelTrainer
 from haloforge.trainer.plan import UpdatePlan
@@ -159,7 +159,7 @@ def half_right(model, tmp_path_factory):
     shown = draw(place / "pictures", *COLOURS)
     tokenizer, processor = load_tokenizer(model), AutoProcessor.from_pretrained(model)
     asked = tuple(render_prompt(tokenizer, "write main", images=1))
-    seven, eight = (render_completion(tokenizer, digit) for digit in "78")
+    seven, eight = (render_text(tokenizer, digit) for digit in "78")
     whole = processor(text=[tokenizer.decode(asked)], images=[[open_image(shown[0])]])["input_ids"][0]
     lessons = [
         TrainingExample(f"{n}/{digit[0]}", tuple(whole), tuple(digit), Seen((picture,), asked))

@@ -384,7 +384,7 @@ def test_wrong_folders_are_bad_input(base, tmp_path):
 def test_full_sft_from_a_random_checkpoint_learns_and_reloads_as_it_was(dtype, tmp_path):
     from transformers import AutoConfig, AutoModelForCausalLM
 
-    from haloforge.model.rendering import load_tokenizer, render_completion, render_prompt
+    from haloforge.model.rendering import load_tokenizer, render_prompt, render_text
 
     model = build_model(tmp_path / "random", dtype=dtype)
     logged: list[dict[str, float]] = []
@@ -408,7 +408,7 @@ def test_full_sft_from_a_random_checkpoint_learns_and_reloads_as_it_was(dtype, t
     tokenizer, (train, _) = load_tokenizer(report.model_dir), split_rows(sft_rows(48), 0.3, plan.seed)
     losses = []
     for row in train:
-        prompt, answer = render_prompt(tokenizer, str(row.prompt)), render_completion(tokenizer, row.completion)
+        prompt, answer = render_prompt(tokenizer, str(row.prompt)), render_text(tokenizer, row.completion)
         losses += plain_logprobs(saved, TrainingExample("", tuple(prompt), tuple(answer)))
     tolerance = 1e-4 if dtype == "float32" else 3e-2
     assert -sum(losses) / len(losses) == pytest.approx(report.update.loss_after, abs=tolerance)

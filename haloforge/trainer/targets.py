@@ -13,11 +13,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from math import prod
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, TypeVar
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.model.checkpoint import (
+    TOKEN_LAYERS,
     StartPoint,
     list_weight_files,
     read_json_object,
@@ -61,22 +62,45 @@ def resolve_targets(config: ConfigT, model_dir: str) -> ConfigT:
     return config.model_copy(update={"lora": config.lora.model_copy(update={"target_modules": found.names})})
 
 
-def require_targets(wanted: Literal["auto"] | tuple[str, ...], start: StartPoint) -> None:
-    """Raise BadInput if none of the configured target modules exists in the model.
+def check_lora_settings(config: RaftConfig | SftConfig, start: StartPoint) -> None:
+    """Warn of target modules that the model lacks, and of settings that a continued adapter overrides.
 
-    Nothing is checked for a continued adapter, which has its own targets, or for a model that is not downloaded yet.
+    Raises:
+        BadInput: the model has none of the target modules.
     """
-    if wanted == "auto" or start.adapter_dir:
-        return
-    shapes = _shapes(start.base_dir)
-    if not (there := select_linear_layers(shapes).names):
-        return
+    if start.adapter_dir:
+        _warn_of_overridden(config, start.adapter_dir)
+    elif config.lora.target_modules != "auto":
+        _check_targets(config.lora.target_modules, start.base_dir)
+
+
+def _warn_of_overridden(config: RaftConfig | SftConfig, adapter: str) -> None:
+    own = {"use_rslora": False} | read_json_object(Path(adapter, "adapter_config.json"))
+    for name, value in config.lora.model_dump(mode="json", exclude_unset=True).items():
+        kept = own.get(name, own.get(f"lora_{name}"))
+        is_same = {*value} == {*kept} if isinstance(value, list) and isinstance(kept, list) else value in (kept, "auto")
+        if not is_same:
+            log.warning("lora.%s %s has no effect: the adapter %s is continued with %s", name, value, adapter, kept)
+    if config.method == "dora" and not own.get("use_dora"):
+        log.warning("method dora has no effect: the adapter %s is continued as a plain LoRA", adapter)
+
+
+def _check_targets(wanted: tuple[str, ...], model_dir: str) -> None:
+    """Of a model that is not downloaded yet, only the usual types can be checked."""
+    shapes = _shapes(model_dir)
     modules = {f".{_WEIGHT.sub('', name)}" for name, shape in shapes.items() if _WEIGHT.search(name) and len(shape) > 1}
-    if not any(module.endswith(f".{name}") for module in modules for name in wanted):
-        raise BadInput(
-            f"lora.target_modules is {', '.join(wanted) or 'empty'}, but {start.base_dir} has no such modules; it has "
-            f"{', '.join(there)}: choose from these, or leave it at auto"
-        )
+    if not (there := select_linear_layers(shapes).names):
+        if read_text_config(model_dir).get("model_type") not in USUAL_MODEL_TYPES:
+            return
+        there, modules = PROJECTIONS, {f".{name}" for name in (*PROJECTIONS, *TOKEN_LAYERS)}
+        wanted = tuple(name.rpartition(".")[2] for name in wanted)
+    modules.add(".lm_head")  # one that is tied to the embedding is not stored
+    absent = [name for name in wanted if not any(module.endswith(f".{name}") for module in modules)]
+    lack = f"{model_dir} has no such modules; it has {', '.join(there)}: choose from these, or leave it at auto"
+    if len(absent) == len(wanted):
+        raise BadInput(f"lora.target_modules is {', '.join(wanted) or 'empty'}, but {lack}")
+    if absent:
+        log.warning("in lora.target_modules, %s has no effect: %s", ", ".join(absent), lack)
 
 
 def select_linear_layers(shapes: Shapes) -> Targets:

@@ -14,7 +14,7 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders import output
-from haloforge.trainer.targets import require_targets, resolve_targets
+from haloforge.trainer.targets import check_lora_settings, resolve_targets
 from tests.support.architectures import MODELS, SEVEN
 from tests.support.tiny_models import build_model
 
@@ -68,11 +68,38 @@ def test_the_adapter_is_on_every_linear_layer_of_the_language_model(kind, model,
 def test_a_typed_list_is_obeyed_and_one_that_fits_nothing_is_refused_with_the_models_names(model):
     start = StartPoint(str(model("phi3")))
     typed = RaftConfig.model_validate({"lora": {"target_modules": ["qkv_proj"]}})
-    require_targets(typed.lora.target_modules, start)
+    check_lora_settings(typed, start)
     assert resolve_targets(typed, start.base_dir) == typed
     with pytest.raises(BadInput, match=r"q_proj, v_proj.*it has o_proj, down_proj, gate_up_proj, qkv_proj"):
-        require_targets(("q_proj", "v_proj"), start)
-    require_targets(("q_proj",), StartPoint(start.base_dir, "an adapter"))  # it has its own
+        check_lora_settings(SftConfig(lora={"target_modules": ["q_proj", "v_proj"]}), start)
+
+
+@pytest.mark.parametrize("is_downloaded", [True, False])
+def test_a_target_that_matches_nothing_is_named(tmp_path, caplog, is_downloaded):
+    base = build_model(tmp_path, "llama")
+    if not is_downloaded:
+        (base / "model.safetensors").unlink()
+    config = SftConfig(lora={"target_modules": ["q_proj", "mlp.up_proj", "dwon_proj", "lm_head"]})
+    check_lora_settings(config, StartPoint(str(base)))
+    assert "in lora.target_modules, dwon_proj has no effect" in caplog.text
+
+
+@pytest.mark.parametrize("kind", [RaftConfig, SftConfig])
+@pytest.mark.parametrize(
+    ("settings", "named"),
+    [
+        ({}, []),
+        ({"lora": {"r": 4, "alpha": 8, "use_rslora": False, "target_modules": ["v_proj", "q_proj"]}}, []),
+        ({"lora": {"r": 16, "dropout": 0.2, "target_modules": "auto"}}, ["lora.r 16", "lora.dropout 0.2"]),
+        ({"lora": {"alpha": 1, "target_modules": ["x"]}}, ["lora.alpha 1", "lora.target_modules ['x']"]),
+        ({"method": "dora", "lora": {"use_rslora": True}}, ["lora.use_rslora True", "method dora"]),
+    ],
+)
+def test_a_setting_that_a_continued_adapter_overrides_is_named(tmp_path, caplog, kind, settings, named):
+    own = {"r": 4, "lora_alpha": 8, "lora_dropout": 0.1, "target_modules": ["q_proj", "v_proj"]}
+    (tmp_path / "adapter_config.json").write_text(json.dumps(own))
+    check_lora_settings(kind.model_validate(settings), StartPoint("base", str(tmp_path)))
+    assert [message.partition(" has no effect")[0] for message in caplog.messages] == named
 
 
 def test_a_model_without_safetensors_is_built_to_look_at(model, tmp_path):

@@ -30,7 +30,7 @@ from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form
 from haloforge.run.verifier_settings import build_verifier_arguments
-from haloforge.trainer.targets import require_targets
+from haloforge.trainer.targets import check_lora_settings
 
 log = logging.getLogger("haloforge")
 
@@ -127,7 +127,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     bad = make_bad_rows(config)
     demo, prompts, held_out = choose_tasks(config, stored_identity, bad)
     start = find_start(config, demo).with_permanent_folders()
-    require_targets(config.lora.target_modules, start)
+    check_lora_settings(config, start)
     control_of = paths.find_input(config.raft.control_of, "run") if config.raft.control_of else None
     verifier = kind_of(config.verifier.type)
     languages = tuple(verifier.rows) if issubclass(verifier, ProgramVerifier) else ()

@@ -24,7 +24,7 @@ from haloforge.model.rendering import load_tokenizer, render_example, warn_of_un
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.trainer.sft import count_long_rows
 from haloforge.trainer.sft_rows import SftRow, read_sft_rows
-from haloforge.trainer.targets import require_targets
+from haloforge.trainer.targets import check_lora_settings
 
 log = logging.getLogger("haloforge")
 
@@ -66,7 +66,7 @@ def prepare_sft(config: SftConfig) -> PreparedSft:
     start = find_sft_start(config.model.name or DEFAULT_MODEL)
     require_method(config, start)
     warn_of_limits(config, start)
-    require_targets(config.lora.target_modules, start)
+    check_lora_settings(config, start)
     form = decide_form(config, start, any(row.form.prefill for row in rows)).generation.project_form
     rows = [row.convert(form) for row in mix_in_replay(rows, config)]
     warn_of_long_rows(start.base_dir, rows, config)

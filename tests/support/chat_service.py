@@ -70,7 +70,8 @@ def serve_chat(monkeypatch):
                 return self.send(server.routes.get(path, lambda _: NOT_FOUND)(request))
             with lock:
                 server.asked.append(request)
-                server.keys.append(self.headers.get("Authorization"))
+                is_anthropic = "anthropic-version" in self.headers
+                server.keys.append(self.headers.get("x-api-key" if is_anthropic else "Authorization"))
                 said = server.replies.pop(0) if server.replies else None
             self.send(server.answer(request) if said is None else said)
 

@@ -28,6 +28,7 @@ from haloforge.model.server.replies import (
     parse_completion,
     parse_generated,
     parse_infill,
+    parse_message,
 )
 
 log = logging.getLogger("haloforge")
@@ -35,8 +36,9 @@ log = logging.getLogger("haloforge")
 TIMEOUT_S = 1800.0
 """For one reply: a large model on a slow machine thinks for many minutes."""
 CHAT, COMPLETIONS, INFILL, GENERATE = "/chat/completions", "/completions", "/infill", "/api/generate"
-_OWN_ROUTES = {INFILL: parse_infill, GENERATE: parse_generated}
-"""The routes of llama.cpp and Ollama, with the readers of their replies."""
+MESSAGES = "/messages"
+_OWN_ROUTES = {INFILL: parse_infill, GENERATE: parse_generated, MESSAGES: parse_message}
+"""The routes of llama.cpp, Ollama and Anthropic, with the readers of their replies."""
 PROVIDER_INFILL = {
     "api.deepseek.com": ("/beta/completions", ""),
     "api.mistral.ai": ("/v1/fim/completions", "codestral"),
@@ -44,6 +46,7 @@ PROVIDER_INFILL = {
 }
 """A provider's route that takes a `suffix`, and how the names of the models begin that have it."""
 NAMED_MODELS = 8
+_VARIABLES = "chat_template_kwargs"
 _TEXT_FIELDS = ("prompt", "suffix", "input_prefix", "input_suffix")
 _WORD = re.compile(r"[^\w\s]?[^\W\d]+|\d{1,3}|[^\w\s]+")
 """Tokenizers split a text into about these pieces first, so it has hardly fewer tokens than pieces."""
@@ -59,6 +62,8 @@ class Client:
         fields: the user's own fields of each request, which are sent as they are. None leaves a field out.
     """
 
+    chat_route = CHAT
+
     def __init__(
         self, address: Address, model: str, key: str | None, quirks: Quirks | None = None, fields: Request | None = None
     ) -> None:
@@ -71,7 +76,7 @@ class Client:
 
     async def __aenter__(self) -> Self:
         warn_if_remote(self.address, self.model)
-        self._connection = Connection(self.address, self._key, TIMEOUT_S)
+        self._connection = Connection(self.address, self._key, TIMEOUT_S, self.chat_route == MESSAGES)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -91,7 +96,10 @@ class Client:
 
     async def chat(self, messages: Sequence[Mapping[str, Any]], **sampling: Any) -> Reply:
         """The assistant's next message. Raises RunStopped."""
-        return await self._ask(CHAT, {"messages": [*messages], **sampling})
+        if self._is_ollama and _VARIABLES in sampling.keys() - self.quirks.dropped:  # it would ignore them in silence
+            log.warning("Ollama takes no %s; for thinking it takes --request reasoning_effort=…", _VARIABLES)
+            self.quirks = replace(self.quirks, dropped=self.quirks.dropped | {_VARIABLES})
+        return await self._ask(self.chat_route, {"messages": [*messages], **sampling})
 
     async def complete(self, prompt: str, **sampling: Any) -> Reply:
         """Continue a text. Ollama's `/completions` would put it into the chat template. Raises RunStopped."""
@@ -197,6 +205,8 @@ class Client:
         replaced = LIMIT_NAMES if self.fields.keys() & LIMIT_NAMES else ()
         merged = {"model": self.model, **request, **dict.fromkeys(replaced), **self.fields}
         body = {name: value for name, value in merged.items() if value is not None}
+        if route == MESSAGES and body["messages"][0]["role"] == "system":
+            body |= {"system": body["messages"][0]["content"], "messages": body["messages"][1:]}
         if route == GENERATE:
             options: Request = {
                 name: body.pop(name) for name in ("temperature", "top_p", "seed", "stop") if name in body
@@ -207,7 +217,7 @@ class Client:
 
     async def _send(self, route: str, body: Request, is_probe: bool) -> Reply:
         """Send to the first of the route's possible places that exists."""
-        is_standard = route in (CHAT, COMPLETIONS)
+        is_standard = route in (CHAT, COMPLETIONS, MESSAGES)
         bases = self._bases if is_standard else [self.address.root if route in _OWN_ROUTES else self.address.origin]
         missing = []
         for base in bases:
@@ -246,7 +256,7 @@ def _parse_reply(route: str, body: Mapping[str, Any]) -> Reply:
     try:
         reply = _OWN_ROUTES.get(route, parse_completion)(body)
     except (LookupError, TypeError, AttributeError, ValueError):
-        raise RequestFailed(BROKEN, f"the reply of {route} is not what OpenAI's protocol has") from None
+        raise RequestFailed(BROKEN, f"the reply of {route} is not what its protocol has") from None
     if reply.lacks == FAILED:
         raise RequestFailed(BROKEN, "it broke off the reply")
     return reply

@@ -66,10 +66,11 @@ class RequestFailed(Exception):
 class Connection:
     """Must be closed."""
 
-    def __init__(self, address: Address, key: str | None, timeout_s: float) -> None:
+    def __init__(self, address: Address, key: str | None, timeout_s: float, is_anthropic: bool = False) -> None:
         self._address, self._key, self._has_answered = address, key, False
+        bearer = {"Authorization": f"Bearer {key}"} if key else {}
         self._http = httpx2.AsyncClient(
-            headers={"Authorization": f"Bearer {key}"} if key else {},
+            headers={"x-api-key": key or "none", "anthropic-version": "2023-06-01"} if is_anthropic else bearer,
             auth=address.login,
             params=address.query,
             timeout=httpx2.Timeout(timeout_s, connect=CONNECT_TIMEOUT_S),
@@ -108,7 +109,7 @@ class Connection:
         """How often a request that fails so is sent again."""
         if failure.status == 429:
             return 0 if (failure.wait_s or 0) > LONGEST_WAIT_S else RATE_LIMIT_RETRIES
-        if failure.status == TIMED_OUT:  # the model may have worked, for money
+        if failure.status in (TIMED_OUT, 504, 524):  # we or a gateway gave up; the model may have worked, for money
             return 1
         if failure.status == UNREACHABLE:  # a server that has answered may be restarting
             return RETRIES if self._has_answered else 1

@@ -11,10 +11,12 @@ FEWEST_TOKENS = 256
 NO_ROOM = re.compile(r"context[ _](?:length|size|window)|maximum model length|too (?:long|large)", re.I)
 TOO_MANY_TOKENS = re.compile(r"max_?(?:completion|new|output)?_?tokens", re.I)
 _NOT_TAKEN = re.compile(
-    r"unsupported|not support|unknown (?:name|field|param)|unrecogni|not permitted|deprecated", re.I
+    r"unsupported|not support|unknown (?:name|field|param)|unrecogni|not (?:permitted|allowed)|deprecated", re.I
 )
 LIMIT_NAMES = ("max_tokens", "max_completion_tokens")
-_OPTIONAL = ("temperature", "top_p", "seed", "stop")
+_OPTIONAL = ("temperature", "top_p", "seed", "stop", "chat_template_kwargs")
+_EVERYDAY_WORDS = {"stop", "system"}
+"""A refusal with one of these may be about something else. That it names another parameter is enough."""
 
 Request = dict[str, Any]
 
@@ -55,4 +57,5 @@ class Quirks:
         refused = {name for name in names if re.search(rf"\b{name}\b", message, re.I)}
         if {"temperature", "top_p"} <= refused:  # it may take either, and the temperature matters more
             return replace(self, dropped=self.dropped | {"top_p"})
-        return replace(self, dropped=self.dropped | refused) if refused and _NOT_TAKEN.search(message) else None
+        refused = refused if _NOT_TAKEN.search(message) else refused - _EVERYDAY_WORDS
+        return replace(self, dropped=self.dropped | refused) if refused else None

@@ -78,6 +78,13 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
     return Reply(text, read, written + unlisted, lacks, thought=str(thought), has_thought=has_thought, model=model)
 
 
+def parse_message(body: Mapping[str, Any]) -> Reply:
+    """Read the reply of Anthropic's `/messages`, which counts cached tokens apart."""
+    (text, thought), usage = _split_content([*body["content"]]), body.get("usage") or {}
+    read = sum(count or 0 for name, count in usage.items() if name.endswith("input_tokens"))
+    return Reply(text, read, usage.get("output_tokens") or 0, find_lack(text, body["stop_reason"]), thought=thought)
+
+
 def parse_generated(body: Mapping[str, Any]) -> Reply:
     """Read the reply of Ollama's `/api/generate`."""
     read, written = (int(body.get(name) or 0) for name in ("prompt_eval_count", "eval_count"))
@@ -92,7 +99,7 @@ def parse_infill(body: Mapping[str, Any]) -> Reply:
 
 
 def _split_content(content: Any) -> tuple[str, str]:
-    """The text and the thought of a message's content, which Mistral gives as a list of parts."""
+    """The text and the thought of a message's content, which Mistral and Anthropic give as a list of parts."""
     if not isinstance(content, list):
         return str(content or ""), ""
     thoughts = (_split_content(part.get("thinking"))[0] for part in content)

@@ -11,6 +11,7 @@ import sys
 import time
 import urllib.request
 from typing import get_args
+from unittest.mock import ANY
 
 import pytest
 
@@ -18,7 +19,7 @@ from haloforge.core.errors import BadInput, RunStopped
 from haloforge.data.generating import TopicSpec, TrainingDataGenerator, backends, get_backend
 from haloforge.data.generating.topics import find_topic
 from haloforge.model.server import client, connection
-from tests.support.chat_service import SILENT
+from tests.support.chat_service import SILENT, Raw
 from tests.support.in_sandboxes import wait_until
 from tests.support.tiny_models import build_model
 
@@ -69,13 +70,21 @@ def test_every_reason_for_an_end_that_the_sdk_knows_is_understood(service, name)
 
 @pytest.mark.parametrize("name", ["ollama", "anthropic"])
 def test_a_service_that_stays_silent_is_asked_again_and_then_named(service, name, monkeypatch):
-    monkeypatch.setattr(backends, "TIMEOUT_S", 0.2)
     monkeypatch.setattr(client, "TIMEOUT_S", 0.2)
     monkeypatch.setattr(connection, "RETRIES", 1)
     service.answer = lambda _: SILENT
     with pytest.raises(RunStopped, match=r"timed out.*what is done is kept"):
         ask(service, name)
     wait_until(lambda: len(service.asked) >= 2)
+
+
+def test_anthropic_is_asked_in_its_own_protocol_and_an_error_with_status_200_is_no_reply(service):
+    service.replies = [Raw(200, {"error": {"message": "The provider failed", "code": 502}}), Raw(200, {}), GOOD]
+    (reply,) = ask(service, "anthropic")
+    assert (reply.text, reply.thought, reply.tokens_in, reply.tokens_out) == (GOOD, "Hm.", 100, 50)
+    assert (service.paths, service.keys) == (["/v1/messages"] * 3, ["x"] * 3)
+    question = [{"role": "user", "content": "question"}]
+    assert service.asked[0] == {"model": ANY, "system": "system", "messages": question, "max_tokens": 16_384}
 
 
 def test_a_model_that_refuses_so_many_tokens_is_asked_for_fewer_from_then_on(service):

@@ -191,3 +191,39 @@ def test_ollama_continues_without_its_template_and_a_shortened_prompt_is_noticed
 
     reply = asyncio.run(complete())
     assert (reply.text, reply.lacks) == ("True {'temperature': 0, 'num_predict': 9}", lacks)
+
+
+@pytest.mark.parametrize(
+    ("name", "words"),
+    [
+        ("temperature", "invalid temperature: only 1 is allowed for this model"),
+        ("top_p", "top_p must be 0.95"),
+        ("stop", "stop is not allowed here"),
+        ("chat_template_kwargs", "Unrecognized request argument supplied: chat_template_kwargs"),
+    ],
+)
+def test_a_parameter_that_a_refusal_names_is_dropped_and_named(service, caplog, name, words):
+    service.answer = lambda asked: (400, words) if name in asked else "yes"
+    assert chat(service.url, "a", **{name: 0.5})[0].text == "yes"
+    assert f"m takes no {name}" in caplog.text
+
+
+@pytest.mark.parametrize("status", [504, 524])
+def test_a_request_that_a_gateway_gave_up_is_sent_only_once_more(service, status):
+    service.answer = lambda asked: status if "slow" in str(asked) else "yes"
+    assert chat(service.url, "slow")[0].lacks == FAILED
+    assert sum("slow" in str(asked) for asked in service.asked) == 2
+
+
+def test_template_variables_that_ollama_would_ignore_are_named_once(service, caplog):
+    async def ask_twice():
+        async with Client(parse_address(service.url), "m", None) as client:
+            await client.load_model(chat=True)
+            for _ in range(2):
+                await client.chat([{"role": "user", "content": "a"}], max_tokens=9, chat_template_kwargs={"a": 1})
+            return client.quirks.dropped
+
+    service.answer = lambda _: "yes"
+    service.routes["/api/ps"] = lambda _: Raw(200, {"models": [{"name": "m"}]})
+    assert asyncio.run(ask_twice()) == {"chat_template_kwargs"}
+    assert caplog.text.count("Ollama takes no chat_template_kwargs") == 1

@@ -25,6 +25,8 @@ from haloforge.core.texts import read_text
 
 ConfigT = TypeVar("ConfigT", bound=Block)
 
+MAX_YAML_VALUES = 100_000
+"""Each use of an alias counts anew, since a few lines of them can stand for billions of values."""
 RENAMED_KEYS = {
     "base_model": "model",
     "output": "output_dir",
@@ -137,10 +139,7 @@ def load(kind: type[ConfigT], file: Path | None, typed: Mapping[str, Any] | None
 
 def read_layer(file: Path) -> ConfigLayer:
     """A YAML file as a layer. Raises BadInput where it cannot be read or is no mapping."""
-    try:
-        read = yaml.load(read_text(file, "config"), Loader=_UniqueKeyLoader)
-    except yaml.YAMLError as e:
-        raise BadInput(f"{file} is not valid YAML: {e}") from e
+    read = parse_yaml(read_text(file, "config"), str(file))
     if read is not None and not isinstance(read, dict):
         raise BadInput(f"{file} must contain keys and values, not a {type(read).__name__}")
     return ConfigLayer(str(file), _resolve_beside(file.parent, flatten(read or {})))
@@ -167,18 +166,47 @@ def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
     return values
 
 
-class _UniqueKeyLoader(yaml.SafeLoader):
-    """YAML where a key that stands twice is an error, and not the end of the first one."""
+def parse_yaml(text: str, source: str) -> Any:
+    """Parse YAML that a user wrote. Raises BadInput, whose message begins with `source`."""
+    try:
+        return yaml.load(text, Loader=_StrictLoader)
+    except (yaml.YAMLError, RecursionError) as e:
+        reason = "it is nested too deeply" if isinstance(e, RecursionError) else e
+        raise BadInput(f"{source} is not valid YAML: {reason}") from e
 
-    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
-        lines: dict[str, int] = {}
-        for key, _ in node.value:
-            if key.value in lines:
-                raise yaml.YAMLError(
-                    f"key {key.value!r} is there twice, in lines {lines[key.value]} and {key.start_mark.line + 1}"
-                )
-            lines[key.value] = key.start_mark.line + 1
-        return super().construct_mapping(node, deep)
+
+class _StrictLoader(yaml.SafeLoader):
+    """Refuses a key that stands twice and aliases without end, and names the line of whatever it cannot build."""
+
+    def construct_document(self, node: yaml.Node) -> Any:
+        nodes = [node]
+        for one in nodes:
+            if isinstance(one, yaml.MappingNode):
+                _check_keys(key for key, _ in one.value)
+                nodes += [value for _, value in one.value]
+            elif isinstance(one, yaml.SequenceNode):
+                nodes += one.value
+            if len(nodes) > MAX_YAML_VALUES:
+                raise yaml.YAMLError(f"with its aliases written out it has over {MAX_YAML_VALUES:,} values")
+        return super().construct_document(node)
+
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
+        try:
+            return super().construct_object(node, deep)
+        except (ValueError, LookupError, AttributeError) as e:  # such as a date in month 13
+            kind = node.tag.rpartition(":")[2]
+            raise yaml.YAMLError(f"the value in line {node.start_mark.line + 1} is no proper {kind} ({e})") from e
+
+
+def _check_keys(keys: Iterable[yaml.Node]) -> None:
+    lines: dict[str, int] = {}
+    for key in keys:
+        line = key.start_mark.line + 1
+        if not isinstance(key, yaml.ScalarNode):
+            raise yaml.YAMLError(f"a key in line {line} is no text; fill in or quote a placeholder like {{{{ name }}}}")
+        if key.value in lines:
+            raise yaml.YAMLError(f"key {key.value!r} is there twice, in lines {lines[key.value]} and {line}")
+        lines[key.value] = line
 
 
 def flatten(data: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
@@ -219,10 +247,7 @@ def parse_setting(text: str, option: str = "--set", example: str = "training.lea
     path, equals, value = text.partition("=")
     if not equals or not path.strip():
         raise BadInput(f"{option} needs key=value, for example {option} {example}; got {text!r}")
-    try:
-        return FORMER_KEYS.get(path.strip(), path.strip()), yaml.safe_load(value)
-    except yaml.YAMLError as e:
-        raise BadInput(f"{option} {text}: the value is not valid YAML: {e}") from e
+    return FORMER_KEYS.get(path.strip(), path.strip()), parse_yaml(value, f"{option} {text}: the value")
 
 
 def set_nested(data: dict[str, Any], path: str, value: Any) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from haloforge import config
 from haloforge.commands.config import best_fitting_schema
-from haloforge.config import RaftConfig, SftConfig, reference
+from haloforge.config import RaftConfig, SftConfig, parse_setting, reference
 from haloforge.core import paths
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
@@ -40,6 +40,15 @@ def test_a_number_in_yaml_1_2_form_is_a_number(tmp_path):
         ("raft: {samples_per_prompt: 0}", "raft.samples_per_prompt"),
         ("- a list", "keys and values"),
         ("a: b: c", "not valid YAML"),
+        ("seed: 1\nmodel: {{ name }}", "a key in line 2 is no text"),
+        ("seed: 1\nmodel: {chat_template_date: 2024-13-01}", "line 2 is no proper timestamp"),
+        ("seed: !!bool maybe", "line 1 is no proper bool"),
+        ("raft: &a {k: *a}", "over 100,000 values"),
+        (
+            "a0: &a0 {k: 1}" + "".join(f"\na{n + 1}: &a{n + 1} [*a{n}, *a{n}]" for n in range(20)),
+            "over 100,000 values",
+        ),
+        pytest.param("a: " + "[" * 2000, "nested too deeply", id="deep"),
         ("raft: {control_of: runs/x}", "selection: uniform"),
         ("seed: 1\nraft: {num_cycles: 2}\nseed: 3\n", "key 'seed' is there twice, in lines 1 and 3"),
     ],
@@ -274,3 +283,9 @@ def test_a_config_of_llamahome_is_one_for_sft():
     keys = ("training.batch_size", "training.max_workers", "training.max_length", "training.validation_split")
     assert best_fitting_schema(keys) is SftConfig
     assert best_fitting_schema(("raft.num_cycles", "training.batch_size")) is RaftConfig
+
+
+def test_aliases_work_and_a_typed_value_is_read_as_strictly_as_a_file():
+    assert parse_setting("a={b: &x {c: 1}, d: {<<: *x, e: 2}}") == ("a", {"b": {"c": 1}, "d": {"c": 1, "e": 2}})
+    with pytest.raises(BadInput, match=r"--set a=2024-13-01: the value is not valid YAML"):
+        parse_setting("a=2024-13-01")

@@ -7,10 +7,8 @@ import difflib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
-import yaml
-
+from haloforge.config.reading import parse_yaml
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import read_text
 from haloforge.judge.answers.detect import parse_language
@@ -93,10 +91,7 @@ def find_topic(name: str) -> TopicSpec:
             f"there is no topic {name!r}{f'; did you mean {near[0]}?' if near else ''}; choose one of "
             f"{', '.join(TOPICS)}, or name a YAML file (docs/guides/data.md#synthetic-tasks)"
         )
-    try:
-        found: Any = yaml.safe_load(read_text(file, "topic"))
-    except yaml.YAMLError as e:
-        raise BadInput(f"{file} is not valid YAML: {e}") from e
+    found = parse_yaml(read_text(file, "topic"), str(file))
     known = {one.name for one in dataclasses.fields(TopicSpec)}
     if not isinstance(found, dict) or not {"name", "description", "categories"} <= {*found} <= known:
         raise BadInput(

@@ -23,6 +23,8 @@ from haloforge.core.errors import BadInput, MissingTool
 
 _log = logging.getLogger(__name__)
 
+MAX_PACKING_RATIO, HARMLESS_BYTES = 200, 256 << 20
+"""A file may unpack to so many times its size, or to so many bytes. Texts reach a ratio of about 10."""
 _PASSWORD = re.compile(r"""(:/+[^\s:/"']*:)[^\s"]+(?=@)|(\b(?:password|pwd)=)[^\s&;"]+""", re.I)
 _PACKED: dict[bytes, Any] = {b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ\0": lzma.open}
 _ZSTD = b"\x28\xb5\x2f\xfd"
@@ -54,7 +56,7 @@ def open_unpacked(path: Path, what: str) -> Iterator[io.BufferedReader]:
     """Open a file for binary reading, and decompress it if it is gzip, zstd, bzip2 or xz.
 
     Raises:
-        BadInput: the file cannot be read, is cut off, or holds no text. This includes errors while it is read.
+        BadInput: the file cannot be read, is cut off or too large, or holds no text; also while it is read.
     """
     try:
         with path.open("rb") as file:
@@ -64,11 +66,37 @@ def open_unpacked(path: Path, what: str) -> Iterator[io.BufferedReader]:
             unpack = next((opener for mark, opener in _PACKED.items() if head.startswith(mark)), None)
             if head.startswith(_ZSTD):
                 unpack = _open_zstd
-            yield unpack(file) if unpack else file
+            yield io.BufferedReader(_UnpackedFile(unpack(file), what, path)) if unpack else file
+    except MemoryError:
+        raise BadInput(f"the {what} file {path} does not fit into memory; split it, or use JSON Lines") from None
     except (EOFError, zlib.error, lzma.LZMAError) as e:
         raise BadInput(f"the {what} file {path} is compressed, and damaged or cut off ({e}); fetch it again") from e
     except OSError as e:
         raise BadInput(f"cannot read the {what} file {path}: {e.strerror or e}") from e
+
+
+class _UnpackedFile(io.RawIOBase):
+    """Counts the bytes that come out of a decompressor."""
+
+    def __init__(self, unpacked: io.BufferedIOBase, what: str, path: Path) -> None:
+        self._unpacked, self._what, self._path, self._size = unpacked, what, path, 0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        self._size += (count := self._unpacked.readinto(buffer))
+        check_unpacked_size(self._size, self._what, self._path)
+        return count
+
+
+def check_unpacked_size(size: int, what: str, path: Path) -> None:
+    """Raise BadInput if a small file unpacks to so many bytes that they would fill the memory."""
+    if size > HARMLESS_BYTES and 0 < MAX_PACKING_RATIO * path.stat().st_size < size:
+        raise BadInput(
+            f"the {what} file {path} unpacks to over {MAX_PACKING_RATIO} times its size, and over "
+            f"{HARMLESS_BYTES >> 20} MiB; if that is right, save it without compression"
+        )
 
 
 def _open_zstd(file: Any) -> Any:
@@ -76,7 +104,7 @@ def _open_zstd(file: Any) -> Any:
         import pyarrow
     except ImportError as e:
         raise MissingTool("files compressed by zstd need pyarrow: pip install pyarrow, or unpack the file") from e
-    return io.BufferedReader(pyarrow.CompressedInputStream(file, "zstd"))
+    return pyarrow.CompressedInputStream(file, "zstd")
 
 
 def read_text(path: Path, what: str) -> str:

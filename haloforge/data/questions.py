@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -21,6 +21,7 @@ from haloforge.judge.languages.sql.rows import KIND, QUERY_FIELDS
 from haloforge.judge.languages.sql.text import mask
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks import sheets
+from haloforge.judge.tasks.fields import read_name
 from haloforge.judge.tasks.files import PlacedRow, Row, read_rows
 from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.judge.verifiers.base import format_reasons
@@ -32,7 +33,8 @@ _QUESTION_HEADINGS = ("prompt", "question", "text", "sql_prompt", "questions", "
 _HINT_HEADING = re.compile(r"(?:\w+_)?(?:hint|evidence|instruction|knowledge)s?(?:[_\d].*)?")
 _REFERENCE_HEADING = re.compile(r"(?:\w+_)?(?:gold|ref|expected|correct|truth).*|sql|query|sql_query")
 _ALTERNATIVE_HEADING = re.compile(r"(?:\w+_)?(?:alt(?:ernat\w+)?|also|other_references)(?:[_\d].*)?")
-_TASK_FIELDS = {"id", "category", "difficulty", "compare", "expected_rows", "time_limit_s", "memory_mb", "db_id"}
+_ID_HEADINGS = ("id", "task_id", "question_id")
+_TASK_FIELDS = {"category", "difficulty", "compare", "expected_rows", "time_limit_s", "memory_mb", "db_id"}
 
 
 @dataclass(frozen=True)
@@ -63,7 +65,7 @@ class _Columns:
 
 
 def read_questions(file: Path, database: ShownDatabase, allow_weak: bool = False) -> list[Task]:
-    """Return a task for each row, named by its line. Rows without a query that finds something are named and left out.
+    """Return a task for each row, named by its id or line. Those whose query finds nothing are named and left out.
 
     Raises:
         BadInput: the database or a row cannot be read, the columns are unclear, or no row is left.
@@ -75,7 +77,7 @@ def read_questions(file: Path, database: ShownDatabase, allow_weak: bool = False
         columns = _find_columns([row for _, row in rows], tables, file)
         rows = [(place, columns.make_task_row(row)) for place, row in rows]
     shown = {"show_tables": [*database.tables], "show_values": database.values}
-    tasks, left_out = [], {}
+    tasks, left_out, ids = [], {}, {}
     for place, row in rows:
         if "prompt" in row and not row["prompt"]:
             left_out[place] = "it has no question"
@@ -84,15 +86,20 @@ def read_questions(file: Path, database: ShownDatabase, allow_weak: bool = False
         else:
             try:
                 task = parse_prompt(row | shown | {"database": str(database.path), "tests_kind": KIND})
+                ids[place] = read_name(row, *_ID_HEADINGS) or place
             except BadInput as e:
                 raise BadInput(f"{file}, {place}: {e}") from e
             tasks.append(replace(task, id=place))
-    left_out |= SqlVerifier(allow_weak=allow_weak).find_unusable(tasks)
+    left_out |= SqlVerifier(copies=False, allow_weak=allow_weak).find_unusable(tasks)
     if len(left_out) == len(rows):
         raise BadInput(f"{file} has no question with a query that finds something: {format_reasons(left_out)}")
     if left_out:
         log.warning("%s: left out, %s", file, format_reasons(left_out))
-    return _merge_repeats(task for task in tasks if task.id not in left_out)
+    tasks = _merge_repeats(task for task in tasks if task.id not in left_out)
+    (commonest, times), *_ = Counter(ids[task.id] for task in tasks).most_common(1)
+    if times > 1:
+        log.warning("%s: %d questions have the id %r, so all are named by their lines", file, times, commonest)
+    return tasks if times > 1 else [replace(task, id=ids[task.id]) for task in tasks]
 
 
 def _merge_repeats(tasks: Iterable[Task]) -> list[Task]:
@@ -127,7 +134,7 @@ def _read_sheet(file: Path) -> list[PlacedRow]:
         lines = book[titles[0]] if titles else next(iter(book.values()), [])
     elif sheets.is_csv(file):
         text = read_any_text(file, "questions")
-        lines = list(sheets.read_csv_lines(text, sheets.detect_delimiter(text)[0], file))
+        lines = list(sheets.read_csv_lines(text, sheets.detect_delimiter(text, file, _is_query)[0], file))
     else:
         return list(read_rows(file, "questions"))
     if not lines:
@@ -163,7 +170,7 @@ def _find_columns(rows: Sequence[Row], tables: Iterable[str], file: Path) -> _Co
     named = narrow(named, _is_sentence)
     # A column of instructions for all questions has one text, and one of ids no sentences.
     asked = sorted(named, key=lambda name: len({*map(str, cells[name])}) == 1)[:1]
-    free = [name for name in cells if cells[name] and name not in (*asked, *_TASK_FIELDS)]
+    free = [name for name in cells if cells[name] and name not in (*asked, *_ID_HEADINGS, *_TASK_FIELDS)]
     hints = [name for name in free if _HINT_HEADING.fullmatch(name)]
     queries = [name for name in free if name not in hints and 3 * sum(map(_is_query, cells[name])) >= len(cells[name])]
     if not asked and queries == free:  # a question may begin with "Select"

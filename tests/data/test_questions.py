@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import zipfile
 from pathlib import Path
 
 import pytest
 
+from haloforge.core import texts
 from haloforge.core.errors import BadInput
 from haloforge.data.questions import ShownDatabase, read_questions
 from tests.support.shop import write_database
@@ -47,6 +49,9 @@ def test_question_and_query_are_found_under_any_heading_or_none(convert, header,
         (f"Author:,Ann,2024\nquestion,query,hint\nWho?,{NAMES},All.", ("Who?\n\nAll.", NAMES)),
         (f"1,easy,{NAMES},Who is there?", ("Who is there?", NAMES)),
         (f'q,a\nWho?,"```sql\n-- all\n{NAMES}\n```"', ("Who?", f"-- all\n{NAMES}")),
+        (f"Who?\t{NAMES};\nWho?\t{NAMES};", ("Who?", f"{NAMES};")),
+        (f"Who?,{NAMES};{CITIES};", ("Who?", NAMES, CITIES)),
+        ("Who?;SELECT id, name, city FROM customers", ("Who?", "SELECT id, name, city FROM customers")),
         (f"Frage;SQL\nWer, wo, wie?;{NAMES}\nWer, wo, wie?;{NAMES}", ("Wer, wo, wie?", NAMES)),
     ],
 )
@@ -94,3 +99,41 @@ def test_rows_that_teach_nothing_are_named_by_their_lines(convert, caplog):
     assert "line 2: it has no query" in caplog.text
     assert "line 3: its reference is not valid on this database: no such column: town" in caplog.text
     assert "line 4: any query that finds nothing would pass" in caplog.text
+
+
+def test_a_query_that_finds_rows_only_on_a_changed_copy_is_left_out(tmp_path, home, caplog):
+    rows = ", ".join(f"({number}, {1 + (number > 5)}, {7 * number})" for number in range(1, 61))
+    script = f"CREATE TABLE bills(id INTEGER PRIMARY KEY, state INT, total INT); INSERT INTO bills VALUES {rows};"
+    (tmp_path / "a.sql").write_text(script)
+    (tmp_path / "a.csv").write_text("All?,SELECT id FROM bills\nBig?,SELECT id FROM bills WHERE state=1 AND total>100")
+    assert len(read_questions(tmp_path / "a.csv", ShownDatabase(tmp_path / "a.sql"))) == 1
+    assert "'line 2': any query that finds nothing" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("heading", "second", "ids"),
+    [
+        ("ID", "q9", ["q7", "q9"]),
+        ("Question id", "9", ["q7", "9"]),
+        ("id", "", ["q7", "line 3"]),
+        ("id", "q7", ["line 2", "line 3"]),
+    ],
+)
+def test_a_sheets_own_ids_name_its_tasks_unless_they_repeat(tmp_path, home, caplog, heading, second, ids):
+    (tmp_path / "a.csv").write_text(f"{heading},question,query\nq7,Who?,{NAMES}\n{second},Where?,{CITIES}\n")
+    tasks = read_questions(tmp_path / "a.csv", ShownDatabase(write_database(tmp_path / "shop.db")))
+    assert [task.id for task in tasks] == ids
+    assert ("2 questions have the id 'q7'" in caplog.text) == (second == "q7")
+
+
+def test_a_tsv_is_split_at_its_tabs(convert):
+    text = f"question\tquery, as written, by hand\nWho, and why, now?\t{NAMES}\n"
+    assert convert(text, "a.tsv") == [("Who, and why, now?", NAMES)]
+
+
+def test_a_workbook_that_unpacks_hugely_is_refused(convert, tmp_path, monkeypatch):
+    monkeypatch.setattr(texts, "HARMLESS_BYTES", 1000)
+    with zipfile.ZipFile(tmp_path / "big", "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.writestr("xl/sharedStrings.xml", "a" * (1 << 20))
+    with pytest.raises(BadInput, match="unpacks to over"):
+        convert((tmp_path / "big").read_bytes(), "a.xlsx")

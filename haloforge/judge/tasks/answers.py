@@ -5,6 +5,7 @@ for answer in read_answers("samples.jsonl", prompts=read_prompts("HumanEval.json
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
@@ -13,23 +14,33 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task
+from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.files import read_rows, shorten
 from haloforge.judge.tasks.plain import make_plain_row
 from haloforge.judge.tasks.prompts import UnknownKeys, UntestedRows, parse_task
-from haloforge.judge.tasks.shapes import report_sets
+from haloforge.judge.tasks.shapes import find_set_format, report_sets
+from haloforge.judge.tasks.typed import has_fences
+
+_log = logging.getLogger(__name__)
 
 TASK_KEYS = ("task_id", "prompt_id", "id")
 """Keys by which a row names its task; the last one may be the answer's own."""
+ANSWER_FIELDS = ("completion", "code", "solution")
+"""The first of these is judged: the model's own text before what somebody made of it, or a data set's solution."""
+_OTHER_FIELDS = ("response", "reply", "generation", "generated_code", "prediction", "model_output", "completions")
+"""Other tools keep answers in these."""
 
 
 @dataclass(frozen=True, slots=True)
 class RowAnswer(Answer):
-    """An answer from a file. It is judged without extraction if its row gives `code`, and not `completion`."""
+    """An answer from a file. It is judged without extraction if its row gives a whole program, and no `completion`."""
 
     place: str = ""
     """Where its row is, such as "line 12"."""
     named_task: str = ""
     """The row's reference to a task that may be elsewhere, for messages; empty if the row has its own `tests_kind`."""
+    field: str = ""
+    """The field that it was read from."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +78,7 @@ def read_answers(
     answers: dict[str, RowAnswer] = {}
     places: dict[str, str] = {}
     counts: dict[str, int] = {}
+    passed_over: dict[tuple[str, str], str] = {}
     misspelt = UnknownKeys(path)
     without = UntestedRows(path)
 
@@ -97,11 +109,17 @@ def read_answers(
         except BadInput as e:
             bad(place, str(e), row.get("id"))
             continue
-        misspelt.add(place, row, row if tasks else answer.task.metadata)
+        unread = row if tasks else answer.task.metadata
+        misspelt.add(place, row, unread)
+        for other in {*unread, "code"} & {*ANSWER_FIELDS, *_OTHER_FIELDS} - {answer.field}:
+            if row.get(other) and row[other] != answer.text:
+                passed_over.setdefault((answer.field, other), place)
         if not tasks:
             without.add(place, row, answer.task)
         answers[answer.id] = answer
         places[answer.id] = place
+    for (judged, other), place in passed_over.items():
+        _log.warning('%s, %s and any like it: "%s" is judged, and "%s" is not', path, place, judged, other)
     if not tasks:
         report_sets(path, Counter(answer.task.origin.set_name for answer in answers.values()))
     without.report("warn")
@@ -114,22 +132,10 @@ def parse_answer(
     """Parse one row into an answer. If `tasks` is given, the row must name one of them, and only that is used.
 
     Raises:
-        BadInput: no code and no completion, or both; a task that `tasks` lacks; a bad field.
+        BadInput: no answer; a task that `tasks` lacks; a bad field.
     """
-    given = [name for name in ("code", "completion") if row.get(name) is not None]
-    if not given and tasks and row.get("solution") is not None:  # EvalPlus' samples: whole programs
-        given = ["solution"]
-    if not given and (empty := [name for name in ("completion", "code") if name in row]):
-        given, row = [empty[0]], row | {empty[0]: ""}  # null: a thought was cut off, or no program was extracted
-    if not given and "solution" in row:
-        given, row = ["solution"], row | {"solution": row["solution"] or ""}
-    if not given:
-        raise BadInput(
-            'the row has no answer: "code" (judged as it stands) or "completion" (raw model text) is missing; it has '
-            + (", ".join(map(repr, row)) or "nothing")
-        )
-    # Sets of real answers keep both: the raw text, and what their authors made of it.
-    name = given[-1] if tasks else given[0]
+    name = _choose_answer_field(row)
+    row = row if row[name] is not None else row | {name: ""}  # a thought was cut off, or no program was extracted
     task = _find_named_task(row, tasks) if tasks else None
     row = make_plain_row({"prompt": task.text} | row if task else row)
     text = row.get(name)
@@ -142,7 +148,31 @@ def parse_answer(
     keys = [] if row.get("tests_kind") is not None else [key for key in TASK_KEYS[:2] if row.get(key) is not None]
     task_named = f"{keys[0]} {row[keys[0]]!r}" if keys else ""
     id = str(row_id if row_id is not None else task.id)
-    return RowAnswer(text, task, name != "completion", id, named_task=task_named)
+    is_program = name == "code" or (name == "solution" and _is_whole_program(text, task))
+    return RowAnswer(text, task, is_program, id, named_task=task_named, field=name)
+
+
+def _choose_answer_field(row: dict[str, Any]) -> str:
+    """Return the field that is judged. Raises BadInput if there is none, or only a public set's own solution."""
+    if not (names := [name for name in ANSWER_FIELDS if name in row]):
+        raise BadInput(
+            'the row has no answer: "code" (judged as it stands) or "completion" (raw model text) is missing; it has '
+            + (", ".join(map(repr, row)) or "nothing")
+        )
+    rival = next((name for name in ("completion", "solution", *_OTHER_FIELDS) if name in row), None)
+    if rival and "code" in row and (shape := find_set_format(row)) and get_profile(shape.name).solutions == "code":
+        if rival in names:
+            return rival
+        raise BadInput(f'"code" is {shape.name}\'s own solution; call "{rival}" "completion" to judge it, or remove it')
+    if "completion" in names and row.get("code") is None:  # beside it, `solution` may be the data set's
+        return "completion"
+    return next((name for name in names if row[name] is not None), names[0])
+
+
+def _is_whole_program(solution: str, task: Task) -> bool:
+    """EvalPlus has whole programs under `solution`. Others have a function's body there, or a model's whole reply."""
+    is_body = solution.lstrip("\r\n")[:1].isspace() or (task.entry_point or "") not in solution
+    return not is_body and not has_fences(solution)
 
 
 def _find_named_task(row: dict[str, Any], tasks: Mapping[str, Task]) -> Task:

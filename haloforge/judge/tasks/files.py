@@ -7,7 +7,6 @@ decided here. Only the row that is being read is in memory; of JSON arrays and C
 from __future__ import annotations
 
 import io
-import itertools
 import json
 import logging
 import re
@@ -19,6 +18,7 @@ from typing import Any, TypeVar
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.long_numbers import MAX_NUMBER_DIGITS, read_literal, read_number, to_json
 from haloforge.core.texts import (
+    check_unpacked_size,
     decode_text,
     decode_unicode,
     detect_encoding,
@@ -44,6 +44,8 @@ MAX_ROWS = 10_000_000
 """The most rows that a file may have."""
 PROGRESS_EVERY_S = 5.0
 
+_TOO_DEEP = f"lists and objects are nested more than {MAX_ROW_NESTING} levels deep"
+_NEXT_VALUE = re.compile(r"[^\s,\ufeff]")
 _NAMES = re.compile(r".*\.(?:jsonl?|ndjson|csv|tsv|parquet)(?:\.(?:gz|zst|bz2|xz))?", re.I)
 _HALF_CHARACTER = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
 """Matches a lone surrogate, except U+DC80 to U+DCFF, which tests use for bytes that are not valid text."""
@@ -72,7 +74,7 @@ def read_rows(path: Path, what: str, on_bad: OnBad | None = None) -> Iterator[Pl
         if not isinstance(row, dict):
             bad(place, f"{shorten(row)} is not a JSON object")
         elif _is_too_deep(row):
-            bad(place, f"lists and objects are nested more than {MAX_ROW_NESTING} levels deep")
+            bad(place, _TOO_DEEP)
         else:
             yield place, {key: value for key, value in row.items() if value == value}  # pandas writes NaN for nothing
 
@@ -109,18 +111,27 @@ def _read_any_rows(path: Path, what: str, bad: OnBad) -> Iterator[tuple[str, Any
             yield from _json_lines(file, what, path, bad)
             return
         text = decode_text(file.read(), what, path)
-    if table:
-        yield from _read_table(text, path)
-    elif text.lstrip()[:1] == "[":
-        yield from _json_values(text, path, 0)
-    else:
-        yield from _json_lines(io.BufferedReader(io.BytesIO(text.encode())), what, path, bad)
+        if table:
+            yield from _read_table(text, path)
+        elif text.lstrip()[:1] == "[":
+            yield from _json_values(text, path, 0)
+        else:
+            yield from _json_lines(io.BufferedReader(io.BytesIO(text.encode())), what, path, bad)
 
 
 # ---- JSON ------------------------------------------------------------------------------------------------
 
 
-_decoder = json.JSONDecoder(parse_int=read_number)
+def _make_object(pairs: list[tuple[str, Any]]) -> Row:
+    """Raise BadInput for a key with two values, of which Python would keep the last."""
+    found = dict(pairs)
+    for key, value in pairs if len(found) < len(pairs) else ():
+        if value is not found[key] and value != found[key]:
+            raise BadInput(f"the key {shorten(key)} is there twice, with different values")
+    return found
+
+
+_decoder = json.JSONDecoder(parse_int=read_number, object_pairs_hook=_make_object)
 
 
 def _json_lines(file: Any, what: str, path: Path, bad: OnBad) -> Iterator[tuple[str, Any]]:
@@ -160,40 +171,38 @@ def _parse_json(text: str) -> Any:
     """Parse a JSON value. Raises BadInput with a readable reason."""
     try:
         return _whole_characters(_decoder.decode(text), text)
-    except RecursionError:
-        raise BadInput(f"lists and objects are nested more than {MAX_ROW_NESTING} levels deep") from None
-    except json.JSONDecodeError as e:
-        raise BadInput(f"not JSON ({e.msg} at character {e.pos + 1}): {shorten(text)}") from e
-    except ValueError as e:
-        raise BadInput(f"a number has more than {MAX_NUMBER_DIGITS:,} digits") from e
+    except (ValueError, RecursionError) as e:
+        raise BadInput(_explain_json_error(e)) from e
+
+
+def _explain_json_error(error: Exception) -> str:
+    if isinstance(error, json.JSONDecodeError):
+        near = error.doc[max(0, error.pos - 20) : error.pos + 40]
+        return f"not JSON ({error.msg} at character {error.colno}): {shorten(near)}"
+    if isinstance(error, ValueError):
+        return f"a number has more than {MAX_NUMBER_DIGITS:,} digits"
+    return _TOO_DEEP if isinstance(error, RecursionError) else str(error)
 
 
 def _json_values(text: str, path: Path, line: int) -> Iterator[tuple[str, Any]]:
-    """Yield the elements of an array, or consecutive objects. `line` is the number of lines before the text."""
-    at, counted = re.compile(r"\s*\[?").match(text).end(), 0  # type: ignore[union-attr]
-    gap = re.compile(r"[\s,]*")
-    for number in itertools.count(1):
-        at = gap.match(text, at).end()  # type: ignore[union-attr]
-        line += text.count("\n", counted, at)
-        counted = at
-        if at == len(text) and text.lstrip()[:1] == "[":
-            raise BadInput(
-                f"{path} ends inside of its list, at line {line + 1}: it was cut off; fetch or save it again"
-            )
-        if at == len(text) or text[at] == "]":
-            return
+    """Yield consecutive objects, and the elements of consecutive arrays. `line` counts the lines before the text."""
+    at, number, is_in_list = 0, 0, False
+    while found := _NEXT_VALUE.search(text, at):
+        at = found.start()
+        if text[at] == ("]" if is_in_list else "["):
+            at, is_in_list = at + 1, not is_in_list
+            continue
         try:
             value, end = _decoder.raw_decode(text, at)
-        except RecursionError:
-            raise BadInput(f"{path}, line {line + 1}: nested more than {MAX_ROW_NESTING} levels deep") from None
-        except json.JSONDecodeError as e:
-            where = line + 1 + text.count("\n", at, e.pos)
-            near = text[max(at, e.pos - 20) : e.pos + 40]
-            raise BadInput(f"{path}, line {where}: not JSON ({e.msg}): {shorten(near)}") from e
-        except ValueError as e:
-            raise BadInput(f"{path}, line {line + 1}: a number has more than {MAX_NUMBER_DIGITS:,} digits") from e
+        except (ValueError, RecursionError, BadInput) as e:
+            line += 1 + text.count("\n", 0, getattr(e, "pos", at))
+            raise BadInput(f"{path}, line {line}: {_explain_json_error(e)}") from e
+        number += 1
         yield f"row {number}", _whole_characters(value, text[at:end])
         at = end
+    if is_in_list:
+        line += 1 + text.count("\n")
+        raise BadInput(f"{path} ends inside of its list, at line {line}: it was cut off; fetch or save it again")
 
 
 def parse_structure(text: str) -> Any:
@@ -244,11 +253,12 @@ def _is_too_deep(value: Any) -> bool:
 
 def _read_table(text: str, path: Path) -> Iterator[tuple[str, Any]]:
     """Yield the rows below the header of a CSV file. Titles above it and columns without a name are left out."""
-    delimiter, width = sheets.detect_delimiter(text)
+    delimiter, width = sheets.detect_delimiter(text, path)
     names: list[str] = []
     for line in sheets.read_csv_lines(text, delimiter, path):
         if names:
-            yield sheets.name_cells(line, names, path)
+            place, row = sheets.name_cells(line, names, path)
+            yield place, dict.fromkeys({"completion"} & {*names}) | row  # an empty reply is an answer too
         elif width <= 1 or sum(bool(cell.strip()) for cell in line[1]) > 1:
             names = sheets.parse_headings(line, path)
 
@@ -270,6 +280,8 @@ def _read_parquet(path: Path, what: str) -> Iterator[tuple[str, Any]]:
     number = 0
     try:
         with pyarrow.parquet.ParquetFile(path) as file:
+            groups = map(file.metadata.row_group, range(file.num_row_groups))
+            check_unpacked_size(sum(group.total_byte_size for group in groups), what, path)
             for batch in file.iter_batches(batch_size=16):
                 for row in batch.to_pylist(maps_as_pydicts="lossy"):
                     number += 1

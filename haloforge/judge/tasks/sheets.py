@@ -5,10 +5,12 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections.abc import Iterator, Sequence
+import zipfile
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
+from haloforge.core.texts import check_unpacked_size
 
 Line = tuple[int, list[str]]
 """The number of a row's first line, and its cells."""
@@ -35,19 +37,23 @@ def read_csv_lines(text: str, delimiter: str, path: Path) -> Iterator[Line]:
         raise BadInput(f"{path}, line {number}: not CSV ({e})") from e
 
 
-def detect_delimiter(text: str) -> tuple[str, int]:
-    """Return the delimiter (comma, semicolon or tab) that gives the first rows most cells, and their usual number.
+def detect_delimiter(text: str, path: Path, is_wanted: Callable[[str], bool] = lambda cell: False) -> tuple[str, int]:
+    """Return the delimiter (tab, comma or semicolon) that gives the first rows most cells, and their usual number.
 
-    One that gives every row the same number comes first, because cells may have commas of their own.
+    Cells may have commas and semicolons of their own. So before that comes a delimiter that sets off a cell as the
+    caller wants one, then the tab of a `.tsv`, and then one that gives every row the same number.
     """
     csv.field_size_limit(MAX_CELL_CHARACTERS)
-    head, found = text[: 1 << 16], []
-    for delimiter in ",;\t":
-        widths = [len(row) for row in csv.reader(io.StringIO(head, newline=""), delimiter=delimiter) if row][:20]
+    head, ratings = text[: 1 << 16], {}
+    for delimiter in "\t,;":
+        rows = [row for row in csv.reader(io.StringIO(head, newline=""), delimiter=delimiter) if row][:20]
+        widths = [*map(len, rows)]
         width = max(widths, key=widths.count, default=0)
-        found.append(((width > 1 and {*widths} == {width}, width), delimiter))
-    (_, width), delimiter = max(found, key=lambda one: one[0])
-    return delimiter, width
+        has_wanted = any(any(map(is_wanted, row)) for row in rows if any(row[1:]))
+        is_named = delimiter == "\t" and ".tsv" in path.name.lower()
+        used = width - all(not row[-1].strip() for row in rows)  # a semicolon may only end each row's query
+        ratings[delimiter, width] = (has_wanted, width > 1 and is_named, width > 1 and {*widths} == {width}, used)
+    return max(ratings, key=ratings.__getitem__)
 
 
 def read_workbook(path: Path) -> dict[str, list[Line]]:
@@ -58,9 +64,12 @@ def read_workbook(path: Path) -> dict[str, list[Line]]:
         return str(int(value) if isinstance(value, float) and value.is_integer() else value)
 
     try:
+        if zipfile.is_zipfile(path):
+            with zipfile.ZipFile(path) as archive:
+                check_unpacked_size(sum(part.file_size for part in archive.infolist()), "workbook", path)
         with CalamineWorkbook.from_path(path) as book:
             sheets = {name: book.get_sheet_by_name(name).to_python(skip_empty_area=False) for name in book.sheet_names}
-    except (CalamineError, OSError) as e:
+    except (CalamineError, OSError, zipfile.BadZipFile) as e:
         raise BadInput(f"cannot read the workbook {path} ({e}); save it again, without a password, or as CSV") from e
     lines = {name: enumerate(([*map(format_cell, row)] for row in rows), start=1) for name, rows in sheets.items()}
     return {name: [line for line in found if any(map(str.strip, line[1]))] for name, found in lines.items()}

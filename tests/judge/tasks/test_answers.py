@@ -31,8 +31,6 @@ def test_a_row_brings_its_own_task(read):
     assert (answer.task.cases, answer.task.language) == ((Case("", "2"),), "py")
     (raw,) = read({"completion": "```c\nint main(){}\n```"})
     assert (raw.id, raw.as_it_stands, raw.task.has_checks) == ("line 1", False, False)
-    (both,) = read({"id": "a", "code": "1", "completion": "2"})
-    assert both.text == "1"
 
 
 def test_completions_are_joined_with_the_tasks_that_they_name(read):
@@ -85,3 +83,41 @@ def test_a_completion_that_is_null_is_an_empty_answer(read):
 @pytest.mark.parametrize("name", ["code", "completion", "solution"])
 def test_an_answer_that_is_null_is_an_empty_one(name):
     assert parse_answer({"tests": [{"input": "", "output": "1"}], name: None}).text == ""
+
+
+MBPP = {"text": "Triple n.", "code": "def triple(n): return 3 * n", "test_list": ["assert triple(2) == 6"]}
+
+
+@pytest.mark.parametrize("prompts", [(), TASKS])
+@pytest.mark.parametrize(
+    ("row", "judged", "other"),
+    [
+        ({"code": "1", "completion": "2"}, "completion", "code"),
+        ({"solution": "1", "completion": "2"}, "completion", "solution"),
+        ({"code": "2", "response": "1"}, "code", "response"),
+        (MBPP | {"completion": "2"}, "completion", "code"),
+        (MBPP | {"solution": "2"}, "solution", "code"),
+    ],
+)
+def test_of_two_answers_in_a_row_the_other_is_named_once(read, caplog, prompts, row, judged, other):
+    row = {"task_id": 7, "tests": "assert triple(2) == 6"} | row
+    assert [answer.text for answer in read(row, row, prompts=prompts)] == ["2", "2"]
+    assert caplog.text.count(f'"{judged}" is judged, and "{other}" is not') == 1
+
+
+def test_a_sets_own_solution_never_stands_in_for_a_reply(read, tmp_path):
+    assert [answer.text for answer in read(MBPP, MBPP | {"completion": None})] == [MBPP["code"], ""]
+    assert read({"code": "1", "completion": None})[0].text == "1"
+    with pytest.raises(BadInput, match='"code" is MBPP\'s own solution; call "response" "completion"'):
+        read(MBPP | {"response": "x"})
+    (tmp_path / "a.csv").write_text("text,code,test_list,completion\nTriple n.,x = 1,['assert triple(2) == 6'],\n")
+    assert read_answers(tmp_path / "a.csv")[0].text == ""
+
+
+@pytest.mark.parametrize(
+    ("solution", "is_program"),
+    [("def f(): return 1", True), ("\n    return f()", False), ("return 1", False), ("```\ndef f(): 1\n```", False)],
+)
+def test_only_a_solution_that_is_a_whole_program_is_judged_as_it_stands(solution, is_program):
+    row = {"prompt": "def f():\n", "entry_point": "f", "tests": "assert f()", "solution": solution}
+    assert parse_answer(row).as_it_stands == is_program

@@ -17,6 +17,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from haloforge import config as schema
+from haloforge.core import texts
 from haloforge.core.errors import BadInput
 from haloforge.judge.tasks import files
 from haloforge.judge.tasks.files import is_row_file, read_rows
@@ -49,6 +50,8 @@ FORMS = {
     "array.json": json.dumps(ROWS).encode(),
     "indented.json": json.dumps(ROWS, indent=2).encode("utf-16"),
     "objects.json": "\n".join(json.dumps(row, indent=2) for row in ROWS).encode(),
+    "lists.json": "\n".join(json.dumps([row], indent=2) for row in ROWS).encode(),
+    "list-and-object.json": f"{json.dumps(ROWS[:1])}{json.dumps(ROWS[1])}".encode(),
     "packed.jsonl.gz": gzip.compress(LINES.encode()),
     "packed.jsonl.xz": lzma.compress(LINES.encode()),
     "packed.jsonl.zst": pyarrow.compress(LINES.encode(), codec="zstd", asbytes=True),
@@ -114,6 +117,10 @@ def test_numbers_and_booleans_may_be_texts(tmp_path):
         ("a.json", b'[{"prompt": "a"},\n{"prompt": "b"}', "ends inside of its list, at line 2"),
         ("a.json", b'[{"prompt": "a"},\n{"prompt" "b"}]', "line 2: not JSON"),
         ("a.jsonl", b'{"prompt": "a"}\n{"prompt" "b"}\n', "line 2: not JSON"),
+        ("a.json", b'[{"prompt": "a"}]\nmore', "line 2: not JSON"),
+        ("a.json", b'{\n"prompt": "a"}\n]{"prompt": "b"}', "line 3: not JSON"),
+        ("a.json", b'[\n{"prompt": "a", "prompt": "b"}]', "line 2: the key 'prompt' is there twice"),
+        ("a.jsonl", b'{"prompt": "a", "prompt": "b"}', "line 1: the key 'prompt' is there twice"),
         ("a.jsonl", b'["a"]\n', "row 1: 'a' is not a JSON object"),
         ("a.jsonl", b'{"a":' + b"[" * 5000 + b"]" * 5000 + b"}", "more than 100 levels deep"),
         ("a.jsonl", b'{"a":' + b"[" * 120 + b"]" * 120 + b"}", "more than 100 levels deep"),
@@ -138,6 +145,26 @@ def test_limits_are_named(tmp_path, monkeypatch):
     monkeypatch.setattr(files, "MAX_ROW_BYTES", 8)
     with pytest.raises(BadInput, match="line 1 has more than"):
         list(read_rows(file, "prompts"))
+
+
+@pytest.mark.parametrize("name", ["a.csv.gz", "a.jsonl.gz", "a.parquet"])
+def test_a_file_that_unpacks_hugely_is_refused(tmp_path, monkeypatch, name):
+    file, row = tmp_path / name, {"prompt": "a" * (1 << 20)}
+    if name.endswith(".gz"):
+        file.write_bytes(gzip.compress((f"prompt\n{row['prompt']}" if ".csv" in name else json.dumps(row)).encode()))
+    else:
+        pyarrow.parquet.write_table(pyarrow.Table.from_pylist([row]), file, compression="zstd")
+    assert [found for _, found in read_rows(file, "prompts")] == [row]
+    monkeypatch.setattr(texts, "HARMLESS_BYTES", 1000)
+    with pytest.raises(BadInput, match="unpacks to over 200 times its size"):
+        list(read_rows(file, "prompts"))
+
+
+def test_a_file_that_exhausts_the_memory_is_named(tmp_path, monkeypatch):
+    (tmp_path / "a.csv").write_text(table())
+    monkeypatch.setattr(files, "decode_text", lambda *_: bytes(1 << 60))
+    with pytest.raises(BadInput, match=r"a\.csv does not fit into memory"):
+        read_prompts(tmp_path / "a.csv")
 
 
 def test_odd_values_of_json(tmp_path):

@@ -8,6 +8,9 @@ from collections.abc import Iterator
 _OPAQUE = re.compile(r"""(--[^\n]*|/\*.*?(?:\*/|\Z))|'[^']*'?|"[^"]*"?|`[^`]*`?|\[[^\]]*\]?""", re.S)
 _CLAUSES = re.compile(r"[()]|\border\s+by\b|\blimit\b", re.I)
 _LITERAL = re.compile(r"(?:'[^']*')+|\b\d+(?:\.\d+)?\b", re.A)
+_QUOTED_NAME = re.compile(r'"(\w[^"`]*)"')
+_BEFORE_COLUMN = re.compile(r"(?:\b(?:select|distinct|by|(?:count|sum|avg|min|max|round)\s*\()|[-+*/])\s*\Z", re.I)
+_AFTER_COLUMN = re.compile(r"\s*(?:[-+*/<>=!]|(?:not|like|in|is|between)\b)", re.I)
 _CLOCK = re.compile(
     r"""\bcurrent_(date|time|timestamp)\b"""
     r"""|\b((?:date|time|datetime|julianday|unixepoch)\s*\(|strftime\s*\(\s*['"][^'"]*['"]"""
@@ -57,6 +60,21 @@ def pin_clock(query: str, now: str) -> str:
         return f"{call}{'' if call.endswith('(') else ', '}'{now}'"
 
     return _CLOCK.sub(pin, query)
+
+
+def quote_names_strictly(query: str) -> str:
+    """Return the query with backticks for the double quotes that stand where a column is meant.
+
+    SQLite takes an unknown name in double quotes for a text, and so runs a misspelt query. It refuses one in backticks.
+    """
+    masked = mask(query)
+    for found in re.finditer("#+", masked):
+        before, after = masked[: found.start()], masked[found.end() :]
+        is_listed = before.rstrip().endswith(",") and before.count("(") == before.count(")")
+        is_column = is_listed or _BEFORE_COLUMN.search(before) or _AFTER_COLUMN.match(after)
+        if is_column and (name := _QUOTED_NAME.fullmatch(query, *found.span())) and not after.lstrip().startswith("||"):
+            query = f"{query[: found.start()]}`{name[1]}`{query[found.end() :]}"
+    return query
 
 
 def is_random(query: str) -> bool:

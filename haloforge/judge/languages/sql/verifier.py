@@ -226,6 +226,7 @@ class SqlVerifier(Verifier):
         if text.is_random(query):
             return _Checks(rule, fault="its reference gives random rows")
         limits = self._make_limits(r.REFERENCE_CPU_S, memory_mb)
+        query = query if rule.is_official else text.quote_names_strictly(query)
         try:
             copies = databases.find_copies(snapshot) if self.copies and not rule.is_official else []
             expected, first, reference_s = self._run_reference(snapshot, [snapshot, *copies], query, rule, limits)

@@ -172,6 +172,24 @@ def test_tasks_that_teach_nothing_are_named(shop):
     assert verifier.verify(CITIES, tasks[3]).status == "unknown"
 
 
+def test_a_misspelt_name_in_double_quotes_is_no_text(shop):
+    misspelt = [
+        'SELECT "town" FROM customers',
+        'SELECT name, "town" FROM customers',
+        'SELECT COUNT(DISTINCT "town") FROM customers',
+        'SELECT MAX("town") FROM customers',
+        f'{CITIES} WHERE "town" > 5',
+        f'{CITIES} ORDER BY "town" LIMIT 1',
+    ]
+    right = [
+        'SELECT "city" AS "a town", "age" FROM "customers" ORDER BY "a town"',
+        f'{CITIES} WHERE city != "town" AND city NOT IN ("a", "b") AND city BETWEEN "A" AND "z"',
+        'SELECT "in " || city, CASE WHEN age > 1 THEN "old" ELSE "new" END, IFNULL(name, "none") FROM customers',
+    ]
+    unusable = get_verifier("sql").find_unusable([make_task(shop, query, id=query) for query in misspelt + right])
+    assert unusable == dict.fromkeys(misspelt, "its reference is not valid on this database: no such column: town")
+
+
 def test_a_sandbox_that_serves_again_is_not_spoilt_by_the_query_before(shop, monkeypatch):
     with tempfile.TemporaryDirectory(dir="/var/tmp") as home:  # below /tmp the cache counts as a file that a run left
         monkeypatch.setenv("HALOFORGE_HOME", home)

@@ -11,7 +11,7 @@ import json
 import logging
 import re
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -76,7 +76,13 @@ def read_rows(path: Path, what: str, on_bad: OnBad | None = None) -> Iterator[Pl
         elif _is_too_deep(row):
             bad(place, _TOO_DEEP)
         else:
-            yield place, {key: value for key, value in row.items() if value == value}  # pandas writes NaN for nothing
+            filled = {key: value for key, value in row.items() if value == value}  # pandas writes NaN for nothing
+            yield place, filled | _keep_empty_reply(row, filled)
+
+
+def _keep_empty_reply(names: Container[str], filled: Row) -> Row:
+    """An empty `completion` is an answer, and no other field may be judged in its place."""
+    return {"completion": filled.get("completion")} if "completion" in names else {}
 
 
 def log_progress(rows: Iterable[_Item], done: str, unit: str = "rows") -> Iterator[_Item]:
@@ -258,7 +264,7 @@ def _read_table(text: str, path: Path) -> Iterator[tuple[str, Any]]:
     for line in sheets.read_csv_lines(text, delimiter, path):
         if names:
             place, row = sheets.name_cells(line, names, path)
-            yield place, dict.fromkeys({"completion"} & {*names}) | row  # an empty reply is an answer too
+            yield place, row | _keep_empty_reply(names, row)
         elif width <= 1 or sum(bool(cell.strip()) for cell in line[1]) > 1:
             names = sheets.parse_headings(line, path)
 

@@ -106,7 +106,8 @@ def test_of_two_answers_in_a_row_the_other_is_named_once(read, caplog, prompts, 
 
 
 def test_a_sets_own_solution_never_stands_in_for_a_reply(read, tmp_path):
-    assert [answer.text for answer in read(MBPP, MBPP | {"completion": None})] == [MBPP["code"], ""]
+    rows = (MBPP, MBPP | {"completion": None}, MBPP | {"completion": float("nan")})
+    assert [answer.text for answer in read(*rows)] == [MBPP["code"], "", ""]
     assert read({"code": "1", "completion": None})[0].text == "1"
     with pytest.raises(BadInput, match='"code" is MBPP\'s own solution; call "response" "completion"'):
         read(MBPP | {"response": "x"})

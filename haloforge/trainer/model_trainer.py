@@ -175,7 +175,8 @@ class ModelTrainer:
         self._previous = before
         optimizer = Path(current) / OPTIMIZER_FILE if current else None
         is_saved = optimizer is not None and optimizer.is_file()
-        self.optimizer_state = torch.load(optimizer, weights_only=True) if is_saved else None
+        state = torch.load(optimizer, weights_only=True) if is_saved else None
+        self.optimizer_state = None if state and "param_groups" in state else state  # that is an SFT checkpoint's
 
     def _load(self, folder: str | Path | None) -> None:
         if self.settings.has_adapter:

@@ -70,6 +70,14 @@ def test_warm_up_optimizer_and_average_go_on_across_cycles_and_restores(base, tm
     assert (tmp_path / "6/average/adapter_config.json").read_text() == (tmp_path / "6/adapter_config.json").read_text()
 
 
+def test_the_optimizer_of_a_fine_tunings_checkpoint_is_not_continued(base, tmp_path):
+    (trainer := ModelTrainer(settings(base))).save(tmp_path / "checkpoint-9")
+    torch.save({"state": {}, "param_groups": [{"lr": 1.0}]}, tmp_path / "checkpoint-9/optimizer.pt")
+    trainer.restore(tmp_path / "checkpoint-9", None)
+    trainer.update(examples(4), plan_part(GENTLE, CyclePart(1, 3)), tmp_path / "out", (log := []).append)
+    assert log[0]["learning_rate"] == 5e-3 / 4
+
+
 def test_the_ratio_to_the_sampler_stops_wrong_answers_from_being_pushed_down_without_end(base, tmp_path):
     plan, fallen = UpdatePlan(learning_rate=2e-3, batch_size=1, min_steps=0, epochs=30, number=1), {}
     (row,) = examples(1, seed=5)

@@ -120,7 +120,8 @@ class Evaluator:
         return [0.0] + [temperature for temperature in (1.0, *others) for _ in range(samples)]
 
     def _is_cheap(self, answers: int) -> bool:
-        return answers * sum(map(len, self.held_out.values())) <= CHEAP_SHARE * self.weights.prompts.count_samples(1)
+        samples = self.weights.prompts.count_samples(1 + len(self.folder.reference_cycles))
+        return answers * sum(map(len, self.held_out.values())) <= CHEAP_SHARE * samples
 
     def _can_afford(self) -> bool:
         """Whether evaluation stays within its share of the time, even if the run's last measurement follows at once."""

@@ -43,16 +43,23 @@ class ReferenceStage:
         run = self.folder.statistics["run"]
         if not self.references or "validation" in run or self.folder.has_begun(1):
             return
-        ids = self.control_of.list_validation() if self.control_of else self._choose_validation()
-        count = len(self.references.texts.keys() - set(ids))
-        if self.config.raft.num_cycles < 2 and not self.control_of:
-            log.info("the references are not tried, because the last cycle is always RAFT's: ask for two or more")
-        elif not self.control_of and (count < MIN_REFERENCES or len(ids) < MIN_VALIDATION // 2):
-            log.info("the references are not tried: %d and %d validation prompts are too few", count, len(ids))
-        elif ids or (self.control_of and self.control_of.reference_cycles):
-            log.info("%d references are tried first; %d training prompts are set aside to validate", count, len(ids))
+        ids = self.control_of.statistics["run"].get("validation", []) if self.control_of else self._plan_validation()
+        if ids:
+            log.info("the tasks' references are tried first; %d training prompts are set aside to validate", len(ids))
             run["validation"] = ids
             self.folder.save()
+
+    def _plan_validation(self) -> list[str]:
+        assert self.references is not None
+        ids = self._choose_validation()
+        count = len(self.references.texts.keys() - set(ids))
+        if self.config.raft.num_cycles < 2:
+            log.info("the references are not tried, because the last cycle is always RAFT's: ask for two or more")
+        elif count < MIN_REFERENCES or len(ids) < MIN_VALIDATION // 2:
+            log.info("the references are not tried: %d of them and %d validation prompts are too few", count, len(ids))
+        else:
+            return ids
+        return []
 
     def _choose_validation(self) -> list[str]:
         """Prompts with the same reference, or of the same function, give each other away and so stay together."""

@@ -47,7 +47,8 @@ def is_finished(folder: RunFolder, config: RaftConfig) -> bool:
 
 def schedule_updates(cycle: Cycle, evaluator: Evaluator, deadline: Deadline | None) -> Iterator[Update]:
     """Yield the cycle's pending updates, as long as one and a measurement fit, as far as their times are known."""
-    stored = [measure_update(one) for one in (*cycle.earlier, *cycle.done)]
+    latest_cycles = range(cycle.number - TIMED_UPDATES, cycle.number + 1)
+    stored = [measure_update(one) for one in evaluator.folder.read_updates(latest_cycles)]
     resumed_at = len(cycle.done)
     while not cycle.is_finished:
         # One slow update of an earlier night must not keep all later nights from starting.

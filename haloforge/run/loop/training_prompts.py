@@ -27,7 +27,7 @@ class TrainingPrompts:
         ids = [id_ for id_ in self.by_id if id_ not in aside]
         if self.references and cycle in self.folder.reference_cycles:
             ids = [id_ for id_ in ids if id_ in self.references.texts]
-            if cycle == 1 and self.config.raft.num_cycles > 2:
+            if cycle == 1:
                 return shuffle_ids(ids, derive_seed(self.config.seed, "trial"))[: recipe.TRIAL_REFERENCES]
         if size is None or size >= len(ids):
             return ids

@@ -181,6 +181,8 @@ def format_ending(statistics: Statistics, folder: Path, state: str = "finished")
         within = f" after update {update}" if (update := statistics["run"].get("best_update")) else ""
         lines.append(f"best cycle: {best or '0, the start point'}{within}, model: {model}{adapter}")
         lines.append(describe_references(statistics))
+    elif any(tried):
+        lines.append(f"the model was not changed so far: {describe_references(statistics)}")
     elif tried:
         lines.append(
             f"the model was not changed, because no sample could be trained on. {skip_reasons.suggest_changes(None)}"

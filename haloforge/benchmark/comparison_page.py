@@ -13,6 +13,7 @@ from haloforge.benchmark.ranking import Ranking, Results
 from haloforge.benchmark.results import COST_COLUMNS, format_cost, get_cost, list_kinds
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, write_text
+from haloforge.core.secrecy import hide_secrets
 from haloforge.page.curves import compute_wilson_interval
 from haloforge.page.document import STATIC
 
@@ -154,7 +155,7 @@ def _read_answers(result: Path, ids: set[str]) -> Iterator[tuple[str, dict[str, 
     for row in RowFile(find_samples_folder(result) / "verified.jsonl").read():
         task, _, index = row["id"].rpartition("/")
         if index == "0" and task in ids:
-            yield task, row
+            yield task, hide_secrets(row)
 
 
 def _render_answers(rows: Mapping[str, Mapping[str, Any]]) -> str:

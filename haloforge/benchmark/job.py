@@ -20,6 +20,7 @@ from haloforge.benchmark.local import measure_local_model
 from haloforge.benchmark.served import Server, measure_served_model
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Sample, Task, VerifiedSample
+from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.tasks.answers import RowAnswer
 from haloforge.run.folders.output import OutputFolder
 
@@ -109,8 +110,9 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
         asked = ("temperature", "top_p", "max_new_tokens", "system_prompt")
         result["settings"] |= {key: measured.settings.get(key, getattr(generation, key)) for key in asked}
         result["settings"]["seed"] = benchmark.config.seed
+    result["settings"] = hide_secrets(result["settings"], "")
     if benchmark.command:
-        result["command"] = [*benchmark.command]
+        result["command"] = hide_secrets(benchmark.command)
     known = {*trained_on}
     fresh = {id_: task for id_, task in benchmark.tasks.items() if id_ not in known}
     if measured.costs:

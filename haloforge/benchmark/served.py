@@ -29,6 +29,8 @@ from haloforge.benchmark.results import is_same_model
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.core.records import Answer, Sample, SampleRequest, VerifiedSample
+from haloforge.core.sealing import seal_secrets
+from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.judge.answers.extract import remove_thoughts
 from haloforge.judge.judge import Judge
 from haloforge.judge.judging import FaultCounter
@@ -86,6 +88,7 @@ class Server:
 
 def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh: bool, quiet: bool) -> Measurement:
     """Ask for what is missing, and verify it. Raises BadInput or MissingTool before any request, and RunStopped."""
+    note_secrets({"request": server.fields})
     address = parse_address(server.url)
     client = Client(address, model, find_key(address), fields=dict(server.fields))
     if isinstance(limit := next(filter(None, map(server.fields.get, LIMIT_NAMES)), None), int):
@@ -143,7 +146,7 @@ async def _measure(
         blank = await collector.collect(blanks, "white images", "blank_")
     used = [collector.requests[one.sample.id] for one in verified if one.sample.id in collector.requests]
     settings = {
-        "url": str(client.address),
+        "url": hide_secrets(str(client.address)),
         "served": served,
         "form": form,
         **_summarise_requests(used, verified, at_once),
@@ -221,7 +224,7 @@ def _require_same_run(
         "chat_template_kwargs": benchmark.config.model.chat_template_kwargs,
         **{key: whole[key] for key in ("seed", "verifier", "limits")},
     }
-    folder.require_same(before or None, identity)
+    folder.require_same(before or None, identity := seal_secrets(identity))
     folder.write_json(IDENTITY_FILE, identity)
 
 

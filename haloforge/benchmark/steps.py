@@ -18,6 +18,7 @@ from haloforge.config.deadline import Deadline
 from haloforge.core.errors import EXIT_BAD_INPUT, EXIT_INTERRUPTED, EXIT_TERMINATED, RunStopped
 from haloforge.core.files import write_text
 from haloforge.core.paths import format_path
+from haloforge.core.secrecy import hide_secrets
 from haloforge.model.checkpoint import read_json_object
 from haloforge.processes.children import HALOFORGE, run_child
 from haloforge.progress.terminal import ERROR_FILE_VARIABLE, show
@@ -93,7 +94,7 @@ class Steps:
             raise self._fail(name, OUT_OF_TIME)
         words = [format_path(word) if isinstance(word, Path) else word for word in arguments]
         if not self._quiet:
-            show("", f"# {name}", f"$ haloforge {shlex.join(words)}")
+            show("", f"# {name}", f"$ haloforge {shlex.join(hide_secrets(words))}")
         began, timeout = time.monotonic(), _Timeout(self._limit)
         with tempfile.NamedTemporaryFile("r", encoding="utf-8", prefix="haloforge-error-") as error_file:
             code = run_child(

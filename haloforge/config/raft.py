@@ -29,6 +29,7 @@ from haloforge.config.blocks import (
 )
 from haloforge.config.former_keys import rename_former_keys
 from haloforge.core.records import COMPILE_CPU_S, CPU_S, MEMORY_MB, REFERENCE_FLOOR_S, REFERENCE_MULTIPLE, ProjectForm
+from haloforge.core.sealing import seal_secrets
 
 MIN_REQUESTS = 64
 """With fewer requests in flight, a CPU spends much of each decoding step on reading the weights."""
@@ -442,7 +443,7 @@ def select_identity(config: RaftConfig) -> dict[str, Any]:
     part = {name: whole[name] for name in IDENTITY_KEYS}
     for block, key in CHANGEABLE_KEYS:
         part[block].pop(key)
-    return part
+    return seal_secrets(part)
 
 
 EARLIER_VALUES = {

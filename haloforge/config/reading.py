@@ -6,6 +6,7 @@ Each value remembers its layer. So `config show` can print its source, and a typ
 from __future__ import annotations
 
 import difflib
+import io
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -21,6 +22,8 @@ from haloforge.config.former_keys import FORMER_KEYS
 from haloforge.config.other_names import translate_keys
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.sealing import unseal_secrets
+from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.core.texts import read_text
 
 ConfigT = TypeVar("ConfigT", bound=Block)
@@ -103,6 +106,7 @@ def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfi
             f"{sources[CUSTOM_TYPE[0]]}: verifier custom needs your class: verifier.class: package.module:Class, or "
             "file.py:Class"
         )
+    note_secrets(data := unseal_secrets(data))
     try:
         return ResolvedConfig(kind.model_validate(data), sources)
     except ValidationError as e:
@@ -169,7 +173,7 @@ def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
 def parse_yaml(text: str, source: str) -> Any:
     """Parse YAML that a user wrote. Raises BadInput, whose message begins with `source`."""
     try:
-        return yaml.load(text, Loader=_StrictLoader)
+        return yaml.load(io.StringIO(text), Loader=_StrictLoader)  # so that an error quotes no line with a secret
     except (yaml.YAMLError, RecursionError) as e:
         reason = "it is nested too deeply" if isinstance(e, RecursionError) else e
         raise BadInput(f"{source} is not valid YAML: {reason}") from e
@@ -232,7 +236,7 @@ def find_changed_values(kind: type[Block], values: Mapping[str, Any]) -> dict[st
 
 def format_config(resolved: ResolvedConfig[Any], defaults: bool = True) -> list[str]:
     """`key: value  # source` for every leaf: YAML that may be copied into a config."""
-    values = flatten(resolved.config.model_dump(mode="json"))
+    values = flatten(hide_secrets(resolved.config.model_dump(mode="json"), ""))
     lines = []
     for key, value in values.items():
         source = next((s for k, s in resolved.sources.items() if key == k or key.startswith(f"{k}.")), None)

@@ -18,6 +18,7 @@ from haloforge.config.blocks import (
     check_ranks,
 )
 from haloforge.core.records import ProjectForm
+from haloforge.core.sealing import seal_secrets
 
 
 class DataBlock(Block):
@@ -123,4 +124,4 @@ def select_sft_identity(config: SftConfig) -> dict[str, Any]:
     whole = config.model_dump(mode="json", exclude=set(SFT_CHANGEABLE_BLOCKS))
     for block, key in SFT_CHANGEABLE_KEYS:
         whole[block].pop(key)
-    return whole
+    return seal_secrets(whole)

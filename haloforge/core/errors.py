@@ -16,6 +16,8 @@ survives pickling and therefore Ray.
 
 from __future__ import annotations
 
+from haloforge.core.secrecy import hide_secrets
+
 EXIT_DONE = 0
 EXIT_FAILURES = 1
 EXIT_BAD_INPUT = 2
@@ -25,9 +27,12 @@ EXIT_TERMINATED = 143
 
 
 class HaloforgeError(Exception):
-    """The base class of haloforge's errors. The message is written for the person who must act."""
+    """The base class of haloforge's errors. The message is written for the person who must act, and has no secrets."""
 
     exit_code = EXIT_STOPPED
+
+    def __init__(self, *message: object) -> None:
+        super().__init__(*hide_secrets(message))
 
 
 class BadInput(HaloforgeError):

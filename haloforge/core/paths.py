@@ -10,7 +10,6 @@ import os
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.core.texts import hide_passwords
 
 BUILTIN_PREFIX = "builtin:"
 """Prefix of a path that haloforge makes itself on first use, under HALOFORGE_HOME."""
@@ -55,7 +54,7 @@ def find_input(path: str, what: str) -> Path:
     for candidate in tried:
         if candidate.exists():
             return candidate
-    raise BadInput(hide_passwords(f"{what} {path!r} not found; looked at {', '.join(map(str, tried))}"))
+    raise BadInput(f"{what} {path!r} not found; looked at {', '.join(map(str, tried))}")
 
 
 def locate_cached_model(digest: str) -> Path:

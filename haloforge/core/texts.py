@@ -25,7 +25,6 @@ _log = logging.getLogger(__name__)
 
 MAX_PACKING_RATIO, HARMLESS_BYTES = 200, 256 << 20
 """A file may unpack to so many times its size, or to so many bytes. Texts reach a ratio of about 10."""
-_PASSWORD = re.compile(r"""(:/+[^\s:/"']*:)[^\s"]+(?=@)|(\b(?:password|pwd)=)[^\s&;"]+""", re.I)
 _PACKED: dict[bytes, Any] = {b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ\0": lzma.open}
 _ZSTD = b"\x28\xb5\x2f\xfd"
 _NO_TEXT = {
@@ -126,11 +125,6 @@ def read_any_text(path: Path, what: str) -> str:
     example = next(word for word in text.split(" ") if not word.isascii())[:40]
     _log.warning("%s is read as %s; if %r looks wrong, save it as UTF-8", path, guess, example)
     return text
-
-
-def hide_passwords(text: str) -> str:
-    """Return a text for a message, without the passwords of URLs and connection strings."""
-    return _PASSWORD.sub(r"\1\2***", text)
 
 
 def decode_text(data: bytes, what: str, path: Path) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -10,15 +11,19 @@ from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, VerifiedSample
+from haloforge.core.sealing import unseal_secrets
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.tasks import read_all_tasks, read_tasks
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
 from haloforge.model.project_form import apply_form, decide_form
+from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.sft import STATISTICS
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
+
+log = logging.getLogger("haloforge")
 
 
 @dataclass(frozen=True)
@@ -78,6 +83,10 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     if run.statistics.get("best_cycle") is None:
         raise BadInput(f"{folder} has no trained model yet: no cycle has come to its end")
     written = run.read_config()
+    try:
+        written = unseal_secrets(written)
+    except BadInput as e:
+        log.warning("%s in %s, if the verifier needs it to measure the export", e, CONFIG_FILE)
     config = RaftConfig.model_validate(written) if written else RaftConfig()
     start = resolve_start_point(folder / "final_model")
     source = ExportSource(start, folder.name, config, run=run)

@@ -17,6 +17,7 @@ from haloforge.benchmark.steps import STEPS_FILE
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_write_error, write_text
+from haloforge.core.sealing import seal_secrets
 from haloforge.improve import defaults
 from haloforge.improve.planning import UNPLANNED, Plan
 from haloforge.judge.tasks.files import read_rows
@@ -88,8 +89,8 @@ class ImproveFolder:
             raise BadInput(f"{self.path} is not empty: choose another --output")
         if not (any(self.run.glob("cycle_*")) or self.forecast.exists() or any(self.path.glob("*.samples/*.jsonl"))):
             return None
-        stored = read_json_object(file)
-        if other := [key for key, value in request.items() if stored.get(key) != value]:
+        stored = seal_secrets(read_json_object(file))
+        if other := [key for key, value in seal_secrets(request).items() if stored.get(key) != value]:
             raise BadInput(f"{self.path} was begun with another {other[0]}: choose another --output")
         config = schema.resolve(RaftConfig, [schema.read_layer(self.settings)]).config
         if "project_form" not in config.generation.model_fields_set:  # an earlier release measured the start
@@ -109,13 +110,13 @@ class ImproveFolder:
         with stop_on_write_error(self.path):
             self.path.mkdir(parents=True, exist_ok=True)
             (self.path / STEPS_FILE).unlink(missing_ok=True)
-        write_text(self.path / REQUEST_FILE, json.dumps(request, indent=1) + "\n")
+        write_text(self.path / REQUEST_FILE, json.dumps(seal_secrets(request), indent=1) + "\n")
         write_settings(self.settings, config)
         return config
 
 
 def write_settings(file: Path, config: BaseModel) -> Path:
-    write_text(file, yaml.safe_dump(config.model_dump(mode="json", exclude_unset=True)))
+    write_text(file, yaml.safe_dump(seal_secrets(config.model_dump(mode="json", exclude_unset=True), keep=True)))
     return file
 
 

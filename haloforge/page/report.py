@@ -15,6 +15,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import replace_file
+from haloforge.core.secrecy import hide_secrets
 from haloforge.page.document import render_document
 from haloforge.page.updates import make_update
 from haloforge.page.watched import WatchedRun, watch_runs
@@ -58,5 +59,5 @@ def _pack_texts(runs: Sequence[WatchedRun]) -> Iterator[str]:
 
 
 def _pack(name: str, value: Any) -> str:
-    packed = gzip.compress(json.dumps(value, separators=(",", ":")).encode(), 6, mtime=0)
+    packed = gzip.compress(json.dumps(hide_secrets(value), separators=(",", ":")).encode(), 6, mtime=0)
     return f'<script type="text/plain" id="packed-{name}">{base64.b64encode(packed).decode()}</script>\n'

@@ -9,6 +9,7 @@ from typing import Any
 import yaml
 
 from haloforge.config import RaftConfig, find_changed_values
+from haloforge.core.secrecy import select_shown_settings
 from haloforge.page import curves
 from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.samples import SampleIndex
@@ -24,7 +25,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
     sides = Side(samples, 0, "at the start"), Side(samples, last, f"after cycle {last}")
     sets = curves.list_held_out_curves(cycles)
     by_set = {name: compare_sides(*sides, name_group(name)) for name in sets if last and len(sets) > 1}
-    changed = find_changed_values(RaftConfig, config)
+    changed = select_shown_settings(find_changed_values(RaftConfig, config))
     return {
         "about": " · ".join(filter(None, _list_facts(statistics, config))),
         "finding": asdict(compare_sides(*sides) if last else _explain_no_finding(statistics)),

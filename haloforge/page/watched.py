@@ -13,6 +13,7 @@ import yaml
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.page.following import Stamp, read_stamp
 from haloforge.page.now import Now, describe_status
 from haloforge.page.samples import MAX_SAMPLES, SampleIndex
@@ -72,7 +73,7 @@ class WatchedRun:
 
     def format_sentence(self) -> str:
         finding = self.summary["finding"]
-        return f"{finding['word']}: {finding['reason']} {self.name}: {self._now.headline}."
+        return hide_secrets(f"{finding['word']}: {finding['reason']} {self.name}: {self._now.headline}.")
 
     def _start_over(self) -> None:
         self.reading += 1
@@ -91,7 +92,8 @@ class WatchedRun:
             self._status = read_status(self.folder, count_rows=False)
             statistics = self._status.statistics
             self.samples.all_have_checks = list_criteria(statistics) == {"passed"}
-            self.summary = summarise_run(statistics, RunFolder(self.folder).read_config() or {}, self.samples)
+            note_secrets(config := RunFolder(self.folder).read_config() or {})  # earlier releases stored them
+            self.summary = summarise_run(statistics, config, self.samples)
             self.edition += 1
             self._signs = (signs, self.samples.get_held_out_stamps(self.summary["measured"]))
         status = self._status

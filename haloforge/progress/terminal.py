@@ -9,6 +9,7 @@ import logging
 import os
 import signal
 import sys
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -23,6 +24,7 @@ from haloforge.core.errors import (
     find_first_error,
 )
 from haloforge.core.files import stop_on_disk_error
+from haloforge.core.secrecy import hide_secrets
 from haloforge.processes import interrupts
 
 log = logging.getLogger("haloforge")
@@ -48,10 +50,10 @@ def escape_control_characters(text: str) -> str:
 
 
 class PlainFormatter(logging.Formatter):
-    """Log lines that are only text."""
+    """Log lines that are only text, and have no secrets."""
 
     def format(self, record: logging.LogRecord) -> str:
-        return escape_control_characters(super().format(record))
+        return escape_control_characters(hide_secrets(super().format(record)))
 
 
 class _ToStderr(logging.Handler):
@@ -68,6 +70,7 @@ def exit_on_error(debug: bool = False, quiet: bool = False) -> Iterator[None]:
     Everything is logged; standard error gets INFO and above, with debug all, with quiet only warnings and errors.
     """
     interrupts.restore_interrupts()
+    sys.excepthook = lambda _, e, __: print_to_stderr(hide_secrets("".join(traceback.format_exception(e))).rstrip())
     handler = _ToStderr(logging.DEBUG if debug else logging.WARNING if quiet else logging.INFO)
     handler.setFormatter(PlainFormatter("%(asctime)s %(message)s", "%H:%M:%S"))
     logging.basicConfig(handlers=[handler])
@@ -125,7 +128,7 @@ def summarise_error(error: BaseException) -> str:
     if isinstance(error, Terminated):
         return "terminated"
     kind = [] if isinstance(error, HaloforgeError) else [type(error).__name__]
-    return escape_control_characters(": ".join(filter(None, [*kind, str(error).partition("\n")[0]])))
+    return escape_control_characters(": ".join(filter(None, [*kind, hide_secrets(str(error)).partition("\n")[0]])))
 
 
 def end_with(error: BaseException, debug: bool) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import getpass
-import os
 import re
 import socket
 import sys
@@ -12,25 +11,21 @@ from contextlib import suppress
 from pathlib import Path
 
 import haloforge
+from haloforge.core.secrecy import hide_secrets
 
-_SECRET_NAME = re.compile(r"TOKEN|KEY|SECRET|PASSW|CREDENTIAL", re.I)
-_TOKEN = re.compile(r"\b(?:hf_|sk-|ghp_|github_pat_)[\w-]{8,}|\b[0-9a-f]{48,}\b|(?<=Bearer )\S+|(?<=://)[^/\s@]+(?=@)")
 _PATH = re.compile(r"(?<![\w>/.])(?:~|/(?!(?:usr|dev|sys|proc|opt/rocm)\b)(?=[\w.]))[^\s\"',:;)\\]*")
 _ADDRESS = re.compile(r"(?<![\w.+-])(?!127\.)(?:\d{1,3}\.){3}\d{1,3}(?![\w.-])")
-SHORTEST_SECRET = 8
 
 
 def redact(text: str, folders: Mapping[str, str]) -> str:
     """Replace private data with labels. `folders` maps further paths to their labels."""
-    for name, value in os.environ.items():
-        if _SECRET_NAME.search(name) and len(value) >= SHORTEST_SECRET:
-            text = text.replace(value, "<secret>")
+    text = hide_secrets(text, wary=True)
     known = {sys.base_prefix: "python", sys.prefix: "python", haloforge.__path__[0]: "haloforge", **folders}
     for folder in sorted(known, key=len, reverse=True):
         text = text.replace(folder, f"<{known[folder]}>") if folder.count("/") > 1 else text
     for folder in sorted({str(Path.cwd()), str(Path.home())} - {"/"}, key=len, reverse=True):
         text = text.replace(folder, "/private")  # it may have spaces, at which a path ends below
-    text = _ADDRESS.sub("<address>", _PATH.sub("<path>", _TOKEN.sub("<secret>", text)))
+    text = _ADDRESS.sub("<address>", _PATH.sub("<path>", text))
     names = {socket.gethostname(): "<host>"}
     with suppress(KeyError, OSError):  # a user without a name
         names[getpass.getuser()] = "<user>"

@@ -116,7 +116,7 @@ def test_the_report_goes_on_after_a_part_fails_and_has_its_log_without_the_users
     text = (tmp_path / "report.md").read_text()
     assert "| second | speed: 5;" in text
     assert "## Log: first\n\n```\nTraceback" in text
-    assert "OSError: <path> <path> <path> <secret> <secret> <address> https://<secret>@proxy/ in /dev/kfd" in text
+    assert "OSError: <path> <path> <path> [hidden] [hidden] <address> https://[hidden]@proxy/ in /dev/kfd" in text
     assert not any(word in text for word in ("work/", "/ann", "swordfish", tmp_path.name))
 
 

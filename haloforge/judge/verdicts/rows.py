@@ -19,6 +19,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import FileLock, LockHeld, RowFile, name_this_process, read_whole_lines, replace_file
 from haloforge.core.long_numbers import from_json, to_json, write_literal
 from haloforge.core.records import INFRA_ERROR, VerifyResult
+from haloforge.core.sealing import seal_secrets
 
 VERDICT_FIELDS = (
     "id", "status", "reward", "success", "details", "error", "passed", "total", "cpu_s", "wall_s", "level", "trust",
@@ -57,7 +58,7 @@ class VerdictRows:
         self.note = path.with_name(f"{path.name}.from.json")
         self.done: dict[str, dict[str, Any]] = {}
         """id → row of the answers that have a verdict already."""
-        self._made_from = made_from
+        self._made_from = seal_secrets(made_from)
         self._lock: FileLock | None = None
         self._rows = RowFile(path, format_ascii_line)
 
@@ -121,7 +122,7 @@ class VerdictRows:
                 f"cannot read {self.note}, which says what {self.path} was made from; move both away, or choose "
                 "another --output"
             ) from None
-        if changed := list_differences(before, self._made_from):
+        if changed := list_differences(seal_secrets(before), self._made_from):
             raise BadInput(
                 f"{self.path} was made from something else:\n  " + "\n  ".join(changed) + "\n"
                 "  choose another --output, delete it to start again, or use the input and settings it was made with"

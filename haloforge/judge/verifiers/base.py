@@ -25,6 +25,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, SandboxFault
 from haloforge.core.former_names import accept_former_names
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
+from haloforge.core.secrecy import hide_secrets
 from haloforge.judge import sandbox
 from haloforge.judge.answers import extract
 from haloforge.judge.languages import LANGUAGES
@@ -281,7 +282,8 @@ def verdict(verifier: Verifier, answer: Answer) -> VerifyResult:
         )
     wall_s = result.wall_s or time.monotonic() - start
     level, code = result.level or "custom", result.code or answer.text
-    return replace(result, level=level, trust="custom", code=code, wall_s=wall_s)
+    said = hide_secrets({"details": result.details, "error": result.error})
+    return replace(result, level=level, trust="custom", code=code, wall_s=wall_s, **said)
 
 
 def _call_judge(verifier: Verifier, answer: Answer) -> VerifyResult:

@@ -11,6 +11,7 @@ from typing import Any
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.former_names import accept_former_names
 from haloforge.core.records import Case, Checker, Prompt, Task, VerifyResult
+from haloforge.core.secrecy import note_secrets
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier
 from haloforge.judge.languages.python.verifier import (
@@ -88,6 +89,7 @@ def get_verifier(type: str, **args: Any) -> Verifier:
     Raises:
         BadInput: there is none of that name, it does not take these arguments, or its constructor fails.
     """
+    note_secrets({"verifier.args": args})
     kind = kind_of(type)
     taken = list_parameters(kind)
     left_out = {

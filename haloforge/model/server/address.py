@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from haloforge.core.errors import BadInput
+from haloforge.core.secrecy import note_secrets
 
 log = logging.getLogger("haloforge")
 
@@ -27,8 +28,6 @@ PROVIDER_KEYS = {
 _ROUTE = re.compile(r"/(?:chat/completions|completions|models|messages)$")
 _OLLAMA_CLOUD = re.compile(r"[:-]cloud$")
 """The end of the names of models for which a local Ollama passes requests on to ollama.com."""
-_SHORTEST_SECRET = 6
-"""Shorter values, such as the `x` that people give as a key, would match ordinary words."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,11 +67,10 @@ class Address:
         bases = [f"{self.root}/v1", self.root]
         return bases if self.path.endswith("/v1") or not self.path else bases[::-1]
 
-    def hide_secrets(self, text: str, key: str | None) -> str:
-        """The text without the key, the password and the query's values, which servers quote in their errors."""
-        for secret in (key or "", *(self.login or ()), *(value for _, value in self.query)):
-            text = text.replace(secret, "[hidden]") if len(secret) >= _SHORTEST_SECRET else text
-        return text
+    @property
+    def credentials(self) -> list[str]:
+        """The login and the query's values, which servers quote in their errors."""
+        return [*(self.login or ()), *(value for _, value in self.query)]
 
 
 def parse_address(url: str) -> Address:
@@ -85,6 +83,7 @@ def parse_address(url: str) -> Address:
             raise ValueError
     except ValueError:
         raise BadInput("--url is no address of a server; expected one like http://127.0.0.1:8080") from None
+    note_secrets({"path": parts.path.split("/")}, wary=True)  # some gateways take their key there
     scheme = parts.scheme or ("http" if port not in (None, 443) or Address("", host).is_local else "https")
     return Address(
         origin=f"{scheme}://{parts.netloc.rpartition('@')[2]}",

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 import httpx2
 
+from haloforge.core.secrecy import hide_secrets
 from haloforge.model.server.address import Address
 from haloforge.model.server.replies import CUT_OFF, UNPARSED
 
@@ -154,7 +155,7 @@ class Connection:
         raise failure
 
     def _fail(self, status: int, message: str, wait_s: float | None = None) -> RequestFailed:
-        words = self._address.hide_secrets(message, self._key).split()
+        words = hide_secrets(message, known=[self._key or "", *self._address.credentials]).split()
         printable = "".join(filter(str.isprintable, " ".join(words)))
         return RequestFailed(status, printable[:MESSAGE_CHARACTERS], wait_s)
 

@@ -25,6 +25,7 @@ from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import files, paths
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
+from haloforge.core.sealing import seal_secrets
 
 CONFIG_FILE = "resolved_config.yaml"
 LOCK_FILE = ".lock"
@@ -128,11 +129,13 @@ class OutputFolder:
         return rename_former_keys(yaml.safe_load(self.read_text(CONFIG_FILE)) or {}) if file.exists() else None
 
     def write_config(self, config: dict[str, Any]) -> None:
-        self.write_text(CONFIG_FILE, yaml.safe_dump(config, sort_keys=False, allow_unicode=True))
+        self.write_text(
+            CONFIG_FILE, yaml.safe_dump(seal_secrets(config, keep=True), sort_keys=False, allow_unicode=True)
+        )
 
     def require_same(self, before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> None:
         """Raises BadInput, with the differences, if the folder was started with another identity (`before`)."""
-        if before is not None and (changed := list_differences(before, now)):
+        if before is not None and (changed := list_differences(seal_secrets(before), now)):
             raise BadInput(
                 f"{self.path} holds a run with other settings:\n  " + "\n  ".join(changed) + "\n"
                 "  use --fresh to move it aside, choose another --output, or use the settings that it was started with"

@@ -16,6 +16,7 @@ from typing import Any
 
 from haloforge.config import RaftConfig, SftConfig, flatten
 from haloforge.core.files import write_text
+from haloforge.core.secrecy import select_shown_settings
 from haloforge.hardware.packages import require_extra
 from haloforge.progress.stages import ProgressListener
 from haloforge.progress.terminal import summarise_error
@@ -24,8 +25,6 @@ from haloforge.run.reports.trackers import TRACKERS, Tracker
 
 log = logging.getLogger("haloforge")
 
-PRIVATE_KEYS = ("hardware.env", "verifier.args", "verifier.stages")
-"""Settings that may hold secrets, and are not sent."""
 CLOSE_S = 60.0
 """How long the end of a training waits for a tracker."""
 
@@ -37,7 +36,7 @@ def require_trackers(config: RaftConfig | SftConfig) -> None:
 
 
 def start_trackers(config: RaftConfig | SftConfig, folder: Path) -> list[ProgressListener]:
-    settings = {key: v for key, v in flatten(config.model_dump(mode="json")).items() if key not in PRIVATE_KEYS}
+    settings = select_shown_settings(flatten(config.model_dump(mode="json")))
     listeners: list[ProgressListener] = []
     for name in dict.fromkeys(config.watching.trackers):
         try:

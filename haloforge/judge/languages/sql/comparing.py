@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from decimal import ROUND_HALF_UP, Decimal
 from itertools import islice, product
 
+from haloforge.core.secrecy import HIDDEN, hide_secrets, names_secret
 from haloforge.judge.languages.sql.text import has_order
 
 ResultRow = tuple[object, ...]
@@ -74,14 +75,20 @@ class Expected:
     """The results that are right on one database."""
 
     def __init__(
-        self, rows: Rows, rule: Rule, tie_variants: Sequence[Rows] = (), backwards: Rows | None = None
+        self,
+        rows: Rows,
+        rule: Rule,
+        tie_variants: Sequence[Rows] = (),
+        backwards: Rows | None = None,
+        is_secret: bool = False,
     ) -> None:
         """
         Args:
             tie_variants: the rows with their ties sorted upwards and downwards (text.break_ties).
             backwards: the rows when SQLite reads each table from its end.
+            is_secret: they come from a column of secrets, so no verdict shows them.
         """
-        self._rule = rule
+        self._rule, self._is_secret = rule, is_secret
         self.rows = self._normalise(rows)
         up, down = map(self._normalise, tie_variants or (rows, rows))
         turned = self.rows if backwards is None else self._normalise(backwards)
@@ -113,13 +120,13 @@ class Expected:
                     return True
         return False
 
-    def explain_difference(self, rows: Rows) -> str:
+    def explain_difference(self, rows: Rows, is_secret: bool = False) -> str:
         given = self._normalise(rows)
         if given and self.rows and len(given[0]) != len(self.rows[0]):
             return f"{len(given[0])} columns; expected {len(self.rows[0])}"
         if Counter(given) == Counter(self.rows):
             return "the right rows in another order"
-        return f"{_show(given)}; expected {_show(self.rows)}"
+        return f"{_show(given, is_secret)}; expected {_show(self.rows, self._is_secret)}"
 
     def _normalise(self, rows: Rows) -> list[ResultRow]:
         if not self._rule.is_official:
@@ -156,8 +163,12 @@ def _round_alike(one: ResultRow, other: ResultRow) -> tuple[ResultRow, ResultRow
     return tuple(map(shorten, numbers[0])), tuple(map(shorten, numbers[1]))
 
 
-def _show(rows: Rows) -> str:
-    first = ", ".join(repr(list(row))[:60] for row in rows[:2])
+def _show(rows: Rows, is_secret: bool) -> str:
+    def show(row: ResultRow) -> str:
+        hides = is_secret or any(isinstance(cell, str) and names_secret(cell) for cell in row)
+        return HIDDEN if hides else repr(hide_secrets(row, "", wary=True))[:60]
+
+    first = ", ".join(map(show, rows[:2]))
     return f"{len(rows)} rows ({first}, …)" if len(rows) > 2 else first or "no rows"
 
 

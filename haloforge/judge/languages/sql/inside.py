@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import sqlite3
 import sys
 from collections import Counter
 from contextlib import suppress
+
+from haloforge.core.secrecy import HIDDEN, hide_secrets, names_secret
 
 INVALID, FAILED, FORBIDDEN, TOO_MANY_ROWS, NO_MEMORY = "invalid", "failed", "forbidden", "too many rows", "no memory"
 """The ways in which a query gives no result."""
 MAX_VALUE_BYTES = 64 << 20
 MAX_SHOWN_CHARACTERS, SCANNED_ROWS, MAX_INDEXED_VALUES = 40, 100_000, 1_000_000
 """Prompts show texts up to this length, from so many first rows of each table, and of so many distinct ones in all."""
-_SECRET_NAME = (
-    r"(?i)passw|passphrase|pwd|(?:^|_)(?:pass|pw|pin)$|secret|token|credential|hash|salt|(?:api|private)_?key"
-)
-_SECRET_ROW = r"(?i)passw|pwd|[_.](?:pass|secret|token|key)$|^(?:secret|token|apikey)$"
 _ENCODER = json.JSONEncoder(default=lambda blob: {"hex": blob.hex()})
 
 
@@ -62,6 +59,7 @@ def _run_query(
     actions: set[int] = set()
     denied: list[int] = []
     started: list[str] = []
+    read: set[str] = set()
 
     def authorise(action: int, first: str | None, second: str | None, *_: object) -> int:
         # Only the first action shows what the statement is: virtual tables run statements of their own.
@@ -69,6 +67,8 @@ def _run_query(
         if is_no_query or (action == sqlite3.SQLITE_FUNCTION and second in ("load_extension", "fts3_tokenizer")):
             denied.append(action)
         actions.add(action)
+        if action == sqlite3.SQLITE_READ:
+            read.add(_name_column(first or "", second or ""))
         return sqlite3.SQLITE_DENY if denied else sqlite3.SQLITE_OK
 
     connection.set_authorizer(authorise)
@@ -87,7 +87,8 @@ def _run_query(
         return {"failure": NO_MEMORY, "error": "out of memory"}
     except (sqlite3.Error, ValueError) as e:
         return {"failure": FORBIDDEN if denied else FAILED if started else INVALID, "error": str(e)}
-    return {"rows": rows, "reads_a_table": sqlite3.SQLITE_READ in actions}
+    reads_a_secret = any(hide_secrets("whatever it holds", column) == HIDDEN for column in read)
+    return {"rows": rows, "reads_a_table": bool(read), "reads_a_secret": reads_a_secret}
 
 
 def run_script(script: bytes) -> None:
@@ -125,9 +126,9 @@ def describe_tables(path: bytes) -> None:
 def print_values(path: bytes) -> None:
     """Print, as JSON, [table, column, its short texts with the commonest first] for each column.
 
-    A column or a row that is named like a secret is left out, as in a table of settings, and so are addresses.
+    Left out are addresses, secrets, a column that has mostly secrets, and a row that names one, as settings do.
     """
-    connection, columns, names_secret = open_database(path.decode()), [], re.compile(_SECRET_ROW).search
+    connection, columns = open_database(path.decode()), []
     for table, _ in list_objects(connection, "table"):
         with suppress(sqlite3.OperationalError):  # a virtual table of an extension
             rows = connection.execute(f"SELECT * FROM {quote_name(table)} LIMIT {SCANNED_ROWS}")
@@ -142,8 +143,16 @@ def print_values(path: bytes) -> None:
             found: list[tuple[str, str, list[str]]] = [(table, name, []) for name, *_ in rows.description]
             for (at, text), _count in counts.most_common():
                 found[at][2].extend([text] if text.isprintable() and "://" not in text else ())
-            columns += [column for column in found if column[2] and not re.search(_SECRET_NAME, column[1])]
+            for _, name, texts in found:
+                hidden = hide_secrets(texts, _name_column(table, name), wary=True)
+                shown = [text for text, other in zip(texts, hidden, strict=True) if text == other]
+                columns += [(table, name, shown)] if shown and 2 * len(shown) >= len(texts) else []
     print(json.dumps([(*column[:2], column[2][: MAX_INDEXED_VALUES // len(columns)]) for column in columns]))
+
+
+def _name_column(table: str, column: str) -> str:
+    """Return the name by which a column is judged. In a table such as `api_keys`, `value` says too little."""
+    return table.removesuffix("s") if column.lower() in ("key", "value", "code") else column
 
 
 def list_objects(connection: sqlite3.Connection, *kinds: str) -> list[tuple[str, str]]:

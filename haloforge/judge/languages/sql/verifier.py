@@ -54,6 +54,7 @@ class _QueryResult:
 
     rows: Rows = ()
     reads_a_table: bool = False
+    reads_a_secret: bool = False
     status: str = ""
     details: str = ""
     error: str | None = None
@@ -260,7 +261,8 @@ class SqlVerifier(Verifier):
         expected, backwards = {}, {path: result.rows for path, result in zip(copies, turned, strict=True)}
         for number, (path, found) in enumerate(rows.items()):
             pair = [one.rows for one in tied[2 * number : 2 * number + 2] if not one.status]
-            expected[path] = Expected(found, rule, pair if len(pair) == 2 else (), backwards.get(path, found))
+            ties = pair if len(pair) == 2 else ()
+            expected[path] = Expected(found, rule, ties, backwards.get(path, found), plain[0].reads_a_secret)
         return expected, plain[0], cpu_s
 
     def _choose_time_limit(self, task: Task, checks: _Checks, snapshot: Path) -> tuple[float, dict[str, Any]]:
@@ -329,7 +331,9 @@ def _find_failure(result: _QueryResult, expected: Expected) -> _QueryResult:
     """Return a result whose status says why this one is wrong. It has none if this one is right."""
     if result.status or expected.accepts(result.rows):
         return result
-    return _QueryResult(status=r.WRONG_ANSWER, details=f"gives {expected.explain_difference(result.rows)}")
+    return _QueryResult(
+        status=r.WRONG_ANSWER, details=f"gives {expected.explain_difference(result.rows, result.reads_a_secret)}"
+    )
 
 
 def _run_queries(
@@ -373,7 +377,7 @@ def _run_queries(
 def _parse_result(line: str) -> _QueryResult:
     found = json.loads(line, object_hook=lambda one: bytes.fromhex(one["hex"]) if "hex" in one else one)
     if "rows" in found:
-        return _QueryResult(_parse_rows(found["rows"]), found["reads_a_table"])
+        return _QueryResult(_parse_rows(found["rows"]), found["reads_a_table"], found["reads_a_secret"])
     status, details = _FAILURES[found["failure"]]
     return _QueryResult(status=status, details=details, error=found["error"])
 

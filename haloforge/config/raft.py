@@ -480,6 +480,6 @@ def _with_earlier_values(defaults: Mapping[str, Any]) -> dict[str, Any]:
     whole = dict(defaults)
     for path, value in EARLIER_VALUES.items():
         block, _, key = path.partition(".")
-        if block in whole:
+        if key in whole.get(block, {}):
             whole[block] = {**whole[block], key: value}
     return whole

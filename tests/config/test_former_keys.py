@@ -10,6 +10,7 @@ import yaml
 from haloforge import config as schema
 from haloforge.config import ConfigLayer, RaftConfig, SftConfig
 from haloforge.config.former_keys import FORMER_KEYS
+from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core.records import Task, Turn
 from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.model.project_form import set_form
@@ -49,7 +50,7 @@ def test_former_keys_work_in_a_config_and_in_a_stored_folder(kind, former, curre
     (tmp_path / "out").mkdir()
     (tmp_path / "out/resolved_config.yaml").write_text(former)
     if kind is RaftConfig:
-        wanted.raft.adaptive = False
+        wanted = schema.load(kind, None, EARLIER_VALUES | schema.flatten(yaml.safe_load(current)))
     assert output.resolve_config(kind, None, {"output_dir": "out"}).config == set_form(wanted, "quoted")
 
 

@@ -75,6 +75,9 @@ def load_base(settings: TrainerSettings, device: torch.device, notices: list[str
     except OSError as e:
         raise BadInput(f"{s.model_dir} does not load as a model: {e}") from e
     model.requires_grad_(s.method == "full")
+    for layer in model.modules():
+        if hasattr(layer, "support_avx512bf16_for_cpu"):  # bitsandbytes would turn to a kernel that has no gradient
+            layer.support_avx512bf16_for_cpu = False
     if s.method == "sparse":
         for layer in _linear_layers(model):
             layer.weight.requires_grad_()

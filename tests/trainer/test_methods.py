@@ -21,7 +21,7 @@ from haloforge.trainer.settings import Quantisation, Sparsity, TrainerSettings
 from haloforge.trainer.sft import SftJob, run_sft
 from tests.support.published_layouts import build_published_model
 from tests.support.tiny_models import build_model, build_tokenizer
-from tests.support.training import flat, settings, sft_rows
+from tests.support.training import adapter_tensors, flat, settings, sft_rows
 
 pytestmark = pytest.mark.xdist_group("training")
 
@@ -106,6 +106,14 @@ def test_a_base_in_8_bits_learns_and_is_nearer_to_the_whole_one_than_in_4(model,
     again = trainer(model, "qlora", quantised=Quantisation(bits=8))
     again.restore(tmp_path / "one", None)
     assert again.score(EXAMPLES).mean_loss == pytest.approx(report.loss_after, abs=0.02)
+
+
+def test_gradients_pass_through_a_base_in_4_bits(model, tmp_path):
+    pytest.importorskip("bitsandbytes")
+    ours = trainer(model, "qlora", lora_target_modules=("q_proj",))
+    ours.update(EXAMPLES, PLAN, tmp_path / "adapter")
+    moved = [bool(tensor.any()) for name, tensor in adapter_tensors(ours).items() if "lora_B" in name]
+    assert moved == [True, True]
 
 
 def test_only_the_chosen_part_of_the_weights_moves_and_the_choice_is_revised(model, tmp_path):

@@ -13,6 +13,7 @@ from haloforge.actors.cpu_plan import MIN_THREADED_WIDTH, CpuPlan, plan_cpus
 from haloforge.actors.images import send_images
 from haloforge.actors.survey import SurveyedNode, check_packages, survey_cluster
 from haloforge.config import RaftConfig
+from haloforge.config.idle import ON_A_CPU, warn_of_idle_settings
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.hardware import formats
@@ -120,6 +121,7 @@ async def plan_cluster(
                 "`placement`, and `haloforge doctor` there, or set cluster.gpus: 0"
             )
         require_cpu_engine(placement.mode, str(generator), builds)
+        warn_of_idle_settings(config, ON_A_CPU)
     devices = [detect_node_device(cluster, node, gpus.mode != "cpu") for node in (generator, trainer)]
     engines = [(cluster.nodes.index(generator), gpus)]
     if trains and (config.generation.engines or len(cluster.nodes) > 1 or generator.gpus > 1):

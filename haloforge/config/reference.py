@@ -23,7 +23,7 @@ PAGE_HEAD = """\
 
 A config is a YAML file (`--config`). Any key can also be typed: `--set training.learning_rate=2e-5`. Typed values
 override the file, the file overrides what the run folder was started with, and that overrides the defaults. An unknown
-key is refused, with the nearest known one.
+key is refused, with the nearest known one, and a warning names a setting that has no effect beside the others.
 
 [`haloforge config show`](cli.md#haloforge-config-show) prints the values that a run would have in this shell and
 folder, each with its source, which may also be an environment variable. To leave out an existing run's values, add

@@ -83,7 +83,8 @@ def choose_fine_tuning(
     data = {"train_file": str(answers), "validation_split": 0, "max_seq_length": FINE_TUNING_TOKENS}
     place = {"mode": "cpu" if config.placement.mode == "cpu" else "auto", "trainer_node": config.placement.trainer_node}
     shared |= {"output_dir": str(output), "train_on_evaluation_data": config.train_on_evaluation_data}
-    shared["lora"] = {**shared.get("lora", {}), "dropout": config.lora.dropout}
+    if config.method in ADAPTER_METHODS:
+        shared["lora"] = {**shared.get("lora", {}), "dropout": config.lora.dropout}
     shared["hardware"] = {"env": config.hardware.env, "bf16": config.hardware.bf16}
     shared["generation"] = config.generation.model_dump(include={"system_prompt", "project_form"})
     return SftConfig.model_validate({**shared, "model": model, "training": training, "data": data, "placement": place})

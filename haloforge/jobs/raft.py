@@ -150,7 +150,7 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
         folder.load()
     prepared = prepare_run(config, folder.statistics["run"].get("identity"))
     config = set_form(config, prepared.project_form)
-    warn_of_unused_settings(config, resolved.sources, prepared.prompts.values())
+    warn_of_unused_settings(config, prepared)
     assert prepared.first_prompt is not None
     require_raft_memory(config, prepared.start.base_dir, prepared.first_prompt)
     if not folder.statistics["cycles"]:

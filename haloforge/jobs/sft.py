@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from haloforge import config as schema
 from haloforge.config import ResolvedConfig, SftConfig
 from haloforge.config.deadline import Deadline
+from haloforge.config.idle import ON_A_CPU, list_training_rules, warn_of_idle_settings
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_disk_error
@@ -28,6 +29,8 @@ from haloforge.progress.terminal import show
 from haloforge.run.reports.tracking import start_trackers
 
 if TYPE_CHECKING:
+    from haloforge.actors.cluster import Cluster
+    from haloforge.actors.sft import TrainingPlacement
     from haloforge.jobs.preparation.sft import PreparedSft
     from haloforge.run.folders.sft import SftFolder
 
@@ -64,6 +67,7 @@ def run_job(
     from haloforge.trainer.checkpoints import require_complete
 
     config, prepared, folder = _check_inputs(resolved.config, checkpoint)
+    warn_of_idle_settings(config, (deadline is None, "training.deadline_decay", "without --hours"))
     prepared.start.fetch_weights()
     if fresh and (aside := folder.set_aside()):
         log.info("--fresh: the earlier output folder is now %s", aside)
@@ -93,6 +97,13 @@ def _check_inputs(config: SftConfig, checkpoint: Path | None) -> tuple[SftConfig
             f"--output {checkpoint.parent}"
         )
     prepared = prepare_sft(config)
+    warn_of_idle_settings(
+        config,
+        *list_training_rules(config),
+        (config.training.quantize, "lora.dropout", "with training.quantize"),
+        (not config.data.validation_split, "early_stopping training.eval_steps", "with data.validation_split: 0"),
+        (not any(row.before for row in prepared.rows), "data.train_on", "on rows that have one answer each"),
+    )
     require_sft_memory(config, prepared.start.base_dir)
     return set_form(config, prepared.project_form), prepared, folder
 
@@ -115,7 +126,7 @@ async def _train_on_ray(
     """Start Ray, train in an actor, and write its log rows and checkpoints as they arrive. A signal ends it cleanly."""
     from haloforge.actors.cluster import detect_node_device, get_node_gpus
     from haloforge.actors.demo_base import ensure_trained
-    from haloforge.actors.sft import choose_placement, train_in_actor
+    from haloforge.actors.sft import train_in_actor
     from haloforge.hardware.sizing import require_trainer_memory
     from haloforge.run.folders.sft import METRICS_KEYS
     from haloforge.run.versions import collect_versions
@@ -124,8 +135,7 @@ async def _train_on_ray(
 
     trackers = start_trackers(config, folder.path)
     async with start_job(folder.path.name, config.cluster, quiet, *trackers) as (cluster, progress):
-        placement, ranks = config.placement, config.training.ranks
-        place = choose_placement(cluster, placement.mode != "cpu", placement.trainer_node, config.hardware.env, ranks)
+        place, ranks = place_training(cluster, config), config.training.ranks
         device = detect_node_device(cluster, place.node, bool(place.gpus))
         config, place = apply_device_format(config, device), replace(place, env={**device.variables, **place.env})
         config = resolve_targets(config, prepared.start.base_dir)
@@ -181,6 +191,16 @@ async def _train_on_ray(
         )
     for notice in (*report.notices, *report.update.notices):
         log.info("%s", notice)
+
+
+def place_training(cluster: Cluster, config: SftConfig) -> TrainingPlacement:
+    from haloforge.actors.sft import choose_placement
+
+    asked, ranks = config.placement, config.training.ranks
+    place = choose_placement(cluster, asked.mode != "cpu", asked.trainer_node, config.hardware.env, ranks)
+    if not place.gpus:
+        warn_of_idle_settings(config, ON_A_CPU)
+    return place
 
 
 def apply_device_format(config: SftConfig, device: Device) -> SftConfig:

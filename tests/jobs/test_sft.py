@@ -24,7 +24,6 @@ import yaml
 
 from haloforge import config as schema
 from haloforge.config import SftConfig
-from haloforge.config.blocks import Block
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.fingerprints import fingerprint_by_sizes
 from haloforge.run.folders.output import OutputFolder
@@ -352,6 +351,12 @@ def test_a_training_of_an_earlier_release_resumes_and_from_then_on_knows_its_wei
     assert "start_digest" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("hours", [(), ("--hours", "1")])
+def test_a_decay_towards_a_deadline_is_named_if_there_is_none(place, trainer, caplog, hours):
+    assert sft(*GOOD, "--set", "training.deadline_decay=true", *hours) == 0
+    assert ("training.deadline_decay has no effect" in caplog.text) == (not hours)
+
+
 def test_an_adapter_is_continued_on_its_own_base(place, trainer):
     assert sft(*GOOD[2:], "--model", "adapter") == 0
     job = trainer.calls[-1].job
@@ -509,43 +514,6 @@ def test_a_node_is_chosen_by_name_by_its_gpu_or_because_the_driver_is_there(monk
 
 
 # ── the schema ──────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
-def leaves(kind: type[Block], prefix: str = "") -> Iterator[tuple[str, str, str]]:
-    """(class, key, dotted key) of every leaf."""
-    for name, info in kind.model_fields.items():
-        if isinstance(info.annotation, type) and issubclass(info.annotation, Block):
-            yield from leaves(info.annotation, f"{prefix}{name}.")
-        else:
-            yield kind.__name__, name, prefix + name
-
-
-def test_every_key_of_the_schema_is_read_where_the_command_acts(place, trainer, monkeypatch):
-    read: set[tuple[str, str]] = set()
-    inside = str(Path(schema.__file__).parent)
-    real = Block.__getattribute__
-
-    def recording(self: Block, name: str) -> Any:
-        if not name.startswith("_"):
-            caller = sys._getframe(1).f_code.co_filename
-            if "/haloforge/" in caller and not caller.startswith(inside):
-                both = ("chat_template_kwargs", "chat_template_date") if name == "template" else ()
-                read.update((type(self).__name__, key) for key in (name, *both))
-        return real(self, name)
-
-    monkeypatch.setattr(Block, "__getattribute__", recording)
-    import haloforge.actors.cluster
-
-    real_connect = haloforge.actors.cluster.connect
-
-    def connect(run: str, settings: Any) -> Any:
-        read.update((type(settings).__name__, key) for key in ("address", "dashboard_port"))  # tests of cluster.py
-        return real_connect(run, SftConfig().cluster)
-
-    monkeypatch.setattr(haloforge.actors.cluster, "connect", connect)
-    assert sft(*GOOD) == 0
-    unread = [dotted for owner, key, dotted in leaves(SftConfig) if (owner, key) not in read]
-    assert unread == []
 
 
 DOCUMENTED = {

@@ -3,36 +3,86 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Container, Iterable
+from collections.abc import Iterator
 
 from haloforge.config import RaftConfig
-from haloforge.core.records import Task
+from haloforge.config.idle import Rule, list_training_rules, warn_of_idle_settings
 from haloforge.demo.folder import DemoStart
 from haloforge.jobs.preparation.prompt_language import describe_missing_hints
 from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.jobs.preparation.tasks import HELD_OUT_SHARE
+from haloforge.judge.verifiers import kind_of
+from haloforge.judge.verifiers.arguments import list_parameters
+from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
 
 
-def warn_of_unused_settings(config: RaftConfig, sources: Container[str], prompts: Iterable[Task]) -> None:
+def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     """Log a warning for each setting that was changed but has no effect in this run."""
-    raft = config.raft
-    whole_only = not raft.partial_credit and any(p.has_checks for p in prompts)
-    if "raft.reward_threshold" in sources and raft.reward_threshold < 1 and whole_only:
-        log.warning(
-            "raft.reward_threshold %g has no effect on prompts with tests: only samples that pass every test are "
-            "trained on; set raft.partial_credit: true to train on partly right ones too",
-            raft.reward_threshold,
-        )
-    if "raft.max_kept_per_prompt" in sources and raft.selection == "global":
-        log.warning("raft.max_kept_per_prompt has no effect with raft.selection: global")
-    if "generation.temperature" in sources and config.generation.temperature_start is not None:
-        log.warning("generation.temperature has no effect if temperature_start and temperature_end are set")
-    if config.verifier.drop_untrusted and config.verifier.trust != "split":
-        log.warning("verifier.drop_untrusted has no effect without verifier.trust: split")
-    if config.evaluation.holdout not in (None, HELD_OUT_SHARE) and config.evaluation.prompts is not None:
-        log.warning("evaluation.holdout has no effect if evaluation.prompts is set")
+    raft, evaluation, tasks = config.raft, config.evaluation, prepared.every_prompt
+    warn_of_idle_settings(
+        config,
+        *list_training_rules(config),
+        *_list_verifier_rules(config),
+        (
+            raft.reward_threshold < 1 and not raft.partial_credit and any(task.has_checks for task in tasks),
+            "raft.reward_threshold",
+            "on prompts with tests: only samples that pass every test are trained on; set raft.partial_credit: true "
+            "to train on partly right ones too",
+        ),
+        (
+            raft.prompts_per_update == "all" or raft.whole_cycle_setting,
+            "raft.min_prompts raft.max_undos training.warmup_steps training.keep_optimizer training.average_steps",
+            "where a cycle is one update",
+        ),
+        (
+            not prepared.references and raft.sample_weight != "relative",
+            "training.refining_rate",
+            "without references or raft.sample_weight: relative",
+        ),
+        (raft.selection == "global", "raft.max_kept_per_prompt", "with raft.selection: global"),
+        (
+            raft.sample_weight == "relative",
+            "raft.keep_top_percent raft.max_kept_per_prompt",
+            "with raft.sample_weight: relative",
+        ),
+        (config.generation.temperature_start, "generation.temperature", "beside temperature_start and temperature_end"),
+        (config.hardware.attn_implementation, "model.attn_implementation", "beside hardware.attn_implementation"),
+        (
+            evaluation.prompts and evaluation.holdout != HELD_OUT_SHARE,
+            "evaluation.holdout",
+            "beside evaluation.prompts",
+        ),
+        (evaluation.samples == 0, "evaluation.base_temperatures", "with evaluation.samples: 0"),
+        (
+            not prepared.held_out,
+            "early_stopping evaluation.every evaluation.base_temperatures",
+            "without held-out prompts",
+        ),
+        (not any(task.images for task in tasks), "model.max_pixels", "on prompts without images"),
+        (not any(task.few_shot for task in tasks), "generation.few_shot_cycles", "without a few-shot context"),
+        (
+            not any(task.reference for task in tasks),
+            "raft.prefill_from_reference limits.reference_multiple limits.reference_floor_s",
+            "on prompts without a reference",
+        ),
+        (
+            all(task.has_checks for task in tasks),
+            "verifier.run_after_compile verifier.warnings",
+            "on prompts with tests",
+        ),
+    )
+
+
+def _list_verifier_rules(config: RaftConfig) -> Iterator[Rule]:
+    block = config.verifier
+    yield block.trust != "split", "verifier.drop_untrusted", "without verifier.trust: split"
+    taken = list_parameters(kind_of(block.type))
+    for name in build_verifier_arguments(config):
+        keys = f"{name} limits.{name} verifier.{name}"
+        yield name in block.args, keys, f"beside verifier.args.{name}"
+        yield name not in taken and block.type != "chain", keys, f"with verifier {block.type}, which does not take it"
 
 
 def warn_of_missing_hints(config: RaftConfig, prepared: PreparedRun) -> None:

@@ -1,0 +1,50 @@
+"""Names the settings that were changed, but have no effect beside the others or on the device that a job gets."""
+
+from __future__ import annotations
+
+import logging
+
+from haloforge.config.blocks import ADAPTER_METHODS
+from haloforge.config.raft import EARLIER_VALUES, RaftConfig
+from haloforge.config.reading import find_changed_values
+from haloforge.config.sft import SftConfig
+
+log = logging.getLogger("haloforge")
+
+Rule = tuple[object, str, str]
+"""Whether it applies, the keys or blocks that then have no effect, and the end of the sentence that says so."""
+
+
+def warn_of_idle_settings(config: RaftConfig | SftConfig, *rules: Rule) -> None:
+    """Log a warning for each changed setting that one of the rules names."""
+    for key, value in find_changed_values(type(config), config.model_dump(mode="json")).items():
+        if (key, value) in EARLIER_VALUES.items():  # a run of an earlier release has it without anybody's asking
+            continue
+        names = {key, key.partition(".")[0]}
+        if why := next((why for applies, keys, why in rules if applies and names & {*keys.split()}), None):
+            log.warning("%s has no effect %s", key, why)
+
+
+def list_training_rules(config: RaftConfig | SftConfig) -> list[Rule]:
+    method = f"with method {config.method}"
+    return [
+        (config.method not in ADAPTER_METHODS, "lora.r lora.alpha lora.dropout lora.use_rslora", method),
+        (config.method != "qlora", "qlora", method),
+        (config.method != "sparse", "sparse", method),
+        (config.qlora.bits == 8, "qlora.quant_type qlora.double_quant", "with qlora.bits: 8"),
+        (not config.sparse.use_rigl, "sparse.mask_update_interval sparse.mask_update_fraction", "without use_rigl"),
+        (not config.replay.file, "replay.share", "without replay.file"),
+        (
+            not config.early_stopping.enabled,
+            "early_stopping.patience early_stopping.min_delta",
+            "without early_stopping.enabled: true",
+        ),
+    ]
+
+
+ON_A_CPU: Rule = (
+    True,
+    "placement.engine_memory_gib placement.trainer_memory_gib generation.attention_backend "
+    "training.dataloader_pin_memory",
+    "without a GPU",
+)

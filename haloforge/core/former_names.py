@@ -25,7 +25,8 @@ def accept_former_names(**current: str | None) -> Callable[[_Target], _Target]:
 
         @wraps(target)
         def call(*positional: Any, **named: Any) -> Any:
-            return target(*positional, **{now: one for name, one in named.items() if (now := current.get(name, name))})
+            renamed = {now: named.pop(former) for former, now in current.items() if former in named}
+            return target(*positional, **named | {now: one for now, one in renamed.items() if now})
 
         vars(call)["former_names"] = current
         return call

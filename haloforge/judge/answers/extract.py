@@ -36,7 +36,6 @@ __all__ = [
 _MAIN = re.compile(r"\bmain\s*\(|\bMain\s*\(|\bsys\.stdin\b|\binput\(|\bopen\(0\)|\b__name__\s*==")
 """Signs of a complete program, in any language."""
 _BETWEEN_TAGS = re.compile(r"<(answer|solution|output|code)>\n?(.*)</\1>", re.S | re.I)
-_QUOTED_FENCE, _OPEN_FENCE = re.compile(r"^> ?```", re.M), re.compile(r"^[ \t]*```", re.M)
 _EDIT = re.compile(
     r"\s*(?:[\w./-]+\n)?(?:<{5,9} (?:SEARCH|ORIGINAL)|diff --git |--- \S.*\n\+\+\+ |@@ .*@@|\*\*\* Begin Patch)"
 )
@@ -78,8 +77,6 @@ def find_foreign_fences(text: str, known: Collection[str]) -> str:
 
 def _extract_once(text: str, wanted: str | None, entry_points: Sequence[str], prompt: str) -> Extracted:
     reply = remove_thoughts(text)
-    if _QUOTED_FENCE.search(reply) and not _OPEN_FENCE.search(reply):
-        reply = re.sub(r"^> ?", "", reply, flags=re.M)
     if tagged := _BETWEEN_TAGS.fullmatch(reply.strip()):
         reply = tagged[2]
     blocks = [one for block in find_code_blocks(fence_calls(reply), wanted) if block.code for one in open_call(block)]

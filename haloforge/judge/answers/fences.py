@@ -21,6 +21,7 @@ _NO_PROGRAM = {
     "md", "math", "latex", "makefile", "cmake",
 }  # fmt: skip
 _RUN = re.compile(r"`{3,}|^[ \t]*~{3,}|~{3,}(?=[\w+#]*[ \t]*$)", re.M)
+_QUOTED_FENCE, _OPEN_FENCE = re.compile(r"^> ?```", re.M), re.compile(r"^[ \t]*```", re.M)
 _TAG = re.compile(r"[ \t]*\{?[ \t]*\.?([A-Za-z][\w+#./-]*?)(?=[ \t]*#[ \t]*include\b|[\s{},:]|\Z)")
 _ATTRIBUTE = re.compile(
     r"[\s},:]*(?:[{(].*[)}]|[\w./-]+\.\w{1,4}|"
@@ -74,6 +75,8 @@ def find_code_blocks(text: str, language: str | None = None) -> list[Block]:
     Args:
         language: the language of untagged blocks. If None, it is detected.
     """
+    if _QUOTED_FENCE.search(text) and not _OPEN_FENCE.search(text):
+        text = re.sub(r"^> ?", "", text, flags=re.M)
     return _Reader(text, language).read()
 
 
@@ -187,8 +190,8 @@ class _Reader:
 
     def _block(self, fence: _Fence, end: int) -> Block:
         code = self._code(fence.body, end, fence.indent)
-        if fence.language == "" and not remove_prose(code, self.named):
-            code = ""
+        if fence.language == "" and self.named != "sql" and not remove_prose(code, self.named):
+            code = ""  # a query may read like a sentence, so that only its parser can tell
         line = self.text.find("\n", end)
         among_words = "\n" not in self.text[fence.start : end] and not (
             fence.leads and not self.text[end : line if line >= 0 else None].strip("`~ \t")

@@ -27,7 +27,7 @@ _STATEMENT = re.compile(
     r"(?:assert|async|await|break|case|class|const|continue|def|default|del|do|elif|else|enum|except|export|extern"
     r"|finally|fn|for|foreach|from|func|function|global|goto|if|impl|import|inline|int|let|match|mod|namespace"
     r"|nonlocal|package|param|pass|private|protected|pub|public|raise|return|static|struct|switch|template|throw"
-    r"|trait|try|type|typedef|union|unsafe|unsigned|use|using|var|void|volatile|while|with|yield)\b"
+    r"|trait|try|type|typedef|union|unsafe|unsigned|use|using|var|void|volatile|while|with|yield|SELECT)\b"
 )
 _COMMAND = re.compile(r"[A-Z][a-z]+-[A-Z][a-z]+\b|\$\w")
 """Matches a PowerShell command or variable."""

@@ -1,54 +1,134 @@
-"""Finds the query in a model's answer: in its last block that has one, or else among its sentences."""
+"""Finds the query in a model's answer. SQLite's parser says what is one; it runs nothing and sees no database."""
 
 from __future__ import annotations
 
+import json
 import re
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from functools import lru_cache
+from itertools import islice
 
+from haloforge.judge.answers.fences import find_fenced_blocks
+from haloforge.judge.answers.joining import MAX_BLOCKS
+from haloforge.judge.answers.prose import is_prose
 from haloforge.judge.answers.turns import remove_thoughts
-from haloforge.judge.languages.sql.text import mask, strip_end
+from haloforge.judge.languages.sql.text import OPAQUE, mask, split_queries, strip_end
 
-_FENCED = re.compile(r"```+(?:(?!select\b|with\b)\w*[ \t]*\n|sql(?:ite)?\b)?(.*?)(?:```+|\Z)", re.S | re.I)
-_TAGGED = re.compile(r"<(sql|query|answer|solution)>(.*?)(?:</\1>|\Z)", re.S | re.I)
-_WITH = r"WITH\s+(?:RECURSIVE\s+)?\S{1,80}\s*(?:\([^()]{0,400}\)\s*)?AS\s*(?:(?:NOT\s+)?MATERIALIZED\s*)?\("
-_OTHER = (
-    r"(?:ATTACH\s+(?:DATABASE|['\"])|PRAGMA\s+\w|VACUUM\b|(?:INSERT|REPLACE)\s+INTO\b|DELETE\s+FROM\b"
-    r"|UPDATE\s+\S+\s+SET\b|(?:CREATE|DROP|ALTER)\s+(?:TEMP\w*\s+)?(?:TABLE|VIEW|INDEX|TRIGGER)\b)"
-)
-_START = rf"(?:SELECT\b|{_WITH}|{_OTHER})"
-_STATEMENT = re.compile(rf"[\s(]*{_START}", re.I)
-_STARTS = (
-    re.compile(rf"(?:^|[:`])[ \t]*({_START})", re.M),
-    re.compile(rf"(?:^|[:`])[ \t]*(?!select\s+(?:the|an?)\s)({_START})", re.M | re.I),
-    re.compile(rf"\b({_START})"),
-    re.compile(rf"\b(?!select\s+(?:the|an?)\s)(select\b(?=.{{0,400}}\bfrom\b)|{_WITH})", re.I | re.S),
-)
-"""Where a query begins among sentences, the surest sign first."""
-_KEYWORDS = (
-    "select|from|where|group|order|having|limit|offset|join|inner|left|right|full|cross|natural|on|using|and|or|not"
-    "|union|intersect|except|case|when|then|else|end|as|with|window|distinct"
-)
-_SENTENCE = re.compile(
-    rf"(?<=\S)\.(?=\s+[A-Z][a-z]|\s*\Z)"
-    rf"|\n[ \t]*(?:\*\*|(?!(?i:{_KEYWORDS})\b)[A-Z][a-z]*(?::|,? [a-z]+ [a-z]+\b(?<! as)))"
-)
-"""The end of a sentence, or a line that begins one."""
 MAX_CHARACTERS = 50_000
 """A longer answer is searched only in its end."""
+MAX_STARTS, MAX_SEARCHED_CHARACTERS = 400, 5000
+"""Among sentences, so many words are tried as a statement's first. A longer statement ends with its paragraph."""
+_QUERY, _OTHER_STATEMENT, _UNFINISHED, _INVALID = "query", "other statement", "unfinished", "invalid"
+_TAGGED = re.compile(r"<(sql|query|answer|solution)>(.*?)(?:</\1>|\Z)", re.S | re.I)
+_JSON_VALUE = re.compile(r'(?<=":)\s*"(?:\\.|[^"\\])*"', re.S)
+_WORD = re.compile(r"\w+")
+_PAUSE = r";|\n\s*|```|\.(?=\s+[A-Z]|[ \t]*\n)|[<\[]/|\*\*"
+"""Where a statement among sentences may end."""
 
 
 def extract_query(text: str) -> str:
     """Return the query in a model's answer, without a final semicolon, or "" if it has none."""
-    reply = remove_thoughts(text).replace("\r\n", "\n")[-MAX_CHARACTERS:]
-    blocks = _FENCED.findall(reply) or [found[2] for found in _TAGGED.finditer(reply)]
-    if block := next((one for one in reversed(blocks) if _STATEMENT.match(mask(one))), ""):
-        return strip_end(block)
-    found = next(filter(None, (start.search(reply) for start in _STARTS)), None)
-    if found is None:
-        return ""
-    rest = reply[found.start(1) :].partition("```")[0]
-    if (quote := reply[: found.start(1)][-1:]) in ("`", '"') and rest.count(quote) % 2:
-        rest = rest.partition(quote)[0] if quote == "`" else rest.rpartition(quote)[0]
-    masked = mask(rest)
-    ends = [end.start() for end in re.finditer(";", masked) if not _STATEMENT.match(masked, end.end())]
-    sentence = _SENTENCE.search(masked)
-    return strip_end(rest[: min([len(rest), *ends[:1], *([sentence.start()] if sentence else [])])])
+    reply = _JSON_VALUE.sub(_decode_query, remove_thoughts(text)[-MAX_CHARACTERS:])
+    blocks = [one.code for one in find_fenced_blocks(reply, "sql")] or [one[2] for one in _TAGGED.finditer(reply)]
+    blocks = [block for block in blocks[-MAX_BLOCKS:] if strip_end(block)]
+    found = [_trim_block(block) for block in reversed(blocks) if _begins_statement(mask(block).split()[0])]
+    if all(_parse(one) == _OTHER_STATEMENT for one in found):
+        found += [one for _, one in sorted(_search_sentences(reply))[:MAX_BLOCKS]]
+    return strip_end(_choose(found, blocks))
+
+
+@lru_cache(256)
+def _parse(text: str) -> str:
+    """Return what the text's first statement is. SQLite is refused the first thing that it asks to do for it."""
+    actions: list[int] = []
+
+    def refuse(action: int, *_: object) -> int:
+        actions.append(action)
+        return sqlite3.SQLITE_DENY
+
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.set_authorizer(refuse)
+        try:
+            connection.execute(f"EXPLAIN QUERY PLAN {text}")
+        except (sqlite3.Error, ValueError, MemoryError) as e:
+            if str(e).startswith(("incomplete input", "near ", "unrecognized token")):
+                return _UNFINISHED if str(e) == "incomplete input" else _INVALID
+    return _QUERY if actions == [sqlite3.SQLITE_SELECT] else _OTHER_STATEMENT
+
+
+def _begins_statement(word: str) -> bool:
+    return word[0].isalpha() and _parse(word) != _INVALID
+
+
+def _decode_query(value: re.Match[str]) -> str:
+    with suppress(ValueError):
+        if "select" in value[0].lower():
+            return f"\n{json.loads(value[0], strict=False).encode(errors='replace').decode()}\n"
+    return value[0]
+
+
+def _trim_block(block: str) -> str:
+    """Return the block without the words that follow its statements."""
+    end, is_whole = _find_end(f"{block}\n", 0) if _parse(split_queries(block)[-1]) == _INVALID else (0, False)
+    return block[:end] if is_whole else block
+
+
+def _search_sentences(reply: str) -> Iterator[tuple[tuple[int, ...], str]]:
+    """Yield the statements among sentences, each behind a key that is lowest for the likeliest."""
+    reply, end = f"{reply}\n\n", 0
+    for word in islice((word for word in _WORD.finditer(reply) if _begins_statement(word[0])), MAX_STARTS):
+        start, first = word.start(), word[0]
+        before = reply[max(0, start - 80) : start]
+        is_inner = before.upper().rstrip().endswith(("(", "UNION", "UNION ALL", "INTERSECT", "EXCEPT"))
+        if start < end or is_inner or reply.startswith(" the ", word.end()):
+            continue
+        end, is_whole = _find_end(reply, start, before[-1:])
+        leads = before.rstrip(" \t")[-1:] in "\n:"
+        if is_whole or first.isupper() or (leads and first.islower()):
+            statement = reply[start : end if is_whole else reply.find("\n\n", start)].partition("```")[0]
+            yield (first.istitle(), not leads, first.islower(), start), statement
+
+
+def _find_end(text: str, start: int, before: str = "") -> tuple[int, bool]:
+    """Return where the statements at `start` end, and whether they are whole. A quote `before` them ends them too."""
+    quote = rf"(?<=[\w)'\"*]){before}|" if before in ("`", "'", '"') else ""
+    marks = re.compile(f"(?P<pause>{quote}{_PAUSE})|{OPAQUE.pattern}", re.S)
+    end = first = start
+    for pause in (one for one in marks.finditer(text, start, start + MAX_SEARCHED_CHARACTERS) if one["pause"]):
+        statement, line = text[first : pause.start()], text[pause.end() : pause.end() + 400].lstrip().split("\n")[0]
+        state, word = _parse(statement), "".join(line.split()[:1])
+        if state == _INVALID or (state == _UNFINISHED and pause[0][0] != "\n"):
+            break
+        end = pause.start()
+        if pause[0] == ";" and word and _begins_statement(word) and not word.istitle():
+            first = pause.end()
+        elif state != _UNFINISHED and not (pause[0][0] == "\n" and word and _goes_on(statement, line, word)):
+            return end + (pause[0] == ";"), True
+    return end, False
+
+
+def _goes_on(statement: str, line: str, word: str) -> bool:
+    """Whether a line, with its first word, belongs to the whole statement before it. A faulty clause does."""
+    if _parse(f"{statement}\n{line}") != _INVALID:
+        return not (word == "|" or (word == line.strip() and word.istitle()))  # a table, or a heading as an alias
+    is_clause = _parse(f"{statement}\n{word}") == _UNFINISHED or (word.isupper() and not is_prose(line))
+    return is_clause and word.isalpha() and not word.istitle()
+
+
+def _choose(found: Sequence[str], blocks: Sequence[str]) -> str:
+    """Return the first query that is no part of another statement, preferably with FROM; else the first statement."""
+    flat = {one: " ".join(strip_end(one).split()) for one in (*found, *blocks)}
+
+    def is_part(one: str, whole: str) -> bool:
+        before, _, behind = flat[whole].partition(flat[one])
+        if flat[one] not in flat[whole] or "(" in before:
+            return flat[one] in flat[whole]
+        is_unclosed = ";" in whole and ";" not in one  # else it may be a shorter second try
+        return bool(behind) and (is_unclosed or any(other in behind for other in flat.values()))
+
+    wholes = [one for one in found if not any(is_part(one, whole) for whole in found)] or found
+    queries = [one for one in wholes if _parse(one) == _QUERY]
+    reading = [one for one in queries if "from" in _WORD.findall(mask(one).lower())]
+    return (reading or queries or wholes or [""])[0]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-_OPAQUE = re.compile(r"""(--[^\n]*|/\*.*?(?:\*/|\Z))|'[^']*'?|"[^"]*"?|`[^`]*`?|\[[^\]]*\]?""", re.S)
+OPAQUE = re.compile(r"""(--[^\n]*|/\*.*?(?:\*/|\Z))|'[^']*'?|"[^"]*"?|`[^`]*`?|\[[^\]]*\]?""", re.S)
 _CLAUSES = re.compile(r"[()]|\border\s+by\b|\blimit\b", re.I)
 _LITERAL = re.compile(r"(?:'[^']*')+|\b\d+(?:\.\d+)?\b", re.A)
 _QUOTED_NAME = re.compile(r'"(\w[^"`]*)"')
@@ -22,7 +22,7 @@ _CLOCK = re.compile(
 
 def mask(query: str) -> str:
     """Return a text of the same length, with spaces for comments and # for literals and quoted names."""
-    return _OPAQUE.sub(lambda found: (" " if found[1] else "#") * len(found[0]), query)
+    return OPAQUE.sub(lambda found: (" " if found[1] else "#") * len(found[0]), query)
 
 
 def strip_end(query: str) -> str:

@@ -195,7 +195,7 @@ TESTS_KINDS = (
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Facts noted while a task's row was read. They affect no verdict, and are not written back."""
+    """Facts noted while a task's row was read. They are not written back, and only `solution` can affect a verdict."""
 
     set_name: str = ""
     """The public dataset whose format the row has."""

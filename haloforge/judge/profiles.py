@@ -84,6 +84,8 @@ class Profile:
     """The function of `tasks/shapes/` that reads what is peculiar to the set's rows."""
     solutions: str = ""
     """The field with answers to learn from or to audit tests with. Some are wrong, so they decide no verdict."""
+    is_checked: bool = False
+    """Its solutions are right after all: Python's tests take one that passes them for the reference."""
     reference: str = ""
     """The field with a correct solution."""
     id: tuple[str, ...] = ()
@@ -258,7 +260,7 @@ PROFILES = {profile.name: profile for profile in (
         python=_LIVE_CODE_BENCH,
         calls=CallRule(wrapped=False, tolerance=1e-5),
     ),
-    Profile("MBPP", "", marks=("test_list",), reader="mbpp", solutions="code", language="python"),
+    Profile("MBPP", "", marks=("test_list",), reader="mbpp", solutions="code", is_checked=True, language="python"),
     Profile(
         "HumanEval-X",
         "",

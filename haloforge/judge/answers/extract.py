@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from haloforge.judge.answers.detect import ALIASES, detect_language, parse_language
 from haloforge.judge.answers.fences import Block, find_code_blocks, find_fenced_blocks
-from haloforge.judge.answers.joining import build_program, compile_definition_pattern
-from haloforge.judge.answers.lexing import is_copied
+from haloforge.judge.answers.joining import MAX_BLOCKS, build_program, compile_definition_pattern
+from haloforge.judge.answers.lexing import is_copied, squeeze_lines
 from haloforge.judge.answers.own_files import resolve_own_files
 from haloforge.judge.answers.prose import does_something, is_well_formed
 from haloforge.judge.answers.tool_calls import fence_calls, open_call
@@ -39,6 +39,8 @@ _BETWEEN_TAGS = re.compile(r"<(answer|solution|output|code)>\n?(.*)</\1>", re.S 
 _EDIT = re.compile(
     r"\s*(?:[\w./-]+\n)?(?:<{5,9} (?:SEARCH|ORIGINAL)|diff --git |--- \S.*\n\+\+\+ |@@ .*@@|\*\*\* Begin Patch)"
 )
+_NO_BODY = re.compile(r"(?:\{|\.\.\.|\bpass)[\s}]*\Z")
+_MARGIN = re.compile(r"\n(?=[^\s(){}])")
 _LAST_CHOICES = {name for name, language in LANGUAGES.items() if language.is_last_choice}
 
 
@@ -77,6 +79,8 @@ def find_foreign_fences(text: str, known: Collection[str]) -> str:
 
 def _extract_once(text: str, wanted: str | None, entry_points: Sequence[str], prompt: str) -> Extracted:
     reply = remove_thoughts(text)
+    if re.match(r" \S", reply) and (re.search(r"\n\S", reply) or not re.search(r"\n \S", reply)):
+        reply = reply[1:]  # the space of a tokenizer, and no indent
     if tagged := _BETWEEN_TAGS.fullmatch(reply.strip()):
         reply = tagged[2]
     blocks = [one for block in find_code_blocks(fence_calls(reply), wanted) if block.code for one in open_call(block)]
@@ -95,7 +99,8 @@ def _extract_once(text: str, wanted: str | None, entry_points: Sequence[str], pr
         left = [b for b in left if b.language in (lead.language, "")]
     if len(left) == 1:
         return Extracted(resolve_own_files([lead.code], lead.language or wanted, lead.code)[0], lead.language or None)
-    language = lead.language or wanted or detect_language(lead.code)
+    language, left = lead.language or wanted or detect_language(lead.code), left[-MAX_BLOCKS:]
+    left = [b for at, b in enumerate(left) if not any(_repeats_part(b.code, one.code, language) for one in left[:at])]
     ranks = [0 if b.fenced and b.language == lead.language else 1 if b.fenced else 2 for b in left]
     ranks = [3 if is_copied(b.code, prompt, language) else rank for b, rank in zip(left, ranks, strict=True)]
     codes = resolve_own_files([b.code for b in left], language, reply)
@@ -113,6 +118,16 @@ def explain_no_code(text: str) -> str:
 def _is_edit(block: Block) -> bool:
     marks = {line[:1] for line in block.code.split("\n")} if block.language is None else set()
     return bool(_EDIT.match(block.code)) or {"+", "-"} <= marks <= {"+", "-", " ", "@", ""}
+
+
+def _repeats_part(code: str, earlier: str, language: str | None) -> bool:
+    """Whether code only shows some lines of one declaration of an earlier block again, such as its signature."""
+
+    def squeeze(text: str) -> str:
+        return "\n".join(["", *squeeze_lines(text.replace("{", ""), language), ""])
+
+    part = squeeze(_NO_BODY.sub("", code))
+    return part in squeeze(earlier) and any(part in whole != part for whole in map(squeeze, _MARGIN.split(earlier)))
 
 
 def is_session(code: str) -> bool:

@@ -11,24 +11,26 @@ import re
 from collections.abc import Collection, Sequence
 
 from haloforge.judge.answers.lexing import (
+    DEFINITION_NODES,
+    IMPORT_NODES,
     LEXED_LANGUAGES,
-    find_declarations,
-    find_function_name,
-    find_scope_name,
     has_other_definition,
     mask_literals,
     parse_python,
 )
 from haloforge.judge.answers.names import (
     IMPORTS,
-    Header,
+    Declared,
     Piece,
     find_bound_names,
     find_unshared_lines,
+    list_declared,
+    list_names,
     parse_go_imports,
     parse_piece,
     parse_rust_use,
     remove_spans,
+    remove_statements,
 )
 
 MAX_BLOCKS = 40
@@ -65,7 +67,6 @@ def build_program(codes: Sequence[str], language: str | None, entry_points: Sequ
         entry_points: names that the tests call. Without any it is a program of its own, which reads and prints.
         ranks: one per block. A block of higher rank is the program only if none of the lower ones can be.
     """
-    codes, ranks = codes[-MAX_BLOCKS:], ranks[-MAX_BLOCKS:]
     if len(codes) == 1:
         return codes[0]
     pieces = [parse_piece(code, language) for code in codes] if language in LEXED_LANGUAGES else []
@@ -109,18 +110,18 @@ class _Group:
         self.pieces, self.core = pieces, core
         self.taken: dict[int, frozenset[str]] = {core: frozenset()}
         """The pieces that are included, each with its names that the program already has from elsewhere."""
-        self.borrowed: list[Header] = []
+        self.borrowed: list[Declared] = []
         """Headers taken from pieces of which nothing else is needed."""
         known: set[str] = set()
-        offered = {name for one in pieces for name in (*one.defines, *_list_brought_names(one))}
+        offered = {name for one in pieces for name in (*one.defines, *list_names(one.headers))}
         nearest = [at for at in (*range(core - 1, -1, -1), *range(core + 1, len(pieces))) if at not in rivals]
         for at in range(core):  # imports in a block of their own, unless the program repeats them
-            alone = not pieces[at].body.strip() and IMPORTS in _list_brought_names(pieces[at])
+            alone = not pieces[at].body.strip() and IMPORTS in list_names(pieces[at].headers)
             if alone and not {*pieces[at].headers} & {*pieces[core].headers}:
                 self.borrowed += pieces[at].headers
         waiting = [core]
         for at in waiting:
-            known |= pieces[at].defines | _list_brought_names(pieces[at])
+            known |= pieces[at].defines | list_names(pieces[at].headers)
             for name in sorted((pieces[at].missing_names | {*names}) & offered):
                 if name in known:
                     continue
@@ -128,12 +129,12 @@ class _Group:
                     if name in pieces[other].defines:
                         self.taken[other] = frozenset(pieces[other].defines & known)
                         waiting.append(other)
-                        known |= pieces[other].defines | _list_brought_names(pieces[other])
+                        known |= pieces[other].defines | list_names(pieces[other].headers)
                         break
-                    if name in _list_brought_names(pieces[other]) and (name != IMPORTS or other < core):
+                    if name in list_names(pieces[other].headers) and (name != IMPORTS or other < core):
                         lines = [line for line in pieces[other].headers if name in line.names]
                         self.borrowed += lines
-                        known |= {name for line in lines for name in line.names}
+                        known |= list_names(lines)
                         break
 
     def joined(self, codes: Sequence[str], language: str) -> str:
@@ -149,13 +150,10 @@ class _Group:
             if at != self.core and alone:
                 body = _definitions(body, core.missing_names)
             elif at != self.core and language not in _SCRIPTS:
-                body = _without_names(body, language, self.taken[at])
+                gone = [one for one in list_declared(body, language) if one.names and one.names <= self.taken[at]]
+                body = remove_spans(body, [(one.start, one.start + len(one.text)) for one in gone])
             bodies.append(body.strip("\n"))
         return "\n\n".join(text for text in (_merge_headers(headers, language), *bodies) if text) + "\n"
-
-
-def _list_brought_names(one: Piece) -> set[str]:
-    return {name for line in one.headers for name in line.names}
 
 
 def _that_read(mains: Sequence[int], codes: Sequence[str], pieces: Sequence[Piece]) -> list[int]:
@@ -194,31 +192,20 @@ def _acts(code: str) -> bool:
 
 
 def _defines(node: ast.stmt) -> bool:
-    kinds = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom, ast.Assign, ast.AnnAssign)
+    kinds = (*DEFINITION_NODES, *IMPORT_NODES, ast.Assign, ast.AnnAssign)
     return isinstance(node, kinds) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
 
 
 def _definitions(code: str, needed: frozenset[str]) -> str:
     """Strip Python code of its own actions and input. Definitions stay, and so does whatever sets a needed name."""
     tree, rows = parse_python(code), code.split("\n")
-    for node in find_unshared_lines(tree.body) if tree else ():
-        lines = slice(node.lineno - 1, node.end_lineno)
-        reads = isinstance(node, ast.Assign) and _READS.search("\n".join(rows[lines]))
-        if (reads or not _defines(node)) and not find_bound_names(node) & needed:
-            rows[lines] = [""] * len(rows[lines])
-    return "\n".join(rows)
+    nodes = [node for node in find_unshared_lines(tree.body) if not find_bound_names(node) & needed] if tree else []
+    texts = {node: "\n".join(rows[node.lineno - 1 : node.end_lineno]) for node in nodes}
+    reading = [node for node in nodes if isinstance(node, ast.Assign) and _READS.search(texts[node])]
+    return remove_statements(code, [*reading, *(node for node in nodes if not _defines(node))])
 
 
-def _without_names(code: str, language: str, gone: frozenset[str]) -> str:
-    """Return `code` without its functions and types of these names."""
-    spans = []
-    for item in find_declarations(mask_literals(code, language, directives=True), language):
-        if {find_function_name(item, language), (find_scope_name(item) or ("", ""))[1]} & gone:
-            spans.append((item.start, item.end))
-    return remove_spans(code, spans)
-
-
-def _merge_headers(headers: Sequence[Header], language: str) -> str:
+def _merge_headers(headers: Sequence[Declared], language: str) -> str:
     """Merge import lines, without duplicates that the language would reject."""
     if language == "go":
         packages = [line.text for line in headers if line.text.startswith("package")]
@@ -233,7 +220,6 @@ def _merge_headers(headers: Sequence[Header], language: str) -> str:
         if language != "rust" or not line.names & known:
             lines.append(line.text)
         else:
-            paths = parse_rust_use(line.text.partition("use ")[2].rstrip(";"))
-            lines += [f"use {path};" for name, path in paths.items() if name not in known]
+            lines += [f"use {path};" for name, path in parse_rust_use(line.text).items() if name not in known]
         known |= line.names
     return "\n".join(lines)

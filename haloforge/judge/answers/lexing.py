@@ -20,22 +20,36 @@ from haloforge.judge.languages.record import Syntax
 _SYNTAX = {name: language.syntax for name, language in LANGUAGES.items() if language.syntax}
 _NESTED_COMMENT = re.compile(r"/\*|\*/")
 _DIRECTIVE = re.compile(r"^[ \t]*#(?:\\\n|[^\n])*", re.M)
+FUNCTION_NODES = (ast.FunctionDef, ast.AsyncFunctionDef)
+DEFINITION_NODES = (*FUNCTION_NODES, ast.ClassDef)
+IMPORT_NODES = (ast.Import, ast.ImportFrom)
 LEXED_LANGUAGES = tuple(_SYNTAX)
 """The languages whose comments and literals are known."""
 MAX_NESTING = 100
 """The deepest nesting of scopes that is examined, because an answer may nest them without limit."""
 
 
-def mask_literals(code: str, language: str, directives: bool = False) -> str:
+def mask_literals(code: str, language: str, directives: bool = False, filler: str = " ") -> str:
     """Replace comments and literals with blanks, keeping the length and the line ends.
 
     Args:
         language: one of LEXED_LANGUAGES.
         directives: also blank the preprocessor's lines.
+        filler: fills the literals of a language with braces instead, their line ends included.
     """
     literals = _compile_literals(language)
-    text = _mask_nesting(code, literals) if "nested" in literals.groupindex else literals.sub(_blank_match, code)
-    return _DIRECTIVE.sub(_blank_match, text) if directives and _SYNTAX[language].has_directives else text
+    pieces, at = [], 0
+    while match := literals.search(code, at):
+        end, depth = match.end(), int(match.lastgroup == "nested")
+        while depth:
+            found = _NESTED_COMMENT.search(code, end)
+            end, depth = (found.end(), depth + (1 if found[0] == "/*" else -1)) if found else (len(code), 0)
+        text = code[match.start() : end]
+        masked = _blank(text) if filler == " " or text.startswith(("//", "/*")) else filler * len(text)
+        pieces += [code[at : match.start()], text if match.lastgroup == "keep" else masked]
+        at = end
+    mask, hides_directives = "".join([*pieces, code[at:]]), directives and _SYNTAX[language].has_directives
+    return _DIRECTIVE.sub(lambda line: _blank(line[0]), mask) if hides_directives else mask
 
 
 @cache
@@ -43,26 +57,8 @@ def _compile_literals(language: str) -> re.Pattern[str]:
     return re.compile("|".join(_SYNTAX[language].literals), re.S)
 
 
-def _mask_nesting(code: str, literals: re.Pattern[str]) -> str:
-    """Mask comments and literals in a language whose comments can nest."""
-    pieces, at = [], 0
-    while match := literals.search(code, at):
-        end = match.end()
-        if match["nested"]:
-            depth = 1
-            while depth and (found := _NESTED_COMMENT.search(code, end)):
-                depth += 1 if found[0] == "/*" else -1
-                end = found.end()
-            end = len(code) if depth else end
-        pieces += [code[at : match.start()], re.sub(r"[^\n]", " ", code[match.start() : end])]
-        at = end
-    return "".join([*pieces, code[at:]])
-
-
-def _blank_match(match: re.Match[str]) -> str:
-    if match.groupdict().get("keep"):
-        return match[0]
-    return "\n".join(" " * len(line) for line in match[0].split("\n"))
+def _blank(text: str) -> str:
+    return "\n".join(" " * len(line) for line in text.split("\n"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +119,17 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
         yield _item(mask, head, -1, end, closed=False)
 
 
+def walk_declarations(
+    mask: str, language: str, around: tuple[Declaration, ...] = ()
+) -> Iterator[tuple[Declaration, tuple[Declaration, ...]]]:
+    """Yield the declarations at any depth of classes, namespaces and modules, each with those around it."""
+    span = (around[-1].brace + 1, around[-1].end - around[-1].closed) if around else ()
+    for item in find_declarations(mask, language, *span):
+        yield item, around
+        if find_scope_name(item) and not find_function_name(item, language) and len(around) < MAX_NESTING:
+            yield from walk_declarations(mask, language, (*around, item))
+
+
 def _item(mask: str, head: int, brace: int, end: int, closed: bool = True) -> Declaration:
     words = mask[head : brace if brace >= 0 else end]
     start = head + len(words) - len(words.lstrip())
@@ -157,6 +164,7 @@ _NO_NAME = {
     "decltype", "requires", "noexcept", "throw", "sizeof", "return", "new", "static_assert", "__declspec",
 }  # fmt: skip
 _SCOPE = re.compile(r"\b(namespace|class|struct|interface|record|enum|impl|mod|trait|union|extern)\b\s*([\w.:]*)")
+_TYPE_HEAD = re.compile(r"\b(?:class|struct|namespace|enum|union|interface)\s+\w+\s*(?:<[^<>]*>\s*)?(?::(?!:)|$)")
 
 
 def find_function_name(item: Declaration, language: str) -> str | None:
@@ -170,7 +178,7 @@ def find_function_name(item: Declaration, language: str) -> str | None:
         return next(filter(None, found[-1 if syntax.lines_end_declarations else 0].groups()))
     if item.brace < 0 and not (language == "csharp" and "=>" in head):
         return None
-    if re.search(r"\b(?:class|struct|namespace|enum|union|interface)\b[^()]*$", head.split("(")[0] or " "):
+    if _TYPE_HEAD.search(head.partition("(")[0]):
         return None
     for name in (_GENERIC_FUNCTION if language == "csharp" else _C_FUNCTION).finditer(head):
         if name[1] not in _NO_NAME:

@@ -9,30 +9,41 @@ import ast
 import builtins
 import re
 import textwrap
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache
 
 from haloforge.judge.answers.lexing import (
+    DEFINITION_NODES,
+    IMPORT_NODES,
     Declaration,
+    find_closing_bracket,
     find_declarations,
     find_function_name,
+    find_identifiers,
     find_scope_name,
     get_syntax,
     mask_literals,
     parse_python,
 )
+from haloforge.judge.answers.prose import is_prose
 
 IMPORTS = ""
 """A placeholder for the names that an import brings in without listing them, as `#include` does."""
-_DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
-_PYTHON_IMPORTS = (ast.Import, ast.ImportFrom)
 _LEADING = re.compile(r"\A(?:[ \t]*(?:#(?:\\\n|[^\n])*|using\s+namespace\b[^\n]*|//[^\n]*)?\n)+")
 _DIRECTIVE = re.compile(r"(?:\\\n|[^\n])+")
 _MACRO = re.compile(r"^[ \t]*#[ \t]*define[ \t]+(\w+)", re.M)
 _INCLUDE = re.compile(r"^[ \t]*#[ \t]*include\b", re.M)
-_VALUE = re.compile(r"\b(\w+)\s*(?:\[[^\]]*\]\s*)*(?:=(?!=)[^,]*)?(?=,|;|$)")
+_DECLARING_DIRECTIVE = re.compile(
+    r"^[ \t]*#(?:[ \t]*if.*\n(?:[ \t]*#(?![ \t]*if).*\n)*?[ \t]*#[ \t]*endif"
+    r"|[ \t]*(?:include|define)(?:\\\n|.)*|!\[.*\])",
+    re.M,
+)
+_BRACKETED = re.compile(r"<[^<>;=]*>|\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}")
 _PROTOTYPE = re.compile(r"\b(\w+)\s*\([^()]*\)\s*;$")
-_AFTER_KEYWORD = re.compile(r"\b(?:type|const|static|var|let|struct|using|macro_rules!)\s+(?:mut\s+)?(\w+)")
+_KEYWORD = re.compile(r"\b(?:import|type|const|static|var|let|struct|macro_rules!)\s+(?:(?:mut|type)\s+)?")
+_MAX_DEPTH = 8
+"""Scopes and brackets are followed this far inwards."""
 _PAIR = re.compile(r"\b([A-Za-z_]\w*)\b[>\]]*(?:[ \t\n]+|[*&]+[ \t]+|[ \t]+[*&]+)(?=([A-Za-z_]\w*))")
 _BOUND = re.compile(r"\b(\w+)\b(?=[\w, \t]{0,80}:=)|\|[ \t]*&?(\w+)[ \t]*\|")
 _NO_TYPE = {
@@ -48,23 +59,137 @@ _STANDARD_CRATES = ("std", "core", "alloc", "crate", "self", "super")
 
 
 @dataclass(frozen=True, slots=True)
-class Header:
-    """An import line, or what else stands before all code."""
+class Declared:
+    """A declaration, an import, or a statement among them."""
 
     text: str
     names: frozenset[str]
+    """What it declares. What works without being named, such as a method or a trait, is `owner::name`."""
+    uses: frozenset[str] = frozenset()
+    start: int = 0
+    members: Sequence[Declared] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Piece:
     """A part of a program, with its names."""
 
-    headers: tuple[Header, ...]
+    headers: tuple[Declared, ...]
+    """Its imports, and what else stands before all code."""
     body: str
     """The code without its headers."""
     defines: frozenset[str]
     missing_names: frozenset[str]
     """The names that the piece uses but neither defines nor imports."""
+
+
+def list_names(declared: Iterable[Declared]) -> set[str]:
+    return {name for one in declared for name in one.names}
+
+
+def list_uses(declared: Iterable[Declared]) -> set[str]:
+    return {name for one in declared for name in one.uses}
+
+
+@lru_cache(32)
+def list_declared(code: str, language: str, skips_prose: bool = False) -> Sequence[Declared]:
+    """Return the outermost declarations of Python, or of a language with braces. A prompt needs `skips_prose`."""
+    if language == "python":
+        tree, starts = parse_python(code), [0, *(end.end() for end in re.finditer(r"\r\n?|\n", code)), len(code) + 1]
+        return [_read_statement(node, code, starts) for node in tree.body] if tree else []
+    mask = mask_literals(code, language, filler='"')
+    for line in re.finditer(r"^\w.* .*", code, re.M) if skips_prose else ():
+        if is_prose(line[0], language):
+            mask = mask[: line.start()] + " " * len(line[0]) + mask[line.end() :]
+    directives = [
+        Declared(code[slice(*at.span())], frozenset(_MACRO.findall(at[0])), _find_uses(at[0]), at.start())
+        for at in _DECLARING_DIRECTIVE.finditer(mask)
+    ]
+    mask = re.sub(r"^[ \t]*#(?!\[)(?:\\\n|.)*", lambda line: " " * len(line[0]), mask, flags=re.M)
+    return sorted([*directives, *_read_scope(code, mask, language, 0, len(mask))], key=lambda one: one.start)
+
+
+def _read_statement(node: ast.stmt, code: str, starts: Sequence[int]) -> Declared:
+    start, end = starts[find_first_line(node) - 1], starts[node.end_lineno or node.lineno] - 1
+    targets = node.targets if isinstance(node, ast.Assign) else [node.target] if isinstance(node, ast.AnnAssign) else []
+    names = {name for one in targets for name in find_bound_names(one)}
+    if isinstance(node, (*DEFINITION_NODES, *IMPORT_NODES)) and getattr(node, "module", "") != "__future__":
+        names = {f"{ast.unparse(node)}::*" if name == "*" else name for name in find_bound_names(node)}
+    uses = frozenset(getattr(one, "id", "") or getattr(one, "attr", "") for one in ast.walk(node))
+    members = [_read_statement(one, code, starts) for one in node.body] if isinstance(node, ast.ClassDef) else []
+    return Declared(code[start:end], frozenset(names), uses, start, members)
+
+
+def _read_scope(code: str, mask: str, language: str, start: int, end: int, depth: int = 0) -> Iterator[Declared]:
+    for item in _join_tails(mask, language, start, end):
+        text, masked = code[item.start : item.end].rstrip(), mask[item.start : item.end]
+        has_members = find_scope_name(item) and not find_function_name(item, language) and depth < _MAX_DEPTH
+        inside = (item.brace + 1, item.end - item.closed, depth + 1)
+        members = [*_read_scope(code, mask, language, *inside)] if has_members else []
+        names, uses = _find_names(item, masked, language, members), _find_uses(masked, text)
+        header = get_syntax(language).header
+        if not (header and re.match(header, item.head)) or re.search(r'\bfrom\s*"', item.head):
+            yield Declared(text, frozenset(names), uses, item.start, members)
+        elif language == "rust":  # other imports are left to the assembler of their language
+            for name, path in parse_rust_use(item.head).items():  # a name in capitals may be a trait
+                imported = frozenset({path if name == "*" else name if name.islower() else f"use::{name}"})
+                yield Declared(f"use {path};", imported, frozenset({name}), item.start)
+
+
+def _join_tails(mask: str, language: str, start: int, end: int) -> list[Declaration]:
+    """Return a scope's declarations, each with what follows its brace or its line further to the right."""
+    items: list[Declaration] = []
+    for item in find_declarations(mask, language, start, end):
+        pair = (*items[-1:], item)
+        columns = [one.start - mask.rfind("\n", 0, one.start) for one in pair]
+        is_open = columns[0] < columns[-1] and mask[pair[0].end - 1] != ";"
+        if is_open and not any(find_function_name(one, language) for one in pair):
+            item = replace(items.pop(), end=item.end)
+        items.append(item)
+    return items
+
+
+def _find_uses(mask: str, text: str = "") -> frozenset[str]:
+    """Return the names in masked code, and those that the strings of its text have between braces."""
+    return frozenset(re.findall(r"[\w$]+", " ".join([mask, *re.findall(r"\{[^{}\n]*\}", text)])))
+
+
+def _flatten(mask: str) -> str:
+    """Blank all brackets, with what is in them."""
+    for _ in range(_MAX_DEPTH):
+        mask = _BRACKETED.sub(lambda found: " " * len(found[0]), mask)
+    return mask
+
+
+def _find_names(item: Declaration, mask: str, language: str, members: Sequence[Declared]) -> set[str]:
+    """Return the names that a declaration declares. `mask` is all of it."""
+    if name := find_function_name(item, language):
+        receiver = re.match(r"func\s*\([^)\[]*\b(\w+)[)\[]", item.head)
+        return {f"{receiver[1]}::{name}" if receiver else name}
+    mask = re.sub(r"\(\s*\*\s*(\w+)\s*\)(?=\s*[(\[])", r" \1 ", mask)  # a pointer to a function
+    flat, head = _flatten(mask), re.sub(r"\benum\s+(?:class|struct)\b", "enum", _flatten(item.head))
+    kind, name = ("=" not in head and find_scope_name(replace(item, head=head))) or ("", "")
+    if kind == "impl":
+        return {f"{''.join(head.split())}::{member}" for member in list_names(members)}
+    if not get_syntax(language).function:  # the name stands behind the type
+        lists = [mask.rpartition("}")[2], _flatten(mask.partition("{")[2]) * (kind == "enum")] if kind else [flat]
+        is_unnamed = re.match(r"using\s+namespace\b|static\s*$|[^=]*\boperator\b", head)
+        is_prototype = _PROTOTYPE.search(item.head) and not re.search(r"=|typedef|\(\s*\*", item.head)
+        return set() if is_unnamed or is_prototype else {name, *_pick_names(",".join(lists), -1)} - {""}
+    if name or not (keyword := _KEYWORD.search(mask)) or flat[keyword.start()] == " ":
+        return {name} - {""}
+    rest = mask[keyword.end() :]
+    if rest.startswith("("):  # a group of Go
+        return _pick_names(_flatten(rest[1 : find_closing_bracket(rest, 0, len(rest))]).replace("\n", ","), 0)
+    if rest.startswith(("{", "[")) or keyword[0].startswith("import"):  # a pattern of JavaScript
+        return _pick_names(re.split(r"\bfrom\b|[}\]]\s*=", rest)[0], -1)
+    return _pick_names(flat[keyword.end() :], 0)
+
+
+def _pick_names(declarators: str, place: int) -> set[str]:
+    """Return the word at this place of each part between commas, without its value."""
+    parts = (re.findall(r"[A-Za-z_$][\w$]*", part.partition("=")[0]) for part in declarators.split(","))
+    return {words[place] for words in parts if words}
 
 
 def parse_piece(code: str, language: str) -> Piece:
@@ -81,24 +206,35 @@ def _python(code: str) -> Piece:
     tree = parse_python(code)
     if tree is None:
         return Piece((), code, frozenset(re.findall(r"^(?:def|class)\s+(\w+)", code, re.M)), frozenset())
-    rows = code.split("\n")
-    headers = [node for node in find_unshared_lines(tree.body) if isinstance(node, _PYTHON_IMPORTS)]
-    brought = [Header("\n".join(rows[n.lineno - 1 : n.end_lineno]), frozenset(find_bound_names(n))) for n in headers]
-    own = {name for node in tree.body for name in _bound_outside(node)}
+    headers = [node for node in find_unshared_lines(tree.body) if isinstance(node, IMPORT_NODES)]
+    brought = tuple(Declared(ast.unparse(node), frozenset(find_bound_names(node))) for node in headers)
+    own = frozenset(name for node in tree.body if not isinstance(node, IMPORT_NODES) for name in find_bound_names(node))
     bound = set(dir(builtins)) | {"__file__"}
-    used: set[str] = set()
     for node in ast.walk(tree):
-        if isinstance(node, ast.Name):
-            (used if isinstance(node.ctx, ast.Load) else bound).add(node.id)
+        if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load):
+            bound.add(node.id)
         elif isinstance(node, ast.arg):
             bound.add(node.arg)
         elif isinstance(node, ast.ExceptHandler | ast.MatchAs | ast.MatchStar) and node.name:
             bound.add(node.name)
-        elif isinstance(node, (*_DEFINITIONS, *_PYTHON_IMPORTS)):
+        elif isinstance(node, (*DEFINITION_NODES, *IMPORT_NODES)):
             bound |= find_bound_names(node)
-    for node in headers:
-        rows[node.lineno - 1 : node.end_lineno] = [""] * ((node.end_lineno or node.lineno) - node.lineno + 1)
-    return Piece(tuple(brought), "\n".join(rows), frozenset(own), frozenset(used - bound))
+    return Piece(brought, remove_statements(code, headers), own, frozenset(find_read_names(tree) - bound))
+
+
+def find_read_names(tree: ast.AST) -> set[str]:
+    return {node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
+
+
+def find_first_line(node: ast.stmt) -> int:
+    """Return the number of a statement's first line, counting its decorators."""
+    return min(one.lineno for one in (node, *getattr(node, "decorator_list", ())))
+
+
+def remove_statements(code: str, nodes: Iterable[ast.stmt]) -> str:
+    """Return Python code with the lines of these statements emptied."""
+    gone = {at for node in nodes for at in range(node.lineno - 1, node.end_lineno or node.lineno)}
+    return "\n".join("" if at in gone else row for at, row in enumerate(code.split("\n")))
 
 
 def find_unshared_lines(body: list[ast.stmt]) -> Iterator[ast.stmt]:
@@ -110,26 +246,15 @@ def find_unshared_lines(body: list[ast.stmt]) -> Iterator[ast.stmt]:
             yield node
 
 
-def _bound_outside(node: ast.AST) -> Iterator[str]:
-    """Yield the names that a statement binds, except inside its functions and classes."""
-    if isinstance(node, _DEFINITIONS):
-        yield node.name
-    elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
-        yield node.id
-    elif not isinstance(node, ast.Lambda):
-        for child in ast.iter_child_nodes(node):
-            yield from _bound_outside(child)
-
-
-def find_bound_names(node: ast.stmt) -> set[str]:
-    """Return the names that a top-level statement binds."""
-    if isinstance(node, ast.Import):
+def find_bound_names(node: ast.AST) -> set[str]:
+    """Return the names that a top-level statement binds, except by imports inside it."""
+    if isinstance(node, IMPORT_NODES):
         return {(alias.asname or alias.name).partition(".")[0] for alias in node.names}
-    if isinstance(node, ast.ImportFrom):
-        return {alias.asname or alias.name for alias in node.names}
-    if isinstance(node, _DEFINITIONS):
-        return {node.name}
-    return {n.id for n in ast.walk(node) if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)}
+    nodes = [node]
+    for one in nodes:
+        nodes += () if isinstance(one, (*DEFINITION_NODES, ast.Lambda)) else ast.iter_child_nodes(one)
+    stored = {one.id for one in nodes if isinstance(one, ast.Name) and isinstance(one.ctx, ast.Store)}
+    return stored | {one.name for one in nodes if isinstance(one, DEFINITION_NODES)}
 
 
 def _powershell(code: str) -> Piece:
@@ -150,40 +275,26 @@ def _braced(code: str, language: str) -> Piece:
         leading = _LEADING.match(code)
         text = leading[0] if leading and re.search(r"#|using", leading[0]) else ""
         lines = [text.strip("\n")] if re.search(r"^[ \t]*#[ \t]*if", text, re.M) else _DIRECTIVE.findall(text)
-        headers = [Header(line, frozenset((IMPORTS, *_MACRO.findall(line)))) for line in lines if line.strip()]
+        headers = [Declared(line, frozenset((IMPORTS, *_MACRO.findall(line)))) for line in lines if line.strip()]
         body = code[len(text) :]
-    defines = {name for item in own if item not in heads for name in _defined(item, language)}
-    defines |= set(_MACRO.findall(code))
+    imports = {item.start for item in heads}
+    defines = list_names(one for one in list_declared(code, language) if one.start not in imports)
     declared = {name for before, name in _PAIR.findall(mask) if before not in _NO_TYPE}
     declared |= {name for found in _BOUND.findall(mask) for name in found}
-    declared |= {name for line in headers for name in line.names}
     promised = {found[1] for item in own if item.brace < 0 and (found := _PROTOTYPE.search(item.head))}
     used = set(re.findall(r"(?<![.\w])[A-Za-z_]\w*", re.sub(r"->\s*\w+", "", mask)))
-    missing = ((used - declared) | promised) - defines
+    missing = ((used - declared - list_names(headers)) | promised) - defines
     if not headers and not _INCLUDE.search(code):
         missing.add(IMPORTS)
     return Piece(tuple(headers), body, frozenset(defines), frozenset(missing))
 
 
-def _defined(item: Declaration, language: str) -> set[str]:
-    name = find_function_name(item, language)
-    if name:
-        return {name}
-    scope = find_scope_name(item)
-    if scope and scope[1]:
-        return {scope[1]}
-    if get_syntax(language).function or item.head.startswith("using"):
-        return set(_AFTER_KEYWORD.findall(item.head))
-    return set() if "(" in item.head.partition("=")[0] else set(_VALUE.findall(item.head))
-
-
-def _header(text: str, language: str) -> Header:
+def _header(text: str, language: str) -> Declared:
     if language == "go":
-        return Header(text, frozenset(parse_go_imports(text)) or frozenset((IMPORTS,)))
+        return Declared(text, frozenset(parse_go_imports(text)) or frozenset((IMPORTS,)))
     if language == "rust":
-        path = re.sub(r"^(?:pub\s+)?use\s+|;$", "", text)
-        return Header(text, frozenset(parse_rust_use(path) or re.findall(r"\w+", path)))
-    return Header(text, frozenset((IMPORTS,)))
+        return Declared(text, frozenset(parse_rust_use(text) or find_identifiers(text) - {"pub", "use"}))
+    return Declared(text, frozenset((IMPORTS,)))
 
 
 def parse_go_imports(text: str) -> dict[str, str]:
@@ -196,32 +307,14 @@ def parse_go_imports(text: str) -> dict[str, str]:
     return found
 
 
-def parse_rust_use(path: str) -> dict[str, str]:
-    """Map each name that a Rust `use` path imports to its full path. External crates give an empty result."""
-    if re.split(r"\W", path.lstrip(": "), maxsplit=1)[0] not in _STANDARD_CRATES:
-        return {}
-    found: dict[str, str] = {}
-
-    def walk(prefix: str, rest: str) -> None:
-        brace = rest.find("{")
-        if brace < 0:
-            full = (prefix + rest).strip()
-            named = re.fullmatch(r"(.*?)(?:\s+as\s+(\w+))?", full)
-            assert named
-            target = named[1].strip().removesuffix("::self")
-            found[named[2] or target.rpartition("::")[2]] = full if not full.endswith("::self") else target
-            return
-        inside, depth_, piece = rest[brace + 1 : rest.rfind("}")], 0, ""
-        for ch in inside + ",":
-            if ch == "," and not depth_:
-                if piece.strip():
-                    walk(prefix + rest[:brace].strip(), piece.strip())
-                piece = ""
-            else:
-                depth_ += {"{": 1, "}": -1}.get(ch, 0)
-                piece += ch
-
-    walk("", path)
+def parse_rust_use(line: str) -> dict[str, str]:
+    """Map each name that a Rust `use` imports to its full path. External crates give an empty result."""
+    found, prefixes = {}, [""]
+    for path, mark in re.findall(r"([^{},;]*)([{},;]|$)", line.partition("use")[2]):
+        full = (prefixes[-1] + " ".join(path.split())).removesuffix("::self")
+        if mark != "{" and path.strip() and full.lstrip(":").partition("::")[0] in _STANDARD_CRATES:
+            found[full.replace("::", " ").split()[-1]] = full
+        prefixes = [*prefixes, full] if mark == "{" else prefixes[:-1] or [""] if mark == "}" else prefixes
     return found
 
 

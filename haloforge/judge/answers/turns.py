@@ -32,13 +32,15 @@ _HALF = re.compile(r"[\ud800-\udfff]")
 
 _STRING = r"\"{3}.*?\"{3}|'{3}.*?'{3}|\"(?:\\.|[^\"\\\n])*\"?|(?<!\w)[bfru]{0,2}'(?:\\.|[^'\\\n])*'?"
 _NAMED = r"(?:<\|(?:im_start|start|channel)\|>|<start_of_turn>|<\|turn>|<\|start_header_id\|>)[ \t]*(?P<name>\w*)"
+_DONE = r"^ ?(?-i:\[(?:DONE|END|/PYTHON|/CODE|/SQL|/ANSWER|/SOLUTION)\])"
+"""What ends an answer in few-shot prompts, such as MBPP's. A base model then makes up the next task."""
 _MARK = re.compile(
-    rf"(?P<string>{_STRING})|{_NAMED}(?: to=[\w.]+)?(?:<\|end_header_id\|>|<\|message\|>)?"
+    rf"(?P<string>{_STRING})|{_DONE}|{_NAMED}(?: to=[\w.]+)?(?:<\|end_header_id\|>|<\|message\|>)?"
     r"|<[|｜](?P<role>user|system|assistant)[|｜]>|(?P<asked>\[INST\])|(?P<told>\[/INST\])"
     r"|^\#{3} (?P<part>Instruction|Response):|<\|\w{1,40}\|>|<｜[^｜<>\n]{1,40}｜>|</s>|<(?:end_of_turn|eos|turn\|)>",
     re.S | re.M | re.I,
 )
-_MAY_BE_MARK = re.compile(r"<[|｜]|</s>|turn\|?>|<eos>|\[/INST\]|^### (?:Instruction|Response):", re.M | re.I)
+_MAY_BE_MARK = re.compile(rf"{_DONE}|<[|｜]|</s>|turn\|?>|<eos>|\[/INST\]|^### (?:Instruction|Response):", re.M | re.I)
 _OWN = ("", "assistant", "model", "final", "response")
 _TOOL_RESPONSE = re.compile(
     r"(?:(?:<\|im_start\|>|^)(?:user|tool)\n|^|(?<=>))[ \t]*<(tool_response|tool_result|function_results|interpreter)>"

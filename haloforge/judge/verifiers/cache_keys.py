@@ -33,7 +33,7 @@ def serialise_deciding_fields(task: Task) -> bytes:
     row["cases"] = [(case.stdin, case.expected_stdout) for case in task.cases]
     row["checker"] = task.checker and dataclasses.astuple(task.checker)
     if task.graded_as:
-        row["graded_as"] = task.graded_as
+        row["graded_as"] = task.graded_as, task.origin.solution
     if task.images or task.solution:
         row["images"] = [image.digest for image in task.images]
         row["solution"] = task.solution and dataclasses.astuple(task.solution)

@@ -250,3 +250,62 @@ def test_an_edit_is_called_an_edit(verifier, text):
     for row in (DOUBLING, {"tests": "assert twice(4) == 8"}):
         result = verifier.judge(Answer(text, parse_task({"language": "python", **row})))
         assert (result.status, "is an edit" in result.details) == ("no_code", True)
+
+
+GAP = {"prompt": 'def gap(x, y):\n    """Their distance."""\n', "entry_point": "gap", "tests": "assert gap(2, 7) == 5"}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        " def gap(x, y):\n    return abs(x - y)\n\nprint(gap(2, 7))\n",
+        " def gap(x, y):\n    return away(x, y)\n\ndef away(x, y):\n    return abs(x - y)\n",
+        "[/INST] import math\n\ndef gap(x, y):\n    return math.fabs(x - y)\n",
+        " z = abs(x - y)\n return z\n",
+        "def gap(x, y):\n    return abs(x - y)\n[DONE]\n\nNext task:\n[BEGIN]\ndef gap(x, y):\n    return 5\n[DONE]",
+        "[PYTHON]\ndef gap(x, y):\n    return abs(x - y)\n[/PYTHON]\n[TESTS]\nassert gap(1, 1) == 1\n[/TESTS]",
+        "```python\ndef gap(x, y):\n    return abs(x - y)\n```\nThe line\n```python\ndef gap(x, y):\n```\nnames it.",
+        "```python\ndef gap(x, y):\n    return abs(x - y)\n```\nIts head:\n```python\ndef gap(x, y):\n    ...\n```",
+        "```py\ndef gap(x, y):\n    z = x - y\n    return abs(z)\n```\n1.\n```py\ndef gap(x, y):\n    z = x - y\n```",
+        "```py\ndef gap(x, y):\n    return abs(x - y) + 1\n```\nNo:\n```py\ndef gap(x, y):\n    return abs(x - y)\n```",
+        "```py\ndef gap(x, y):\n    return abs(x - y)\ng()\n```\nNo\n```py\ndef gap(x, y):\n    return abs(x - y)\n```",
+    ],
+)
+@pytest.mark.parametrize("graded_as", [{}, {"graded_as": "EvalPlus"}])
+def test_what_stands_around_a_function_leaves_it_right_or_wrong(verifier, text, graded_as):
+    assert judge_all(verifier, GAP | graded_as, text, text.replace("x - y", "x + y")) == [True, False]
+
+
+def test_a_space_before_a_whole_program_is_no_indent(verifier):
+    answers = [f" n = int(input())\nprint({by} * n)\n" for by in (2, 3)]
+    assert judge_all(verifier, DOUBLING, *answers) == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("language", "head", "body"),
+    [("c", "int one(void) {", "\n    return 1;\n}"), ("rust", "fn one() -> i32", " {\n    1\n}")],
+)
+def test_a_signature_that_is_explained_again_is_no_program(language, head, body):
+    text = f"```{language}\n{head}{body}\n```\nIt begins with\n```{language}\n{head}\n```"
+    assert extract_code(text, language, ("one",)).code == f"{head}{body}\n"
+
+
+def test_a_function_without_its_last_line_is_a_second_try():
+    first, second = "void add(int *n) {\n    ++*n;\n    ++*n;\n}\n", "void add(int *n) {\n    ++*n;\n}\n"
+    assert extract_code(f"```c\n{first}```\nNo, only once:\n```c\n{second}```", "c", ("add",)).code == second
+
+
+@pytest.mark.parametrize(("given", "own"), [("\t", "    "), ("    ", "\t"), ("    ", "  ")])
+@pytest.mark.parametrize("behind", ["", "\ndef away(z):\n>return abs(z)\n\ndef cut_off(a,"])
+def test_a_body_may_have_another_indent_than_its_prompt(verifier, given, own, behind):
+    body = f">if x:\n>>return {'away' if behind else 'abs'}(x - y)\n{behind}".replace(">", own)
+    row = GAP | {"prompt": GAP["prompt"].replace("    ", given)}
+    assert judge_all(verifier, row, body, body.replace("-", "+")) == [True, False]
+
+
+def test_the_solution_of_mbpp_shows_that_an_answer_may_return_an_object(verifier):
+    code = "import re\ndef has_digit(text):\n    return re.search('[0-9]', text)\n"
+    row = {"text": "Find a digit.", "code": code, "test_list": ["assert has_digit('a1')", "assert not has_digit('a')"]}
+    assert judge_all(verifier, row, code, code.replace("0-9", "a-z")) == [True, False]
+    plain = code.replace("re.search(", "None is not re.search(")
+    assert judge_all(verifier, row | {"code": "def has_digit(text):\n    return False"}, plain) == [True]

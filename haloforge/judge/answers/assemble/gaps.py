@@ -16,6 +16,7 @@ from haloforge.judge.answers.lexing import (
     find_function_name,
     find_scope_name,
     mask_literals,
+    walk_declarations,
 )
 from haloforge.judge.languages.go import assemble as go
 
@@ -40,17 +41,12 @@ class FunctionSpan:
     """The `impl`, `trait` or `mod` around it."""
 
 
-def find_functions(
-    mask: str, language: str, scope: Declaration | None = None, depth: int = 8
-) -> Iterator[FunctionSpan]:
+def find_functions(mask: str, language: str) -> Iterator[FunctionSpan]:
     """Yield the complete functions and methods of a file, without Rust's tests."""
-    for item in find_declarations(mask, language, *((scope.brace + 1, scope.end - 1) if scope else ())):
-        if _RUST_TEST.search(item.head):
-            continue
-        if (name := find_function_name(item, language)) and item.closed:
-            yield FunctionSpan(name, item, scope)
-        elif language == "rust" and depth and find_scope_name(item):
-            yield from find_functions(mask, language, item, depth - 1)
+    for item, around in walk_declarations(mask, language):
+        is_test = any(_RUST_TEST.search(one.head) for one in (*around, item))
+        if (name := find_function_name(item, language)) and item.closed and not is_test:
+            yield FunctionSpan(name, item, around[-1] if around else None)
 
 
 def find_declared_names(item: Declaration, language: str) -> set[str]:

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from haloforge.core.records import Task
+from haloforge.judge.answers.assemble.needs import add_needed
 from haloforge.judge.answers.extract import extract_code, find_fenced_blocks, remove_thoughts
 from haloforge.judge.answers.lexing import (
     Declaration,
     count_open_braces,
+    find_closing_bracket,
     find_declarations,
     find_function_name,
+    find_identifiers,
     find_open_scopes,
     find_scope_name,
     has_other_definition,
     mask_literals,
+    walk_declarations,
 )
+from haloforge.judge.answers.names import list_declared, list_names, remove_spans
 from haloforge.judge.profiles import get_profile
 
 _GO_TYPE = re.compile(r"\b(?:interface|struct)\s*\{\s*\}")
@@ -53,21 +58,9 @@ class OpenPrompt:
     """A prompt that is code and ends inside a function."""
 
     code: str
-    mask: str
-    scopes: list[int] = field(default_factory=list)
+    scopes: list[int]
     """The positions of the unclosed braces. The function's is the last."""
-    name: str = ""
-
-    def items(self, language: str) -> list[Declaration]:
-        """Return the closed declarations outside of any scope."""
-        return [item for item in find_declarations(self.mask, language) if item.closed]
-
-    def scope(self, language: str) -> tuple[str, str] | None:
-        """Return the kind and name of the function's enclosing scope, such as ("class", "Problem"), or None."""
-        if len(self.scopes) < 2:
-            return None
-        brace = self.scopes[-2]
-        return find_scope_name(Declaration(0, brace, brace, _head(self.mask, brace, language), False))
+    name: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,12 +78,16 @@ class Assembly:
         """Mask Go's `interface{}` and `struct{}`, so that their braces do not count."""
         return _GO_TYPE.sub(lambda found: "_" * len(found[0]), mask) if self.language == "go" else mask
 
-    def items(self, mask: str, start: int = 0, end: int | None = None) -> list[Declaration]:
-        return list(find_declarations(mask, self.language, start, end))
+    def items(self, mask: str) -> list[Declaration]:
+        return list(find_declarations(mask, self.language))
+
+    def walk(self, code: str) -> list[tuple[Declaration, tuple[Declaration, ...]]]:
+        """Return the declarations at any depth, each with the scopes around it."""
+        return list(walk_declarations(self.mask(code), self.language))
 
     def entry_points(self) -> tuple[str, ...]:
         began = self.find_open_prompt()
-        if began and began.name:
+        if began:
             return (began.name,)
         mask = self.mask(self.prompt.tests)
         own = {find_function_name(item, self.language) for item in self.items(mask)}
@@ -98,39 +95,52 @@ class Assembly:
 
     def find_open_prompt(self) -> OpenPrompt | None:
         """Return the prompt's last fenced block, or else its whole text, that ends inside a function; None if none."""
-        text = self.prompt.text.replace("\r\n", "\n")
-        for code in [*(block.code for block in reversed(find_fenced_blocks(text))), text]:
-            mask = self._flat(self.mask(code))
-            if mask.rstrip().endswith("{"):
-                scopes = find_open_scopes(mask)
-                if not scopes:
-                    continue
-                head = Declaration(0, scopes[-1], scopes[-1], _head(mask, scopes[-1], self.language), False)
-                name = find_function_name(head, self.language)
-                if name:
-                    return OpenPrompt(code, mask, scopes, name)
+        for code in list_prompt_codes(self.prompt):
+            mask = self._flat(self.mask(code)).rstrip()
+            if mask.endswith("{") and (name := self._name_function(mask, len(mask) - 1)):
+                return OpenPrompt(code, find_open_scopes(mask), name)
         return None
 
     def defines(self, code: str, name: str) -> bool:
         """Whether `code` defines a function of that name, at any depth."""
         mask = self._flat(self.mask(code))
-        return any(
-            find_function_name(
-                Declaration(0, at.start(), 0, _head(mask, at.start(), self.language), True), self.language
-            )
-            == name
-            for at in re.finditer(r"\{", mask)
-        ) or has_other_definition(mask, [name], self.language)
+        names = (self._name_function(mask, brace.start()) for brace in re.finditer(r"\{", mask))
+        return name in names or has_other_definition(mask, [name], self.language)
 
-    def add_helpers(self, code: str, began: OpenPrompt) -> str:
-        """Append the functions beside the prompt's open one that the answer or the tests call, and do not define."""
-        start = began.scopes[-2] + 1 if len(began.scopes) > 1 else 0
-        for item in reversed(self.items(began.mask, start)):
-            name, both = find_function_name(item, self.language), f"{code}\n{self.prompt.tests}"
-            called = _CALLED_ANYHOW.findall(self.mask(both))
-            if item.closed and name and name in called and not self.defines(both, name):
-                code = f"{code.rstrip()}\n\n{began.code[item.start : item.end]}\n"
-        return code
+    def _name_function(self, mask: str, brace: int) -> str | None:
+        """Return the name of the function whose body this brace opens, or None if it opens something else."""
+        start = max(mask.rfind(ch, 0, brace) for ch in ";{}") + 1
+        if self.language == "go":  # its lines end declarations too
+            start = max([start, *(found.start() for found in _FUNC.finditer(mask, start, brace))])
+        return find_function_name(Declaration(start, brace, brace, mask[start:brace].strip(), True), self.language)
+
+    def add_needed(self, code: str) -> str:
+        """Return a whole answer with the prompt's declarations that it or the tests need."""
+        began = self.find_open_prompt()
+        if began is None or code.startswith(began.code):
+            return code
+        return add_needed(code, began.code, began.name, self.prompt.tests, self.language)
+
+    def find_mains(self, code: str) -> list[tuple[int, int]]:
+        """Return the spans of the functions at which a program would start."""
+        name = "Main" if self.language == "csharp" else "main"
+        free = [item for item, around in self.walk(code) if not around or "static" in item.head.split()]
+        return [(item.start, item.end) for item in free if find_function_name(item, self.language) == name]
+
+    def leave_open(self, code: str, closes: int) -> str:
+        """Move the entry point's class to the end, and leave it and `closes - 1` namespaces open for the tests."""
+        scopes = {item: (around, scope[0]) for item, around in self.walk(code) if (scope := find_scope_name(item))}
+        spaces = {item for item, (_, kind) in scopes.items() if kind == "namespace"}
+        classes = [item for item, (around, _) in scopes.items() if item not in spaces and {*around} <= spaces]
+        holders = [one for one in classes if any(self.defines(code[one.start : one.end], n) for n in self.names)]
+        chosen = next(iter(holders or classes), None)
+        if chosen is None or not chosen.closed or len(around := scopes[chosen][0]) < closes - 1:
+            return code
+        start = len(self.mask(code)[: chosen.start].rstrip())  # with its comment
+        braces = [span for one in around for span in ((one.start, one.brace + 1), (one.end - 1, one.end))]
+        heads = "".join(f"{code[one.start : one.brace + 1]}\n" for one in around[len(around) + 1 - closes :])
+        body = code[start : chosen.end].rstrip("; \n").removesuffix("}").strip()
+        return f"{remove_spans(code, [(start, chosen.end), *braces]).strip()}\n\n{heads}{body}\n"
 
     def complete_answer(self, raw: str, code: str, still_open: int = 0) -> str:
         """Return `code`, with the prompt's code in front if it only continues that.
@@ -157,44 +167,35 @@ class Assembly:
         text = remove_thoughts(raw)
         if find_fenced_blocks(text) or not is_indented(text):
             return code
-        level = len(began.scopes)
-        for match in re.finditer(r"[{}]", self.mask(began.code + text)[len(began.code) :]):
-            level += 1 if match[0] == "{" else -1
-            if level < len(began.scopes):
-                body, rest = text[: match.end()], text[match.end() :]
-                return body + ("\n" + self._keep_needed(body, extract_code(rest).code) if rest.strip() else rest)
-        return text
+        mask = self.mask(began.code + text)
+        end = find_closing_bracket(mask, began.scopes[-1], len(mask)) + 1 - len(began.code)
+        body, rest = text[:end], text[end:]
+        return body + ("\n" + self._keep_needed(body, extract_code(rest).code) if rest.strip() else rest)
 
     def _keep_needed(self, body: str, rest: str) -> str:
         """Return what a base model wrote after the function's body, without an end that is cut off.
 
         Where the task's set stops at the function's end, it is kept only if the body uses something of it.
         """
-        mask = self.mask(rest)
-        items = self.items(mask)
-        names = [find_function_name(one, self.language) or (find_scope_name(one) or ("", ""))[1] for one in items]
-        if self.language in get_profile(self.prompt.graded_as).stop and not {*names} & _list_words(self.mask(body)):
+        mask, used = self.mask(rest), find_identifiers(self.mask(body))
+        declared = list_declared(rest, self.language)
+        if self.language in get_profile(self.prompt.graded_as).stop and not list_names(declared) & used:
             return ""
-        end = max((item.end for item in items if item.closed), default=0)
-        lacks_only_braces = items and not items[-1].closed and names[-1] in _list_words(self.mask(body) + mask[:end])
-        return rest if lacks_only_braces or not _list_words(mask[end:]) else rest[:end]
+        end = max((item.end for item in self.items(mask) if item.closed), default=0)
+        used |= find_identifiers(mask[:end])
+        lacks_only_braces = list_names(one for one in declared if one.start >= end) & used
+        return rest if lacks_only_braces or not find_identifiers(mask[end:]) else rest[:end]
 
 
-def _list_words(mask: str) -> set[str]:
-    return {*re.findall(r"\w+", mask)}
+def list_prompt_codes(task: Task) -> list[str]:
+    """Return what may be the code that a prompt begins: its blocks from the last one on, and then its whole text."""
+    text = task.text.replace("\r\n", "\n")
+    return [*(block.code for block in reversed(find_fenced_blocks(text))), text]
 
 
 def is_indented(text: str) -> bool:
     """Whether the first line that is not blank is indented."""
     return bool(re.match(r"\s*\n[ \t]+\S|[ \t]+\S", text))
-
-
-def _head(mask: str, brace: int, language: str) -> str:
-    """Return the words before a brace, back to the last end of a declaration."""
-    start = max(mask.rfind(ch, 0, brace) for ch in ";{}") + 1
-    if language == "go":  # its lines end declarations too
-        start = max([start, *(found.start() for found in _FUNC.finditer(mask, start, brace))])
-    return mask[start:brace].strip()
 
 
 def find_called_names(task: Task) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ import re
 
 from haloforge.judge.answers.assemble.parts import Assembly, Parts
 from haloforge.judge.answers.lexing import Declaration, find_declarations, find_function_name, mask_literals
-from haloforge.judge.answers.names import parse_go_imports
+from haloforge.judge.answers.names import parse_go_imports, remove_spans
 
 _PACKAGE = re.compile(r"package\s+(\w+)")
 _OWN_TEST = re.compile(r"(?:Test|Benchmark|Fuzz)(?![a-z])\w*$")
@@ -37,27 +37,25 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     if not code.strip() or task.as_it_stands:
         return Parts(code, _in_package(tests, code, task) if beside else tests, checks, names, one_name)
     began = task.find_open_prompt()
-    code = task.add_helpers(code, began) if began else code
+    code = task.add_needed(code)
     of_tests = {} if beside else _imports(tests)
     if of_tests:  # they cannot stand behind the answer's functions
-        tests = _cut(tests, [i for i in task.items(task.mask(tests)) if re.match(r"(?:import|package)\b", i.head)])
-    mask = task.mask(code)
+        tests = _cut(tests, _find_headers(task.mask(tests)))
+    mask, package = task.mask(code), _package(code, task)
     own = task.items(mask)
-    package = next((found[1] for item in own if (found := _PACKAGE.match(item.head))), "")
     if beside:
         wanted = _package(tests, task) or package or "main"
         package = wanted if not wanted.endswith("_test") or package == wanted else wanted.removesuffix("_test")
     package = package or (_package(began.code, task) if began else "") or "main"
 
     dropped = [i for i in own if tests and _is_own_test(i)]
-    imports = _find_imports(mask)
-    headers = [*imports, *(i for i in own if _PACKAGE.match(i.head))]
+    headers = _find_headers(mask)
     body = _cut(code, [*headers, *dropped])
     before = _cut(mask, headers)
     visible = _cut(mask, [*headers, *dropped]) + ("" if beside else task.mask(tests))
     given = (_imports(began.code) if began else {}) | of_tests
     kept: dict[str, str] = {}
-    for name, spec in {k: v for i in imports for k, v in parse_go_imports(code[i.start : i.end]).items()}.items():
+    for name, spec in _imports(code).items():
         theirs = name in given and given[name] == spec
         own_mistake = beside_or_alone and not theirs and not _uses(before, name)
         if name in ("_", ".") or _uses(visible, name) or own_mistake:
@@ -98,22 +96,16 @@ def _is_own_test(item: Declaration) -> bool:
 
 
 def _cut(text: str, gone: list[Declaration]) -> str:
-    pieces, at = [], 0
-    for item in sorted(gone, key=lambda i: i.start):
-        pieces.append(text[at : item.start])
-        at = item.end
-    return "".join([*pieces, text[at:]])
+    return remove_spans(text, [(item.start, item.end) for item in gone])
 
 
-def _find_imports(mask: str) -> list[Declaration]:
-    return [item for item in find_declarations(mask, "go") if re.match(r"import\b", item.head)]
+def _find_headers(mask: str) -> list[Declaration]:
+    return [item for item in find_declarations(mask, "go") if re.match(r"(?:import|package)\b", item.head)]
 
 
 def _imports(code: str) -> dict[str, str]:
-    found: dict[str, str] = {}
-    for item in _find_imports(mask_literals(code, "go")):
-        found |= parse_go_imports(code[item.start : item.end])
-    return found
+    headers = (code[item.start : item.end] for item in _find_headers(mask_literals(code, "go")))
+    return {name: spec for header in headers for name, spec in parse_go_imports(header).items()}
 
 
 def fit_imports(file: str, answer: str) -> str:

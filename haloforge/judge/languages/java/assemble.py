@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from haloforge.judge.answers.assemble.parts import Assembly, Parts
-from haloforge.judge.answers.lexing import count_open_braces, find_function_name
+from haloforge.judge.answers.lexing import count_open_braces
 from haloforge.judge.answers.names import remove_spans
 from haloforge.judge.languages.java.source import list_classes, list_needed_imports, split_imports
 
@@ -26,9 +26,10 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     if code.strip() and not task.as_it_stands:
         imports, code = split_imports(code)
         if began and not any(task.defines(code[one.start : one.end], began.name) for _, one in list_classes(code)):
-            code = f"{before}\n{task.add_helpers(code, began).rstrip()}\n}}\n"
+            code = f"{before}\n{code.rstrip()}\n}}\n"
+        code = task.add_needed(remove_spans(code, task.find_mains(code)) if closes else code)
         if count_open_braces(task.mask(code)) <= 0:
-            code = _open_class(code, task) if closes else _drop_classes(code, tests)
+            code = task.leave_open(code, 1) if closes else _drop_classes(code, tests)
         kept = [line for line in (*wanted, *imports) if _OF_THE_JDK.match(line) or line not in wanted]
         kept += list_needed_imports(wanted, code)
         code = "".join(f"{line}\n" for line in dict.fromkeys(kept)) + code.strip("\n") + "\n"
@@ -38,15 +39,3 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
 def _drop_classes(code: str, tests: str) -> str:
     theirs = {name for name, _ in list_classes(tests)}
     return remove_spans(code, [(one.start, one.end) for name, one in list_classes(code) if name in theirs])
-
-
-def _open_class(code: str, task: Assembly) -> str:
-    """Move the entry point's class to the end, remove its `main`, and leave it open."""
-    classes = [one for _, one in list_classes(code) if one.closed]
-    if not classes:
-        return code
-    chosen = max(classes, key=lambda one: any(task.defines(code[one.start : one.end], name) for name in task.names))
-    own = code[chosen.start : chosen.end].rstrip("; \n").removesuffix("}")
-    members = task.items(task.mask(own), chosen.brace - chosen.start + 1)
-    own = remove_spans(own, [(one.start, one.end) for one in members if find_function_name(one, "java") == "main"])
-    return f"{remove_spans(code, [(chosen.start, chosen.end)])}\n{own}"

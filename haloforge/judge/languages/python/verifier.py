@@ -67,6 +67,7 @@ from haloforge.judge.languages.python.runs import (
     judge_two_sandboxes,
 )
 from haloforge.judge.languages.python.wire import parse_short_int
+from haloforge.judge.profiles import get_profile
 from haloforge.judge.sandbox import MIB, Flavour, Limits
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import Verifier, format_reasons, make_printable, refuse_answers
@@ -201,13 +202,15 @@ class PythonTests(Verifier):
         """Return how answers to `task` are judged, determined once per task. Raises SandboxFault, MissingTool."""
         key = (
             task.id, task.text, task.tests, task.reference, tuple(task.files.items()), task.cmd, task.entry_point,
-            task.in_process,
+            task.in_process, task.origin.solution,
         )  # fmt: skip
         with self._lock:
             lock = self._locks.setdefault(key, threading.Lock())
         with lock:
             if key not in self._modes:
-                found = self._found(task)
+                solution = task.origin.solution if get_profile(task.graded_as).is_checked else ""
+                found = self._found(replace(task, reference=task.reference or solution or None))
+                found = self._found(task) if solution and not found.suite else found
                 if found.suite and found.trust == IN_PROCESS and self.trust == SPLIT:
                     found = replace(found, suite=None)
                 self._modes[key] = found

@@ -24,7 +24,7 @@ _QUERY, _OTHER_STATEMENT, _UNFINISHED, _INVALID = "query", "other statement", "u
 _TAGGED = re.compile(r"<(sql|query|answer|solution)>(.*?)(?:</\1>|\Z)", re.S | re.I)
 _JSON_VALUE = re.compile(r'(?<=":)\s*"(?:\\.|[^"\\])*"', re.S)
 _WORD = re.compile(r"\w+")
-_PAUSE = r";|\n\s*|```|\.(?=\s+[A-Z]|[ \t]*\n)|[<\[]/|\*\*"
+_PAUSE = r"[;。；]|\n\s*|```|\.(?=\s+[A-Z]|[ \t]*\n)|[<\[]/|\*\*"
 """Where a statement among sentences may end."""
 
 
@@ -118,17 +118,17 @@ def _goes_on(statement: str, line: str, word: str) -> bool:
 
 
 def _choose(found: Sequence[str], blocks: Sequence[str]) -> str:
-    """Return the first query that is no part of another statement, preferably with FROM; else the first statement."""
-    flat = {one: " ".join(strip_end(one).split()) for one in (*found, *blocks)}
+    """Return the first query that is no part of another, preferably with FROM; else the first statement."""
+    flat = {one: " ".join(strip_end(one).lower().split()) for one in (*found, *blocks)}
 
     def is_part(one: str, whole: str) -> bool:
-        before, _, behind = flat[whole].partition(flat[one])
-        if flat[one] not in flat[whole] or "(" in before:
-            return flat[one] in flat[whole]
+        before, shared, behind = flat[whole].partition(flat[one])
         is_unclosed = ";" in whole and ";" not in one  # else it may be a shorter second try
-        return bool(behind) and (is_unclosed or any(other in behind for other in flat.values()))
+        is_continued = is_unclosed or any(other in behind for other in flat.values())
+        return bool(shared and ("(" in before or (behind and is_continued)))
 
-    wholes = [one for one in found if not any(is_part(one, whole) for whole in found)] or found
+    tries = [one for one in found if _parse(one) != _OTHER_STATEMENT]
+    wholes = [one for one in tries if not any(is_part(one, whole) for whole in tries)] or found
     queries = [one for one in wholes if _parse(one) == _QUERY]
     reading = [one for one in queries if "from" in _WORD.findall(mask(one).lower())]
     return (reading or queries or wholes or [""])[0]

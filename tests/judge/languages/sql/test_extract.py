@@ -40,6 +40,8 @@ QUERY = "SELECT name FROM city WHERE motto = 'a; b. Cd'"
         "{}\n```\nThe prompt has opened the block.",
         "{}\n[DONE]\nSELECT COUNT(*) FROM city",
         "**{}**",
+        "查询如下：{}。",
+        "```sql\n{0};\n```\nTo keep them:\n```sql\nINSERT INTO kept (name) {0};\n```",
         "[SQL]{}[/SQL]",
         "~~~sql\n{}\n~~~",
         "````sql\n{}\n````",
@@ -94,7 +96,7 @@ def test_words_are_no_query(text):
         '<tool_call>\n{{"name": "run", "arguments": {}}}\n</tool_call>',
     ],
 )
-@pytest.mark.parametrize("query", [QUERY, 'SELECT "name"\nFROM city\n\tWHERE motto = \'é\''])
+@pytest.mark.parametrize("query", [QUERY, "SELECT \"name\"\nFROM city\n\tWHERE motto = 'é'"])
 def test_a_query_in_json_is_decoded(form, query):
     reply = {"plan": "Select names from city", "sql": query, "why": "It selects them."}
     assert extract_query(form.format(json.dumps(reply))) == query
@@ -110,7 +112,7 @@ def test_a_query_in_json_is_decoded(form, query):
         "SELECT TOP 1 name FROM city WHERE size = (\nSELECT MAX(size) FROM city\n)",
         "SELECT name FROM city -- all; of them. Really\nWHERE size > 1",
         "SELECT name FROM city /* the\nlarge ones. Only */\nWHERE size > 1",
-        "SELECT COUNT(*) \"n\"\n  , `a b`\nFROM city\nORDER BY 1\nDESC",
+        'SELECT COUNT(*) "n"\n  , `a b`\nFROM city\nORDER BY 1\nDESC',
         """SELECT name FROM city WHERE notes = '{"a": "b\\n"}'""",
         "SELECT name FROM city;\nSELECT size FROM city",
         "CREATE VIEW names AS SELECT name FROM city",

@@ -1,9 +1,9 @@
 """Python: the tests are statements behind the answer, which may be a whole program or continue the prompt's function.
 
 - An answer that does not define the entry point, and whose prompt ends inside it, is judged as prompt + answer: as it
-  came, else with its indent mended (a first line that lost it, a body at the margin), whichever Python takes first.
+  came, else with its indent mended (its first line's, or all of it), whichever Python takes first.
 - What such an answer writes behind its function ends at its set's stop texts; without a set, if it is cut off.
-- A whole answer gets the prompt's imports and helpers that it lacks; helpers that the tests call are the prompt's own.
+- A whole answer gets the prompt's declarations that it needs; helpers that the tests call are the prompt's own.
 - `if __name__ == "__main__":` blocks go where there are tests: these are the program's end.
 - Tests that define `check` and never call it, or only functions `test…` that nothing calls, are called.
 """
@@ -15,22 +15,39 @@ import builtins
 import re
 import textwrap
 import typing
-from collections.abc import Iterator
 from functools import lru_cache
+from typing import NamedTuple
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.assemble.parts import Assembly, Parts, is_indented
+from haloforge.judge.answers.assemble.needs import add_needed
+from haloforge.judge.answers.assemble.parts import Assembly, Parts, is_indented, list_prompt_codes
 from haloforge.judge.answers.extract import find_fenced_blocks, remove_thoughts
-from haloforge.judge.answers.lexing import is_python, parse_python
-from haloforge.judge.answers.names import find_bound_names
+from haloforge.judge.answers.indentation import measure_statements, shift_code
+from haloforge.judge.answers.lexing import (
+    DEFINITION_NODES,
+    FUNCTION_NODES,
+    IMPORT_NODES,
+    explain_syntax_error,
+    find_identifiers,
+    is_python,
+    parse_python,
+)
+from haloforge.judge.answers.names import find_bound_names, parse_piece, remove_statements
 from haloforge.judge.languages.python.assemble import leetcode
 from haloforge.judge.languages.python.assemble.grading import put_first, set_up_answer
 from haloforge.judge.languages.python.assemble.surplus import cut_at_stop, remove_reading_example
 from haloforge.judge.profiles import get_profile
 
-_DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
-_IMPORTS = (ast.Import, ast.ImportFrom)
-_FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+_TYPES = {name for name in typing.__all__ if name[0].isupper()}
+
+
+class _OpenPrompt(NamedTuple):
+    code: str
+    closed: str
+    """The code with `pass` as the function's body. The other fields describe this."""
+    tree: ast.Module
+    function: ast.FunctionDef | ast.AsyncFunctionDef
+    indent: str
 
 
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
@@ -41,13 +58,14 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     began = _began(task.prompt)
     if began and is_indented(text := remove_thoughts(raw)) and not find_fenced_blocks(text):
         stop = get_profile(task.prompt.graded_as).stop.get("python")
-        body = cut_at_stop(began, text, stop) if stop else text
-        body = body if is_python(began + body) else cut_at_stop(began, body)
-        raw, code = (raw, code) if body == text else (body, body)
+        for way in [text] if _defines(code, task.names) else [text, _fit_indent(text, began)]:
+            body = cut_at_stop(began.code, way, stop) if stop else way
+            body = body if is_python(began.code + body) else cut_at_stop(began.code, body)
+            if is_python(began.code + body):
+                raw, code = (raw, code) if body == way else (body, body)
+                break
     if began and not _defines(code, task.names):
         code = _continued(began, raw, code)
-        if not code:
-            return Parts("", tests, checks)
     elif code.strip():
         code = textwrap.dedent(code) if parse_python(code) is None else code
         code = _with_prompts(code, task, began)
@@ -62,84 +80,61 @@ def find_entry_points(task: Task) -> tuple[str, ...]:
     names: list[str] = []
     if tree:
         nodes = list(ast.walk(tree))
-        own = {node.name for node in nodes if isinstance(node, _DEFINITIONS)}
-        own |= {name for node in nodes if isinstance(node, _IMPORTS) for name in find_bound_names(node)}
-        calls = [node for node in nodes if isinstance(node, ast.Call) and isinstance(node.func, ast.Name)]
-        checked = [a.id for c in calls if _name(c) == "check" for a in c.args[:1] if isinstance(a, ast.Name)]
-        called = [_name(call) for call in calls]
-        names = checked or [n for n in called if n not in own and not hasattr(builtins, n) and n != "candidate"]
+        own = {node.name for node in nodes if isinstance(node, DEFINITION_NODES)}
+        own |= {name for node in nodes if isinstance(node, IMPORT_NODES) for name in find_bound_names(node)}
+        calls = [(n.func.id, n.args) for n in nodes if isinstance(n, ast.Call) and isinstance(n.func, ast.Name)]
+        checked = [one.id for name, args in calls if name == "check" for one in args[:1] if isinstance(one, ast.Name)]
+        names = checked or [n for n, _ in calls if n not in own and not hasattr(builtins, n) and n != "candidate"]
     if not names and (began := _began(task)):
-        last = _last_function(_tree_of_began(began))
-        names = [last.name] if last else []
+        names = [began.function.name]
     return tuple(dict.fromkeys(names))
-
-
-def _name(call: ast.Call) -> str:
-    assert isinstance(call.func, ast.Name)
-    return call.func.id
 
 
 def find_given_code(task: Task, names: tuple[str, ...]) -> list[ast.stmt]:
     """Return what the prompt's code defines besides what it asks for: imports, constants, helpers."""
-    began = _began(task)
-    tree = _tree_of_began(began) if began else None
-    kinds = (*_IMPORTS, *_DEFINITIONS, ast.Assign, ast.AnnAssign)
-    return (
-        [node for node in tree.body[:-1] if isinstance(node, kinds) and not find_bound_names(node) & {*names}]
-        if tree
-        else []
-    )
+    began, kinds = _began(task), (*IMPORT_NODES, *DEFINITION_NODES, ast.Assign, ast.AnnAssign)
+    nodes = began.tree.body[:-1] if began else []
+    return [node for node in nodes if isinstance(node, kinds) and not find_bound_names(node) & {*names}]
 
 
-def _began(task: Task) -> str | None:
+def _began(task: Task) -> _OpenPrompt | None:
     """Return the prompt's code if it ends inside a function that has no body yet, else None."""
-    if "def" not in task.text:
-        return None
-    text = task.text.replace("\r\n", "\n")
-    for code in [*(block.code for block in reversed(find_fenced_blocks(text))), text]:
-        if _last_function(_tree_of_began(code)):
-            return code
+    for code in list_prompt_codes(task) if "def" in task.text else ():
+        last = code.rstrip().rpartition("\n")[2]
+        margin = last.removesuffix(last.lstrip(" \t"))
+        for indent in (margin, margin + "    "):
+            closed = f"{code.rstrip()}\n{indent}pass\n"
+            if (tree := parse_python(closed)) and (function := _last_function(tree)):
+                return _OpenPrompt(code, closed, tree, function, indent)
     return None
 
 
-def _tree_of_began(code: str) -> ast.Module | None:
-    ends = [line for line in code.split("\n") if line.strip()]
-    indent = re.match(r"[ \t]*", ends[-1])[0] if ends else ""  # type: ignore[index]
-    for body in (indent, indent + "    "):
-        tree = parse_python(code.rstrip() + f"\n{body}pass\n")
-        if tree and _last_function(tree):
-            return tree
-    return None
-
-
-def _last_function(tree: ast.Module | None) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
+def _last_function(tree: ast.Module) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
     """Return the function that the code ends in, if it holds only a docstring, imports and the added `pass`."""
-    node: ast.AST | None = tree.body[-1] if tree and tree.body else None
+    node: ast.AST | None = tree.body[-1] if tree.body else None
     while isinstance(node, ast.ClassDef) and node.body:
         node = node.body[-1]
-    if not isinstance(node, _FUNCTIONS) or not isinstance(node.body[-1], ast.Pass):
+    if not isinstance(node, FUNCTION_NODES) or not isinstance(node.body[-1], ast.Pass):
         return None
     return node if all(_says_nothing(part) for part in node.body[:-1]) else None
 
 
 def _says_nothing(node: ast.stmt) -> bool:
     """Return whether `node` is a docstring or an import, which some prompts put before the docstring."""
-    return isinstance(node, _IMPORTS) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
+    return isinstance(node, IMPORT_NODES) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
 
 
 def _defines(code: str, names: tuple[str, ...]) -> bool:
     """Whether `code` is a whole answer: it defines one of `names` (any function, where there are none) at its top."""
-    tree = parse_python(code)
+    tree = parse_python(code) or parse_python(textwrap.dedent(code))
     if tree is None:
-        tree = parse_python(textwrap.dedent(code))
-        if tree is None:
-            one = "|".join(map(re.escape, (*names, "Solution"))) if names else r"\w+"
-            return bool(re.search(rf"^(?:(?:async\s+)?def|class)\s+(?:{one})\b", code, re.M))
-    if any(isinstance(node, ast.Return) for top in tree.body for node in _outside_functions(top)):
+        one = "|".join(map(re.escape, (*names, "Solution"))) if names else r"\w+"
+        return bool(re.search(rf"^(?:(?:async\s+)?def|class)\s+(?:{one})\b", code, re.M))
+    if explain_syntax_error(textwrap.dedent(code)).endswith("'return' outside function"):
         return False  # a function's body at the margin
     wanted = {*names, "Solution"}
     return any(
-        (isinstance(node, _DEFINITIONS) and (not names or node.name in wanted))
+        (isinstance(node, DEFINITION_NODES) and (not names or node.name in wanted))
         or (
             isinstance(node, ast.Assign | ast.ImportFrom)
             and not code[:1].isspace()
@@ -149,16 +144,7 @@ def _defines(code: str, names: tuple[str, ...]) -> bool:
     )
 
 
-def _outside_functions(node: ast.AST) -> Iterator[ast.AST]:
-    waiting = [node]
-    while waiting:
-        node = waiting.pop()
-        yield node
-        if not isinstance(node, (*_FUNCTIONS, ast.Lambda)):
-            waiting += ast.iter_child_nodes(node)
-
-
-def _continued(began: str, raw: str, code: str) -> str:
+def _continued(began: _OpenPrompt, raw: str, code: str) -> str:
     """Join prompt and answer in the first way that is valid Python, else by plain concatenation."""
     text = remove_thoughts(raw)
     bodies = [code] if find_fenced_blocks(text) else [text]
@@ -167,78 +153,57 @@ def _continued(began: str, raw: str, code: str) -> str:
     bodies = [body for body in dict.fromkeys(bodies) if body.strip()]
     if not bodies or not (code.strip() or is_indented(text)):
         return ""
-    tree = _tree_of_began(began)
-    function = _last_function(tree)
-    indent = " " * (function.body[-1].col_offset if function else 4)
-    glue = "" if began.endswith("\n") else "\n"
-    plain = [began + body for body in bodies]
+    lines = began.code if began.code.endswith("\n") else f"{began.code}\n"
+    plain = [began.code + body for body in bodies]
     mended = [
         way
         for body in bodies
         for way in (
-            began + glue + body,
-            began + glue + indent + body.lstrip(" "),
-            began + glue + textwrap.indent(textwrap.dedent(body), indent),
-            began.rstrip(" \t") + body,
+            lines + body,
+            lines + began.indent + body.lstrip(" "),
+            lines + _fit_indent(body, began),
+            began.code.rstrip(" \t") + body,
         )
     ]
     return next((way for way in (*plain, *mended) if is_python(way)), plain[0])
 
 
-def _with_prompts(code: str, task: Assembly, began: str | None) -> str:
-    """Prepend the prompt's imports, helpers and `typing` names that a whole answer lacks."""
+def _fit_indent(body: str, began: _OpenPrompt) -> str:
+    """Give a body the prompt's indent. What follows an indented body at the margin stays there."""
+    rows, statements = body.split("\n"), measure_statements(body, "python")
+    end = next((at for at, indent in statements.items() if not indent and is_indented(body)), len(rows))
+    return "\n".join([shift_code("\n".join(rows[:end]), began.indent, "python"), *rows[end:]])
+
+
+def _with_prompts(code: str, task: Assembly, began: _OpenPrompt | None) -> str:
+    """Add what a whole answer needs of the prompt: its declarations, and the `typing` names that it uses."""
+    if began:
+        imports = [ast.unparse(node) for node in began.function.body if isinstance(node, IMPORT_NODES)]
+        prompt = "".join(f"{line}\n" for line in imports if line not in code) + began.closed
+        code = add_needed(code, prompt, began.function.name, task.prompt.tests, "python")
     tree = parse_python(code)
     if tree is None:
         return code
-    bound = {name for node in tree.body for name in find_bound_names(node)}
-    imported = {name for n in ast.walk(tree) if isinstance(n, _IMPORTS) for name in find_bound_names(n)}
-    used = {n.id for n in ast.walk(tree) if isinstance(n, ast.Name)}
-    tests = parse_python(task.prompt.tests)
-    tested = {n.id for n in ast.walk(tests) if isinstance(n, ast.Name)} if tests else set()
-    before: list[str] = []
-    prompt = _tree_of_began(began) if began else None
-    last = _last_function(prompt)
-    inner = [node for node in last.body if isinstance(node, _IMPORTS)] if last else []
-    for node in [*prompt.body[:-1], *inner] if prompt else ():
-        names = find_bound_names(node)
-        if isinstance(node, _IMPORTS):
-            if names - bound - imported and (names & (used | tested) or "*" in names):
-                before.append(ast.unparse(node))
-                bound |= names
-        elif isinstance(node, _DEFINITIONS) and node.name not in (*task.names, *bound):
-            before.append(ast.get_source_segment(began or "", node) or ast.unparse(node))
-            bound |= names
-    local = {n.id for n in ast.walk(tree) if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)}
-    arguments = {n.arg for n in ast.walk(tree) if isinstance(n, ast.arg)}
+    lacking = parse_piece(code, "python").missing_names
     if leetcode.wants_solution_class(task.prompt):
-        before[:0] = leetcode.find_missing_lines(tree, bound | imported | local | arguments, tests)
+        lines = leetcode.find_missing_lines(tree, lacking, parse_python(task.prompt.tests))
     else:
-        prompted = set(re.findall(r"\w+", task.prompt.text))
-        wanted = sorted(n for n in (used & prompted) - bound - local if n in typing.__all__ and n[0].isupper())
-        if wanted and "*" not in bound:
-            before.insert(0, f"from typing import {', '.join(wanted)}")
-    return put_first(code, tree, "".join(f"{line}\n" for line in before))
+        names = sorted(lacking & _TYPES & find_identifiers(task.prompt.text))
+        has_star = any("*" in find_bound_names(node) for node in tree.body)
+        lines = [f"from typing import {', '.join(names)}"] if names and not has_star else []
+    return put_first(code, tree, "".join(f"{line}\n" for line in lines))
 
 
 def _without_main_guard(code: str) -> str:
     tree = parse_python(code)
-    if tree is None:
-        return code
-    rows = code.split("\n")
-    for node in tree.body:
-        if isinstance(node, ast.If) and not node.orelse and _is_guard(node.test):
-            for at in range(node.lineno - 1, node.end_lineno or node.lineno):
-                rows[at] = ""
-    return "\n".join(rows)
+    return remove_statements(code, filter(_is_main_guard, tree.body)) if tree else code
 
 
-def _is_guard(test: ast.expr) -> bool:
-    if not isinstance(test, ast.Compare) or len(test.ops) != 1 or not isinstance(test.ops[0], ast.Eq):
-        return False
-    sides = (test.left, test.comparators[0])
-    return any(isinstance(s, ast.Name) and s.id == "__name__" for s in sides) and any(
-        isinstance(s, ast.Constant) and s.value == "__main__" for s in sides
-    )
+def _is_main_guard(node: ast.stmt) -> bool:
+    match node:
+        case ast.If(test=ast.Compare(left, [ast.Eq()], [right]), orelse=[]):
+            return {getattr(one, "id", getattr(one, "value", "")) for one in (left, right)} == {"__name__", "__main__"}
+    return False
 
 
 @lru_cache(1024)
@@ -269,6 +234,6 @@ def list_check_lines(tests: str) -> tuple[str, ...]:
 
 
 def _checks(node: ast.stmt) -> bool:
-    if isinstance(node, _DEFINITIONS):
+    if isinstance(node, DEFINITION_NODES):
         return isinstance(node, ast.ClassDef) and any("TestCase" in ast.unparse(base) for base in node.bases)
     return any(isinstance(n, ast.Assert | ast.Call | ast.Raise) for n in ast.walk(node))

@@ -8,6 +8,7 @@ import re
 from haloforge.core.long_numbers import parse_module
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.answers.names import find_bound_names, find_read_names
 from haloforge.judge.languages.python.assemble.grading import list_imports
 from haloforge.judge.profiles import STAR_IMPORTS
 
@@ -34,27 +35,23 @@ def makes_own_nodes(task: Task) -> bool:
     helpers = {name: node for name, node in defined.items() if not re.search("test|^check$", name, re.I)}
     reached = [node for node in body if node not in helpers.values()]
     for node in reached:
-        reached += [helpers.pop(name) for name in _list_names(node) & helpers.keys()]
+        reached += [helpers.pop(name) for name in find_read_names(node) & helpers.keys()]
     return bool(_NODE_NAMES & defined.keys() - helpers.keys())
 
 
-def _list_names(tree: ast.AST) -> set[str]:
-    return {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
-
-
-def find_missing_lines(tree: ast.Module, bound: set[str], tests: ast.Module | None = None) -> list[str]:
+def find_missing_lines(tree: ast.Module, lacking: frozenset[str], tests: ast.Module | None) -> list[str]:
     """Return the lines that an answer lacks to run as it would on LeetCode.
 
     Args:
-        bound: names that it defines or imports itself.
+        lacking: names that it uses, and neither binds nor imports.
         tests: their node classes take precedence over LeetCode's.
     """
-    used = _list_names(tree)
+    used, bound = {*lacking}, {name for node in tree.body for name in find_bound_names(node)}
     theirs = {node.name: ast.unparse(node) for node in (tests.body if tests else ()) if isinstance(node, ast.ClassDef)}
     nodes = _NODES | {name: theirs[name] for name in _NODE_NAMES & theirs.keys()}
-    used |= _list_names(tests) & _NODES.keys() - theirs.keys() if tests else set()
+    used |= find_read_names(tests) & _NODES.keys() - theirs.keys() if tests else set()
     classes = [nodes[name] for name in sorted(used - bound) if name in nodes]
-    used |= {name for text in classes for name in _list_names(parse_module(text))}
+    used |= {name for text in classes for name in find_read_names(parse_module(text))}
     lines = list_imports(STAR_IMPORTS, used - bound)
     lines += classes
     if any(map(_recurses, ast.walk(tree))):

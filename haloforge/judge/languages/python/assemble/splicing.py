@@ -5,10 +5,8 @@ from __future__ import annotations
 import ast
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.lexing import parse_python
-from haloforge.judge.answers.names import find_bound_names
-
-FUNCTION_NODES = (ast.FunctionDef, ast.AsyncFunctionDef)
+from haloforge.judge.answers.lexing import DEFINITION_NODES, FUNCTION_NODES, parse_python
+from haloforge.judge.answers.names import find_first_line
 
 
 def splice_answer(code: str, task: Task) -> str:
@@ -23,11 +21,8 @@ def splice_answer(code: str, task: Task) -> str:
     place = find_function(module, task.entry_point or "") if module else None
     if file is None or module is None or answer is None or place is None:
         return code
-    kinds = (*FUNCTION_NODES, ast.ClassDef)
-    others = {
-        name for node in module.body if isinstance(node, kinds) and node is not place for name in find_bound_names(node)
-    }
-    defined = {node.name for node in answer.body if isinstance(node, kinds)}
+    others = {node.name for node in module.body if isinstance(node, DEFINITION_NODES) and node is not place}
+    defined = {node.name for node in answer.body if isinstance(node, DEFINITION_NODES)}
     if place.name not in defined or defined & others:
         return code
     lines = file.split("\n")
@@ -37,8 +32,3 @@ def splice_answer(code: str, task: Task) -> str:
 def find_function(module: ast.Module, name: str) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
     """Return the function of that name at the top of a module."""
     return next((node for node in module.body if isinstance(node, FUNCTION_NODES) and node.name == name), None)
-
-
-def find_first_line(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
-    """Return the function's first line number, counting its decorators."""
-    return min([function.lineno, *(decorator.lineno for decorator in function.decorator_list)])

@@ -13,6 +13,7 @@ from haloforge.benchmark.experiment import AFTER, BEFORE, Experiment, list_cycle
 from haloforge.benchmark.results import Result, read_result
 from haloforge.benchmark.steps import Steps
 from haloforge.run.folders.output import OutputFolder, resolve_config
+from haloforge.run.folders.run import RunFolder
 
 MODEL_SUITES = {
     "small": ("Qwen/Qwen2.5-Coder-0.5B",),
@@ -66,6 +67,8 @@ def measure_before_and_after(
     if after is None:
         return {BEFORE: _select_figures(before), AFTER: None, "difference": "nothing could be trained on"}
     difference = comparing.format_difference(before, after, (BEFORE, AFTER))
+    if (trained := RunFolder.read(run)).has_kept_references:
+        difference.append(f"cycles 1 to {len(trained.reference_cycles)} trained on the tasks' references, not by RAFT")
     return {BEFORE: _select_figures(before), AFTER: _select_figures(after), "difference": difference}
 
 

@@ -33,5 +33,6 @@ KEYS = (
     *("generation.temperature", "raft.samples_per_prompt", "raft.keep_top_percent", "raft.adaptive"),
     *("evaluation.holdout", "generation.stop_repetition", "raft.references", "raft.teacher_answers"),
     *("raft.min_prompts", "training.warmup_steps", "training.keep_optimizer", "training.average_steps"),
+    "training.refining_rate",
 )
 """A control shares these settings with its run."""

@@ -13,6 +13,7 @@ from haloforge.export.prompting import fix_prompt
 from haloforge.export.source import ExportSource
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.model.checkpoint import count_parameters, read_json_object
+from haloforge.run.folders.run import get_whole_figures
 from haloforge.run.reports.report import has_taught
 from haloforge.trainer.merging import merge_adapter, write_stop_tokens
 
@@ -77,7 +78,7 @@ def build_model_card(source: ExportSource) -> str:
 
 def format_cycle_table(cycles: Any) -> list[str]:
     """The held-out results of each cycle as a Markdown table."""
-    measured = [entry for entry in cycles if entry.get("eval")]
+    measured = [entry for entry in cycles if get_whole_figures(entry)]
     if not measured:
         return []
     names = list(measured[0]["eval"])

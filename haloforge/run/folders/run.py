@@ -306,6 +306,12 @@ class RunFolder(OutputFolder):
         """The cycle's last adapter with its optimizer, if the next cycle continues these and not the final one."""
         return self.path / f"cycle_{cycle}_state"
 
+    def remove_training_states(self, cycles: Iterable[int]) -> None:
+        """Each is renamed first, because half of one would make its cycle count as damaged."""
+        for state in filter(Path.exists, map(self.training_state, cycles)):
+            shutil.rmtree(aside := self.path / ".removed", ignore_errors=True)
+            shutil.rmtree(state.rename(aside))
+
     def update_adapter(self, cycle: int, update: int) -> Path:
         return self.path / f"cycle_{cycle}_update_{update}"
 
@@ -335,7 +341,7 @@ class RunFolder(OutputFolder):
             cycle = entry["cycle"]
             found |= {Checkpoint(cycle, int(at)): sets for at, sets in entry.get("earlier_evals", {}).items()}
             if not cycle or "eval_update" in entry or (entry.get("trained") and entry.keys() & {"complete", "eval"}):
-                found[Checkpoint(cycle, entry.get("eval_update"))] = entry.get("eval", {})
+                found[Checkpoint(cycle, entry.get("eval_update"))] = get_whole_figures(entry)
         return {
             one: next(iter(sets.values())).get("greedy") if sets else None
             for one, sets in found.items()
@@ -361,7 +367,9 @@ class RunFolder(OutputFolder):
 
     def list_greedy_rates(self) -> list[tuple[int, float]]:
         """List each evaluated cycle with its greedy rate on the first held-out set."""
-        measured = [(e["cycle"], next(iter(e["eval"].values()))) for e in self.statistics["cycles"] if e.get("eval")]
+        measured = [
+            (e["cycle"], next(iter(e["eval"].values()))) for e in self.statistics["cycles"] if get_whole_figures(e)
+        ]
         return [(cycle, figures["greedy"]) for cycle, figures in measured if "greedy" in figures]
 
     def link(self, name: str, target: Path) -> None:
@@ -379,6 +387,11 @@ class RunFolder(OutputFolder):
         """Remove a link of `link`, if it is there."""
         if (self.path / name).is_symlink():
             (self.path / name).unlink()
+
+
+def get_whole_figures(entry: CycleEntry) -> dict[str, Evaluation]:
+    """The held-out figures, unless they are of only some prompts, and so compare with no other cycle's."""
+    return {} if "eval_unfinished" in entry else entry.get("eval", {})
 
 
 def is_dropped(entry: CycleEntry) -> bool:

@@ -39,9 +39,10 @@ EARLIER_PASSES = 10
 RECHECK_FACTOR = 3
 """Each prompt gets this many times the samples that it had then."""
 COMPARED_UPDATES, MIN_ROOM_LEFT = 4, 0.8
-MIN_JUMP, MIN_JUMP_ERRORS = 0.15, 3.3
+MIN_JUMP, MIN_JUMP_ERRORS = 0.3, 3.3
 """Endless answers have jumped if their share exceeds that of the updates before by this much, and by this many standard
-errors. A prompt's samples count as one, because they often fail alike."""
+errors. A prompt's samples count as one, because they often fail alike. Paused answers count too, or the jump would show
+an update late; their share varies by more than 15 points in healthy runs."""
 
 
 class Harm(NamedTuple):

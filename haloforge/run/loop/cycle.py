@@ -117,7 +117,7 @@ class Cycle:
         if number + self.staleness < len(self.plan):
             return replace(update, budget=decided.budget)
         is_default_limit = self._config.generation.max_new_tokens == GenerationBlock().max_new_tokens
-        if is_default_limit and known and decided.budget:
+        if is_default_limit and decided.budget and number > 1 + self.staleness:
             return replace(update, max_tokens=LAST_BUDGETS * decided.budget)
         return update
 

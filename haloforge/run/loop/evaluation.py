@@ -20,7 +20,7 @@ from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
 from haloforge.engine.seeds import derive_seed
 from haloforge.progress.time_sheet import WALL_CLOCK
-from haloforge.run.folders.run import EVALUATION_FILES, Checkpoint, Evaluation, RunFolder, is_dropped
+from haloforge.run.folders.run import EVALUATION_FILES, Checkpoint, Evaluation, RunFolder, get_whole_figures, is_dropped
 from haloforge.run.loop.cycle import Cycle, measure_update
 from haloforge.run.loop.final_model import choose_final_model, count_changes, read_held_out
 from haloforge.run.loop.monitor import Monitor
@@ -68,7 +68,7 @@ class Evaluator:
         self._put_aside_figures(cycle)
         is_asked_for = settings != EvaluationBlock() or self.config.early_stopping.enabled
         due = cycle % settings.every == 0 and (is_asked_for or self._is_cheap(1) or self._can_afford())
-        due = due or force or cycle in (0, self.config.raft.num_cycles)
+        due = due or force or "eval_unfinished" in entry or cycle in (0, self.config.raft.num_cycles)
         entry.pop("complete", None)
         with suppress(TimeIsUp):
             if due or "references" in entry:
@@ -107,7 +107,8 @@ class Evaluator:
         if held_out_s and not measured[-1]["cycle"]:
             at_start, later = (sum(1 for _ in self._make_requests(cycle)) for cycle in (0, 1))
             held_out_s *= later / max(1, at_start)
-        return held_out_s + (seconds.get("validate", 0.0) if self.folder.list_validation() else 0.0)
+        validated = [entry for entry in self.folder.statistics["cycles"] if "validation" in entry]
+        return held_out_s + (validated[-1]["seconds"]["validate"] if validated and self.folder.list_validation() else 0)
 
     def list_temperatures(self, cycle: int) -> list[float]:
         """The temperature of each answer to a held-out prompt."""
@@ -152,7 +153,8 @@ class Evaluator:
             ):
                 if (file := self.folder.rows(cycle, name).path).exists():
                     file.replace(aside.path)
-            entry.setdefault("earlier_evals", {})[str(update)] = entry.pop("eval", {})
+            entry.setdefault("earlier_evals", {})[str(update)] = get_whole_figures(entry)
+            entry.pop("eval", None)
             entry.pop("eval_unfinished", None)
             entry.pop("validation", None)
             self.folder.save()

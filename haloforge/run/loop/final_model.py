@@ -10,6 +10,8 @@ import logging
 import math
 import shutil
 from collections.abc import Container, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import groupby
 from pathlib import Path
 
 from haloforge.core.files import RowFile
@@ -41,8 +43,7 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
     if folder.list_validation():
         best = _choose_by_validation(folder, checkpoints)
     else:
-        last = read_held_out(folder, next(iter(rates), latest), prompts)
-        best = next((one for one in ranked if _is_clearly_better(read_held_out(folder, one, prompts), last)), latest)
+        best = _choose_by_held_out(folder, prompts, ranked, latest)
     target = folder.locate(best) if best.cycle else start_adapter
     if target is None:
         log.warning("the trained model is not the better one, so the start point stays final_model")
@@ -55,12 +56,28 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
             shutil.rmtree(folder.locate(one))
 
 
+def _choose_by_held_out(
+    folder: RunFolder, prompts: Mapping[str, Task], ranked: Sequence[Checkpoint], latest: Checkpoint
+) -> Checkpoint:
+    """`ranked` are the wholly measured ones, the highest first. A measurement that was cut short must show a gain."""
+    read = partial(read_held_out, folder, prompts=prompts)
+    last = max(ranked, key=[*folder.list_checkpoints()].index, default=latest)
+    of_last = read(last)
+    better = next((one for one in ranked if _is_clearly_better(read(one), of_last)), None)
+    if "eval_unfinished" not in folder.cycle(latest.cycle):
+        return better or latest
+    return latest if is_improvement(read(latest), read(better or last), is_new_stage=True) else better or last
+
+
 def _choose_by_validation(folder: RunFolder, checkpoints: Iterable[Checkpoint]) -> Checkpoint:
-    best, stages = Checkpoint(0), dict.fromkeys(folder.reference_cycles, "references") | {0: "start"}
-    for one in checkpoints:
-        ours, is_new_stage = read_validation(folder, one), stages.get(one.cycle) != stages.get(best.cycle)
-        if ours and is_improvement(ours, read_validation(folder, best), is_new_stage):
-            best = one
+    """Each stage offers its last checkpoint that beats the stages before, and is about as good as its own highest."""
+    outcomes = {one: read_validation(folder, one) for one in checkpoints}
+    trained, best = [one for one in outcomes if one.cycle and outcomes[one]], Checkpoint(0)
+    for _, stage in groupby(trained, key=lambda one: one.cycle in folder.reference_cycles):
+        gaining = [one for one in stage if is_improvement(outcomes[one], outcomes[best], is_new_stage=True)]
+        if gaining:
+            highest = max((outcomes[one] for one in gaining), key=lambda solved: sum(solved.values()))
+            *_, best = (one for one in gaining if is_improvement(outcomes[one], highest, is_new_stage=False))
     return best
 
 

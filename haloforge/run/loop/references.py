@@ -10,7 +10,6 @@ Such a cycle is like any other, but its samples are the references. They too mus
 from __future__ import annotations
 
 import logging
-import shutil
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -75,8 +74,7 @@ class ReferenceStage:
             self.folder.cycle(cycle)["references"] = "tried"
             self.folder.save()
         if cycle not in self.folder.reference_cycles:
-            for earlier in self.folder.reference_cycles:
-                shutil.rmtree(self.folder.training_state(earlier), ignore_errors=True)
+            self.folder.remove_training_states(self.folder.reference_cycles)
 
     def _is_next(self, cycle: int) -> bool:
         folder = self.folder

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import logging
 import random
-import shutil
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -166,8 +165,8 @@ class Training:
         record_form(self.folder.final(cycle), self.config.generation.project_form)
         self.folder.save()
         self.folder.remove_update_adapters(cycle)
-        for old in range(self.folder.last_trained(cycle - 1)):  # a damaged cycle is trained again from the one before
-            shutil.rmtree(self.folder.training_state(old), ignore_errors=True)
+        # The one before stays, from which this cycle is trained again if it turns out to be damaged.
+        self.folder.remove_training_states(range(self.folder.last_trained(cycle - 1)))
         self.monitor.progress.trained(cycle, report.get("log", []))
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from haloforge.core import paths
 from haloforge.progress.time_sheet import WALL_CLOCK, Part
-from haloforge.run.folders.run import CycleEntry, Statistics, is_dropped
+from haloforge.run.folders.run import CycleEntry, Statistics, get_whole_figures, is_dropped
 from haloforge.run.reports import skip_reasons
 
 if TYPE_CHECKING:
@@ -215,7 +215,8 @@ def has_taught(entry: CycleEntry, statistics: Statistics) -> bool:
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
     """Compare a run's held-out greedy rates with its control's, at the last cycle that both have measured."""
     verified, unverified = (
-        {e["cycle"]: e["eval"] for e in s["cycles"] if "eval" in e and "eval_update" not in e} for s in (run, control)
+        {e["cycle"]: e["eval"] for e in s["cycles"] if get_whole_figures(e) and "eval_update" not in e}
+        for s in (run, control)
     )
     cycle = max(verified.keys() & unverified.keys(), default=0)
     if not cycle:

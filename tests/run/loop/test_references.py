@@ -55,6 +55,7 @@ def list_trained(run, cycle):
         ((0.1, 0.4, 0.6, 0.7, 0.9), ["kept", "kept", "kept", "raft"], 4),
         ((0.1, 0.6, 0.6, 0.6, 0.6), ["kept", "kept", "raft", "raft"], 2),
         ((0.1, 0.6, 0.3, 0.5, 0.4), ["kept", "dropped", "raft", "raft"], 1),
+        ((0.1, 0.5, 0.5, 0.57, 0.55, 0.53, 0.51, 0.49, 0.47), ["kept", "kept", *["raft"] * 6], range(3, 6)),
         ((0.3, 0.2, 0.3, 0.3), ["dropped", "raft", "raft"], 3),
         ((0.3, 0.3, 0.3), ["dropped", "raft"], 2),
         ((0.1, 0.6, 0.9), ["kept", "raft"], 2),
@@ -63,7 +64,8 @@ def list_trained(run, cycle):
 )
 def test_validation_decides_how_long_references_are_learned_and_which_stage_is_delivered(tmp_path, skills, kinds, best):
     statistics = play(make(tmp_path, skills))
-    assert (list_kinds(statistics), statistics["best_cycle"]) == (kinds, best)
+    assert list_kinds(statistics) == kinds
+    assert statistics["best_cycle"] in (best if isinstance(best, range) else [best])
     said = "the model was trained on the tasks' references" in str(format_ending(statistics, tmp_path))
     assert said == ("kept" in kinds)
 

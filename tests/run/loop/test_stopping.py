@@ -175,6 +175,7 @@ def test_an_evaluation_that_takes_far_longer_ends_on_time_and_favours_no_short_a
     assert 5 < len(counted) == entry["eval"]["heldout"]["prompts"] == 60 - entry["eval_unfinished"]
     assert set(counted) == set(asked[: len(counted)])
     assert sum(1 for _ in RowFile(tmp_path / "cycle_1_eval_samples.jsonl").read()) > len(counted)
+    assert statistics["best_cycle"] == 0, "the part that was measured shows no gain"
     assert f"lack {60 - len(counted)} held-out prompts" in str(format_ending(statistics, tmp_path))
 
 

@@ -59,7 +59,7 @@ def judged(request):
     asked = {
         (test.callspec.params["name"], test.callspec.params.get("field", "code"))
         for test in request.session.items
-        if "judged" in getattr(test, "fixturenames", ())
+        if test.path == request.path and "judged" in test.fixturenames
     }
     names = [name for name in SETS if not is_unavailable(require_data(), name)]
     items = [item for name in names for field in fields(name) if (name, field) in asked for item in chosen(name, field)]

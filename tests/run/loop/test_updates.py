@@ -32,7 +32,8 @@ def test_each_update_samples_from_the_model_that_the_last_one_left(tmp_path):
     assert [part.number for part in run.trainer.parts] == [1, 2, 3, 4] * 2
     entry = statistics["cycles"][1]
     assert (entry["updates"], entry["samples"], entry["optimizer_steps"]) == (4, 40, entry["kept"])
-    assert set(entry) | {"warnings", "eval_update", "earlier_evals"} == CycleEntry.__optional_keys__
+    rare = {"warnings", "eval_update", "earlier_evals", "eval_unfinished", "references", "validation"}
+    assert set(entry) | rare == CycleEntry.__optional_keys__
     assert entry["swap"]["proof"]["decided_by"] == "exact and behaviour"
     assert not list(run.folder.path.glob("cycle_*_update_*")), "only the cycles' own adapters stay"
     assert not list(run.folder.path.glob("cycle_*_final/optimizer.pt"))

@@ -15,6 +15,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 
+from haloforge.core import secrecy
 from haloforge.hardware.packages import read_pins
 from haloforge.readiness.installing import read_installed_packages
 from tests.support.public_sets import NOT_REBUILT_REASON
@@ -95,6 +96,13 @@ def refuse_skip(report, config):
             report.outcome = "failed"
             report.longrepr = f"--require: this test may not skip here ({reason})"
     return report
+
+
+@pytest.fixture(autouse=True)
+def forget_secrets():
+    """A value that one test has given as a secret is not hidden in the messages of the next."""
+    yield
+    secrecy._noted.clear()
 
 
 @pytest.fixture

@@ -101,7 +101,8 @@ def _list_secrets(settings: Mapping[str, Any], wary: bool = False) -> set[str]:
 
     def take(value: Any, path: str) -> None:
         text = str(value).strip()
-        if len(text) >= SHORTEST_KEY and hide_secrets(value, path, wary=wary) == HIDDEN:
+        names_file = path.endswith("ssh_key") and text.startswith(("/", "~"))  # also one that is missing
+        if len(text) >= SHORTEST_KEY and not names_file and hide_secrets(value, path, wary=wary) == HIDDEN:
             found.add(text)
 
     map_values(take, settings)

@@ -21,6 +21,8 @@ lora:
   alpha: 16
 
 training:
+  warmup_steps: 0   # a cycle has under 40 steps, which warm-up and average would only delay
+  average_steps: 0
   epochs: 1
   batch_size: 8
   learning_rate: 5.0e-4

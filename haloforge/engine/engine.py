@@ -331,7 +331,7 @@ class VllmEngine:
                 kept = prefill_ids + token_ids[: max(len(begun) + 1, find_pause(token_ids, stop, decode))]
                 return Sample(request.id, request.prompt.id, request.cycle, request.index, "", (), kept, PAUSED)
             finish_reason = "repetition"
-        text = decode(begun) + completion.text
+        text = decode(begun) + completion.text if begun else completion.text
         text = normalise_thought_marks(text) if marked else text
         if not stop:
             text = decode(token_ids[:-1] if token_ids and token_ids[-1] in self._stop_token_ids else token_ids)

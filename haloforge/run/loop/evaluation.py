@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import groupby
 from pathlib import Path
+from typing import Literal
 
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline, TimeIsUp, keep_deadline
@@ -193,7 +194,7 @@ class Evaluator:
             raise TimeIsUp
 
     def _record_unfinished(self, checkpoint: Checkpoint) -> None:
-        prompts = {id_: prompt for members in self.held_out.values() for id_, prompt in members.items()}
+        prompts = self._collect_held_out()
         finished, start = (read_held_out(self.folder, one, prompts) for one in (checkpoint, Checkpoint(0)))
         self.folder.cycle(checkpoint.cycle)["eval_unfinished"] = len(prompts) - len(finished)
         changes = ", on which the model won {} and lost {}".format(*count_changes(finished, start))
@@ -204,7 +205,12 @@ class Evaluator:
         )
 
     async def _answer(
-        self, name: str, cycle: int, adapter: Path | None, requests: Sequence[SampleRequest], files: Sequence[RowFile]
+        self,
+        name: Literal["validate", "evaluate"],
+        cycle: int,
+        adapter: Path | None,
+        requests: Sequence[SampleRequest],
+        files: Sequence[RowFile],
     ) -> list[VerifiedSample]:
         """Return the requests' verified answers; at the deadline, those of the prompts before the first unfinished one.
 
@@ -220,8 +226,10 @@ class Evaluator:
         except TimeIsUp:
             return _keep_finished_beginning(requests, files)
         finally:
-            seconds = self.folder.cycle(cycle).setdefault("seconds", {})
-            seconds["validate" if name == "validate" else "evaluate"] = time.monotonic() - began
+            self.folder.cycle(cycle).setdefault("seconds", {})[name] = time.monotonic() - began
+
+    def _collect_held_out(self) -> dict[str, Task]:
+        return {id_: prompt for members in self.held_out.values() for id_, prompt in members.items()}
 
     def _make_greedy_request(self, prompt: Task, cycle: int) -> SampleRequest:
         length = self.config.generation.max_new_tokens
@@ -229,7 +237,7 @@ class Evaluator:
 
     def _make_requests(self, cycle: int) -> Iterator[SampleRequest]:
         """Yield each prompt's greedy and sampled requests, and for the start point one with the few-shot context."""
-        prompts = {id_: prompt for members in self.held_out.values() for id_, prompt in members.items()}
+        prompts = self._collect_held_out()
         temperatures = self.list_temperatures(cycle)
         for prompt_id in shuffle_ids(prompts, self.config.seed) if self.deadline else prompts:
             greedy = self._make_greedy_request(prompts[prompt_id], cycle)

@@ -39,11 +39,10 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
         folder.unlink("final_model")
         return folder.save()
     rates = {one: rate for one, rate in reversed(checkpoints.items()) if rate is not None}  # so the later wins a tie
-    ranked = sorted(rates, key=lambda one: -rates[one])
     if folder.list_validation():
         best = _choose_by_validation(folder, checkpoints)
     else:
-        best = _choose_by_held_out(folder, prompts, ranked, latest)
+        best = _choose_by_held_out(folder, prompts, rates, latest)
     target = folder.locate(best) if best.cycle else start_adapter
     if target is None:
         log.warning("the trained model is not the better one, so the start point stays final_model")
@@ -51,19 +50,20 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
     folder.link("final_model", target)
     folder.statistics["best_cycle"], folder.statistics["run"]["best_update"] = best
     folder.save()
+    highest = max(rates, key=lambda one: rates[one], default=None)
     for one in checkpoints:
-        if one.update and one not in (best, latest, *ranked[:1]):
+        if one.update and one not in (best, latest, highest):
             shutil.rmtree(folder.locate(one))
 
 
 def _choose_by_held_out(
-    folder: RunFolder, prompts: Mapping[str, Task], ranked: Sequence[Checkpoint], latest: Checkpoint
+    folder: RunFolder, prompts: Mapping[str, Task], rates: Mapping[Checkpoint, float], latest: Checkpoint
 ) -> Checkpoint:
-    """`ranked` are the wholly measured ones, the highest first. A measurement that was cut short must show a gain."""
+    """`rates` has the wholly measured ones, the latest first. A measurement that was cut short must show a gain."""
     read = partial(read_held_out, folder, prompts=prompts)
-    last = max(ranked, key=[*folder.list_checkpoints()].index, default=latest)
-    of_last = read(last)
-    better = next((one for one in ranked if _is_clearly_better(read(one), of_last)), None)
+    last = next(iter(rates), latest)
+    higher = sorted((one for one in rates if rates[one] > rates[last]), key=lambda one: -rates[one])
+    better = next((one for one in higher if _is_clearly_better(read(one), read(last))), None)
     if "eval_unfinished" not in folder.cycle(latest.cycle):
         return better or latest
     return latest if is_improvement(read(latest), read(better or last), is_new_stage=True) else better or last

@@ -11,9 +11,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from haloforge.api import jobs
-from haloforge.api.arguments import Config, Settings, Tasks, VerifierLike, name_model, name_tasks
+from haloforge.api.arguments import Config, Settings, Tasks, VerifierLike, name_arguments, name_model, name_tasks
 from haloforge.api.child import call_in_child
-from haloforge.api.errors import name_arguments
 from haloforge.api.jobs import Result
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.deadline import parse_deadline

@@ -2,6 +2,7 @@
 
 Tasks and verifiers that are Python objects are written to `OUTPUT.inputs/`, beside the output. From there on they are
 files like any others: they reach other nodes, and the commands can resume or export the run.
+On the way back a command's errors are reworded, because callers in Python pass arguments and not flags.
 """
 
 from __future__ import annotations
@@ -11,14 +12,15 @@ import inspect
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
+from functools import wraps
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, ParamSpec, TypeVar
 
 from pydantic import BaseModel
 
 from haloforge import config as schema
 from haloforge.config import ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
-from haloforge.core.errors import BadInput
+from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
 from haloforge.judge.languages.sql.engines import refuse_address
 from haloforge.judge.languages.sql.rows import is_sql_row
@@ -36,6 +38,22 @@ ConfigT = TypeVar("ConfigT", bound=RaftConfig | SftConfig)
 SOURCE = "Python arguments"
 PATH_FIELDS = ("database", "image", "images")
 """The fields of a row that may name files. In a list of rows, they are relative to the working directory."""
+_Arguments = ParamSpec("_Arguments")
+_Result = TypeVar("_Result")
+
+OTHER_SPELLINGS = {
+    "--prompts": "tasks",
+    "--data": "tasks",
+    "--model": "model",
+    "--checkpoint": "sft_checkpoint",
+    "--output": "output_dir",
+    "--samples": 'raft={"samples_per_prompt": …}',
+    "--skip-bad": 'verifier={"skip_bad": True}',
+    "--no-check": "check=False",
+}
+"""What stands for a flag in a function that has no parameter of the flag's name."""
+_FLAG = re.compile(r"\b(?:haloforge|pip) [a-z][^`;\n]*|(?<![^\s(])--[a-z][a-z-]*")
+"""Matches a flag, or a whole command, which keeps its flags."""
 
 
 class Settings(Generic[ConfigT]):
@@ -189,3 +207,21 @@ def _convert_paths(value: Any) -> Any:
     if isinstance(value, list | tuple):
         return [_convert_paths(one) for one in value]
     return os.fspath(value) if isinstance(value, os.PathLike) else value
+
+
+def name_arguments(function: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result]:
+    """Make the function's errors name its arguments in the place of the command's flags."""
+    spellings = OTHER_SPELLINGS | {
+        f"--{name.replace('_', '-')}": f"{name}=True" if parameter.default is False else name
+        for name, parameter in inspect.signature(function).parameters.items()
+    }
+
+    @wraps(function)
+    def call(*arguments: _Arguments.args, **keywords: _Arguments.kwargs) -> _Result:
+        try:
+            return function(*arguments, **keywords)
+        except HaloforgeError as e:
+            e.args = (_FLAG.sub(lambda flag: f"`{spellings[flag[0]]}`" if flag[0] in spellings else flag[0], str(e)),)
+            raise
+
+    return call

@@ -1,31 +1,44 @@
-"""The process of a run that an assistant starts: `raft train` in a session of its own, which outlives the client.
+"""The tool `start_run`: a dry run, or `raft train` in a session of its own, which outlives the client.
 
-A run locks its folder only after its checks and downloads. This process holds DRIVER_LOCK from its first moment on, so
+A run locks its folder only after its checks and downloads. Its process holds DRIVER_LOCK from the first moment on, so
 that it can be seen and stopped meanwhile, and DRIVER_LOG has the words of a run that ends before it has a log.
 """
 
 from __future__ import annotations
 
+import io
+import logging
 import os
 import pickle
 import signal
 import subprocess
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, redirect_stdout
+from pathlib import Path
+from typing import Any
 
-from haloforge.assistant.workers import build_module_command
+from haloforge import config as schema
+from haloforge.assistant.bounds import find_config_inside, require_bounded_run, resolve_run_folder
+from haloforge.assistant.workers import Reply, build_module_command
 from haloforge.config import RaftConfig, ResolvedConfig
 from haloforge.core import paths
-from haloforge.core.errors import RunStopped
-from haloforge.core.files import FileLock, LockHeld, name_this_process
+from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.files import FileLock, LockHeld, find_lock_holder, name_this_process
+from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs import raft
+from haloforge.judge.verifiers.base import make_printable
 from haloforge.progress.terminal import exit_on_error
+from haloforge.run.folders.output import LOCK_FILE
+from haloforge.run.reports.status import is_run_folder
 
 DRIVER_LOCK = ".driver.lock"
 DRIVER_LOG = "driver.log"
 ONE_RUN_LOCK = "assistant-run.lock"
 """Under HALOFORGE_HOME: a run plans with all of the machine's memory."""
 _STARTED = "started"
+log = logging.getLogger("haloforge")
+
+MAX_PLAN_CHARACTERS = 3000
 
 
 def launch_driver(resolved: ResolvedConfig[RaftConfig]) -> None:
@@ -58,6 +71,43 @@ def _drive(resolved: ResolvedConfig[RaftConfig]) -> None:
             for stream in (sys.stdout, sys.stderr):
                 os.dup2(log.fileno(), stream.fileno())
         raft.run_job(resolved, quiet=True)
+
+
+def start_run(run: str, config: str, settings: dict[str, Any], dry_run: bool, allow_weak: bool) -> Reply:
+    """Raises HaloforgeError. What a real run refuses once it has read model and prompts comes with its status."""
+    folder = resolve_run_folder(run)
+    _require_free(folder)
+    name = paths.format_path(folder)
+    typed = schema.flatten(settings) | {"output_dir": str(folder)} | ({"allow_weak": True} if allow_weak else {})
+    resolved = raft.resolve_config(str(find_config_inside(config)) if config else None, typed)
+    require_bounded_run(resolved, allow_weak)
+    require_packages(*RUN_PACKAGES)
+    if dry_run:
+        return {"folder": name, "started": False, **_run_dry(resolved), "next": "to start: the same with dry_run false"}
+    launch_driver(resolved)
+    return {"folder": name, "started": True, "next": "ask `status` now and then; the run goes on without you"}
+
+
+def _require_free(folder: Path) -> None:
+    """A run replaces files in its folder, so it gets none that has other things in it."""
+    is_ours = is_run_folder(folder) or (folder / DRIVER_LOCK).exists()
+    if folder.is_file() or (not is_ours and any(folder.glob("*"))):
+        raise BadInput(f"{folder} holds something else than a run; name a new folder, such as runs/first")
+    if holder := find_lock_holder(folder / LOCK_FILE):
+        raise BadInput(f"{folder} is running already ({holder}); ask `status`")
+
+
+def _run_dry(resolved: ResolvedConfig[RaftConfig]) -> Reply:
+    plan, warnings = io.StringIO(), io.StringIO()
+    handler = logging.StreamHandler(warnings)
+    log.addHandler(handler)
+    try:
+        with redirect_stdout(plan):
+            raft.dry_run(resolved)
+    finally:
+        log.removeHandler(handler)
+    texts = {"plan": plan.getvalue().replace(f"{Path.cwd()}/", ""), "warnings": warnings.getvalue()}
+    return {name: make_printable(text, MAX_PLAN_CHARACTERS).splitlines() for name, text in texts.items()}
 
 
 if __name__ == "__main__":

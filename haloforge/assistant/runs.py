@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from haloforge.assistant.bounds import resolve_run_folder
 from haloforge.assistant.driver import DRIVER_LOCK, DRIVER_LOG
-from haloforge.assistant.pages import cut_text, select_page
 from haloforge.assistant.workers import Reply
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
@@ -27,6 +27,8 @@ MAX_LOG_BYTES = 1500
 MAX_LISTED_CHARACTERS = 300
 MAX_SINGLE_CHARACTERS = 3000
 """Each text of a sample is cut to the first length on a page, and to the second where it is asked for alone."""
+PAGE_ROWS = 5
+RowT = TypeVar("RowT")
 
 
 def describe_run(run: str) -> Reply:
@@ -88,3 +90,19 @@ def _find_run(run: str) -> Path:
 
 def _find_write_time(file: Path) -> float:
     return file.stat().st_mtime if file.exists() else 0.0
+
+
+def select_page(rows: Iterable[RowT], page: int, describe: Callable[[RowT], Reply]) -> Reply:
+    """One page of the rows, from 1; the others are only counted. Raises BadInput behind the last."""
+    shown, total = [], 0
+    for total, row in enumerate(rows, start=1):
+        if (total - 1) // PAGE_ROWS + 1 == page:
+            shown.append(describe(row))
+    pages = max(1, -(-total // PAGE_ROWS))
+    if page > pages:
+        raise BadInput(f"page is {page}, and the last one is {pages}")
+    return {"total": total, "page": page, "pages": pages, "rows": shown}
+
+
+def cut_text(text: str, most: int) -> str:
+    return text if len(text) <= most else f"{text[:most]}… ({len(text) - most} more characters)"

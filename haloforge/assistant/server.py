@@ -19,9 +19,9 @@ from mcp.types import ToolAnnotations
 from pydantic import Field
 
 from haloforge import __version__
-from haloforge.assistant import judging, runs, starting
+from haloforge.assistant import driver, judging, runs
 from haloforge.assistant.judging import Submission
-from haloforge.assistant.pages import cut_text, select_page
+from haloforge.assistant.runs import cut_text, select_page
 from haloforge.assistant.workers import Reply, Workers
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError
@@ -103,7 +103,7 @@ class Tools:
         """Check a training run (RAFT). With dry_run false, start or continue it and return at once.
         It may take the whole machine for hours: start it only if the user wants that."""
         return await self._starters.run(
-            partial(starting.start_run, run, config, settings or {}, dry_run, self._allow_weak)
+            partial(driver.start_run, run, config, settings or {}, dry_run, self._allow_weak)
         )
 
     async def describe_run(self, run: Run) -> Reply:

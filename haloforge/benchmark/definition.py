@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from haloforge.benchmark.costs import Cost
+from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput

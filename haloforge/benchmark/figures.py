@@ -1,11 +1,11 @@
-"""Figures of a benchmark, from what a model made of each task: pass@k, the greedy rate, and their intervals."""
+"""Figures of a benchmark, from what a model made of each task: pass@k, the greedy rate, intervals and costs."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import UNDECIDED, Task, VerifiedSample
@@ -136,3 +136,31 @@ def summarise_outcomes(
         id_: {**asdict(outcome), **({"trained_on": True} if id_ in known else {})} for id_, outcome in found.items()
     }
     return result
+
+
+class Cost(NamedTuple):
+    """What one answer took. Each figure is 0 where nobody counted it."""
+
+    tokens_in: int = 0
+    tokens_out: int = 0
+    seconds: float = 0.0
+
+
+def summarise_costs(
+    verified: Iterable[VerifiedSample], costs: Mapping[str, Cost], tasks: Mapping[str, Task]
+) -> dict[str, Any]:
+    """The sums over all answers to these tasks that have a verdict, and the same divided by the right answers."""
+    counted = [one for one in verified if one.sample.prompt_id in tasks and one.result.status not in UNDECIDED]
+    solved = sum(is_solved(one, tasks[one.sample.prompt_id]) for one in counted)
+    each = [costs.get(one.sample.id, Cost()) for one in counted]
+    sums = {name: sum(getattr(cost, name) for cost in each) or None for name in Cost._fields}
+    per_solved = {f"{name}_per_solved": total and ratio(total, solved) for name, total in sums.items()}
+    return {"answers": len(counted), "solved": solved, **sums, **per_solved}
+
+
+def compute_blank_figures(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, Any]:
+    """How many of these tasks the greedy answers solve that were given to white images."""
+    found = compute_figures(
+        collect_task_outcomes([one for one in judged if one.sample.prompt_id in tasks], tasks).values(), ()
+    )
+    return {key: found[key] for key in ("tasks", "greedy", "greedy_ci")}

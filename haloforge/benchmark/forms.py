@@ -2,16 +2,23 @@
 
 Chat models are asked as EvalPlus (Apache-2.0) and LiveCodeBench (MIT) ask them; base models continue the code. Sets
 without a row here are asked like any prompt.
+Few-shot prompts show what a model can do without training, once it is shown solved tasks.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import random
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
+from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, Turn
 from haloforge.judge.languages import get_title
 from haloforge.judge.profiles import FUNCTION_ENDS, PYTHON_STOP
+from haloforge.judge.tasks.image_files import make_white_image
+from haloforge.judge.tasks.prompts import format_prompt_row, name_function
+from haloforge.trainer.sft_rows import parse_sft_row
 
 Question = tuple[Task, Form]
 """What the model reads, and how."""
@@ -23,6 +30,7 @@ _ANSWER = (
     "Below is a {language} script with a self-contained function that solves the problem and passes corresponding "
     "tests:"
 )
+EXAMPLES = 2
 
 
 def _in_fence(task: Task, problem: str) -> Question:
@@ -103,3 +111,43 @@ def build_question(name: str, task: Task, chat: bool) -> Question:
     """Args: name: of the set. chat: the model has a chat template."""
     form = QUESTION_BUILDERS.get(name)
     return form(task, chat) if form else (task, task.form)
+
+
+def add_examples(tasks: Mapping[str, Task], solved: Iterable[Task]) -> dict[str, Task]:
+    """Each task behind two solved ones, of its own category if there are any. Raises BadInput where there are none.
+
+    They are of the shorter half, and the same for a whole category, so that an engine reads them once.
+    """
+    measured = {text for task in tasks.values() for text in (task.text, *[task.family] * bool(task.place))}
+    usable = [one for one in solved if one.reference and not one.images and measured.isdisjoint((one.text, one.family))]
+    if not usable:
+        raise BadInput('--few-shot needs tasks with a "reference", and other ones than are measured')
+    by_category: dict[str, list[Task]] = defaultdict(list)
+    for one in usable:
+        by_category[_get_category(one)].append(one)
+    turns = {name: _choose_examples(by_category.get(name) or usable) for name in {*map(_get_category, tasks.values())}}
+    return {id_: replace(task, few_shot=turns[_get_category(task)]).with_few_shot for id_, task in tasks.items()}
+
+
+def _get_category(task: Task) -> str:
+    return str(task.metadata.get("category"))
+
+
+def _choose_examples(solved: list[Task]) -> tuple[Turn, ...]:
+    by_length = sorted(solved, key=lambda one: len(one.text) + len(one.reference or ""))
+    short = by_length[: max(EXAMPLES, len(solved) // 2)]
+    chosen = random.Random(0).sample(short, min(EXAMPLES, len(short)))
+    rows = [row for one in chosen for row in parse_sft_row(format_prompt_row(name_function(one)), "last")]
+    return tuple(turn for row in rows for turn in (Turn("user", row.prompt or ""), Turn("assistant", row.completion)))
+
+
+def blank_images(asked: Mapping[str, Question]) -> dict[str, Question]:
+    """Return the questions about images, with white images of the same sizes.
+
+    Many questions can be guessed from their words, so a score says little about seeing without this one beside it.
+    """
+    return {
+        id_: (replace(prompt, images=tuple(map(make_white_image, prompt.images))), form)
+        for id_, (prompt, form) in asked.items()
+        if prompt.images
+    }

@@ -6,23 +6,30 @@ ended, and more samples are added to those that there are.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import AsyncExitStack, closing
 from typing import Any
 
 from haloforge.benchmark import figures
-from haloforge.benchmark.blank import compute_blank_figures
-from haloforge.benchmark.costs import summarise_costs
 from haloforge.benchmark.definition import Benchmark, Measurement
-from haloforge.benchmark.judging import judge_texts
+from haloforge.benchmark.figures import compute_blank_figures, summarise_costs
 from haloforge.benchmark.local import measure_local_model
 from haloforge.benchmark.served import Server, measure_served_model
+from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Sample, Task, VerifiedSample
+from haloforge.core.records import Answer, Sample, Task, VerifiedSample, VerifyResult
 from haloforge.core.secrecy import hide_secrets
+from haloforge.judge.judge import Judge
+from haloforge.judge.judging import verify_answers
 from haloforge.judge.tasks.answers import RowAnswer
+from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
+from haloforge.progress.stages import ListenerGroup, Stage
+from haloforge.progress.terminal import cancel_on_sigterm
 from haloforge.run.folders.output import OutputFolder
+from haloforge.run.verifier_settings import build_verifier_arguments
 
 __all__ = ["Benchmark", "Server", "collect_references", "judge_answers", "measure_model"]
 
@@ -126,3 +133,24 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     benchmark.output.parent.mkdir(parents=True, exist_ok=True)
     OutputFolder(benchmark.output.parent).write_json(benchmark.output.name, result)
     return result
+
+
+def judge_texts(config: RaftConfig, answers: Sequence[Answer], quiet: bool = False) -> list[VerifyResult]:
+    """The verdicts of answers, in their order, by verifiers in this process."""
+    return asyncio.run(_verdicts(config, answers, quiet))
+
+
+async def _verdicts(config: RaftConfig, answers: Sequence[Answer], quiet: bool) -> list[VerifyResult]:
+    judge = Judge(config.verifier.type, build_verifier_arguments(config), config.verifiers.cache)
+    results: dict[str, VerifyResult] = {}
+    listeners = ListenerGroup(*make_terminal_listeners(quiet))
+    stage = Stage("verify", unit="answers", total=len(answers))
+    async with AsyncExitStack() as until_end:
+        until_end.enter_context(cancel_on_sigterm())
+        until_end.enter_context(closing(judge))
+        cache = until_end.enter_context(closing(judge.open_cache()))
+        until_end.enter_context(closing_progress(listeners))
+        until_end.enter_context(listeners.during(stage))
+        await until_end.enter_async_context(ticking(listeners))
+        await verify_answers(answers, judge, cache, stage, lambda answer, result: results.update({answer.id: result}))
+    return [results[answer.id] for answer in answers]

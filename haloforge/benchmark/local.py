@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import logging
 import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 from haloforge import config as schema
-from haloforge.benchmark.blank import blank_images
-from haloforge.benchmark.costs import Cost
 from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, list_requests
-from haloforge.benchmark.forms import Question, build_question, end_on_token
-from haloforge.benchmark.trained import is_among, read_trained_texts
-from haloforge.core.errors import BadInput
+from haloforge.benchmark.figures import Cost
+from haloforge.benchmark.forms import Question, blank_images, build_question, end_on_token
+from haloforge.core import paths
+from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import RowFile
-from haloforge.core.records import SampleRequest, VerifiedSample
+from haloforge.core.records import SampleRequest, Task, VerifiedSample
+from haloforge.data.likeness import normalise_text
 from haloforge.hardware.packages import require_packages
 from haloforge.jobs.preparation.lengths import check_lengths, fit_to_context
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
@@ -30,7 +32,11 @@ from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
+from haloforge.run.folders.run import parse_sample_row
 from haloforge.run.verifier_settings import open_run_cache
+from haloforge.trainer.sft_rows import read_sft_rows
+
+log = logging.getLogger("haloforge")
 
 
 def find_start_point(model: str) -> StartPoint:
@@ -162,3 +168,35 @@ async def _drive(
         j for j in rollout.verified if j.sample.index <= benchmark.samples and j.sample.prompt_id in benchmark.tasks
     ]
     return verified, blank, timing, share.config.generation.dtype
+
+
+def read_trained_texts(start: StartPoint) -> set[str]:
+    """The subjects of the tasks of its run or fine-tuning, and of those that it came from, in normalised form."""
+    texts: set[str] = set()
+    waiting = [Path(folder) for folder in (start.adapter_dir, start.base_dir) if folder]
+    looked_at: set[Path] = set()
+    while waiting:
+        folder = waiting.pop().resolve().parent  # the model's folder lies in that of its run
+        if folder in looked_at or (config := OutputFolder(folder).read_config()) is None:
+            continue
+        looked_at.add(folder)
+        for row in RowFile(folder / "cycle_1_samples.jsonl").read():
+            seen = parse_sample_row(row).seen if "seen" in row else None
+            texts.add(normalise_text(Task("", row["prompt"], images=seen.images if seen else ()).subject))
+        if data := (config.get("data") or {}).get("train_file"):
+            try:
+                has_all = bool(config.get("train_on_evaluation_data", True))
+                rows = read_sft_rows(paths.find_input(data, "training data"), evaluation_data=has_all)
+                texts |= {normalise_text(row.prompt) for row in rows if row.prompt}
+            except HaloforgeError as e:
+                log.warning("cannot tell which tasks %s was trained on: %s", folder, e)
+        for name in (config.get("sft_checkpoint"), (config.get("model") or {}).get("name")):
+            if name and Path(name).is_dir():
+                waiting.append(Path(name))
+    return texts
+
+
+def is_among(task: Task, trained: set[str]) -> bool:
+    """Whether the task is one of `read_trained_texts`."""
+    texts = [task.text] if task.database else [task.subject, name_function(task).subject]
+    return any(normalise_text(text) in trained for text in texts)

@@ -21,10 +21,9 @@ from typing import Any, Literal, get_args
 
 from haloforge import config as schema
 from haloforge.benchmark.asking import CHAT_TOKENS, Asker, find_fillable_gap
-from haloforge.benchmark.blank import blank_images
-from haloforge.benchmark.costs import Cost
 from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, list_requests
-from haloforge.benchmark.forms import build_question
+from haloforge.benchmark.figures import Cost
+from haloforge.benchmark.forms import blank_images, build_question
 from haloforge.benchmark.results import is_same_model
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile

@@ -96,7 +96,7 @@ def run(
         name = prompts or settings.prompts
         if not name:
             raise BadInput("name the tasks with --prompts")
-        from haloforge.benchmark.few_shot import add_examples
+        from haloforge.benchmark.forms import add_examples
         from haloforge.data.questions import read_questions
         from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks
 

@@ -193,7 +193,7 @@ def validate(
     """
     from haloforge.config import parse_setting
     from haloforge.core.files import format_json_line, replace_file
-    from haloforge.data.reporting import describe_findings, make_finding_row
+    from haloforge.data.audit import describe_findings, make_finding_row
     from haloforge.judge.judge import Judge
     from haloforge.judge.tasks.bad_rows import BadRows
     from haloforge.judge.tasks.prompts import add_solution, read_prompts, write_prompts
@@ -265,7 +265,7 @@ def generate(
     The same command continues a file that is not complete.
     """
     from haloforge.data.generating import TOPICS, TrainingDataGenerator, get_backend
-    from haloforge.data.generating.spending import parse_price
+    from haloforge.data.generating.backends import parse_price
     from haloforge.data.generating.topics import find_topic
 
     with exit_on_error(debug, quiet):
@@ -316,7 +316,7 @@ def answer(
     A failed answer gets one more try. The same command continues a file that is not complete.
     """
     from haloforge.config.deadline import parse_deadline
-    from haloforge.data.generating.spending import Spent, parse_price
+    from haloforge.data.generating.backends import Spent, parse_price
     from haloforge.data.generating.teacher import Teacher, choose_tasks, find_teacher
     from haloforge.judge.judge import Judge
     from haloforge.judge.tasks.bad_rows import BadRows

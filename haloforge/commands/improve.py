@@ -84,7 +84,7 @@ def _check_teacher(
     max_tokens: int | None,
 ) -> list[str]:
     """Return the options of `data answer`. Raises BadInput now for what that command would refuse hours later."""
-    from haloforge.data.generating.spending import Spent, parse_price
+    from haloforge.data.generating.backends import Spent, parse_price
     from haloforge.data.generating.teacher import find_teacher
 
     flags = {"--backend": backend, "--url": url, "--price": price, "--max-cost": max_cost, "--max-tokens": max_tokens}

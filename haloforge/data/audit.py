@@ -3,6 +3,7 @@
 A model trained with weak tests learns to pass them and not to solve the task. So wrong answers are tried: small changes
 of the reference, and the stock cheats. One that the tests accept counts only if an input is found on which it answers
 otherwise than the reference: not every change is wrong.
+A project's tests must constrain a function: they must fail without it, and notice when it is wrong.
 """
 
 from __future__ import annotations
@@ -10,26 +11,43 @@ from __future__ import annotations
 import ast
 import random
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from haloforge.core.long_numbers import write_literal
-from haloforge.core.records import PASSED, UNDECIDED, UNKNOWN, Answer, Task, VerifyResult
-from haloforge.data.holding import explain_loose_hold, is_project_function, judge_wrong_functions
+from haloforge.core.records import (
+    COMPILE_ERROR,
+    PASSED,
+    REFERENCE_FLOOR_S,
+    UNDECIDED,
+    UNKNOWN,
+    Answer,
+    Task,
+    VerifyResult,
+)
 from haloforge.data.mining.gate import REFUSES_REFERENCE, Gate
-from haloforge.data.mutants import CHANGES, Mutant, list_cheats, list_mutants, pick_evenly
+from haloforge.data.mutants import CHANGES, Mutant, list_cheats, list_mutants, list_stub_bodies, pick_evenly
 from haloforge.judge.answers.assemble import assemble_program, find_entry_points
-from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.answers.assemble.gaps import GAPS, find_function, find_functions
+from haloforge.judge.answers.lexing import mask_literals, parse_python
 from haloforge.judge.judge import Judge
+from haloforge.judge.languages.record import NO_BODY
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks import compare
-from haloforge.judge.verifiers.outputs import OutputRunner
+from haloforge.judge.verifiers import Verifier
+from haloforge.judge.verifiers.execution import OutputRunner
 
 MAX_TRIED_INPUTS = 60
 """Inputs that are tried to tell an accepted answer from the reference."""
 RUN_CPU_S = 5.0
+MIN_UNNOTICED_CHANGES = 3
+"""One or two changes may leave a function right, such as a capacity, or `<` for `<=` in a maximum."""
+TIME_MULTIPLE = 2
+"""A mutant's time limit as a multiple of the reference's CPU time, because many mutants loop forever."""
+_LISTED = 10
+"""How many tasks are listed for each kind of finding."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,3 +278,103 @@ def vary_inputs(texts: Sequence[str], count: int) -> Iterator[str]:
         first = lines[0] if len(lines) > 2 else ""  # mostly how many follow
         rest = "\n".join(lines[1:] if first else lines)
         yield (f"{first}\n" if first else "") + re.sub(r"(?<![\w.])\d{1,15}(?![\w.])", near, rest)
+
+
+def is_project_function(task: Task) -> bool:
+    """Whether the task asks for one function of a project, or a part of one."""
+    return bool(task.place) or (task.tests_kind == "files" and bool(_find_head(task)))
+
+
+def judge_wrong_functions(
+    task: Task, right: VerifyResult, verifier: Verifier, count: int = CHANGES
+) -> Iterator[tuple[Mutant, bool]]:
+    """Yield each mutant that compiles, stubs first, with whether the tests accept it.
+
+    Args: right: the verdict on the reference. count: how many mutants of it to try.
+    """
+    head, language = _find_head(task), task.language or "python"
+    form = "{}\n    {}\n" if language == "python" else "{}{{ {} }}\n"
+    bodies = [] if task.place else list_stub_bodies(head, language)  # the gate tries these
+    stubs = [Mutant(form.format(head, body), words, solves_nothing=True) for words, body in bodies]
+    changed = [change for change in list_mutants(task.reference or "", language) if change.code.startswith(head)]
+    task = replace(task, time_limit_s=max(REFERENCE_FLOOR_S, TIME_MULTIPLE * right.cpu_s, right.wall_s))
+    for mutant in (*stubs, *pick_evenly(changed, count)):
+        status = verifier.judge_answer(Answer(mutant.code, task, as_it_stands=True)).status
+        if status not in (COMPILE_ERROR, *UNDECIDED):
+            yield mutant, status == PASSED
+
+
+def explain_loose_hold(verdicts: Iterable[tuple[Mutant, bool]]) -> str:
+    """Return why the tests are too weak for the function, or "". Consumes only as many verdicts as it needs."""
+    unnoticed = tried = 0
+    for mutant, accepted in verdicts:
+        tried += 1
+        if accepted and mutant.description == NO_BODY:
+            return "its tests pass without it"
+        if accepted and mutant.solves_nothing:
+            return f"its tests accept a function that solves nothing: it {mutant.description}"
+        if not accepted and not mutant.solves_nothing:
+            return ""
+        unnoticed += accepted
+    if unnoticed >= MIN_UNNOTICED_CHANGES:
+        return f"its tests notice no change of it: {unnoticed} were tried"
+    return "" if tried else "no wrong function could be tried on its tests"
+
+
+def _find_head(task: Task) -> str:
+    """Return the reference up to the function's body, or "" if it is not a function in one of the task's files."""
+    if task.place:
+        is_whole = (task.reference or "").count("\n") > task.place.lines[1] - task.place.lines[0] + 1
+        return (
+            "\n".join((task.reference or "").split("\n")[: task.place.body[0] - task.place.first]) if is_whole else ""
+        )
+    code, language, file = task.reference or "", task.language or "python", task.files.get(task.code_path or "", "")
+    if language in GAPS and GAPS[language] in file:
+        functions = find_functions(mask_literals(code, language), language)
+        return next((code[: one.item.brace] for one in functions if one.name == task.entry_point), "")
+    module = parse_python(code) if language == "python" and file else None
+    function = find_function(module, task.entry_point or "") if module else None
+    if function is None:
+        return ""
+    first = min(getattr(function.body[0], "decorator_list", None) or function.body, key=lambda node: node.lineno)
+    return "\n".join(code.split("\n")[: first.lineno - 1])
+
+
+def make_finding_row(finding: AuditFinding) -> dict[str, Any]:
+    reference = finding.reference
+    return {
+        "id": finding.id,
+        "reference": reference.status if reference else None,
+        "details": reference.details if reference else "there is no reference",
+        "score": finding.score,
+        "tried": finding.tried,
+        "accepted": [{"change": weak.description, "differs_on": weak.input} for weak in finding.weaknesses],
+        **({"not_held": finding.not_held} if finding.not_held else {}),
+    }
+
+
+def describe_findings(findings: Sequence[AuditFinding]) -> Iterator[str]:
+    """Yield lines that list the failing references, then the tasks with weak tests, weakest first."""
+    judged = [(finding, finding.reference) for finding in findings if finding.reference]
+    failed = [(finding, verdict) for finding, verdict in judged if not verdict.success]
+    yield f"references: {len(judged) - len(failed)} of {len(judged)} pass their tests"
+    for finding, verdict in failed[:_LISTED]:
+        yield f"  {finding.id}: {verdict.status}, {verdict.details}"
+    if len(failed) > _LISTED:
+        yield f"  and {len(failed) - _LISTED} more"
+    if len(judged) < len(findings):
+        yield f"without a reference, and not tried: {len(findings) - len(judged)}"
+    tried = [finding for finding in findings if finding.tried]
+    weak = sorted((finding for finding in tried if finding.weaknesses), key=lambda finding: finding.score or 0.0)
+    if tried:
+        tasks = "1 task" if len(weak) == 1 else f"{len(weak)} tasks"
+        yield (
+            f"wrong answers: {sum(finding.tried for finding in tried)} were tried, and "
+            f"{sum(len(finding.weaknesses) for finding in weak)} of them accepted, by the tests of {tasks}"
+        )
+    for finding in weak[:_LISTED]:
+        first = finding.weaknesses[0]
+        such = f"such as {first.description}" + ("" if first.input is None else f" (wrong on {first.input[:80]!r})")
+        yield f"  {finding.id}: accepts {len(finding.weaknesses)} of {finding.tried}, {such}"
+    if len(weak) > _LISTED:
+        yield f"  and {len(weak) - _LISTED} more"

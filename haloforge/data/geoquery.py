@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.data.pinned_files import fetch_pinned_files
+from haloforge.data.hub import fetch_pinned_files
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.prompts import parse_task

@@ -1,19 +1,24 @@
-"""Files of the Hugging Face hub's data sets: fetched one by one as they are needed, and kept in the client's cache.
+"""Files of data sets: fetched from the Hugging Face hub one by one as they are needed, and kept in the client's cache.
 
-Whatever can go wrong on the way is one message that says what to do.
+A set that is not on the hub is fetched once, and checked against its digests. Whatever can go wrong on the way is one
+message that says what to do.
 """
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import shlex
-from collections.abc import Iterator, Sequence
+import urllib.request
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from fnmatch import fnmatch
 from pathlib import Path
 
+from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.files import make_folder, stop_on_write_error
 from haloforge.model.hub import HUB_TIMEOUT_S, HubUnreachable, translate_hub_errors
 
 log = logging.getLogger("haloforge")
@@ -101,3 +106,25 @@ def _translate_errors(source: HubSource) -> AbstractContextManager[None]:
         f"; where there is a network: hf download --repo-type dataset --revision {source.revision} {source.repo} "
         f"{wanted} --local-dir FOLDER; then use --input FOLDER",
     )
+
+
+def fetch_pinned_files(title: str, url: str, commit: str, sha256: Mapping[str, str]) -> Path:
+    """Return the folder with the files that `sha256` names, which lie under `url`. Raises BadInput."""
+    folder = paths.home() / "cache" / f"{title.lower()}-{commit[:8]}"
+    if folder.is_dir():
+        return folder
+    remedy = f"download {' and '.join(sha256)} from {url}/ into a folder, and use --input FOLDER"
+    contents: dict[str, bytes] = {}
+    for name, digest in sha256.items():
+        try:
+            with urllib.request.urlopen(f"{url}/{name}", timeout=30) as response:
+                contents[name] = response.read()
+        except OSError as e:
+            raise BadInput(f"cannot fetch {title} ({e}); {remedy}") from e
+        if hashlib.sha256(contents[name]).hexdigest() != digest:
+            raise BadInput(f"the fetched {name} is not the one of commit {commit[:8]}; {remedy}")
+    with stop_on_write_error(folder), make_folder(folder, shared=True) as aside:
+        aside.mkdir()
+        for name, content in contents.items():
+            (aside / name).write_bytes(content)
+    return folder

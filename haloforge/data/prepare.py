@@ -1,4 +1,8 @@
-"""Rows of a public set as prompts with tests for RAFT, or as questions with answers for SFT."""
+"""Rows of a public set as prompts with tests for RAFT, or as questions with answers for SFT.
+
+A row for SFT also has its conversation as one text, as the chat templates of some model families write it. That is for
+other trainers: haloforge trains on `messages`, through the model's own template.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ import logging
 import os
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
@@ -19,7 +23,6 @@ from haloforge.core.files import format_json_line, replace_file
 from haloforge.core.records import Task, Turn
 from haloforge.data.hub import fetch_file, fetch_files
 from haloforge.data.sets import SETS, DataSet, SetRows
-from haloforge.data.templates import TEMPLATES
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.tasks.files import Row, is_row_file, read_rows
 from haloforge.judge.tasks.image_files import rebase_paths
@@ -29,6 +32,8 @@ from haloforge.judge.tasks.prompts import EVALUATION_KEY, add_solution, format_p
 log = logging.getLogger("haloforge")
 
 Format = Literal["prompts", "sft"]
+QWEN_SYSTEM = "You are Qwen, created by Alibaba Cloud. You are a helpful assistant."
+"""What Qwen2.5's template puts in front of a conversation without a system text."""
 
 
 class LeftOutRows(Counter[str]):
@@ -329,3 +334,19 @@ def list_sets(images_only: bool = False) -> Iterable[str]:
     for name, data in chosen.items():
         use = "evaluation only" if {*data.splits} <= {*data.for_evaluation} else "training"
         yield f"{name:<{width}}  {use:<15}  {data.description}; {', '.join(data.splits)}; {data.licence}"
+
+
+def chatml(turns: Sequence[Turn]) -> str:
+    return "".join(f"<|im_start|>{turn.role}\n{turn.text}<|im_end|>\n" for turn in turns)
+
+
+def qwen(turns: Sequence[Turn]) -> str:
+    return chatml(turns if turns[0].role == "system" else [Turn("system", QWEN_SYSTEM), *turns])
+
+
+def llama(turns: Sequence[Turn]) -> str:
+    parts = (f"<|start_header_id|>{turn.role}<|end_header_id|>\n\n{turn.text}<|eot_id|>" for turn in turns)
+    return "<|begin_of_text|>" + "".join(parts)
+
+
+TEMPLATES: dict[str, Callable[[Sequence[Turn]], str]] = {"qwen": qwen, "llama": llama, "chatml": chatml}

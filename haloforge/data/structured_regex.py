@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from haloforge.core.errors import BadInput
-from haloforge.data.pinned_files import fetch_pinned_files
+from haloforge.data.hub import fetch_pinned_files
 from haloforge.judge.tasks.files import Row
 
 REPOSITORY, COMMIT = "xiye17/StructuredRegex", "7d49aa2a176677fb5a553b05a6ad7d8fc24bc37d"

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from haloforge.benchmark.judging import judge_texts
+from haloforge.benchmark.job import judge_texts
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import MissingTool, RunStopped
 from haloforge.core.records import Sample, SampleRequest, Task, VerifiedSample

@@ -7,8 +7,7 @@ from itertools import accumulate, pairwise
 from typing import NamedTuple
 
 from haloforge.core.gaps import Gap
-from haloforge.judge.answers.indentation import measure_nesting, measure_statements
-from haloforge.judge.answers.lexing import mask_literals
+from haloforge.judge.answers.lexing import mask_literals, measure_nesting, measure_statements
 from haloforge.judge.answers.parsing import count_statements
 
 _GOES_ON = re.compile(r"\s*(?:(?:else|elif|except|finally|catch)\b|[{.?:]|&&|\|\|)")

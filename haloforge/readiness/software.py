@@ -118,8 +118,7 @@ def _words(build: str | None) -> str:
 def check_compilers() -> Iterator[Check]:
     """Check which languages can be judged here."""
     from haloforge.judge.verifiers.auto import MultiLanguageVerifier
-    from haloforge.judge.verifiers.remedies import suggest_installation
-    from haloforge.judge.verifiers.toolchain import has_tool
+    from haloforge.judge.verifiers.toolchain import has_tool, suggest_installation
 
     lacks = {
         language: [tool for tool in row.tools if not has_tool(tool)]

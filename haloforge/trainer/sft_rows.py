@@ -16,7 +16,7 @@ from typing import Any, Literal, NamedTuple
 from haloforge.core.errors import BadInput
 from haloforge.core.gaps import GAP_KIND
 from haloforge.core.records import Form, ProjectForm, Turn
-from haloforge.judge.answers.indentation import measure_statements, shift_code
+from haloforge.judge.answers.lexing import measure_statements, shift_code
 from haloforge.judge.languages.sql.rows import is_sql_row
 from haloforge.judge.tasks.fields import read_first_field, read_text_field
 from haloforge.judge.tasks.files import Row, parse_structure, read_rows, shorten

@@ -11,8 +11,8 @@ import sys
 import pytest
 
 import haloforge
+from haloforge.api.arguments import name_arguments
 from haloforge.api.child import call_in_child
-from haloforge.api.errors import name_arguments
 
 
 def test_the_result_and_the_output_arrive_under_a_running_event_loop(capsys):

@@ -17,7 +17,7 @@ from anyio.from_thread import start_blocking_portal
 from typer.testing import CliRunner
 
 from haloforge.assistant.bounds import MAX_TEXT_BYTES, require_bounded_run
-from haloforge.assistant.starting import start_run
+from haloforge.assistant.driver import start_run
 from haloforge.assistant.workers import Workers
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.jobs.raft import resolve_config

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from haloforge.benchmark import comparing, figures, forms
-from haloforge.benchmark.trained import read_trained_texts
+from haloforge.benchmark.local import read_trained_texts
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, VerifiedSample
 from haloforge.demo import functions

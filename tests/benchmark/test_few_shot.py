@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from haloforge.benchmark.few_shot import add_examples
+from haloforge.benchmark.forms import add_examples
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 

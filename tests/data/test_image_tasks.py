@@ -16,8 +16,9 @@ import pytest
 from PIL import Image
 
 from haloforge.benchmark import job
-from haloforge.benchmark.blank import blank_images, compute_blank_figures
 from haloforge.benchmark.definition import list_requests
+from haloforge.benchmark.figures import compute_blank_figures
+from haloforge.benchmark.forms import blank_images
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task

@@ -13,7 +13,7 @@ import pytest
 from typer.testing import CliRunner
 
 from haloforge.assistant.judging import Submission, verify_code
-from haloforge.benchmark.judging import judge_texts
+from haloforge.benchmark.job import judge_texts
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer

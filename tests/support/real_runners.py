@@ -9,7 +9,7 @@ import subprocess
 from haloforge.judge import sandbox
 from haloforge.judge.languages.java.dependencies import find_library
 from haloforge.judge.languages.java.tools import find_jdk_program, list_junit_jars, list_settings
-from haloforge.judge.verifiers.builds.packages import show_to_sandbox
+from haloforge.judge.verifiers.builds import show_to_sandbox
 from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folders
 
 _BABEL_PLUGIN = "@babel/plugin-transform-modules-commonjs"

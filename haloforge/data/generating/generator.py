@@ -14,8 +14,7 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.data.audit import audit
-from haloforge.data.generating.backends import Backend
-from haloforge.data.generating.spending import Spent
+from haloforge.data.generating.backends import Backend, Spent
 from haloforge.data.generating.topics import TopicSpec
 from haloforge.data.likeness import MIN_LIKENESS, list_word_runs, measure_likeness
 from haloforge.judge.answers.extract import extract_code

@@ -1,21 +1,26 @@
-"""Distillation: a larger model answers tasks, and what passes their tests becomes rows to fine-tune on."""
+"""Distillation: a larger model answers tasks, and what passes their tests becomes rows to fine-tune on.
+
+Of a failed answer the teacher is told the kind of failure, and nothing that the tests expect. A verdict's details quote
+expected outputs, assertions and lines of tests. An answer that repeats them would pass without solving the task, so a
+hint is made of fixed words, and never of a verdict with parts taken out.
+"""
 
 from __future__ import annotations
 
 import logging
+import re
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
+from haloforge.core import records as r
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.files import RowFile
-from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, Turn
+from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, Turn, VerifyResult
 from haloforge.data.generating import get_backend
-from haloforge.data.generating.backends import Backend
-from haloforge.data.generating.feedback import describe_failure, describe_try, make_hint
+from haloforge.data.generating.backends import Backend, Spent
 from haloforge.data.generating.local import LocalBackend
-from haloforge.data.generating.spending import Spent
 from haloforge.data.overlap import find_leaks
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.judge import Judge
@@ -32,6 +37,20 @@ SYSTEM = "You are an expert programmer. Answer with one block of code."
 FINAL_ANSWER_SYSTEM = "Solve the problem step by step, and put the final answer into \\boxed{}."
 TRIES = 2
 THOUGHT_KEY = "teacher_thought"
+FAILURE_CHARACTERS = 2000
+_HINTS = {
+    r.WRONG_ANSWER: "It gives a wrong result.",
+    r.TESTS_FAILED: "It fails a test.",
+    r.RUNTIME_ERROR: "It ends with an error.",
+    r.TIMEOUT: "It takes too long.",
+    r.MEMORY_LIMIT: "It takes too much memory.",
+    r.OUTPUT_LIMIT: "It prints too much.",
+    r.COMPILE_ERROR: "It does not compile.",
+    r.NO_CODE: "It has no code.",
+    r.VIOLATION: "It does something that the sandbox or the tests forbid.",
+}
+_SLIPS = re.compile(r"\b(?:Name|UnboundLocal|Import|ModuleNotFound|Attribute|Index|Key|ZeroDivision|Recursion)Error\b")
+"""The Python exceptions that careless mistakes raise."""
 
 
 def find_teacher(backend: str, model: str | None, url: str | None) -> Backend:
@@ -166,3 +185,24 @@ def put_in_form(reply: str, task: Task) -> str:
 
 def _has_lines(file: Path) -> bool:
     return file.exists() and b"\n" in file.read_bytes()
+
+
+def make_hint(result: VerifyResult, task: Task) -> str:
+    """Return what the second try may know of the failure."""
+    hint = _HINTS.get(result.status, "")
+    if result.status == r.COMPILE_ERROR and task.tests_kind == "stdio":  # the compiler has read the answer alone
+        return f"{hint}\n{(result.error or '')[:FAILURE_CHARACTERS]}".strip()
+    if task.tests_kind == "python" and (slip := _SLIPS.search(describe_failure(result))):
+        is_expected = any(slip[0] in text for text in (task.tests, *task.files.values()))
+        return hint if is_expected else f"{hint} It raises {slip[0]}."
+    return hint
+
+
+def describe_try(reply: str, hint: str) -> str:
+    """Return the paragraph that follows the task in the second question."""
+    return "\n\n".join(filter(None, ("This answer is wrong:", reply, hint, "Give a correct answer.")))
+
+
+def describe_failure(result: VerifyResult) -> str:
+    """Return the whole failure, for people to read. No model may see it."""
+    return "\n".join(filter(None, (result.details or result.status, result.error)))[:FAILURE_CHARACTERS]

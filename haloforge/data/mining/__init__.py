@@ -1,7 +1,7 @@
 """Mines tasks from a project, to be judged by its own tests. No model is asked, and nothing leaves the machine.
 
-    preparing.py    the project's files, parts and environments; one run of its tests (recording.py, passes.py) says
-                    which of them reach which lines
+    preparing.py    the project's files, parts and environments; one run of its tests (recording.py) says which of
+                    them reach which lines
     kinds.py        the kinds of tasks, at the places that syntax.py finds
     trials.py       a place becomes a task if the tests notice its mutants (mutating.py, switches.py)
     prompts.py      what the model is shown
@@ -27,9 +27,8 @@ from haloforge.core.errors import BadInput
 from haloforge.data.mining import preparing
 from haloforge.data.mining.gate import Gate
 from haloforge.data.mining.kinds import EASY_ROUND, KIND_NAMES, LAST_ROUND, ROUNDS
-from haloforge.data.mining.output import Output
+from haloforge.data.mining.output import Output, describe_mining
 from haloforge.data.mining.sources import Sources
-from haloforge.data.mining.summary import describe_mining
 from haloforge.data.mining.syntax import Function
 from haloforge.data.mining.trials import Findings, Refusal, Trials
 from haloforge.data.sets import offer_sets

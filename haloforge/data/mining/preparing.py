@@ -12,8 +12,7 @@ from posixpath import basename
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import RowFile
-from haloforge.data.mining.passes import Passes
-from haloforge.data.mining.recording import Recording, record_part
+from haloforge.data.mining.recording import Passes, Recording, record_part
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.trials import Findings, Trials
 from haloforge.data.sets import offer_sets
@@ -23,12 +22,11 @@ from haloforge.judge.languages import LANGUAGES, MINED, get_title, list_family
 from haloforge.judge.languages.python.project import environment as python
 from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.files import list_project_files
-from haloforge.judge.verifiers.projects.members import list_members
+from haloforge.judge.verifiers.projects.layout import list_members
 from haloforge.judge.verifiers.projects.request import Options, Request
-from haloforge.judge.verifiers.projects.stored import Part, Project, compute_digest, read_files
+from haloforge.judge.verifiers.projects.stored import Part, Project, compute_digest, read_files, read_versions
 from haloforge.judge.verifiers.projects.suites import SuitePool
 from haloforge.judge.verifiers.projects.suites.base import SuiteBroken
-from haloforge.judge.verifiers.projects.versions import read_versions
 from haloforge.progress.stages import ListenerGroup, Stage
 
 _TITLES = ", ".join(map(get_title, MINED))

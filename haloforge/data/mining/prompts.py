@@ -11,8 +11,7 @@ from typing import Any
 
 from haloforge.data.mining.kinds import Candidate
 from haloforge.data.mining.syntax import Declaration, Function, SourceFile
-from haloforge.judge.answers.indentation import measure_nesting
-from haloforge.judge.answers.lexing import find_identifiers, mask_literals
+from haloforge.judge.answers.lexing import find_identifiers, mask_literals, measure_nesting
 from haloforge.judge.languages import MINED, get_title
 
 CHARACTERS_PER_TOKEN = 3

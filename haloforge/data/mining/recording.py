@@ -1,11 +1,14 @@
 """Runs a project's tests as they are: which pass in the sandbox, how long each takes, and which lines it reaches.
 
 They run a second time, in reverse order. A test that fails, hangs or varies is dropped, and costs no other.
+A pass runs in short jobs on several cores. Each job's result is kept, so Ctrl-C loses little.
 """
 
 from __future__ import annotations
 
+import queue
 import re
+import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
@@ -13,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from haloforge.core import records as r
-from haloforge.data.mining.passes import Job, Passes
+from haloforge.core.files import RowFile
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.switches import REACHED_VARIABLE, Switches
 from haloforge.data.mining.syntax import Function
@@ -25,6 +28,13 @@ from haloforge.judge.verifiers.projects.suites.by_file import REACHED, FileSuite
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.progress.stages import Stage
 
+FIRST_JOB_TESTS = 25
+JOB_S, SET_UP_MULTIPLE = 5.0, 10.0
+"""A job's target time: in seconds, and as a multiple of its first test, which pays for the shared set-up."""
+ALONE_S = 3.0
+"""Seconds before more workers join, because each must import the tests first."""
+Job = Callable[[Suite, list[str]], dict[str, Any]]
+"""Runs tests, and returns what JSON can hold. Its `seconds`, if any, are those of each test."""
 _NEEDS_SERVER = re.compile(
     r"(?i)connection ?refused|network is unreachable|could not connect|name resolution|gaierror|dial (?:tcp|unix)"
     r"|ConnectionError|ECONNREFUSED|connection (?:failed|to server)|can't connect to"
@@ -33,6 +43,68 @@ _NAMES_DATABASE = re.compile(r"(?i)psycopg|asyncpg|postgres|mysql|mariadb|redis|
 LEAST_IMPORT_S = 60.0
 FILES_PER_START = 10
 """Test files per start of a Node test runner, which takes longer to start than most files take to run."""
+
+
+class Passes:
+    """Runs passes over the tests of the part `name`, reusing the jobs that an interrupted command left in `journal`."""
+
+    def __init__(self, suite: Suite, journal: RowFile, name: str, workers: int) -> None:
+        self.suites = [suite]
+        """One suite per worker. The first belongs to the caller."""
+        self._journal, self._name, self._workers = journal, name, workers
+
+    def run(self, what: str, tests: list[str], job: Job, most: int, is_parallel: bool) -> Iterator[dict[str, Any]]:
+        """Run the pass named `what` in jobs of at most `most` tests, and yield each job's result as it ends."""
+        left = dict.fromkeys(tests)
+        for row in self._journal.read():
+            if row["pass"] == [self._name, what] and left.keys() >= set(row["tests"]):
+                yield row["result"]
+                for test in row["tests"]:
+                    del left[test]
+        waiting, size = list(left), min(most, FIRST_JOB_TESTS)
+        ended: queue.Queue[tuple[Suite, list[str], Any]] = queue.Queue()
+        idle, busy, began = self.suites[::-1] if is_parallel else self.suites[:1], 0, time.monotonic()
+        while waiting or busy:
+            may_grow = is_parallel and len(self.suites) < self._workers and time.monotonic() - began > ALONE_S
+            if waiting and may_grow and not idle:
+                first = self.suites[0]
+                self.suites.append(type(first)(first.project, first.part, first.level))
+                idle.append(self.suites[-1])
+            if waiting and idle:
+                some, waiting, busy = waiting[:size], waiting[size:], busy + 1
+                # A daemon, so that Ctrl-C waits for no test.
+                threading.Thread(target=_do, args=(job, idle.pop(), some, ended), daemon=True).start()
+                continue
+            try:
+                suite, some, result = ended.get(timeout=ALONE_S)
+            except queue.Empty:
+                continue
+            if isinstance(result, BaseException):
+                for _ in range(busy - 1):  # their suites are about to be closed
+                    ended.get()
+                raise result
+            idle.append(suite)
+            busy, size = busy - 1, min(most, _choose_size(result.get("seconds", []), size))
+            self._journal.append({"pass": [self._name, what], "tests": some, "result": result})
+            yield result
+
+    def close(self) -> None:
+        while len(self.suites) > 1:
+            self.suites.pop().close()
+
+
+def _do(job: Job, suite: Suite, tests: list[str], ended: queue.Queue[tuple[Suite, list[str], Any]]) -> None:
+    try:
+        ended.put((suite, tests, job(suite, tests)))
+    except BaseException as e:  # `run` raises it
+        ended.put((suite, tests, e))
+
+
+def _choose_size(seconds: list[float], before: int) -> int:
+    if len(seconds) < 2:
+        return before
+    each_s = max(1e-6, sum(seconds[1:]) / len(seconds[1:]))
+    return max(2, int(max(JOB_S, SET_UP_MULTIPLE * seconds[0]) / each_s))
 
 
 @dataclass

@@ -16,9 +16,8 @@ from typing import NamedTuple
 
 from haloforge.judge.answers.detect import ALIASES, detect_language, parse_language
 from haloforge.judge.answers.fences import Block, find_code_blocks, find_fenced_blocks
-from haloforge.judge.answers.joining import MAX_BLOCKS, build_program, compile_definition_pattern
+from haloforge.judge.answers.joining import MAX_BLOCKS, build_program, compile_definition_pattern, resolve_own_files
 from haloforge.judge.answers.lexing import is_copied, squeeze_lines
-from haloforge.judge.answers.own_files import resolve_own_files
 from haloforge.judge.answers.prose import does_something, is_well_formed
 from haloforge.judge.answers.tool_calls import fence_calls, open_call
 from haloforge.judge.answers.turns import remove_thoughts

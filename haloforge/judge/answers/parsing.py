@@ -6,8 +6,7 @@ from functools import cache
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
-from haloforge.judge.answers.indentation import shift_code
-from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.answers.lexing import parse_python, shift_code
 from haloforge.judge.languages import MINED
 
 if TYPE_CHECKING:

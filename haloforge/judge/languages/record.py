@@ -57,7 +57,7 @@ class KnownTool:
     usual_folders: str = ""
     """A function that lists where it may be if it is not on PATH."""
     locator: str = ""
-    """A function from its path outside of /usr to what sandboxes must see of it (verifiers/elsewhere.py)."""
+    """A function from its path outside of /usr to what sandboxes must see of it (verifiers/toolchain.py)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Task
-from haloforge.judge.answers.indentation import shift_code
+from haloforge.judge.answers.lexing import shift_code
 from haloforge.judge.tasks.files import Row, parse_structure, shorten
 
 

@@ -28,8 +28,7 @@ from haloforge.core.long_numbers import from_json, to_json
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge.verdicts import THIS_NODE, Fingerprints
 from haloforge.judge.verifiers.cache_keys import describe_circumstances, serialise_deciding_fields
-from haloforge.judge.verifiers.projects.stored import read_project
-from haloforge.judge.verifiers.projects.versions import digest_environment
+from haloforge.judge.verifiers.projects.stored import digest_environment, read_project
 
 log = logging.getLogger("haloforge")
 

@@ -15,9 +15,8 @@ from haloforge.core.records import Answer, VerifyResult
 from haloforge.judge.answers.assemble import SOURCE_FILES
 from haloforge.judge.sandbox import Limits
 from haloforge.judge.verifiers.base import Verifier, classify_ending, make_printable
-from haloforge.judge.verifiers.elsewhere import Tool, find_python_tool, is_visible
 from haloforge.judge.verifiers.limits import compute_wall_limit_s, retry_if_idle
-from haloforge.judge.verifiers.toolchain import is_readable
+from haloforge.judge.verifiers.toolchain import Tool, find_python_tool, is_readable, is_visible
 from haloforge.judge.verifiers.trial import assemble_answer
 
 FILE_MARK = "{file}"

@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Case, Task
+from haloforge.core.records import PASSED, Answer, Case, Task
+from haloforge.judge.sandbox import Sandbox
 from haloforge.judge.tasks import compare
 from haloforge.judge.tasks.prompts import parse_case
 from haloforge.judge.verifiers import rewards
@@ -60,3 +61,20 @@ class ExecutionVerifier(ProgramVerifier):
 
     def reward(self, status: str, passed: int, total: int) -> float | None:
         return rewards.execution(status, passed, total)
+
+
+class OutputRunner(ExecutionVerifier):
+    """Runs programs in the sandbox, and collects their outputs instead of comparing them."""
+
+    name = "runner"
+
+    def outputs(self, program: str, language: str | None, inputs: Sequence[str], cpu_s: float) -> list[bytes]:
+        """Return the program's output for each input; the list is shorter if it fails, hangs or does not compile."""
+        task = Task("", "", language, tuple(Case(text, "") for text in inputs), time_limit_s=cpu_s)
+        trial = self._tried(Answer(program, task, as_it_stands=True))
+        kept: list[bytes] = trial.metadata.get("outputs", [])
+        return kept if trial.status == PASSED else kept[: trial.passed]
+
+    def _compared(self, test_sandbox: Sandbox, case: Case, stdout: bytes, trial: Any) -> tuple[str, str]:
+        trial.metadata.setdefault("outputs", []).append(stdout)
+        return "", ""

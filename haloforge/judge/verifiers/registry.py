@@ -1,4 +1,7 @@
-"""Every verifier by its name, and whether one can judge some tasks on this machine."""
+"""Every verifier by its name, and whether one can judge some tasks on this machine.
+
+The verifiers that are named after a compiler or a language differ only in their language rows, and are defined here.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +16,7 @@ from haloforge.core.former_names import accept_former_names
 from haloforge.core.records import Case, Checker, Prompt, Task, VerifyResult
 from haloforge.core.secrecy import note_secrets
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.languages import get_title
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier
 from haloforge.judge.languages.python.verifier import (
     AssertsVerifier,
@@ -30,21 +34,68 @@ from haloforge.judge.verifiers.base import Verifier, format_reasons, verdict
 from haloforge.judge.verifiers.builds.rows import LANGUAGE_ROWS
 from haloforge.judge.verifiers.chained import ChainedVerifier
 from haloforge.judge.verifiers.commands import SubprocessVerifier
-from haloforge.judge.verifiers.compilers import (
-    ClangVerifier,
-    DotNetVerifier,
-    GCCVerifier,
-    GoVerifier,
-    MinGWVerifier,
-    RustVerifier,
-    make_verifier,
-)
 from haloforge.judge.verifiers.execution import ExecutionVerifier
 from haloforge.judge.verifiers.mathematics import MathVerifier
 from haloforge.judge.verifiers.msvc import RemoteMSVCVerifier
+from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.projects.verifier import ProjectVerifier
 from haloforge.judge.verifiers.rewards import RewardLevel
 from haloforge.judge.verifiers.vision import VisionVerifier
+
+
+class GCCVerifier(ProgramVerifier):
+    """`gcc`: C with gcc, C++ with g++; runs the task's checks where it has them, else only builds.
+
+    `metadata` has `language`, `warnings`, and where a limit decided: `ended_by` (`wall_limit`: the verdict is
+    no property of the program, so don't cache it) and `timeout_s` (seconds by the clock in runs that hit a time limit).
+    """
+
+    name = "gcc"
+    rows = LANGUAGE_ROWS["gcc"]
+
+
+class ClangVerifier(ProgramVerifier):
+    """`clang`: as `gcc`, with clang and clang++."""
+
+    name = "clang"
+    rows = LANGUAGE_ROWS["clang"]
+
+
+class RustVerifier(ProgramVerifier):
+    """`rust`: one file, or a cargo project, with rustc."""
+
+    name = "rust"
+    rows = LANGUAGE_ROWS["rust"]
+
+
+class GoVerifier(ProgramVerifier):
+    """`go`: the go command's compiler and linker; tests are called as `go test` calls them."""
+
+    name = "go"
+    rows = LANGUAGE_ROWS["go"]
+
+
+class DotNetVerifier(ProgramVerifier):
+    """`dotnet`: C# by the .NET SDK where it is installed, else by mono; `metadata["compiler"]` says by which."""
+
+    name = "dotnet"
+    rows = LANGUAGE_ROWS["dotnet"]
+
+
+class MinGWVerifier(ProgramVerifier):
+    """`mingw`: C and C++ for Windows; runs what it built where there is wine, else only builds."""
+
+    name = "mingw"
+    rows = LANGUAGE_ROWS["mingw"]
+
+
+def make_verifier(toolchain: str) -> type[ProgramVerifier]:
+    """Create the verifier class of a toolchain that has no class above."""
+    rows = LANGUAGE_ROWS[toolchain]
+    about = f"`{toolchain}`: {' and '.join(map(get_title, rows))}."
+    members = {"name": toolchain, "rows": rows, "__doc__": about, "__module__": __name__}
+    return type(f"{toolchain.title()}Verifier", (ProgramVerifier,), members)
+
 
 VERIFIERS: dict[str, type[Verifier]] = {
     "gcc": GCCVerifier,

@@ -32,8 +32,7 @@ from haloforge.judge.verifiers import VERIFIERS, get_verifier
 from haloforge.judge.verifiers.base import Verifier, make_printable
 from haloforge.judge.verifiers.mathematics import MathVerifier
 from haloforge.judge.verifiers.programs import ProgramVerifier
-from haloforge.judge.verifiers.remedies import suggest_installation
-from haloforge.judge.verifiers.toolchain import has_tool, read_versions
+from haloforge.judge.verifiers.toolchain import has_tool, read_versions, suggest_installation
 from haloforge.judge.verifiers.vision import VisionVerifier
 from haloforge.judge.verifiers.vision.reading import find_reader
 

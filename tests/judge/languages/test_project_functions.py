@@ -7,7 +7,7 @@ import re
 import pytest
 
 from haloforge.judge.answers.assemble.gaps import GAPS
-from haloforge.judge.languages.go.constraints import is_built
+from haloforge.judge.languages.go.project import is_built
 from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.judge.verifiers import get_verifier
 from tests.support.in_sandboxes import needs

@@ -15,7 +15,7 @@ from PIL import Image
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Turn
-from haloforge.data.templates import TEMPLATES
+from haloforge.data.prepare import TEMPLATES
 from haloforge.judge.tasks.answers import read_answers
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt, read_prompts
 from haloforge.judge.verifiers import get_verifier

@@ -14,8 +14,8 @@ import pytest
 
 from haloforge.core.errors import MissingTool
 from haloforge.judge.languages.rust.tools import locate_rustc
-from haloforge.judge.verifiers import elsewhere, get_verifier, toolchain
-from haloforge.judge.verifiers.remedies import suggest_installation
+from haloforge.judge.verifiers import get_verifier, toolchain
+from haloforge.judge.verifiers.toolchain import suggest_installation
 from tests.support import ordinary, without
 
 TOOLCHAIN = "stable-x86_64-unknown-linux-gnu"
@@ -135,7 +135,7 @@ def test_of_a_dotnet_in_a_home_boxes_see_the_sdk_and_no_keys(tmp_path):
         (tmp_path / ".dotnet" / name).mkdir(parents=True)
     (tmp_path / ".dotnet" / "dotnet").touch(0o755)
     (tmp_path / "dotnet").symlink_to(tmp_path / ".dotnet" / "dotnet")
-    found = elsewhere.locate_tool("dotnet", str(tmp_path / "dotnet"))
+    found = toolchain.locate_tool("dotnet", str(tmp_path / "dotnet"))
     assert found.path == str(tmp_path / ".dotnet" / "dotnet")
     assert sorted(Path(path).name for path in found.folders) == ["dotnet", "host", "packs", "sdk", "shared"]
 
@@ -155,13 +155,13 @@ def test_a_command_may_be_a_program_of_a_python_environment(tmp_path, monkeypatc
         "tests_failed",
     ]
     monkeypatch.setenv("HOME", str(tmp_path / "environment"))
-    assert elsewhere.find_python_tool(str(program)) is None, "a home is not shown, whatever was installed into it"
+    assert toolchain.find_python_tool(str(program)) is None, "a home is not shown, whatever was installed into it"
 
 
 def test_what_is_missing_is_named_with_a_command_that_installs_it(monkeypatch):
     managers = {"apt-get"}
     monkeypatch.setattr(
-        "haloforge.judge.verifiers.remedies.shutil.which", lambda name: name if name in managers else None
+        "haloforge.judge.verifiers.toolchain.shutil.which", lambda name: name if name in managers else None
     )
     assert suggest_installation("gcc", "g++") == "install it there: apt-get install gcc libc6-dev g++"
     assert "https://rustup.rs" in suggest_installation("rustc")

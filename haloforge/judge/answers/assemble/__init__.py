@@ -11,7 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.assemble.gaps import place_answer
+from haloforge.judge.answers.assemble.gaps import place_answer, splice_answer
 from haloforge.judge.answers.assemble.parts import Assembly, Parts, find_called_names
 from haloforge.judge.answers.detect import choose_language
 from haloforge.judge.answers.extract import extract_code
@@ -20,7 +20,6 @@ from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.languages.gnu import assemble as gnu
 from haloforge.judge.languages.python import assemble as python
 from haloforge.judge.languages.python.assemble.grading import set_up_answer
-from haloforge.judge.languages.python.assemble.splicing import splice_answer
 
 __all__ = ["SOURCE_FILES", "Program", "assemble_program", "find_entry_points"]
 

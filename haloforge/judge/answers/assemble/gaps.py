@@ -1,23 +1,29 @@
-"""An answer that is one function of a Rust or Go project, put into the gap that stands for that function's body.
+"""An answer that is one function of a project, put in that function's place. In Rust and Go that is a marked gap.
 
-The signature, the rest of the file and the tests in it stay the project's, whatever the answer has besides.
+There the signature, the rest of the file and the tests in it stay the project's, whatever the answer has besides.
 """
 
 from __future__ import annotations
 
+import ast
 import posixpath
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import (
+    DEFINITION_NODES,
+    FUNCTION_NODES,
     Declaration,
     find_declarations,
     find_function_name,
     find_scope_name,
     mask_literals,
+    parse_python,
     walk_declarations,
 )
+from haloforge.judge.answers.names import find_first_line
 from haloforge.judge.languages.go import assemble as go
 
 GAPS = {"rust": 'todo!("the answer goes here")', "go": 'panic("the answer goes here")'}
@@ -130,3 +136,28 @@ def _write_go_file(code: str, given: Declaration | None, place: FunctionSpan, fi
         if wanted and item.closed and not re.search(r"\n\s*func\b", item.head):
             parts.append(code[item.start : item.end])
     return go.fit_imports("\n".join(parts) + "\n", code)
+
+
+def splice_answer(code: str, task: Task) -> str:
+    """Return the file with the answer in it; `code` itself, if it is a whole file.
+
+    It is one function where the project has the file (at `code_path`), the row names an `entry_point` in it, and the
+    answer defines that and none of the file's other functions and classes. What the answer has besides, such as
+    imports and helpers, comes along.
+    """
+    file = task.files.get(task.code_path or "")
+    module, answer = parse_python(file or ""), parse_python(code)
+    place = find_function(module, task.entry_point or "") if module else None
+    if file is None or module is None or answer is None or place is None:
+        return code
+    others = {node.name for node in module.body if isinstance(node, DEFINITION_NODES) and node is not place}
+    defined = {node.name for node in answer.body if isinstance(node, DEFINITION_NODES)}
+    if place.name not in defined or defined & others:
+        return code
+    lines = file.split("\n")
+    return "\n".join([*lines[: find_first_line(place) - 1], *code.rstrip("\n").split("\n"), *lines[place.end_lineno :]])
+
+
+def find_function(module: ast.Module, name: str) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
+    """Return the function of that name at the top of a module."""
+    return next((node for node in module.body if isinstance(node, FUNCTION_NODES) and node.name == name), None)

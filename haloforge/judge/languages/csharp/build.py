@@ -1,19 +1,20 @@
-"""C#: the .NET SDK's compiler and runtime where they are installed, else mono's."""
+"""C#: the .NET SDK's compiler and runtime where they are installed, else mono's; and the namespaces that tests need."""
 
 from __future__ import annotations
 
 import json
 import os
 import re
+from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
 from haloforge.core.errors import MissingTool
+from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import find_declarations, find_scope_name, mask_literals
 from haloforge.judge.languages.csharp import harness
 from haloforge.judge.languages.csharp.compile_server import describe_server
-from haloforge.judge.languages.csharp.dependencies import list_dependencies
-from haloforge.judge.verifiers.builds import Build, Language, ServerBuild, Unit
+from haloforge.judge.verifiers.builds import Build, Dependency, Language, ServerBuild, Unit, find_begun_code
 from haloforge.judge.verifiers.toolchain import find_installed_tool, find_tool_path
 
 _DECLARATION = re.compile(
@@ -26,6 +27,18 @@ RESERVED_BYTES = 16 << 30
 # The runtime's second mapping of its code needs a call that sandboxes refuse; without a limit the heap reserves 256 GB.
 DOTNET_VARIABLES = ("DOTNET_EnableWriteXorExecute=0", "DOTNET_GCHeapHardLimit=0x20000000", "DOTNET_NOLOGO=1")
 _ENV = ("env", *DOTNET_VARIABLES)
+_USING = re.compile(r"^[ \t]*using\s+([A-Z][\w.]*)\s*;", re.M)
+_EVERYWHERE = re.compile(
+    r"System(?:\.(?:Collections(?:\.Generic)?|Linq|Text(?:\.RegularExpressions)?|IO|Numerics|Diagnostics|Globalization"
+    r"|Threading(?:\.Tasks)?|Security\.Cryptography))?"
+)
+_WORDS_OF_LIBRARIES = {
+    "KellermanSoftware": r"\bCompareLogic\b",
+    "Newtonsoft": r"\bJ(?:sonConvert|Object|Token|Array)\b",
+    "FluentAssertions": r"\.Should\(",
+    **dict.fromkeys(("NUnit", "Xunit", "Microsoft"), r"(?<![\w.])\w*Assert\.|\[(?:Test\w*|Fact|Theory)\b"),
+}
+"""The first part of a namespace → what shows that tests use it. An unused one is dropped from the program."""
 
 
 def has_main(code: str) -> bool:
@@ -105,6 +118,22 @@ def has_sdk() -> bool:
     """Whether there is a .NET that can compile, and not only run what is compiled."""
     dotnet = find_installed_tool("dotnet")
     return bool(dotnet) and any(Path(dotnet).resolve().parent.glob(_COMPILER))
+
+
+def list_dependencies(task: Task) -> Iterator[Dependency]:
+    """Yield the needed namespaces. One that the prompt mentions may be the answer's, unless it is well known."""
+    mask = mask_literals(task.tests, "csharp")
+    for name in dict.fromkeys(_USING.findall(f"{find_begun_code(task, 'csharp')}\n{mask}")):
+        first = name.partition(".")[0]
+        if first in _WORDS_OF_LIBRARIES:
+            is_needed = bool(re.search(_WORDS_OF_LIBRARIES[first], mask))
+        elif first == "System":
+            is_needed = not _EVERYWHERE.fullmatch(name)
+        else:
+            is_needed = name not in task.text and f"namespace {first}" not in mask
+        if is_needed:
+            remedy = "install its assembly for the runtime, and name it in the row's cflags (-r:Name.dll)"
+            yield Dependency(name, remedy, f"using {name};\nclass Probe {{ static void Main() {{ }} }}\n")
 
 
 CSHARP = {"csharp": make_row(has_sdk())}

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from haloforge.judge.verifiers.elsewhere import Tool, make_tool
+from haloforge.judge.verifiers.toolchain import Tool, make_tool
 
 
 def list_folders() -> Iterator[str]:

@@ -1,15 +1,19 @@
-"""C and C++ with the compilers that speak gcc's command line: gcc, clang, and gcc for Windows (mingw-w64)."""
+"""C and C++ with the compilers that speak gcc's command line: gcc, clang, and gcc for Windows (mingw-w64).
+
+Also finds the headers that tests include, apart from the standard's.
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from functools import partial
 
+from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.gnu import harness
-from haloforge.judge.languages.gnu.dependencies import list_dependencies
-from haloforge.judge.languages.gnu.includes import find_leading_headers
-from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Language, Preamble, Unit
+from haloforge.judge.languages.gnu.precompiled import UNORDERED_HEADERS, find_leading_headers
+from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Dependency, Language, Preamble, Unit, find_begun_code
 from haloforge.judge.verifiers.toolchain import find_lenient_flags, find_linker_flags, find_tool_path, has_tool
 
 _MAIN = re.compile(r"\b(?:w?main|w?WinMain)\s*\)?\s*\(|^[ \t]*#[ \t]*define[ \t]+\w+[ \t]+main[ \t]*$", re.M)
@@ -37,6 +41,9 @@ _WINDOWS_LIBRARIES = tuple(
         "rpcrt4",
     )
 )  # fmt: skip
+_DIRECTIVE = re.compile(r"^[ \t]*#[ \t]*(?:(if)|(endif)|include[ \t]*([<\"][^>\"\n]+[>\"]))", re.M)
+_COMMENT = re.compile(r"/\*.*?\*/", re.S)
+_DEBIAN_PACKAGES = {"boost": "libboost-dev", "openssl": "libssl-dev", "gtest": "libgtest-dev", "gmp.h": "libgmp-dev"}
 
 
 def has_main(code: str) -> bool:
@@ -96,6 +103,21 @@ def _row(
         kinds=() if windows else ("append_main",),
         smallest="int main(void) { return 0; }\n",
     )
+
+
+def list_dependencies(task: Task) -> Iterator[Dependency]:
+    """Yield the non-standard headers outside any #if. The prompt's count too, because every answer gets them."""
+    depth = 0
+    for opens, closes, header in _DIRECTIVE.findall(_COMMENT.sub("", f"{find_begun_code(task, 'cpp')}\n{task.tests}")):
+        depth += bool(opens) - bool(closes)
+        if not header or depth or header[1:-1] in UNORDERED_HEADERS:
+            continue
+        package = _DEBIAN_PACKAGES.get(header[1:-1].partition("/")[0])
+        remedy = (
+            f"install it{f' (apt-get install {package})' if package else ''}, or name its folder in the row's cflags "
+            "(-I) and in verifier.mounts; the answer itself needs no #include"
+        )
+        yield Dependency(header, remedy, f"#if !__has_include({header})\n#error\n#endif\nint main(void) {{ }}\n")
 
 
 GCC = {

@@ -1,15 +1,20 @@
-"""Go: compiled and linked by what `go build` calls (compiler.py)."""
+"""Go: compiled and linked by what `go build` calls (compiler.py).
+
+Also finds the packages that tests import. Those of a project stand in its go.mod, which project.py reads.
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 
+from haloforge.core.records import Task
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.go import harness, project
 from haloforge.judge.languages.go.compiler import find_toolchain
-from haloforge.judge.languages.go.dependencies import list_dependencies
-from haloforge.judge.verifiers.builds import Build, Language, Unit
+from haloforge.judge.languages.go.harness import ONLY_STANDARD, list_imports, read_package_name
+from haloforge.judge.verifiers.builds import Build, Dependency, Language, Unit, find_begun_code
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret
 
 _PACKAGE_MAIN = re.compile(r"(?:^|;)[ \t]*package\s+main\b", re.M)
@@ -31,6 +36,14 @@ def build(unit: Unit) -> Build:
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     return (project if program.tests_kind == "files" else harness).drive(program, secret)
+
+
+def list_dependencies(task: Task) -> Iterator[Dependency]:
+    given = {path for path in list_imports(find_begun_code(task, "go")) if f"{path.rpartition('/')[2]}." in task.tests}
+    foreign = sorted(path for path in list_imports(task.tests) | given if "." in path.partition("/")[0])
+    imports_answer = task.tests_kind == "go_test" and read_package_name(task.tests).endswith("_test")
+    if len(foreign) > imports_answer:
+        yield Dependency(" or ".join(foreign), ONLY_STANDARD)
 
 
 GO = {

@@ -11,13 +11,11 @@ from collections.abc import Iterator
 from posixpath import normpath
 
 from haloforge.core.errors import BadInput, MissingTool
-from haloforge.judge.verifiers.elsewhere import is_visible
 from haloforge.judge.verifiers.projects.request import Request
-from haloforge.judge.verifiers.projects.stored import Environment
-from haloforge.judge.verifiers.projects.versions import digest_file
+from haloforge.judge.verifiers.projects.stored import Environment, digest_file
 from haloforge.judge.verifiers.projects.workspace import PROJECT
 from haloforge.judge.verifiers.projects.workspace_server import HOME
-from haloforge.judge.verifiers.toolchain import find_tool_path
+from haloforge.judge.verifiers.toolchain import find_tool_path, is_visible
 
 _DISTRIBUTIONS_PACKAGES = "/usr/share/gocode"
 _VARIABLES = {"GOCACHE": f"{HOME}/go.cache", "GOPATH": f"{HOME}/go.path", "GOPROXY": "off", "GOENV": "off"}

@@ -16,7 +16,6 @@ from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals
 from haloforge.judge.languages.go.assemble import find_test_names
 from haloforge.judge.languages.go.compiler import find_toolchain
-from haloforge.judge.languages.go.constraints import is_built
 from haloforge.judge.languages.go.harness import (
     Package,
     build_guard,
@@ -33,6 +32,9 @@ from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret, Uns
 _NO_EFFECT = re.compile(r"--?(?:v|json|cover|failfast|(?:count|timeout|vet|shuffle)=\S+)$")
 _UNSEEN = re.compile(r"(?:^|/)(?:testdata|vendor|[._][^/]*)(?:/|$)")
 """Folders in which the go command looks for no packages, and files that it leaves alone."""
+_SYSTEMS = "aix|android|darwin|dragonfly|freebsd|illumos|ios|js|linux|netbsd|openbsd|plan9|solaris|wasip1|windows|zos"
+_PROCESSORS = "386|amd64|arm|arm64|loong64|mips|mips64|mips64le|mipsle|ppc64|ppc64le|riscv64|s390x|wasm"
+_SUFFIX = re.compile(rf"(?:_({_SYSTEMS}))?(?:_({_PROCESSORS}))?(?:_test)?\.go$")
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
@@ -172,3 +174,23 @@ def _ordered(packages: list[Package], files: Mapping[str, str], theirs: Mapping[
         return order(files)
     except CycleError:
         return without_answer
+
+
+def is_built(name: str, text: str, release: tuple[int, int]) -> bool:
+    """Whether a toolchain of `release` builds the file for Linux on x86-64, by its name and its `//go:build`."""
+    tags = {"linux", "unix", "amd64", "gc", *(f"go1.{minor}" for minor in range(1, release[1] + 1))}
+    suffix = _SUFFIX.search(name)
+    if not suffix or not tags.issuperset(filter(None, suffix.groups())):
+        return False
+    head = text[: len(text) - len(mask_literals(text, "go").lstrip())] if "build" in text else ""
+    older = ["||".join(line.split()).replace(",", "&&") for line in re.findall(r"^//\s*\+build (.*)", head, re.M)]
+    return all(_is_met(condition, tags) for condition in re.findall(r"^//go:build (.*)", head, re.M) or older)
+
+
+def _is_met(condition: str, tags: set[str]) -> bool:
+    """Evaluate a build constraint: replace tags by 1 or 0, then reduce parentheses from the inside out."""
+    text = re.sub(r"[\w.]+", lambda tag: str(int(tag[0] in tags)), f"({''.join(condition.split())})")
+    while inner := re.search(r"\(([^()]*)\)", text):
+        met = any(set(option.split("&&")) <= {"1", "!0"} for option in inner[1].split("||"))
+        text = text.replace(inner[0], str(int(met)))
+    return text == "1"

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from haloforge.judge.verifiers.elsewhere import Tool, ask_tool
+from haloforge.judge.verifiers.toolchain import Tool, ask_tool
 
 
 def list_folders() -> Iterator[str]:

@@ -6,8 +6,15 @@ from haloforge.judge.languages.java import harness
 from haloforge.judge.languages.java.dependencies import list_dependencies
 from haloforge.judge.languages.java.source import find_main_class, fit_any_file
 from haloforge.judge.languages.java.tools import find_jdk_program, list_junit_jars, list_settings
-from haloforge.judge.verifiers.builds import MEMORY_MB, Build, CompilerServer, Language, ServerBuild, Unit
-from haloforge.judge.verifiers.builds.packages import show_to_sandbox
+from haloforge.judge.verifiers.builds import (
+    MEMORY_MB,
+    Build,
+    CompilerServer,
+    Language,
+    ServerBuild,
+    Unit,
+    show_to_sandbox,
+)
 from haloforge.judge.verifiers.toolchain import list_tool_folders
 
 _JVM = (

@@ -14,8 +14,8 @@ from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals
 from haloforge.judge.languages.java.source import TUPLES, list_annotations, list_needed_imports, split_imports
 from haloforge.judge.languages.java.tools import list_junit_jars
-from haloforge.judge.verifiers.builds.packages import Dependency, find_begun_code, list_search_path
-from haloforge.judge.verifiers.remedies import suggest_installation
+from haloforge.judge.verifiers.builds import Dependency, find_begun_code, list_search_path
+from haloforge.judge.verifiers.toolchain import suggest_installation
 
 _FOLDERS = ("/usr/local/share/java", "/usr/share/java")
 _OF_A_LIBRARY = re.compile(r"import (?:static )?(?!javax?\.|jdk\.|org\.(?:junit|w3c|xml)\.)((?:[a-z_]\w*\.)+)")

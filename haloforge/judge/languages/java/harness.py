@@ -23,7 +23,7 @@ from haloforge.judge.languages.java.source import (
 )
 from haloforge.judge.languages.java.tools import list_junit_jars
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret, UnsupportedTests
-from haloforge.judge.verifiers.remedies import suggest_installation
+from haloforge.judge.verifiers.toolchain import suggest_installation
 
 JARS_FILE = "jars.txt"
 """Lists the libraries for the build."""

@@ -7,8 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from haloforge.judge.languages.java import JUNIT_ENGINES
-from haloforge.judge.verifiers.elsewhere import Tool, make_tool
-from haloforge.judge.verifiers.toolchain import find_tool_path
+from haloforge.judge.verifiers.toolchain import Tool, find_tool_path, make_tool
 
 _JUNIT_JARS = (
     *("junit-jupiter-api", "junit-jupiter-engine", "junit-jupiter-params", "junit-platform-commons"),

@@ -12,8 +12,15 @@ from haloforge.judge.languages.node import harness
 from haloforge.judge.languages.node.dependencies import list_dependencies
 from haloforge.judge.languages.node.modules import is_module
 from haloforge.judge.languages.node.tools import find_typescript, read_script
-from haloforge.judge.verifiers.builds import MEMORY_MB, Build, CompilerServer, Language, ServerBuild, Unit
-from haloforge.judge.verifiers.builds.packages import show_to_sandbox
+from haloforge.judge.verifiers.builds import (
+    MEMORY_MB,
+    Build,
+    CompilerServer,
+    Language,
+    ServerBuild,
+    Unit,
+    show_to_sandbox,
+)
 from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folders
 
 _NO_CONFIG = "--openssl-config=/dev/null"

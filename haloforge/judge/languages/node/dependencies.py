@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from haloforge.core.records import Task
 from haloforge.judge.languages.node import PACKAGE_FOLDERS, jest
 from haloforge.judge.languages.node.modules import list_package_imports, list_packages
-from haloforge.judge.verifiers.builds.packages import Dependency, find_begun_code, list_search_path
-from haloforge.judge.verifiers.remedies import suggest_installation
+from haloforge.judge.verifiers.builds import Dependency, find_begun_code, list_search_path
+from haloforge.judge.verifiers.toolchain import suggest_installation
 
 
 def find_package_folder(name: str) -> str:

@@ -12,8 +12,7 @@ from posixpath import relpath, splitext
 from typing import Any
 
 from haloforge.core import records as r
-from haloforge.judge.languages.node.environment import HAS_SPEC, name_runner
-from haloforge.judge.languages.node.flags import JEST, MOCHA, NODE_TEST, VITEST
+from haloforge.judge.languages.node.environment import HAS_SPEC, JEST, MOCHA, NODE_TEST, VITEST, name_runner
 from haloforge.judge.languages.node.harness import read_script
 from haloforge.judge.languages.node.packages import TEST_TOOLS, list_imports, list_test_packages
 from haloforge.judge.verifiers.projects import layout

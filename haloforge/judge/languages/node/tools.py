@@ -7,8 +7,7 @@ from functools import cache
 from pathlib import Path
 
 from haloforge.core.errors import MissingTool
-from haloforge.judge.verifiers.elsewhere import Tool, ask_tool, make_tool
-from haloforge.judge.verifiers.toolchain import find_tool_path
+from haloforge.judge.verifiers.toolchain import Tool, ask_tool, find_tool_path, make_tool
 
 
 @cache

@@ -27,8 +27,7 @@ from haloforge.judge.languages.csharp.build import DOTNET_VARIABLES, RESERVED_BY
 from haloforge.judge.sandbox import MIB, Limits, Sandbox
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import Verifier, make_printable, refuse_answers
-from haloforge.judge.verifiers.elsewhere import Tool
-from haloforge.judge.verifiers.toolchain import find_tool_path, has_tool, list_tool_folders, read_versions
+from haloforge.judge.verifiers.toolchain import Tool, find_tool_path, has_tool, list_tool_folders, read_versions
 from haloforge.judge.verifiers.trial import assemble_answer
 
 PWSH, TREE_SITTER = "pwsh", "tree-sitter"

@@ -56,7 +56,7 @@ from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.extract import explain_no_code
 from haloforge.judge.languages.python import plan as plans
-from haloforge.judge.languages.python.assemble import leetcode
+from haloforge.judge.languages.python.assemble import grading
 from haloforge.judge.languages.python.plan import PYTEST, Suite, UnusableTests
 from haloforge.judge.languages.python.runs import (
     IN_PROCESS,
@@ -229,7 +229,7 @@ class PythonTests(Verifier):
         if reference is not None:
             trial = replace(trial, kinds=None, hidden=None)  # what it does is what right answers may do
         why_not = "its row has in_process: true"
-        if not task.in_process and reference is None and leetcode.makes_own_nodes(task):
+        if not task.in_process and reference is None and grading.makes_own_nodes(task):
             why_not = "its tests make nodes of their own classes, which are no plain data"
         elif not task.in_process:
             if reference is None:

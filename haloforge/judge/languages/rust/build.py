@@ -1,19 +1,30 @@
-"""Rust: one file or a cargo project, built by rustc."""
+"""Rust: one file or a cargo project, built by rustc.
+
+Also finds the crates that tests use. Those of a project stand in its Cargo.toml, which project.py reads.
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 
+from haloforge.core.records import Task
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import count_open_braces, mask_literals
 from haloforge.judge.languages.rust import harness, project
 from haloforge.judge.languages.rust.compiler import FAST, QUICK, build_rustc_command, has_edition
-from haloforge.judge.languages.rust.dependencies import list_dependencies
-from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Language, Unit
+from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Dependency, Language, Unit
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret
 
 _MAIN = re.compile(r"\bfn\s+main\s*[(<]")
 _LET_CHAIN = re.compile(r"\b(?:if|while)\b(?:[^{};]{0,500}&&\s*let\b|\s+let\b[^{};]{0,500}&&)")
+_BUILT_IN = {"std", "core", "alloc", "crate", "super", "self"}
+_WELL_KNOWN = {
+    "anyhow", "approx", "chrono", "itertools", "lazy_static", "md5", "num", "num_bigint", "once_cell",
+    "pretty_assertions", "proptest", "quickcheck", "rand", "rayon", "regex", "rstest", "serde", "serde_json", "tokio",
+}  # fmt: skip
+_IMPORTED = re.compile(r"\b(?:extern\s+crate|use)\s+(?:::)?([a-z_]\w*)")
+_QUALIFIER = re.compile(r"(?<![\w:.])([a-z_]\w*)::")
 
 
 def has_main(code: str) -> bool:
@@ -46,6 +57,19 @@ def build(unit: Unit) -> Build:
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Add the harness to a project or a single file. Raises UnsupportedTests."""
     return (project if program.tests_kind == "files" else harness).drive(program, secret)
+
+
+def list_dependencies(task: Task) -> Iterator[Dependency]:
+    """Yield the needed crates. A name in the prompt may be the answer's module, unless it is a well-known crate."""
+    mask = mask_literals(task.tests, "rust")
+    unasked = set(_IMPORTED.findall(mask)) - set(re.findall(r"\w+", task.text))
+    for name in sorted((unasked | _WELL_KNOWN & {*_IMPORTED.findall(mask), *_QUALIFIER.findall(mask)}) - _BUILT_IN):
+        if not re.search(rf"(?:\b(?:mod|as)\W+|::|[{{,]\s*){name}\b(?!::)", f"{task.text}\n{mask}"):
+            remedy = (
+                f"build the crate, and name it in the row's cflags (--extern {name}=/path/lib{name}.rlib) and its "
+                "folder in verifier.mounts"
+            )
+            yield Dependency(f"the crate {name}", remedy, f"extern crate {name};\nfn main() {{}}\n")
 
 
 RUST = {

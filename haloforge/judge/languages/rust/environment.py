@@ -16,11 +16,10 @@ from typing import Any
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.texts import read_text
 from haloforge.judge.languages.rust.suite import CARGO_HOME, TARGET_FOLDER
-from haloforge.judge.verifiers.elsewhere import is_visible
 from haloforge.judge.verifiers.projects.request import Request
 from haloforge.judge.verifiers.projects.stored import Environment
 from haloforge.judge.verifiers.projects.workspace_server import HOME
-from haloforge.judge.verifiers.toolchain import find_linker_flags, find_tool_path
+from haloforge.judge.verifiers.toolchain import find_linker_flags, find_tool_path, is_visible
 
 _CACHES = ("registry/index", "registry/cache", "git")
 _DISTRIBUTIONS_CRATES = "/usr/share/cargo/registry"

@@ -10,7 +10,7 @@ import fnmatch
 import posixpath
 import re
 import tomllib
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -19,7 +19,6 @@ from haloforge.judge.answers.assemble.gaps import RUST_BODY_FILE
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.rust import harness
 from haloforge.judge.languages.rust.compiler import build_rustc_command
-from haloforge.judge.languages.rust.unit_tests import UnitTests
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret, UnsupportedTests, parse_test_arguments
 
 _PROGRAM = "program"
@@ -30,6 +29,8 @@ _NOTHING = {
 """Words of `cargo test` that change no verdict here."""
 _NOTHING_OF_TESTS = re.compile(r"--(?:nocapture|no-capture|show-output|quiet|test-threads(?:=\d+)?)|-q|\d+")
 _TEST = re.compile(r"#\s*\[\s*(?:\w+\s*::\s*)*test\b")
+_STRICT_LINT = re.compile(r"^([ \t]*#!?\[(?:cfg_attr\(.*,\s*)?)(?:deny|forbid)(?=\((?!unsafe_code\)))", re.M)
+"""What a project demands of its own code, such as documentation, is not asked of the harness."""
 
 
 @dataclass
@@ -228,3 +229,28 @@ def _nothing_else(program: Program, root: str, targets: list[str], sources: Coll
             raise UnsupportedTests(f"{name} has tests that only cargo finds")
     if root not in program.files:
         raise UnsupportedTests(f"the project has no library at {root}")
+
+
+@dataclass
+class UnitTests:
+    """The tests inside a crate's sources: from its root file along each `mod name;`, as rustc finds the files."""
+
+    sources: Mapping[str, str]
+    secret: HarnessSecret
+    cfgs: frozenset[str]
+    ignored: str
+    files: dict[str, str] = field(default_factory=dict)
+    """The instrumented source files, with the functions that call their tests."""
+
+    def instrument(self, path: str, folder: str) -> int:
+        """Instrument a file and its modules, whose files are in `folder`, and return the number of tests."""
+
+        def follow(module: str) -> int:
+            below = posixpath.join(folder, module)
+            file = next((name for name in (f"{below}.rs", f"{below}/mod.rs") if name in self.sources), None)
+            return self.instrument(file, below) if file else 0
+
+        text = _STRICT_LINT.sub(r"\1allow", self.sources[path])
+        tests = harness.instrument_tests(text, self.secret, self.cfgs, self.ignored, follow)
+        self.files[path] = tests.text
+        return tests.total

@@ -7,7 +7,7 @@ import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
-from haloforge.judge.verifiers.elsewhere import Tool, ask_tool, make_tool
+from haloforge.judge.verifiers.toolchain import Tool, ask_tool, make_tool
 
 
 def list_folders() -> Iterator[str]:

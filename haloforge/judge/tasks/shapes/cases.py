@@ -1,10 +1,17 @@
-"""Tests that are inputs and expected outputs, of programs or of one Python function, in the forms that sets have."""
+"""Tests that are inputs and expected outputs, of programs or of one Python function, in the forms that sets have.
+
+LiveCodeBench packs its tests as base64 of zlib of a pickled text. Nothing is ever unpickled.
+"""
 
 from __future__ import annotations
 
+import base64
+import binascii
 import contextlib
 import math
+import pickletools
 import re
+import zlib
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
@@ -25,6 +32,8 @@ _CALLED = ("functional", "function_call", "call_based")
 _CODE = re.compile(r"\bassert|\bmain\s*\(|\btest|\bcheck\s*\(", re.I)
 """A text counts as test code only if this matches in it."""
 _NUMBER_KEY = re.compile(r"-?(?:0|[1-9]\d*)")
+UNPACKED_BYTES = 512 << 20
+"""The most that a row's packed tests may unpack to."""
 
 
 def parse_checks(
@@ -227,3 +236,42 @@ def has_cases(row: Row) -> bool:
     return any(row.get(name) is not None for name in EXPECTED_OUTPUT_KEYS) or any(
         row.get(i) and row.get(o) for i, o in _LISTS
     )
+
+
+def unpack_json(value: Any, name: str) -> Any:
+    """Unpack base64 of zlib of a pickled string. Plain JSON is returned unchanged."""
+    if not isinstance(value, str) or value.lstrip()[:1] in ("[", "{", ""):
+        return value
+    try:
+        packed = base64.b64decode(value, validate=True)
+        unpacker = zlib.decompressobj()
+        data = unpacker.decompress(packed, UNPACKED_BYTES)
+    except (binascii.Error, zlib.error, ValueError) as e:
+        raise BadInput(f"{name} is neither JSON nor base64 of zlib ({e})") from e
+    if unpacker.unconsumed_tail or not unpacker.eof:
+        raise BadInput(f"{name} is cut off, or unpacks to more than {UNPACKED_BYTES >> 20} MiB")
+    return read_pickled_text(data, name)
+
+
+_TEXT_OPCODES = {"BINUNICODE", "SHORT_BINUNICODE", "BINUNICODE8", "UNICODE"}
+_IDLE_OPCODES = {"PROTO", "FRAME", "MEMOIZE", "PUT", "BINPUT", "LONG_BINPUT", "STOP"}
+
+
+def read_pickled_text(data: bytes, name: str) -> str:
+    """Return the text in a pickle that holds one text and nothing else. It is read, never run.
+
+    Raises:
+        BadInput: it holds anything else.
+    """
+    texts: list[str] = []
+    try:
+        for opcode, argument, _ in pickletools.genops(data):
+            if opcode.name in _TEXT_OPCODES:
+                texts.append(str(argument))
+            elif opcode.name not in _IDLE_OPCODES:
+                raise BadInput(f"{name} holds a pickle with {opcode.name}; only a plain text is read from a pickle")
+    except (ValueError, IndexError, UnicodeDecodeError) as e:
+        raise BadInput(f"{name} is not a pickled text: {e}") from e
+    if len(texts) != 1:
+        raise BadInput(f"{name} holds a pickle with {len(texts)} texts; expected one")
+    return texts[0]

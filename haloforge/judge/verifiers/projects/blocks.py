@@ -14,9 +14,15 @@ from itertools import islice
 from haloforge.core.records import Task
 from haloforge.judge.answers.extract import find_fenced_blocks, is_session, remove_thoughts
 from haloforge.judge.answers.fences import Block
-from haloforge.judge.answers.indentation import measure_statements, shift_code
 from haloforge.judge.answers.joining import MAX_BLOCKS
-from haloforge.judge.answers.lexing import find_identifiers, is_copied, mask_literals, squeeze_lines
+from haloforge.judge.answers.lexing import (
+    find_identifiers,
+    is_copied,
+    mask_literals,
+    measure_statements,
+    shift_code,
+    squeeze_lines,
+)
 from haloforge.judge.answers.parsing import parses
 from haloforge.judge.answers.prose import is_keyword, is_sentence, may_be_prose
 from haloforge.judge.languages import list_family

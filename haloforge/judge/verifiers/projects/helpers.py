@@ -9,8 +9,7 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import NamedTuple
 
-from haloforge.judge.answers.indentation import measure_statements, shift_code
-from haloforge.judge.answers.lexing import find_identifiers, mask_literals
+from haloforge.judge.answers.lexing import find_identifiers, mask_literals, measure_statements, shift_code
 
 _MARKS = r"(?:\s*(?:@.*|#\[.*)\n)*"
 _DEFINES = re.compile(

@@ -2,27 +2,45 @@
 
 A model may write just the missing lines, these with their neighbours, or the whole function, at any indentation. The
 signature and the docstring always stay the project's own.
+A global name such as `process.exit` is told from a variable or a member that is merely spelled like it.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from functools import partial
 from itertools import accumulate, islice, product
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from haloforge.core.records import Answer, Place
-from haloforge.judge.answers.indentation import measure_nesting, measure_statements, shift_code
-from haloforge.judge.answers.lexing import find_identifiers, mask_literals, parse_python
+from haloforge.judge.answers.lexing import (
+    find_identifiers,
+    mask_literals,
+    measure_nesting,
+    measure_statements,
+    parse_python,
+    shift_code,
+)
 from haloforge.judge.answers.parsing import MAX_PARSED_CHARACTERS, parse_code
 from haloforge.judge.languages import LANGUAGES, MINED, list_family
 from haloforge.judge.verifiers.projects.blocks import choose_code
 from haloforge.judge.verifiers.projects.helpers import IMPORTS, choose_helpers, free_methods
-from haloforge.judge.verifiers.projects.names import count_global_uses
 from haloforge.judge.verifiers.projects.suites.base import Edit
 
 MOST_HEADS, MOST_BRACES, MOST_HEAD_CHARACTERS = 16, 6, 2000
 """These limit what is parsed of an answer, because tree-sitter can be slow to recover from errors."""
+if TYPE_CHECKING:
+    from tree_sitter import Node
+
+_BINDERS = re.compile(
+    r".*\.(?:pattern|parameter)|\w+(?:_declarat\w+|_item|_definition|_spec|_specifier|_parameter)\.name"
+    r"|(?:\w*parameters|\w+_pattern|import_clause|typed_parameter)\.None|pair_pattern\.value"
+    r"|(?:short_var_declaration|range_clause|for_\w*statement|\w*assignment_pattern|assignment)\.left"
+)
+"""The positions in which a name is declared, each as the type of its parent and its field there."""
+_PATHS = ("use_declaration", "import_statement", "scoped_identifier", "macro_invocation", "macro_definition")
+"""In these nodes a name may mean a global even where a variable has that name too."""
 
 
 class Refused(Exception):
@@ -216,3 +234,41 @@ def _squeeze(code: str, language: str) -> str:
         if not row.lstrip().startswith("#" if language == "python" else "//")
     ]
     return re.sub(r"\s+", "", "".join(rows))
+
+
+class _Visit(NamedTuple):
+    node: Node
+    position: str
+    scope: range
+    """The bytes of the nearest block, loop or function around the node, or else those of the file."""
+    is_in_path: bool
+
+
+def count_global_uses(root: Node, name: str) -> int:
+    """Count the uses of `name` as a global or as a member of a global, such as a package, in a file's syntax tree."""
+    leaves = list(_list_leaves(root))
+    declared = [(leaf.node.text, leaf.scope) for leaf in leaves if _BINDERS.fullmatch(leaf.position)]
+
+    def is_declared(node: Node) -> bool:
+        return any(node.start_byte in scope and text == node.text for text, scope in declared)
+
+    def is_global(node: Node, position: str) -> bool:
+        if (dot := node.prev_sibling) and dot.text in (b".", b"?.") and (owner := dot.prev_sibling):
+            return owner.type in ("identifier", "package_identifier") and not is_declared(owner)
+        is_key = node.type in ("property_identifier", "field_identifier") or position == "keyed_element.key"
+        return not (is_key or node.type.endswith(("_content", "_fragment")) or is_declared(node))
+
+    uses = (leaf for leaf in leaves if leaf.node.text == name.encode())
+    return sum(one.is_in_path or not one.node.is_named or is_global(one.node, one.position) for one in uses)
+
+
+def _list_leaves(root: Node) -> Iterator[_Visit]:
+    visits = [_Visit(root, "", range(*root.byte_range), False)]
+    for node, position, scope, is_in_path in visits:  # grows
+        is_scope = node.type.endswith("block") or node.child_by_field_name("body")
+        for at, child in enumerate(node.children):
+            field = node.field_name_for_child(at)
+            inner = range(*node.byte_range) if is_scope and field != "name" else scope
+            own = position if node.type in ("expression_list", "literal_element") else f"{node.type}.{field}"
+            visits.append(_Visit(child, own, inner, is_in_path or node.type in _PATHS))
+    return (one for one in visits if not one.node.child_count)

@@ -14,10 +14,15 @@ from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.records import PASSED, REFERENCE_CPU_S
-from haloforge.judge.verifiers.projects.stored import Part, read_project
+from haloforge.judge.verifiers.projects.stored import (
+    Part,
+    describe_change,
+    digest_versions,
+    read_project,
+    read_versions,
+)
 from haloforge.judge.verifiers.projects.suites import SuitePool
 from haloforge.judge.verifiers.projects.suites.base import Suite, compute_time_limit
-from haloforge.judge.verifiers.projects.versions import describe_change, digest_versions, read_versions
 
 log = logging.getLogger("haloforge")
 

@@ -4,6 +4,7 @@
     project.json   its parts: for each the environment, the tests, and which of them reach which lines
 
 The environment itself is not in it. It is named by its paths, and a machine that lacks them judges no such task.
+The versions in it are stored when a part is mined, and a verdict belongs to them.
 """
 
 from __future__ import annotations
@@ -24,11 +25,13 @@ from typing import Any
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import stop_on_write_error
+from haloforge.judge.languages import LANGUAGES, MINED
 from haloforge.judge.verifiers.projects.workspace_server import Files
 
 FORMAT = 2
 MANIFEST, FILES = "project.json", "files/"
 _CODING = re.compile(r"\A(?:[ \t]*(?:#.*)?\n)??[ \t]*#.*?coding[:=][ \t]*([-\w.]+)")
+MOST_NAMED = 3
 
 
 @dataclass(frozen=True)
@@ -188,3 +191,43 @@ def _read_archive(found: Path) -> Project:
 
 def _parse_part(row: Mapping[str, Any]) -> Part:
     return Part(**{**row, "environment": Environment(**row["environment"])})
+
+
+def read_versions(part: Part) -> dict[str, str]:
+    """Return name → version of each package. Built files and lock files have a digest, and the tool its size."""
+    environment, lister = part.environment, MINED[part.language].lists_packages
+    versions = dict(LANGUAGES[part.language].load(lister)(environment)) if lister else {}
+    versions |= {name: digest_file(source) for name, source in environment.built.items()}
+    if (tool := Path(environment.command[0])).exists() and tool != Path("/bin/sh"):
+        versions[f"the program {tool.name}"] = f"of {tool.stat().st_size} bytes"
+    return versions
+
+
+def digest_versions(versions: Mapping[str, str]) -> str:
+    return hashlib.sha256(json.dumps(versions, sort_keys=True).encode()).hexdigest()[:16]
+
+
+def digest_environment(project: Project, path: str) -> str:
+    """Digest the package versions of the part that has this source file."""
+    return digest_versions(read_versions(project.find_part(path)))
+
+
+def describe_change(before: Mapping[str, str], now: Mapping[str, str]) -> str:
+    if not before:
+        return "an earlier release mined it, and did not record its packages"
+    names = sorted(name for name in {*before, *now} if before.get(name) != now.get(name))
+    changes = [f"{name} {before.get(name, 'missing')} → {now.get(name, 'missing')}" for name in names[:MOST_NAMED]]
+    return ", ".join(changes) + (f" and {len(names) - MOST_NAMED} more" if len(names) > MOST_NAMED else "")
+
+
+def digest_file(path: str) -> str:
+    try:
+        return _digest_file(path, os.stat(path).st_ctime_ns)
+    except OSError:
+        return "missing"
+
+
+@lru_cache(maxsize=1024)
+def _digest_file(path: str, changed_ns: int) -> str:
+    with open(path, "rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()[:12]

@@ -13,7 +13,13 @@ from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import Verifier, make_printable
 from haloforge.judge.verifiers.projects.placing import Placed, Refused, place_answer, replace_lines
 from haloforge.judge.verifiers.projects.rechecking import Rechecker
-from haloforge.judge.verifiers.projects.stored import Part, read_project
+from haloforge.judge.verifiers.projects.stored import (
+    Part,
+    describe_change,
+    digest_environment,
+    read_project,
+    read_versions,
+)
 from haloforge.judge.verifiers.projects.suites import IDLE_PER_WORKER, SuitePool
 from haloforge.judge.verifiers.projects.suites.base import (
     CANARY,
@@ -25,7 +31,6 @@ from haloforge.judge.verifiers.projects.suites.base import (
     Watching,
     compute_time_limit,
 )
-from haloforge.judge.verifiers.projects.versions import describe_change, digest_environment, read_versions
 
 TRUST = "in_process"
 WHOLE_RUN = "the run as a whole"

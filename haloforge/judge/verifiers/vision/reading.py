@@ -1,18 +1,39 @@
-"""The texts in an image, as rapidocr reads them where it is installed. Each image is read once on a machine."""
+"""What an image shows: its texts, as rapidocr reads them where it is installed, and the objects that a model detects.
+
+The detection model is the user's choice: a folder or hub id that transformers loads for object detection. Results are
+cached under HALOFORGE_HOME, so that each image is analysed once per machine.
+"""
 
 from __future__ import annotations
 
-from functools import cache, lru_cache
+import fcntl
+import json
+import re
+import threading
+from collections.abc import Callable, Iterable
+from functools import cache, cached_property, lru_cache, partial
 from importlib import metadata
 from importlib.util import find_spec
+from pathlib import Path
 from typing import Any
 
+from haloforge.core import paths
+from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.fingerprints import fingerprint
 from haloforge.core.records import ImageFile
 from haloforge.judge.tasks.image_files import open_image
-from haloforge.judge.verifiers.vision.remembered import find_with_cache
 
 _PROGRAMS = ("rapidocr", "onnxruntime")
 _MOST_PIXELS = 4_000_000
+_lock = threading.Lock()
+MIN_DETECTION_SCORE = 0.3
+"""The score from which an object counts as found. It is low, since a miss costs a right answer its reward."""
+_MOST_DETECTED_PIXELS = 1_000_000
+_ALSO_CALLED = {
+    "person": "people|(?:wo)?m[ae]n|child(?:ren)?|boys?|girls?",
+    "mouse": "mice",
+    "knife": "knives",
+}
 
 
 @cache
@@ -51,3 +72,104 @@ def _engine() -> Any:
 
     threads = {f"EngineConfig.onnxruntime.{kind}_op_num_threads": 1 for kind in ("intra", "inter")}
     return RapidOCR(params={"Global.log_level": "critical", **threads})
+
+
+def find_with_cache(image: ImageFile, kind: str, look: Callable[[ImageFile], Iterable[str]]) -> tuple[str, ...]:
+    """Return the cached result of `look` for the image, computing it if needed. Its exceptions propagate.
+
+    Args: kind: the cache folder's name, made of the kind of result and the version of the tool.
+    """
+    file = paths.home() / "cache" / kind / image.digest[:2] / f"{image.digest}.json"
+    file.parent.mkdir(parents=True, exist_ok=True)
+    with _lock, file.open("a+", encoding="utf-8") as kept:
+        fcntl.flock(kept, fcntl.LOCK_EX)  # verifiers in other processes wait instead of looking at the same image
+        kept.seek(0)
+        try:
+            return tuple(json.loads(kept.read()))
+        except ValueError:  # new, or its writer was killed
+            found = tuple(look(image))
+            kept.truncate(0)
+            kept.write(json.dumps(found))
+            return found
+
+
+class Detector:
+    """Knows the names of a model's objects at once, and loads the model when an image is looked at."""
+
+    def __init__(self, name: str) -> None:
+        """Raises BadInput where there is no such model, or it names no objects."""
+        self._source, self._revision, file = _find_model(name)
+        try:
+            config = json.loads(file.read_text(encoding="utf-8"))
+            names = config.get("id2label") if "ForObjectDetection" in str(config.get("architectures")) else None
+        except (OSError, ValueError, AttributeError):
+            names = None
+        if not isinstance(names, dict):
+            raise BadInput(f"{name} is no model for object detection that transformers loads, such as a DETR or YOLOS")
+        self._names = {label: _pattern(label) for label in map(str, names.values()) if re.search(r"[a-z]{2}", label)}
+
+    @cached_property
+    def identity(self) -> str:
+        """An identifier that changes with the model."""
+        return self._revision or fingerprint(self._source)
+
+    def find_named_objects(self, text: str) -> set[str]:
+        """Return the objects that a text names, in singular or plural."""
+        return {label for label, pattern in self._names.items() if pattern.search(text)}
+
+    def detect_objects(self, image: ImageFile) -> frozenset[str]:
+        """Return the objects in an image. Raises MissingTool where the model does not load."""
+        return _find_objects(self._source, self._revision, self.identity, image)
+
+
+def _find_model(name: str) -> tuple[str, str | None, Path]:
+    """Return the model's folder or hub id, its commit if it comes from the hub, and its config.json."""
+    try:
+        folder = paths.find_input(name, "detector")
+        return str(folder), None, folder / "config.json"
+    except BadInput as missing:
+        try:
+            from huggingface_hub import hf_hub_download
+
+            file = Path(hf_hub_download(name, "config.json"))
+        except (ImportError, OSError, ValueError) as e:
+            raise BadInput(
+                f"{missing}; it cannot be had from the hub either: {str(e).strip().partition(chr(10))[0]}"
+            ) from e
+    return name, file.parent.name, file
+
+
+def _pattern(label: str) -> re.Pattern[str]:
+    others = f"|{_ALSO_CALLED[label]}" if label in _ALSO_CALLED else ""
+    return re.compile(rf"\b(?:{re.escape(label)}(?:e?s)?{others})\b", re.I)
+
+
+@lru_cache(maxsize=10_000)
+def _find_objects(source: str, revision: str | None, identity: str, image: ImageFile) -> frozenset[str]:
+    return frozenset(find_with_cache(image, f"picture-objects/{identity}", partial(_detect_objects, source, revision)))
+
+
+def _detect_objects(source: str, revision: str | None, image_file: ImageFile) -> set[str]:
+    import torch
+
+    processor, model = _load_detector(source, revision)
+    image = open_image(image_file, _MOST_DETECTED_PIXELS)
+    with torch.inference_mode():
+        output = model(**processor(images=[image], return_tensors="pt"))
+    (boxes,) = processor.post_process_object_detection(
+        output, threshold=MIN_DETECTION_SCORE, target_sizes=[(image.height, image.width)]
+    )
+    return {str(model.config.id2label[int(label)]) for label in boxes["labels"]}
+
+
+@cache
+def _load_detector(source: str, revision: str | None) -> tuple[Any, Any]:
+    import torch
+    from transformers import AutoImageProcessor, AutoModelForObjectDetection
+
+    torch.set_num_threads(1)  # other verifiers have the other cores
+    try:
+        model = AutoModelForObjectDetection.from_pretrained(source, revision=revision)
+        return AutoImageProcessor.from_pretrained(source, revision=revision), model.eval()
+    except (ImportError, OSError, ValueError) as e:
+        raise MissingTool(f"the detector {source} does not load: {' '.join(str(e).split())}") from e

@@ -20,8 +20,8 @@ from haloforge.judge.tasks.options import complete_answers
 from haloforge.judge.verifiers.base import Verifier, format_reasons, make_printable
 from haloforge.judge.verifiers.vision import reading
 from haloforge.judge.verifiers.vision.arithmetic import Step, find_steps
-from haloforge.judge.verifiers.vision.objects import Detector
 from haloforge.judge.verifiers.vision.perception import TextIndex, find_quoted_texts, find_underived_numbers
+from haloforge.judge.verifiers.vision.reading import Detector
 from haloforge.judge.verifiers.vision.scores import MIN_PEOPLE, PASSING_SCORE, score_answer
 
 log = logging.getLogger("haloforge")

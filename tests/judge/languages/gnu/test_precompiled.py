@@ -19,8 +19,12 @@ from haloforge.core.errors import MissingTool
 from haloforge.core.records import Case, Task
 from haloforge.judge import sandbox
 from haloforge.judge.languages.gnu.build import CLANG, GCC, MINGW
-from haloforge.judge.languages.gnu.includes import ORDERED_HEADERS, UNORDERED_HEADERS, find_leading_headers
-from haloforge.judge.languages.gnu.precompiled import PrecompiledHeaders
+from haloforge.judge.languages.gnu.precompiled import (
+    ORDERED_HEADERS,
+    UNORDERED_HEADERS,
+    PrecompiledHeaders,
+    find_leading_headers,
+)
 from haloforge.judge.verifiers import ClangVerifier, GCCVerifier, MinGWVerifier
 from haloforge.judge.verifiers.builds import Unit
 from haloforge.judge.verifiers.toolchain import find_tool_path, has_tool

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.errors import BadInput, MissingTool
-from haloforge.judge.languages.node.flags import split_flags
+from haloforge.judge.languages.node.environment import split_flags
 from haloforge.judge.languages.node.packages import list_copies
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.registry import check_tasks

@@ -13,7 +13,7 @@ from haloforge.core.records import ImageFile, Solution, Task
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.vision import reading
 from haloforge.judge.verifiers.vision.arithmetic import find_steps
-from haloforge.judge.verifiers.vision.objects import Detector
+from haloforge.judge.verifiers.vision.reading import Detector
 from haloforge.judge.verifiers.vision.scores import score_answer
 from haloforge.judge.verifiers.vision.verifier import read_answer
 from tests.support.tiny_models import change_last_weight

@@ -15,14 +15,21 @@ import builtins
 import re
 import textwrap
 import typing
+from collections.abc import Sequence
 from functools import lru_cache
+from itertools import islice
 from typing import NamedTuple
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.assemble.needs import add_needed
-from haloforge.judge.answers.assemble.parts import Assembly, Parts, is_indented, list_prompt_codes
+from haloforge.judge.answers.assemble.parts import (
+    Assembly,
+    Parts,
+    add_needed,
+    choose_needed,
+    is_indented,
+    list_prompt_codes,
+)
 from haloforge.judge.answers.extract import find_fenced_blocks, remove_thoughts
-from haloforge.judge.answers.indentation import measure_statements, shift_code
 from haloforge.judge.answers.lexing import (
     DEFINITION_NODES,
     FUNCTION_NODES,
@@ -30,15 +37,28 @@ from haloforge.judge.answers.lexing import (
     explain_syntax_error,
     find_identifiers,
     is_python,
+    measure_statements,
     parse_python,
+    shift_code,
 )
-from haloforge.judge.answers.names import find_bound_names, parse_piece, remove_statements
-from haloforge.judge.languages.python.assemble import leetcode
+from haloforge.judge.answers.names import (
+    find_bound_names,
+    find_read_names,
+    find_unshared_lines,
+    list_declared,
+    list_uses,
+    parse_piece,
+    remove_statements,
+)
+from haloforge.judge.languages.python.assemble import grading
 from haloforge.judge.languages.python.assemble.grading import put_first, set_up_answer
-from haloforge.judge.languages.python.assemble.surplus import cut_at_stop, remove_reading_example
 from haloforge.judge.profiles import get_profile
 
 _TYPES = {name for name in typing.__all__ if name[0].isupper()}
+_MOST_STOPS = 20
+"""The maximum number of places at which a cut is tried."""
+_GOES_ON = re.compile(r"(?>(?:\n(?:#.*+|[ \t]*+)(?=\n))*)\n[ \t]+\S")
+"""Comments at the margin, and then more of the function."""
 
 
 class _OpenPrompt(NamedTuple):
@@ -185,8 +205,8 @@ def _with_prompts(code: str, task: Assembly, began: _OpenPrompt | None) -> str:
     if tree is None:
         return code
     lacking = parse_piece(code, "python").missing_names
-    if leetcode.wants_solution_class(task.prompt):
-        lines = leetcode.find_missing_lines(tree, lacking, parse_python(task.prompt.tests))
+    if grading.wants_solution_class(task.prompt):
+        lines = grading.find_missing_lines(tree, lacking, parse_python(task.prompt.tests))
     else:
         names = sorted(lacking & _TYPES & find_identifiers(task.prompt.text))
         has_star = any("*" in find_bound_names(node) for node in tree.body)
@@ -237,3 +257,41 @@ def _checks(node: ast.stmt) -> bool:
     if isinstance(node, DEFINITION_NODES):
         return isinstance(node, ast.ClassDef) and any("TestCase" in ast.unparse(base) for base in node.bases)
     return any(isinstance(n, ast.Assert | ast.Call | ast.Raise) for n in ast.walk(node))
+
+
+def cut_at_stop(began: str, body: str, stop: Sequence[str] = ()) -> str:
+    """Cut `body`, which continues the code `began`, at the first stop text after its function.
+
+    Without stop texts, any line at the margin is one. Of the rest it keeps the complete definitions that the
+    function uses.
+    """
+    pattern = "|".join(map(re.escape, stop)) or r"\n(?=\S)"
+    ends = [found.start() for found in islice(re.finditer(pattern, body), _MOST_STOPS)]
+    for end in ends:
+        is_end = body[:end].strip() and not _GOES_ON.match(body, end)
+        if is_end and (own := list_declared(began + body[:end], "python")):
+            rests = (body[end:last] for last in reversed([*ends, len(body)]) if last >= end)
+            rest = list_declared(next(text for text in rests if parse_python(text) is not None), "python")
+            needed = choose_needed([one for one in rest if one.names], list_uses(own), own)
+            return "\n".join([body[:end], *(one.text for one in needed), ""])
+    return body
+
+
+def remove_reading_example(code: str, names: Sequence[str]) -> str:
+    """Remove the statements after the definition of one of `names` that read input or use what was read.
+
+    Tests that call a function give it no input, so such an example could only fail.
+    """
+    tree = parse_python(code) if "input" in code or "stdin" in code else None
+    if tree is None:
+        return code
+    gone, is_behind = [], False
+    reading = {"input", "stdin"} - {node.name for node in tree.body if isinstance(node, DEFINITION_NODES)}
+    for node in find_unshared_lines(tree.body):
+        used = find_read_names(node) | {getattr(one, "attr", "") for one in ast.walk(node)} & {"stdin"}
+        is_behind |= bool(find_bound_names(node) & {*names, "Solution"})
+        if used & reading and not find_bound_names(node) & {*names, "Solution"}:
+            reading |= find_bound_names(node)
+            if is_behind and not isinstance(node, DEFINITION_NODES):
+                gone.append(node)
+    return remove_statements(code, gone)

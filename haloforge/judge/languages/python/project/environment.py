@@ -1,4 +1,8 @@
-"""The Python of a project: which one, what the sandbox must see of it, and which copies of the project it must not."""
+"""The Python of a project: which one, what the sandbox must see of it, and which copies of the project it must not.
+
+Poetry, PDM, Pipenv and Hatch are asked for its environment, which they may keep anywhere. The command that runs its
+tests is chosen here too, where its owner names none.
+"""
 
 from __future__ import annotations
 
@@ -6,23 +10,23 @@ import logging
 import os
 import re
 import shutil
+import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from posixpath import basename, dirname, normpath, relpath
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.languages.python.project.command import choose_command
-from haloforge.judge.languages.python.project.managers import list_managed_environments
-from haloforge.judge.verifiers.elsewhere import find_python_tool, is_visible
+from haloforge.judge.languages.python.project.suite import INSIDE
 from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.files import list_ignored
 from haloforge.judge.verifiers.projects.request import Request
 from haloforge.judge.verifiers.projects.stored import Environment
 from haloforge.judge.verifiers.projects.workspace import PROJECT
 from haloforge.judge.verifiers.projects.workspace_server import HOME
+from haloforge.judge.verifiers.toolchain import find_python_tool, is_visible
 
 log = logging.getLogger("haloforge")
 
@@ -33,6 +37,21 @@ _NO_NAMESPACES = ("tests", "build", "node_modules")
 _GENERATED_NAME = re.compile(r"_*version_*\.py|.*_pb2(?:_grpc)?\.py|.*(?:parse|lex)tab\.py|.*\.so(?:\.[\d.]+)?")
 _GENERATED_WORDS = re.compile(rb"(?im)^\W*(?:\w+ ){0,4}(?:auto-?)?generated (?:by|from|with|code)\b(?!.*startproject)")
 _SETTINGS = re.compile(r"(?i)setting|secret|credential|conf|local|key|token|passw")
+ANSWER_S = 120.0
+_MANAGERS = (
+    (("poetry", "env", "info", "--path"), "poetry.lock", "[tool.poetry"),
+    (("pdm", "info", "--python"), ".pdm-python", None),
+    (("pipenv", "--venv"), "Pipfile", None),
+    (("hatch", "env", "find"), "hatch.toml", "[tool.hatch.envs"),
+)
+"""The command, and the file or the words in pyproject.toml that show a project to be the tool's."""
+DJANGO_VARIABLE = "DJANGO_SETTINGS_MODULE"
+_PYTEST_CONFIGS = ("pytest.ini", "pyproject.toml", "setup.cfg", "tox.ini")
+_NAMES_SETTINGS = re.compile(
+    rf"""(?:{DJANGO_VARIABLE}["']?\]?\s*[=,:]|--settings[= ]|--ds[= ])\s*["']?([A-Za-z_][\w.]*)"""
+)
+_DEFINES_TEST_CASE = re.compile(r"(?m)^class \w+\(.*TestCase\b")
+_SETTINGS_FILE = re.compile(r"(?:\w+/)*(?:test\w*/(?:\w+/)?settings|test_?settings|settings/test\w*)\.py")
 
 
 @dataclass(frozen=True)
@@ -256,3 +275,72 @@ def list_doctest_modules(request: Request, folder: str, environment: Environment
         is_own = layout.is_inside(name, folder) and layout.is_source(relpath(name, folder), "python")
         if is_own and re.fullmatch(r"[\w.]+(?<!__main__)", module) and b">>> " in (request.root / name).read_bytes():
             yield module
+
+
+def list_managed_environments(folder: Path) -> Iterator[Path]:
+    """Yield the managers' existing environments. The active one, often haloforge's own, is hidden from the tools."""
+    manifest = folder / "pyproject.toml"
+    text = manifest.read_text(errors="replace") if manifest.is_file() else ""
+    variables = {name: value for name, value in os.environ.items() if name not in ("VIRTUAL_ENV", "CONDA_PREFIX")}
+    for command, file, words in _MANAGERS:
+        if not ((folder / file).exists() or (words and words in text)) or not shutil.which(command[0]):
+            continue
+        try:
+            result = subprocess.run(
+                command, cwd=folder, env=variables, stdin=subprocess.DEVNULL, capture_output=True, timeout=ANSWER_S
+            )
+        except (OSError, subprocess.TimeoutExpired) as e:
+            log.warning("%s does not tell the environment of %s: %s", command[0], folder, e)
+            continue
+        for path in map(Path, os.fsdecode(result.stdout).splitlines()):
+            prefix = path.parent.parent if path.parent.name == "bin" else path
+            if path.is_absolute() and (prefix / "pyvenv.cfg").exists():
+                yield prefix
+
+
+def choose_command(
+    request: Request, folder: str, python: Path, has: Callable[[str], bool]
+) -> tuple[list[str], dict[str, str]]:
+    """Return the test command and the environment variables that it needs. Raises BadInput.
+
+    Args: has: whether the environment has a package.
+    """
+    names = [relpath(name, folder) for name in request.files.copied if layout.is_inside(name, folder)]
+
+    def read(*wanted: str) -> str:
+        files = (request.root / folder / name for name in wanted if name in names)
+        return "\n".join(file.read_text(errors="replace") for file in files if file.is_file())
+
+    settings = _find_django_settings(names, read) if has("django") else ""
+    variables = {DJANGO_VARIABLE: settings} if settings and DJANGO_VARIABLE not in read(*_PYTEST_CONFIGS) else {}
+    if request.options.test_command:
+        return ["/bin/sh", "-c", request.translate(request.options.test_command)], {}
+    tests = [name for name in names if layout.is_test_file(name) and name.endswith(".py")]
+    only = relpath(request.only, folder)
+    near = [name for name in tests if only != "." and layout.is_inside(name, only)]
+    if not tests and "python_files" not in read(*_PYTEST_CONFIGS):  # as unittest finds them, through an __init__.py
+        near = [name for name in names if name.endswith(".py") and layout.belongs_to_tests(name)]
+        near = [name for name in near if _DEFINES_TEST_CASE.search(read(name))]
+    sets_up_django = has("pytest_django") or "django" in read(*(n for n in names if basename(n) == "conftest.py"))
+    settings = request.options.variables.get(DJANGO_VARIABLE, settings)
+    if has("django") and not (has("pytest") and sets_up_django):
+        if script := next((name for name in ("runtests.py", "tests/runtests.py") if "django" in read(name)), ""):
+            return [str(python), script], {}
+        if settings:
+            start = ["manage.py"] if "manage.py" in names else ["-m", "django"]
+            return [str(python), *start, "test", "--noinput", f"--settings={settings}"], {}
+    if has("pytest"):
+        chosen = [only] if near and tests else near
+        return [str(python), "-m", "pytest", *chosen], variables if has("pytest_django") else {}
+    if "TestCase" not in read(*tests) and re.search(r"(?m)^(?:async )?def test|^import pytest", read(*tests)):
+        raise BadInput(f"its tests are for pytest, which {python} lacks; install it there, or name another by --python")
+    return [str(python), "-m", f"{INSIDE}.with_unittest", *(near or tests)], {}
+
+
+def _find_django_settings(names: list[str], read: Callable[..., str]) -> str:
+    """Return the settings module that the project's scripts name, else one found among its tests."""
+    for name in (*_PYTEST_CONFIGS, "Makefile", "noxfile.py", "manage.py"):
+        if found := _NAMES_SETTINGS.search(read(name)):
+            return found[1]
+    files = [name for name in names if _SETTINGS_FILE.fullmatch(name) and "INSTALLED_APPS" in read(name)]
+    return min(files, key=len, default="").removesuffix(".py").replace("/", ".")

@@ -2,6 +2,7 @@
 
 A right query must still agree with the reference, so each copy is a database that the owner could have. What is lost
 are relations between the numbers or dates of one row, such as a start before an end.
+Of a large database a copy takes a small part: a few rows, with their parents and their children.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import base64
 import json
 import random
 import sqlite3
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 
 from haloforge.judge.languages.sql.copies.changes import (
@@ -22,12 +24,28 @@ from haloforge.judge.languages.sql.copies.changes import (
     shift_dates,
     swap_values,
 )
-from haloforge.judge.languages.sql.copies.sampling import sample_tables
-from haloforge.judge.languages.sql.copies.tables import is_external_index, read_tables
+from haloforge.judge.languages.sql.copies.tables import (
+    MAX_CODES,
+    WHOLE_ROWS,
+    Link,
+    Row,
+    Table,
+    find_stem,
+    is_external_index,
+    pick_key,
+    read_tables,
+)
 from haloforge.judge.languages.sql.inside import list_objects, open_database, quote_name
+from haloforge.judge.languages.sql.text import list_literals
 
 RENAMED, THINNED, SAMPLE = "renamed", "thinned", "sample"
 """Words in a copy's name: its texts have changed places, it has lost rows, it is made of a sample."""
+SAMPLED_ROWS = 3000
+"""A sample has about this many rows, and those that they refer to."""
+ROWS_BESIDE_MATCHES = 200
+"""A sample for one query is smaller, because each task may need its own."""
+MIN_SEEDS, MAX_MATCHES = 6, 20
+_VALUES_PER_LOOKUP = 30_000
 
 
 def print_copies(argument: bytes) -> None:
@@ -73,3 +91,87 @@ def _write_database(source: sqlite3.Connection, tables: Copy) -> bytes:
                     copy.execute(f"INSERT INTO {quote_name(name)} ({quote_name(name)}) VALUES ('rebuild')")
         copy.commit()
         return copy.serialize()
+
+
+def sample_tables(source: sqlite3.Connection, tables: Sequence[Table], links: Sequence[Link], query: str) -> None:
+    """Replace each table's rows by a sample, which includes rows with the values that `query` names.
+
+    A row brings all the children that it owns, such as an order its lines. It brings one of any other kind, such as a
+    product one line, because all of them would lead through the whole database.
+    """
+    owners = {table: _find_owner(table, links) for table in tables}
+    share, chance = (
+        (ROWS_BESIDE_MATCHES if query else SAMPLED_ROWS) / sum(table.count for table in tables),
+        random.Random(0),
+    )
+    for table in tables:
+        if table.count > MAX_CODES or any(link and link.parent is table for link in owners.values()):
+            seeds = MIN_SEEDS if owners[table] else max(MIN_SEEDS, round(share * table.count))
+            table.rows = _draw_rows(source, table, seeds, chance)
+            _add_rows(table, _find_matches(source, table, query))
+    count = 0
+    while count != (count := sum(len(table.rows) for table in tables)) and count < 2 * WHOLE_ROWS:
+        for link in links:
+            have = {pick_key(row, link.parent_columns) for row in link.parent.rows}
+            orphans = [row for row in link.child.rows if pick_key(row, link.child_columns) not in have]
+            _add_rows(link.parent, _look_up(source, link.parent, link.parent_columns, orphans, link.child_columns))
+            if count < WHOLE_ROWS:
+                owns = link == owners[link.child]
+                parents = [row for row, children in link.group_children().items() if owns or not children]
+                found = _look_up(source, link.child, link.child_columns, parents, link.parent_columns, not owns)
+                _add_rows(link.child, found)
+
+
+def _find_owner(table: Table, links: Sequence[Link]) -> Link | None:
+    """Return the link to the parent that the table is named after, or else to its largest one."""
+    ours = (link for link in links if link.child is table is not link.parent and not link.parent.is_lookup)
+    fitting = (link for link in ours if table.count < SAMPLED_ROWS * link.parent.count)
+    return max(
+        fitting, key=lambda link: (find_stem(link.parent) in table.name.lower(), link.parent.count), default=None
+    )
+
+
+def _add_rows(table: Table, rows: Iterable[Row]) -> None:
+    table.rows = list(dict.fromkeys([*table.rows, *rows]))
+
+
+def _draw_rows(source: sqlite3.Connection, table: Table, count: int, chance: random.Random) -> list[Row]:
+    """Draw rows from all over the table, by their rowids. A table without those gives some of its first rows."""
+    if not table.has_rowid or len(table.rows) == table.count:
+        return chance.sample(table.rows, min(count, len(table.rows)))
+    ends = (f"SELECT {end}(_rowid_) FROM {quote_name(table.name)}" for end in ("MIN", "MAX"))
+    low, high = (source.execute(query).fetchone()[0] for query in ends)
+    query = f"{table.select()} WHERE _rowid_ >= ? ORDER BY _rowid_ LIMIT 1"
+    return [source.execute(query, [chance.randint(low, high)]).fetchone() for _ in range(count)]
+
+
+def _find_matches(source: sqlite3.Connection, table: Table, query: str) -> list[Row]:
+    """Return the rows that have most of the query's values in the columns that it names."""
+    columns = [quote_name(name) for name in table.columns if name.lower() in query.lower()]
+    tests = [
+        f"(({column} {'=' if literal[0].isdigit() else 'LIKE'} {literal}) IS 1)"
+        for literal in list_literals(query)
+        for column in columns
+    ]
+    if not tests or table.name.lower() not in query.lower():
+        return []
+    score = " + ".join(tests[:100])
+    return source.execute(f"{table.select()} WHERE {score} ORDER BY {score} DESC LIMIT {MAX_MATCHES}").fetchall()
+
+
+def _look_up(
+    source: sqlite3.Connection,
+    table: Table,
+    columns: Sequence[int],
+    others: Sequence[Row],
+    their_columns: Sequence[int],
+    one_each: bool = False,
+) -> Iterator[Row]:
+    """Yield the table's rows that have in `columns` what one of the other rows has in `their_columns`."""
+    keys = list(dict.fromkeys(tuple(row[at] for at in their_columns) for row in others))
+    names, marks = ", ".join(quote_name(table.columns[at]) for at in columns), f"({', '.join('?' * len(columns))})"
+    step = _VALUES_PER_LOOKUP // len(columns)
+    for some in (keys[at : at + step] for at in range(0, len(keys), step)):
+        query = f"{table.select()} WHERE ({names}) IN (SELECT * FROM (VALUES {', '.join([marks] * len(some))}))"
+        query += f" GROUP BY {names}" * one_each + f" LIMIT {WHOLE_ROWS}"
+        yield from source.execute(query, [value for key in some for value in key])

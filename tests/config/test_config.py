@@ -11,7 +11,7 @@ import pytest
 
 from haloforge import config
 from haloforge.commands.config import best_fitting_schema
-from haloforge.config import RaftConfig, SftConfig, parse_setting, reference
+from haloforge.config import RaftConfig, SftConfig, parse_setting
 from haloforge.core import paths
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
@@ -228,15 +228,6 @@ def test_keys_of_other_systems_are_told_where_they_went(tmp_path, text, named):
     with pytest.raises(BadInput) as error:
         config.load(RaftConfig, yaml(tmp_path, text))
     assert named in str(error.value)
-
-
-def test_the_reference_has_every_key():
-    page = reference.build_reference()
-    for kind, part in zip((RaftConfig, SftConfig), page.split("\n## SFT"), strict=True):
-        for key in set(config.list_keys(kind)) - {k.rpartition(".")[0] for k in config.list_keys(kind)}:
-            assert f"`{key}`" in part
-    bare = [line for line in page.splitlines() if line.startswith("| `") and line.split(" | ")[3].strip(" |") == ""]
-    assert bare == [], "every key says what it does"
 
 
 def run(*arguments, **variables):

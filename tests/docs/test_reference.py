@@ -8,6 +8,7 @@ import re
 import pytest
 from typer.testing import CliRunner
 
+from haloforge.config import RaftConfig, SftConfig, list_keys
 from haloforge.judge.verifiers import VERIFIERS
 from tests.support.cli import app
 from tests.support.paths import ROOT
@@ -15,6 +16,7 @@ from toolbox.reference import FOLDER, PAGES
 from toolbox.reference.api import OF_EXAMPLES, PUBLIC
 
 IMPORT = re.compile(r"^from (haloforge[\w.]*) import ([\w, ]+)", re.M)
+REFERENCE = re.compile(r"^(?:As in \[(.+?)]\S+|Common options:) ((?:.+\n)+)", re.M)
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -23,12 +25,25 @@ def test_a_generated_page_is_up_to_date(name):
 
 
 def test_the_page_of_commands_has_each_flag_that_help_prints():
-    chapters = re.findall(r"^## `haloforge (.+?)`\n(.*?)(?=^## |\Z)", (FOLDER / "cli.md").read_text(), re.M | re.S)
-    assert {"raft train", "models methods", "version"} <= {command for command, _ in chapters}
-    for command, text in chapters:
-        printed = CliRunner().invoke(app, [*command.split(), "--help"]).output
-        flags = set(re.findall(r"^  (--[\w-]+)", printed, re.M)) - {"--help"}
-        assert flags == set(re.findall(r"^\| `(?:-\w, )?(--[\w-]+)", text, re.M)), command
+    chapters = dict(re.findall(r"^## (.+?)\n(.*?)(?=^## |\Z)", (FOLDER / "cli.md").read_text(), re.M | re.S))
+    described = {title: set(re.findall(r"^- `(?:-\w, )?(--[\w-]+)", text, re.M)) for title, text in chapters.items()}
+    assert {"`haloforge raft train`", "`haloforge models methods`", "`haloforge version`"} <= chapters.keys()
+    for title in chapters.keys() - {"Common options"}:
+        listed = set(described[title])
+        for other, names in REFERENCE.findall(chapters[title]):
+            borrowed = set(re.findall(r"`(?:-\w, )?(--[\w-]+)", names))
+            assert borrowed <= described[other or "Common options"], title
+            listed |= borrowed
+        printed = CliRunner().invoke(app, [*title.strip("`").split()[1:], "--help"]).output
+        assert listed == set(re.findall(r"^  (--[\w-]+)", printed, re.M)) - {"--help"}, title
+
+
+def test_the_page_of_settings_has_every_key_and_says_what_it_does():
+    page = (FOLDER / "config.md").read_text()
+    for schema, part in zip((RaftConfig, SftConfig), page.split("\n## SFT"), strict=True):
+        keys = set(list_keys(schema))
+        assert [key for key in keys - {key.rpartition(".")[0] for key in keys} if f"`{key}`" not in part] == []
+    assert re.findall(r"^\| `.*\|  \|$", page, re.M) == []
 
 
 def test_what_docs_and_examples_import_is_public():

@@ -27,14 +27,16 @@ PUBLIC = {
     "haloforge.registry.managers": ("ModelManager", "TrainingManager"),
 }
 """Module → the names that users import from it."""
+IN_FULL = "haloforge"
+"""Names of this module get their types and whole docstrings; the others their arguments and a summary."""
 METHODS = {
-    "code_reward": ("__call__", "check"),
-    "Verifier": ("__init__", "verify", "verify_batch", "extract_code", "run", "cleanup"),
-    "HumanEvalPlusLoader": ("__init__", "load"),
-    "LiveCodeBenchLoader": ("__init__", "load"),
-    "TrainingDataGenerator": ("__init__", "generate_all"),
-    "ModelManager": ("__init__", "download_model", "validate_model_files", "cleanup_model_files"),
-    "TrainingManager": ("__init__", "train_model"),
+    "code_reward": ("check",),
+    "Verifier": ("verify", "verify_batch", "extract_code", "run", "cleanup"),
+    "HumanEvalPlusLoader": ("load",),
+    "LiveCodeBenchLoader": ("load",),
+    "TrainingDataGenerator": ("generate_all",),
+    "ModelManager": ("download_model", "validate_model_files", "cleanup_model_files"),
+    "TrainingManager": ("train_model",),
 }
 """The public methods of these names. Fields are public wherever a class declares them."""
 OF_EXAMPLES = {
@@ -61,8 +63,13 @@ These keep working from one release to the next: the names on this page with the
 [outputs](outputs.md). A module that moves stays importable under its old path. Messages may change, and a wrong result
 may be corrected; the changelog says when you must act. Apart from the
 [sandbox's calls](sandbox.md#calling-python-in-a-sandbox), all other Python names are internal.
+
+Where this page gives only a summary, `help(NAME)` has the types and the whole description.
 """
-VERIFIERS_HEAD = "Subclasses of `Verifier`, with [their own arguments](verifiers.md#arguments):"
+VERIFIERS_TAIL = """\
+A `Task` has the [fields of a row](tasks.md#fields), with the row's `prompt` as `text`, and its test cases as `cases`.
+A `VerifyResult` has those of [a row of verdicts](outputs.md#verdicts), and the program that was verified as `code`.
+These subclasses of `Verifier` take [further arguments](verifiers.md#arguments):"""
 EXAMPLES_HEAD = """\
 ## Names in the examples
 
@@ -80,47 +87,61 @@ def build_api_page() -> str:
     parts = [HEAD]
     for module, names in PUBLIC.items():
         parts.append(f"## `{module}`\n")
-        for name in names:
-            stub = format_stub(name, getattr(importlib.import_module(module), name))
-            parts.append(f"### `{name}`\n\n```py\n{stub}\n```\n")
+        found = {name: getattr(importlib.import_module(module), name) for name in names}
+        if module == IN_FULL:
+            parts += [f"### `{name}`\n\n```py\n{format_stub(one)}\n```\n" for name, one in found.items()]
+        else:
+            parts.append("".join(summarise(name, one) for name, one in found.items()))
         if "Verifier" in names:
             classes = ", ".join(
                 sorted(f"`{kind.__name__}`" for kind in VERIFIERS.values() if kind.__name__ in EXPORTED)
             )
-            parts.append(f"### Verifier classes\n\n{textwrap.fill(f'{VERIFIERS_HEAD} {classes}.', 120)}\n")
+            parts.append(textwrap.fill(f"{VERIFIERS_TAIL} {classes}.", 120) + "\n")
     rows = [f"- `{module}`: {', '.join(f'`{name}`' for name in names)}" for module, names in OF_EXAMPLES.items()]
     return "\n".join([*parts, EXAMPLES_HEAD, *rows, EXAMPLES_TAIL])
 
 
-def format_stub(name: str, found: Any) -> str:
-    """Source text without the bodies: of a function, of a class, or of an object and its class."""
-    if inspect.isfunction(found):
-        return format_function(found)
-    kind = found if inspect.isclass(found) else type(found)
-    source, node = parse(kind)
-    members = [cut(source, node.body[0])] if is_docstring(node.body[0]) else []
+def format_stub(found: Any) -> str:
+    """Source text without the body of a function, or with only the docstring and fields of a class."""
+    source, node = parse(inspect.unwrap(found))
+    lines = source.split("\n")[node.lineno - 1 : node.body[0].end_lineno]
     for field, after in zip(node.body, [*node.body[1:], None], strict=True):
-        if isinstance(field, ast.AnnAssign) and not ast.unparse(field.target).startswith("_"):
-            members += [cut(source, part) for part in (field, after) if part is field or is_docstring(part)]
-    members += ["\n" + format_function(getattr(kind, method)) for method in METHODS.get(name, ())]
-    stub = f"class {kind.__name__}:\n" + textwrap.indent("\n".join(members).strip("\n"), "    ")
-    return stub if found is kind else f"{name}: {kind.__name__}\n\n{stub}"
+        if inspect.isclass(found) and isinstance(field, ast.AnnAssign):
+            lines += source.split("\n")[field.lineno - 1 : (after if is_docstring(after) else field).end_lineno]
+    return "\n".join(lines)
 
 
-def format_function(function: Any) -> str:
-    source, node = parse(inspect.unwrap(function))
-    first = node.body[0]
-    end = first.end_lineno if is_docstring(first) else first.lineno - 1
-    return "\n".join(source.split("\n")[node.lineno - 1 : end]) + ("" if is_docstring(first) else " ...")
+def summarise(name: str, found: Any) -> str:
+    """A list item with the arguments and the first paragraph of the docstring, and one inside it for each method."""
+    called = found if inspect.isroutine(found) or inspect.isclass(found) else found.__call__
+    kind = found if inspect.isclass(found) else type(found)
+    methods = [format_item("  - ", method, getattr(kind, method)) for method in METHODS.get(name, ())]
+    return "".join([format_item("- ", name, called), *methods])
+
+
+def format_item(bullet: str, name: str, called: Any) -> str:
+    signature = inspect.signature(called.__init__ if inspect.isclass(called) else called)
+    arguments = [
+        argument.replace(annotation=argument.empty, default=simplify_default(argument.default))
+        for argument in signature.parameters.values()
+        if argument.name != "self"
+    ]
+    call = f"`{name}{signature.replace(parameters=arguments, return_annotation=signature.empty)}`"
+    summary = (inspect.getdoc(called) or "").partition("\n\n")[0]
+    text = f"{call}: {summary}" if summary else call
+    indents = {"initial_indent": bullet, "subsequent_indent": " " * len(bullet)}
+    return textwrap.fill(text.replace("=Ellipsis", "=…"), 120, break_on_hyphens=False, **indents) + "\n"
+
+
+def simplify_default(default: Any) -> Any:
+    """The default of an argument, or `...` for an object whose `repr` would say nothing to a reader."""
+    is_plain = default is None or default is inspect.Parameter.empty or isinstance(default, str | int | float | tuple)
+    return default if is_plain else ...
 
 
 def parse(definition: Any) -> tuple[str, Any]:
     source = textwrap.dedent(inspect.getsource(definition))
     return source, ast.parse(source).body[0]
-
-
-def cut(source: str, node: Any) -> str:
-    return textwrap.dedent("\n".join(source.split("\n")[node.lineno - 1 : node.end_lineno]))
 
 
 def is_docstring(node: ast.AST | None) -> bool:

@@ -46,12 +46,13 @@ On resuming, the content of model and data counts, not their paths.
 
 def build_settings_page() -> str:
     """The whole page. A row that RAFT and SFT share stands once."""
-    raft = {key: format_row(key, field, is_fixed_in_raft) for key, field in list_fields(RaftConfig)}
-    sft = {key: format_row(key, field, is_fixed_in_sft) for key, field in list_fields(SftConfig)}
-    shared = [key for key, row in sft.items() if row == raft.get(key)]
-    as_in_raft = textwrap.fill(f"These keys are as in RAFT: {', '.join(f'`{key}`' for key in shared)}.\n", 120) + "\n"
-    own = [row for key, row in sft.items() if key not in shared]
-    return "\n".join([PAGE_HEAD, format_table([*raft.values()]), SFT_HEAD, as_in_raft, format_table(own)])
+    raft = {key: describe(field) for key, field in list_fields(RaftConfig)}
+    sft = {key: describe(field) for key, field in list_fields(SftConfig)}
+    shared = ", ".join(format_key(key, is_fixed_in_sft) for key in sft if sft[key] == raft.get(key))
+    as_in_raft = textwrap.fill(f"These keys are as in RAFT: {shared}.", 120) + "\n"
+    own = {key: cells for key, cells in sft.items() if cells != raft.get(key)}
+    parts = PAGE_HEAD, format_table(raft, is_fixed_in_raft), SFT_HEAD, as_in_raft, format_table(own, is_fixed_in_sft)
+    return "\n".join(parts)
 
 
 def list_fields(schema: type[BaseModel], prefix: str = "") -> Iterator[tuple[str, FieldInfo]]:
@@ -70,18 +71,23 @@ def is_fixed_in_sft(block: str, leaf: str) -> bool:
     return block not in SFT_CHANGEABLE_BLOCKS and (block, leaf) not in SFT_CHANGEABLE_KEYS
 
 
-def format_table(rows: list[str]) -> str:
+def format_key(key: str, is_fixed: Callable[[str, str], bool]) -> str:
+    block, _, leaf = key.partition(".")
+    return f"`{key}`\\*" if is_fixed(block, leaf) else f"`{key}`"
+
+
+def format_table(described: dict[str, str], is_fixed: Callable[[str, str], bool]) -> str:
+    rows = [f"| {format_key(key, is_fixed)} | {cells} |" for key, cells in described.items()]
     return "\n".join(["| key | default | what it does |", "|---|---|---|", *rows]) + "\n"
 
 
-def format_row(key: str, field: FieldInfo, is_fixed: Callable[[str, str], bool]) -> str:
-    block, _, leaf = key.partition(".")
-    star = "\\*" if is_fixed(block, leaf) else ""
+def describe(field: FieldInfo) -> str:
+    """The cells of a setting's row behind its key."""
     allowed = ", ".join(one for one in list_allowed(field) if one != str(field.default))
     default = f"{format_default(field)} ({allowed})" if allowed else format_default(field)
     text = " ".join((field.description or "").split()).replace("|", "\\|")
     text = DOCS_PATH.sub(r"[docs](../\1)", text)
-    return f"| `{key}`{star} | {default} | {text} |"
+    return f"{default} | {text}"
 
 
 def format_default(field: FieldInfo) -> str:

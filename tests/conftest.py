@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import shutil
 import signal
@@ -17,6 +18,7 @@ import pytest
 
 from haloforge.core import secrecy
 from haloforge.hardware.packages import read_pins
+from haloforge.processes.tuning import pause_collector
 from haloforge.readiness.installing import read_installed_packages
 from tests.support.public_sets import NOT_REBUILT_REASON
 from tests.support.whole_runs import make_place, play_in_sittings
@@ -48,6 +50,19 @@ def pytest_configure(config):
             signal.SIGINT, signal.default_int_handler
         )  # a shell's background jobs ignore it, and so would runs
         config.add_cleanup(lambda: shutil.rmtree(os.environ["HALOFORGE_HOME"], ignore_errors=True))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    with pause_collector():
+        return (yield)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def freeze_survivors():
+    """Every training collects garbage, which takes longer than its steps if it searches all that tests have imported."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.hookimpl(tryfirst=True)

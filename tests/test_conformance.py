@@ -89,17 +89,20 @@ def reward(result):
     return REWARDS.get(result.status, 0.0 if "tests" in result.metadata else 0.5)
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize("name", [name for name in SETS if name not in REPEATED])
 def test_programs_get_the_status_that_their_set_names(judged, name):
     assert wrong(of(judged, name)) == []
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("field", ["completion"])
 @pytest.mark.parametrize("name", COMPLETIONS)
 def test_raw_answers_come_to_the_verdict_of_their_code(judged, name, field):
     assert wrong(of(judged, name, field)) == []
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("name", LEAST_SPLIT)
 def test_right_python_answers_pass_with_their_tests_in_another_box(judged, name):
     right = [one for one in of(judged, name) if one.item.row["verdict"] == "pass"]

@@ -263,6 +263,7 @@ def test_the_python_on_the_path_serves_where_there_is_no_environment(tmp_path):
     subprocess.run([tmp_path / "cluster/head.sh", "--help"], env=variables, check=True)
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("folder", [socket.gethostname(), ""], ids=["this host's", "an earlier version's"])
 def test_stop_ends_what_is_recorded_and_nothing_else(tmp_path, folder):
     assert "nothing that" in script("stop.sh", home=tmp_path).stdout

@@ -128,6 +128,7 @@ def test_a_chat_gets_room_unless_a_limit_is_set(service, tasks):
     assert "3 answers were cut off while the model was thinking" in printed
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     ("reply", "cause"),
     [

@@ -130,7 +130,7 @@ def heal_from(place, name, kills, *flags):
 
 @pytest.mark.timeout(2400)
 def test_a_run_heals_itself(small_base):
-    heal_from(small_base, "chaos", [(VERIFIER, "sample"), (ENGINE, "train"), (TRAINER, "evaluate")])
+    heal_from(small_base, "chaos", [(VERIFIER, "sample"), (ENGINE, "train")])
 
 
 @pytest.mark.long

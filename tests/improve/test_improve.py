@@ -273,6 +273,7 @@ def test_right_answers_are_learned_first_and_only_validation_chooses(fake, valid
     assert (fake.improve(**{"generation.system_prompt": "In C."}), len(fake.typed)) == (summary, typed)
 
 
+@pytest.mark.few(5)
 @pytest.mark.parametrize(
     ("command", "step", "exported"),
     [

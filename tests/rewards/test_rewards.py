@@ -124,6 +124,7 @@ def test_an_empty_program_and_one_that_is_nearly_right_earn_something_only_from_
     assert [compute_score("own", text, cases, **settings)["score"] for text in answers] == wanted
 
 
+@pytest.mark.few(5)
 @pytest.mark.parametrize("verifier", [None, "auto", "execution", "gcc"])
 @pytest.mark.parametrize(
     "text",

@@ -53,6 +53,7 @@ def train_at_random(model, adapter, config=None, **settings):
     return compute_logits(trained)
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     ("family", "kind"),
     [
@@ -86,6 +87,7 @@ def read_adapter(folder):
     return load_file(folder / "adapter_model.safetensors")
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     ("family", "settings"),
     [

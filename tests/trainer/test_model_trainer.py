@@ -254,6 +254,7 @@ def test_a_loss_that_is_not_finite_stops_and_leaves_trainer_and_folder_as_they_w
 # ── folders ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("architecture", ["qwen2", "llama"])
 def test_the_adapters_folder_alone_loads_in_plain_peft_and_scores_like_the_trainer(architecture, tmp_path):
     from peft import PeftModel

@@ -141,6 +141,7 @@ def test_a_batch_is_split_by_the_nodes_of_its_trees(base):
     assert all(plan_predictions(None, piece).inputs["input_ids"].numel() <= 75 for piece in pieces)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("checkpointing", [False, True])
 @pytest.mark.parametrize(
     "rows",

@@ -177,6 +177,7 @@ FAULTS = [
 ]  # fmt: skip
 
 
+@pytest.mark.few(6)
 @pytest.mark.parametrize(("checker", "why"), FAULTS)
 def test_a_judges_fault_is_never_a_verdict_on_the_sample(gcc, checker, why, monkeypatch):
     monkeypatch.setattr(checkers, "CHECK_LIMITS", replace(checkers.CHECK_LIMITS, cpu_s=0.3, wall_s=1.0))
@@ -276,6 +277,7 @@ int main(void) {
 """
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     ("word", "status"),
     [

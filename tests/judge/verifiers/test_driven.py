@@ -129,6 +129,7 @@ def test_words_and_lints_of_a_rust_answer_are_its_own_affair(every, before):
         assert judged(every, "rust", code, tests, kind).status == ("passed" if "+" in code else "tests_failed")
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize(
     "hidden", ['c"/*"', 'cr#"" /* "#', "'\"'", "'\\''", '"/*"', "b'\"'", 'r##"/*"#"##', "1 // \\\n"]
 )
@@ -139,6 +140,7 @@ def test_no_literal_of_an_answer_hides_an_attribute(every, hidden):
     assert (result.status, "no_mangle" in (result.error or "")) == ("compile_error", True), result.error
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize(
     ("language", "code"),
     [
@@ -236,6 +238,7 @@ REPLACED = {
 }  # fmt: skip
 
 
+@pytest.mark.few(8)
 @pytest.mark.parametrize("how", REPLACED)
 @pytest.mark.parametrize("language", ["c", "cpp"])
 def test_no_answer_replaces_what_tests_compare_with(every, language, how):

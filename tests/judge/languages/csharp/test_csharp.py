@@ -95,6 +95,7 @@ def test_tests_behind_the_answer_are_called(dotnet):
 OWN_CLASS = "class Tests {{ {head} {{ {body} }} }}\n"
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize(
     ("head", "body", "passed"),
     [

@@ -314,6 +314,7 @@ def test_a_right_answer_passes_wherever_its_tests_are(go, files):
     assert project(go, DEEP, files).status == "passed"
 
 
+@pytest.mark.few(8)
 @each_place_of_tests
 @pytest.mark.parametrize(
     ("old", "new"),

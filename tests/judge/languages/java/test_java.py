@@ -164,6 +164,7 @@ def test_tests_of_junit_are_refused_before_a_run_where_it_is_absent(java, monkey
         java.check([parse_task({"prompt": "Add.", "tests": JUNIT + "// another"})])
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize("form", ["assert", "in the answer's class"])
 @pytest.mark.parametrize(
     "answer",

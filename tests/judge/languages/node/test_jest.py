@@ -32,6 +32,7 @@ def judge():
     verifier.cleanup()
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     "tests",
     [
@@ -98,6 +99,7 @@ def test_matchers_decide_as_jests_do(judge):
     assert result.success, result.details
 
 
+@pytest.mark.few(8)
 @pytest.mark.parametrize("name", CASES)
 def test_verdicts_are_those_of_the_real_runners(judge, name):
     results = [judge(code, CASES[name].tests) for code in CASES[name].answers]

@@ -88,6 +88,7 @@ TESTS = {
 }
 
 
+@pytest.mark.few(5)
 @pytest.mark.parametrize("form", TESTS)
 def test_tests_of_each_form_pass_a_right_answer_and_no_wrong_one(node, form):
     right, wrong = (judged(node, code, TESTS[form]) for code in (ADD, ADD.replace("+", "-")))
@@ -106,6 +107,7 @@ def test_a_test_of_the_runner_that_waits_for_ever_fails(node):
     assert judged(node, reset + "const add = () => new Promise(() => {});", tests).status == "tests_failed"
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     "answer",
     [
@@ -149,6 +151,7 @@ MISTYPED = "function add(a: number, b: number): string { return a + b; }\n"
 IN_TYPESCRIPT = "import assert from 'node:assert';\nconst sum: number = Number(add(2, 3));\nassert.equal(sum, 5);\n"
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     ("code", "cflags", "status"),
     [

@@ -60,7 +60,7 @@ def pytest_collection():
 
 @pytest.fixture(scope="module", autouse=True)
 def freeze_survivors():
-    """Every training collects garbage, which takes longer than its steps if it searches all that tests have imported."""
+    """Every training collects garbage. Searching all that the tests have imported would take longer than its steps."""
     gc.collect()
     gc.freeze()
 

@@ -46,11 +46,9 @@ class RaftBlock(Block):
     samples_per_prompt: Positive = recipe.SAMPLES_PER_PROMPT
     """Completions sampled for each prompt in each cycle."""
     prompts_per_update: Positive | Literal["auto", "all"] = "auto"
-    """On-policy updates: the model is trained and its weights are synced after the samples of so many prompts, which
-    needs fewer samples. all: once a cycle. auto: 16, or those of 128 samples while a cycle keeps ten updates, or on
-    GPUs one to four times those in flight, whichever is most; all with 16 prompts or fewer, where a weight sync
-    restarts the engine, and where a whole cycle's samples are selected together (`selection: global`, `min_samples`,
-    `restart_each_cycle`)."""
+    """The model is trained and its weights are synced after the samples of so many prompts. all: once a cycle. auto: as
+    many prompts as give 128 samples, but at most a tenth of a cycle's and at least 16; on GPUs, enough to keep the
+    engines busy. Some runs then have one update a cycle (docs/guides/training.md#on-policy-updates)."""
     prompts_per_cycle: Positive | None = None
     """Spreads a large set of prompts over several cycles, in a random order; unset: each cycle has all of them."""
     min_prompts: Positive = recipe.MIN_PROMPTS

@@ -20,7 +20,7 @@ from haloforge.data.likeness import list_word_runs, measure_likeness
 from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
-from haloforge.run.loop.steering import END_OF_BLOCK
+from haloforge.run.loop.policy import END_OF_BLOCK
 from haloforge.run.rollout.rows import RolloutRows
 
 EXAMPLES = 3

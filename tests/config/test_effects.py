@@ -452,7 +452,7 @@ ELSEWHERE = {
     "cluster.gpus": "actors/test_placement.py",
     "watching.trackers": "run/reports/test_trackers.py",
     "generation.project_form": "model/test_project_form.py",
-    "raft.adaptive": "run/loop/test_steering.py",
+    "raft.adaptive": "run/loop/test_policy.py",
     "raft.references": "jobs/test_references.py",
     "raft.teacher_answers": "jobs/test_references.py",
     "raft.max_undos": "run/loop/test_collapse.py",

@@ -15,14 +15,14 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
-from itertools import takewhile
+from itertools import dropwhile, takewhile
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import UNDECIDED, SampleRequest
 from haloforge.engine.seeds import derive_seed
-from haloforge.run.folders.run import RECHECK_FILES, RunFolder, UpdateEntry
+from haloforge.run.folders.run import RECHECK_FILES, UpdateEntry
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.rollouts import RolloutRunner
 from haloforge.run.loop.training_prompts import TrainingPrompts
@@ -66,7 +66,6 @@ class CollapseGuard:
     prompts: TrainingPrompts
     runner: RolloutRunner
     weights: WeightSync
-    folder: RunFolder
     enabled: bool
     _cleared: tuple[int, int] | None = None
     """The cycle and the count of trained updates that identify the last weights to pass a recheck."""
@@ -78,8 +77,8 @@ class CollapseGuard:
         if any("undone" in one for one in cycle.done[len(cycle.done) - cycle.staleness :]):
             return None  # these samples too came from the weights that were undone
         raft = self.prompts.config.raft
-        can_undo = raft.update_size is not None and cycle.count_undos() < raft.max_undos
-        if can_undo and (sign := _find_jump([*cycle.earlier, *cycle.done], entry, cycle.staleness)):
+        can_undo = raft.update_size is not None and cycle.policy.count_undos() < raft.max_undos
+        if can_undo and (sign := _find_jump(cycle.policy.list_updates(), entry, cycle.staleness)):
             return Harm(sign, self._find_sampled_weights(cycle, len(cycle.done)))
         since_undo = takewhile(lambda one: "undone" not in one, reversed([*cycle.done, entry]))
         failed = list(takewhile(lambda one: not one["solved"], since_undo))
@@ -104,7 +103,7 @@ class CollapseGuard:
         version = (cycle.number, len(cycle.trained))
         if len(failed) < FAILED_UPDATES or version == self._cleared:
             return None
-        attempts = self._list_recent_attempts(cycle.number)
+        attempts = _list_recent_attempts(cycle.policy.history)
         solved, samples = sum(one.solved for one in attempts), sum(one.samples for one in attempts)
         if solved < EARLIER_PASSES or _count_samples(failed) * solved / samples < MISSED_PASSES:
             return None
@@ -113,26 +112,10 @@ class CollapseGuard:
             return None
         return f"none of {RECHECK_FACTOR * samples} samples passes on prompts where {solved} of {samples} passed before"
 
-    def _list_recent_attempts(self, cycle: int) -> list[_Attempt]:
-        """List the prompts of the newest updates, back to EARLIER_PASSES passing samples, the most solved first."""
-        attempts: list[_Attempt] = []
-        cycles = reversed(self.folder.list_sampled_cycles(cycle + 1))
-        updates = ((number, row) for number in cycles for row in reversed(self.folder.read_updates([number])))
-        for number, row in updates:
-            if attempts or row["solved"]:
-                prefills = row.get("openings", {})
-                attempts += [
-                    _Attempt(number, id_, count, row["solved"].get(id_, 0), prefills.get(id_))
-                    for id_, count in row["prompts"].items()
-                ]
-            if sum(attempt.solved for attempt in attempts) >= EARLIER_PASSES:
-                break
-        return sorted(attempts, key=lambda attempt: -attempt.solved)
-
     async def _recheck(self, cycle: Cycle, attempts: Sequence[_Attempt]) -> bool:
         """Whether the model may be healthy: a new sample passes, or the verifier cannot decide a solved prompt."""
         prompts, were_solved = self.prompts.by_id, {attempt.prompt_id for attempt in attempts if attempt.solved}
-        with closing(RolloutRows(*(self.folder.rows(cycle.number, name) for name in RECHECK_FILES))) as rows:
+        with closing(RolloutRows(*(self.prompts.folder.rows(cycle.number, name) for name in RECHECK_FILES))) as rows:
             async with self.weights.pin(cycle.newest_adapter, cycle.number):
                 for power in range(len(attempts).bit_length()):  # 1, 2, 4, … prompts at a time
                     batch = attempts[2**power - 1 : 2 ** (power + 1) - 1]
@@ -151,6 +134,20 @@ class CollapseGuard:
         for request in self.prompts.make_requests(attempt.cycle, counts, prefills):
             id_ = f"{cycle.number}/recheck-{len(cycle.trained)}/{request.id}"
             yield replace(request, id=id_, cycle=cycle.number, seed=derive_seed(request.seed, id_))
+
+
+def _list_recent_attempts(history: Sequence[tuple[int, UpdateEntry]]) -> list[_Attempt]:
+    """List the prompts of the newest updates, back to EARLIER_PASSES passing samples, the most solved first."""
+    attempts: list[_Attempt] = []
+    for cycle, row in dropwhile(lambda update: not update[1]["solved"], reversed(history)):
+        prefills = row.get("openings", {})
+        attempts += [
+            _Attempt(cycle, id_, count, row["solved"].get(id_, 0), prefills.get(id_))
+            for id_, count in row["prompts"].items()
+        ]
+        if sum(attempt.solved for attempt in attempts) >= EARLIER_PASSES:
+            break
+    return sorted(attempts, key=lambda attempt: -attempt.solved)
 
 
 def _find_jump(earlier: Sequence[UpdateEntry], entry: UpdateEntry, staleness: int) -> str | None:

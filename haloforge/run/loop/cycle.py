@@ -16,12 +16,10 @@ import time
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
 from typing import Any, cast
 
-from haloforge.config.raft import GenerationBlock
 from haloforge.core.files import make_folder, sync_paths
 from haloforge.core.records import Sample, TrainingExample
 from haloforge.model.project_form import record_form
@@ -40,13 +38,9 @@ from haloforge.run.loop.paused import PausedAnswers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
 from haloforge.run.loop.selection import Selection
-from haloforge.run.loop.steering import Steering, observe_answers
-from haloforge.run.loop.training_prompts import (
-    TrainingPrompts,
-    format_sample_id,
-    make_training_example,
-)
-from haloforge.run.loop.update_planning import Update, plan_updates
+from haloforge.run.loop.policy import SamplingPolicy, observe_answers
+from haloforge.run.loop.training_prompts import TrainingPrompts, format_sample_id, make_training_example
+from haloforge.run.loop.update_planning import Update
 from haloforge.run.reports import skip_reasons
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
@@ -56,40 +50,24 @@ from haloforge.trainer.model_trainer import TRAINING_STATE
 
 log = logging.getLogger("haloforge")
 
-LAST_BUDGETS = 3
-"""In a cycle's last update nothing can pause, so an answer gets this many budgets at most."""
-
 
 class Cycle:
     """The state of one cycle, as far as its files in the run folder have come."""
 
     def __init__(
-        self,
-        number: int,
-        prompts: TrainingPrompts,
-        monitor: Monitor,
-        *,
-        staleness: int,
-        initial_adapter: Path | None,
-        can_explore: bool,
-        control_of: Path | None,
+        self, prompts: TrainingPrompts, policy: SamplingPolicy, monitor: Monitor, initial_adapter: Path | None
     ) -> None:
-        config, folder = prompts.config, prompts.folder
-        self.number, self.plan = number, plan_updates(prompts, number, control_of)
-        self.staleness = staleness
-        """The number of updates by which the weights that generate samples are behind. 0 is on-policy."""
+        config, folder, number, staleness = prompts.config, prompts.folder, policy.cycle, policy.staleness
+        self.policy, self.number, self.plan, self.staleness = policy, number, policy.updates, staleness
         self.initial_adapter = initial_adapter
         """The adapter that the cycle began with. None: the base model."""
-        self.is_of_references, self.number_in_stage = number in folder.reference_cycles, prompts.count_in_stage(number)
+        self.is_of_references, self.number_in_stage = policy.is_of_references, policy.number_in_stage
         self._prompts, self._config, self._folder, self._monitor = prompts.by_id, config, folder, monitor
         self._updates_file, self._kept_file = folder.rows(number, "updates"), folder.rows(number, "kept")
         self.done = folder.read_updates([number])
         self._drop_unfinished_updates()
-        followed, self._is_control = RunFolder(control_of) if control_of else folder, control_of is not None
-        self.earlier = followed.read_updates(folder.list_sampled_cycles(number))
-        """The updates of RAFT's earlier cycles; in a control, those of its run."""
-        self._current = followed.read_updates([number]) if control_of else self.done
-        self._steering = Steering(config, can_explore, [*self.earlier, *self._current])
+        for entry in self.done:
+            policy.observe(entry, is_new=False)
         self.waiting = self._read_waiting()
         """The kept samples that have not been trained on yet."""
         self.paused = PausedAnswers(folder.rows(number, "paused"), since=len(self.done) - staleness)
@@ -105,21 +83,6 @@ class Cycle:
     @property
     def is_finished(self) -> bool:
         return len(self.done) >= len(self.plan)
-
-    def steer_update(self, number: int) -> Update:
-        """Return an update with the decisions that follow from the updates whose training its samples come after."""
-        if self.is_of_references:
-            return self.plan[number - 1]
-        known = len(self.earlier) + max(0, number - 1 - self.staleness)
-        decided = self._steering.decisions[: known + 1][-1]
-        scale = self._steering.choose_scale(self.number_in_stage, decided)
-        update = replace(self.plan[number - 1], exploration_scale=scale, stop=decided.stop)
-        if number + self.staleness < len(self.plan):
-            return replace(update, budget=decided.budget)
-        is_default_limit = self._config.generation.max_new_tokens == GenerationBlock().max_new_tokens
-        if is_default_limit and decided.budget and number > 1 + self.staleness:
-            return replace(update, max_tokens=LAST_BUDGETS * decided.budget)
-        return update
 
     def list_continued(self, update: int) -> list[Sample]:
         """The paused answers that go on in this update: those of the last update that it waits for."""
@@ -138,10 +101,6 @@ class Cycle:
     def trained(self) -> list[UpdateEntry]:
         """The finished updates that wrote an adapter."""
         return [entry for entry in self.done if entry["report"]]
-
-    def count_undos(self) -> int:
-        """Count the updates that the run has undone so far; in a control, those of its run."""
-        return sum("undone" in entry for entry in (*self.earlier, *self._current[: len(self.done)]))
 
     @property
     def newest_adapter(self) -> Path | None:
@@ -248,8 +207,7 @@ class Cycle:
         for old in self.trained[: -2 - self.staleness]:
             shutil.rmtree(self._folder.update_adapter(self.number, old["update"]), ignore_errors=True)
         warn_of_empty_updates(self.number, self._config, self.done)
-        if not (self._is_control or self.is_of_references):
-            self._steering.add(entry)
+        self.policy.observe(entry, is_new=True)
 
     def record_statistics(self) -> None:
         """Add up the updates' rows into the cycle's entry of raft_statistics.json, and log the result."""
@@ -333,7 +291,7 @@ class Cycle:
         if self.number > 1 or self.done or self.is_of_references:
             return
         stored = RolloutRows(*(folder.rows(1, name) for name in files))
-        budget = self.steer_update(1).budget or math.inf
+        budget = self.policy.plan(1).budget or math.inf
         for prompt_id, count in self.plan[0].counts.items():
             for id_ in (format_sample_id(1, prompt_id, index) for index in range(count)):
                 is_new = id_ in stored.results and id_ not in self.rows.samples

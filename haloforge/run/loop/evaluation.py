@@ -194,7 +194,7 @@ class Evaluator:
             raise TimeIsUp
 
     def _record_unfinished(self, checkpoint: Checkpoint) -> None:
-        prompts = self._collect_held_out()
+        prompts = self.collect_held_out()
         finished, start = (read_held_out(self.folder, one, prompts) for one in (checkpoint, Checkpoint(0)))
         self.folder.cycle(checkpoint.cycle)["eval_unfinished"] = len(prompts) - len(finished)
         changes = ", on which the model won {} and lost {}".format(*count_changes(finished, start))
@@ -228,7 +228,7 @@ class Evaluator:
         finally:
             self.folder.cycle(cycle).setdefault("seconds", {})[name] = time.monotonic() - began
 
-    def _collect_held_out(self) -> dict[str, Task]:
+    def collect_held_out(self) -> dict[str, Task]:
         return {id_: prompt for members in self.held_out.values() for id_, prompt in members.items()}
 
     def _make_greedy_request(self, prompt: Task, cycle: int) -> SampleRequest:
@@ -237,7 +237,7 @@ class Evaluator:
 
     def _make_requests(self, cycle: int) -> Iterator[SampleRequest]:
         """Yield each prompt's greedy and sampled requests, and for the start point one with the few-shot context."""
-        prompts = self._collect_held_out()
+        prompts = self.collect_held_out()
         temperatures = self.list_temperatures(cycle)
         for prompt_id in shuffle_ids(prompts, self.config.seed) if self.deadline else prompts:
             greedy = self._make_greedy_request(prompts[prompt_id], cycle)

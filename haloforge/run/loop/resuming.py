@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zipfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 from haloforge.core.records import Answer, Task
@@ -54,11 +54,12 @@ def replay_progress(folder: RunFolder, progress: ProgressListener) -> None:
             progress.cycle(entry)
 
 
-def remember_verdicts(folder: RunFolder, cache: VerdictCache, prompt_sets: Iterable[Mapping[str, Task]]) -> None:
+def remember_verdicts(
+    folder: RunFolder, cache: VerdictCache, trained: Mapping[str, Task], held_out: Mapping[str, Task]
+) -> None:
     """Put the run's stored verdicts into the cache, so that no answer is verified a second time."""
-    prompts = {prompt.id: prompt for prompt_set in prompt_sets for prompt in prompt_set.values()}
     for cycle in range(count_trained_cycles(folder) + 2):
-        for name, prefix in ((TRAINING_FILES[1], ""), (EVALUATION_FILES[1], "eval/")):
+        for name, prefix, prompts in ((TRAINING_FILES[1], "", trained), (EVALUATION_FILES[1], "eval/", held_out)):
             for row in folder.rows(cycle, name).read():
                 if prompt := prompts.get(parse_prompt_id(row["id"]).removeprefix(prefix)):
                     cache.remember(Answer(row["completion"], prompt), parse_verdict_row(row))

@@ -23,6 +23,7 @@ from haloforge.run.loop.collapse import CollapseGuard
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.evaluation import Evaluator
 from haloforge.run.loop.monitor import Monitor
+from haloforge.run.loop.policy import SamplingPolicy
 from haloforge.run.loop.protocols import Generator, References, Trainer
 from haloforge.run.loop.references import ReferenceStage
 from haloforge.run.loop.rollouts import CycleRollouts, RolloutRunner
@@ -120,16 +121,14 @@ class RaftRun:
     @cached_property
     def collapse_guard(self) -> CollapseGuard:
         is_control = self.control_of is not None  # how bad a control gets is its result
-        return CollapseGuard(
-            self.training_prompts, self.rollout_runner, self.weights, self.folder, enabled=not is_control
-        )
+        return CollapseGuard(self.training_prompts, self.rollout_runner, self.weights, enabled=not is_control)
 
     async def resume(self) -> None:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""
         write_excerpts(self.folder.path, self.prompts, self.held_out)
         self.reference_stage.set_validation_aside()
         resuming.replay_progress(self.folder, self.progress)
-        resuming.remember_verdicts(self.folder, self.cache, [self.prompts, *self.held_out.values()])
+        resuming.remember_verdicts(self.folder, self.cache, self.prompts, self.evaluator.collect_held_out())
         if last := resuming.count_trained_cycles(self.folder):
             self.training.record_report(last)
         if cycle := self.folder.last_trained(last):
@@ -141,18 +140,9 @@ class RaftRun:
     async def open_cycle(self, number: int) -> AsyncIterator[tuple[Cycle, CycleRollouts]]:
         """Plan a cycle's updates, load those that are done already, and keep its files open for the others."""
         self.reference_stage.begin_cycle(number)
-        # Scaling would also weaken what an adapter had learned before RAFT.
-        is_fine_tuned = self.start_adapter or self.folder.has_kept_references
-        cycle = Cycle(
-            number,
-            self.training_prompts,
-            self.monitor,
-            staleness=1 if self.overlaps else 0,
-            initial_adapter=self.weights.get_adapter(number - 1),
-            can_explore=bool(self.config.raft.update_size)
-            and not (is_fine_tuned or self.config.raft.exploration_scale),
-            control_of=self.control_of,
-        )
+        is_fine_tuned = bool(self.start_adapter or self.folder.has_kept_references)
+        policy = SamplingPolicy(self.training_prompts, number, int(self.overlaps), is_fine_tuned, self.control_of)
+        cycle = Cycle(self.training_prompts, policy, self.monitor, self.weights.get_adapter(number - 1))
         if self._same_start and read_update_size(self._same_start.path) == self.config.raft.prompts_per_update:
             cycle.reuse_first_samples(self._same_start, TRAINING_FILES)
         await self.training.resume(cycle)

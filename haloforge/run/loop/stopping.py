@@ -60,7 +60,7 @@ def schedule_updates(cycle: Cycle, evaluator: Evaluator, deadline: Deadline | No
             needed_s = ahead * max(recent) + MEASUREMENT_MARGIN * evaluator.expected_seconds
             if needed_s >= deadline.seconds_left:
                 return announce_end(cycle)
-        yield cycle.steer_update(len(cycle.done) + 1)
+        yield cycle.policy.plan(len(cycle.done) + 1)
 
 
 def announce_end(cycle: Cycle) -> None:

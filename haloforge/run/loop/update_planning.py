@@ -16,7 +16,7 @@ from haloforge.config import RaftConfig, recipe
 from haloforge.config.raft import TrainingBlock
 from haloforge.core.errors import BadInput
 from haloforge.engine.seeds import derive_seed
-from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.run import RunFolder, UpdateEntry
 from haloforge.run.loop.prefill import make_prefill
 from haloforge.run.loop.training_prompts import TrainingPrompts
 
@@ -56,7 +56,7 @@ class Update:
     exploration_scale: float | None = None
     """The factor on the adapter that generates the samples. None: this update does not explore."""
     stop: tuple[str, ...] = ()
-    """Texts that end the samples, beside those of the config (steering.py)."""
+    """Texts that end the samples, beside those of the config (policy.py)."""
     budget: int | None = None
     """An answer pauses after this many tokens, and goes on beside the samples of a later update."""
     max_tokens: int | None = None
@@ -124,12 +124,14 @@ def read_update_size(folder: Path) -> int | Literal["all"]:
     return size if isinstance(size, int) else "all"
 
 
-def plan_updates(prompts: TrainingPrompts, cycle: int, control_of: Path | None) -> list[Update]:
+def plan_updates(
+    prompts: TrainingPrompts, cycle: int, history: Sequence[UpdateEntry], control_of: Path | None
+) -> list[Update]:
     """Plan a cycle. A control run gets the prompts, prefills and numbers of kept samples that its run had."""
     raft, folder = prompts.config.raft, prompts.folder
     is_of_references = cycle in folder.reference_cycles
     adapts = raft.dynamic_sampling or raft.prefill_from_reference
-    outcomes = read_outcomes(folder, cycle) if adapts else {}
+    outcomes = _find_latest_outcomes(history) if adapts else {}
     ids = prompts.shuffle(cycle) if raft.update_size else prompts.choose(cycle)
     samples = 1 if is_of_references else raft.samples_per_prompt
     counts = allocate_samples(ids, samples, outcomes if raft.dynamic_sampling else {}, cycle)
@@ -180,10 +182,9 @@ def _plan_prefills(prompts: TrainingPrompts, outcomes: Mapping[str, PromptOutcom
     }
 
 
-def read_outcomes(folder: RunFolder, cycle: int) -> dict[str, PromptOutcome]:
-    """Read each prompt's latest outcome from the cycles before this one."""
+def _find_latest_outcomes(history: Sequence[UpdateEntry]) -> dict[str, PromptOutcome]:
     outcomes: dict[str, PromptOutcome] = {}
-    for row in folder.read_updates(folder.list_sampled_cycles(cycle)):
+    for row in history:
         for id_, samples in row["prompts"].items():
             outcomes[id_] = PromptOutcome(samples, 0, row.get("openings", {}).get(id_, ""))
         for id_, solved in row["solved"].items():  # a paused answer ends in a later update than its prompt's

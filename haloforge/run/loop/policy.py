@@ -1,21 +1,25 @@
-"""Adapts how training samples are generated to what the run's earlier updates have shown (`raft.adaptive`).
+"""The sampling policy: plans which prompts are sampled next, and how, from the run's earlier updates.
 
 Each update's row stores what was observed. Decisions follow from those rows alone, so a resumed run makes the same
-ones, and a control makes those of its run. Held-out prompts are always answered without them.
+ones, and a control, which reads the rows of its run, makes that run's. Held-out prompts are answered without them.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from statistics import fmean
 
-from haloforge.config import RaftConfig, recipe
+from haloforge.config import recipe
+from haloforge.config.raft import GenerationBlock
 from haloforge.core.records import PAUSED, Sample, Task, VerifiedSample
 from haloforge.judge.answers.extract import extract_code
-from haloforge.run.folders.run import UpdateEntry
+from haloforge.run.folders.run import RunFolder, UpdateEntry
+from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.update_planning import Update, plan_updates
 from haloforge.run.rollout.metrics import count_outcomes
 from haloforge.run.rollout.verified import is_solved
 
@@ -30,6 +34,8 @@ MAX_HARMED_SHARE = 0.02
 """That may change the program of at most this share of the answers, and of no right one."""
 MIN_BUDGET, FIRST_BUDGET_SHARE, BUDGET_UPDATES = 64, 0.25, 2
 """An update gives each answer the tokens in which nine of ten recent ones ended; at first, a share of the limit."""
+LAST_BUDGETS = 3
+"""In a cycle's last update nothing can pause, so an answer gets this many budgets at most."""
 STALL_SOMETIMES_SHARE, STALL_NEVER_SHARE = 0.2, 0.25
 """A run has stalled if few prompts are solved sometimes, which are those that teach, while many are never solved."""
 
@@ -68,20 +74,69 @@ def _has_same_program(one: VerifiedSample, beginning: str, task: Task) -> bool:
     return extract_code(beginning, *how).code == extract_code(one.sample.text, *how).code
 
 
-class Steering:
-    """Follows a run's updates. `decisions[n]` holds after the first n of them."""
+class SamplingPolicy:
+    """Plans the samples of one cycle, and is the only reader of the run's history.
 
-    def __init__(self, config: RaftConfig, can_explore: bool, updates: Iterable[UpdateEntry]) -> None:
-        self._config, self._explores = config, can_explore and config.raft.adaptive
+    Args:
+        staleness: the number of updates by which the weights that generate samples are behind. 0 is on-policy.
+        is_fine_tuned: RAFT began from an adapter, whose knowledge exploration would weaken.
+    """
+
+    def __init__(
+        self, prompts: TrainingPrompts, cycle: int, staleness: int, is_fine_tuned: bool, control_of: Path | None
+    ) -> None:
+        config, folder = prompts.config, prompts.folder
+        self._config, followed = config, RunFolder(control_of) if control_of else folder
+        self._followed = {row["update"]: row for row in followed.read_updates([cycle])} if control_of else {}
+        """In a control, its run's updates of this cycle, which take the place of its own."""
+        self.cycle, self.staleness, self.number_in_stage = cycle, staleness, prompts.count_in_stage(cycle)
+        self.is_of_references = cycle in folder.reference_cycles
+        raft = config.raft
+        self._explores = bool(raft.adaptive and raft.update_size) and not (is_fine_tuned or raft.exploration_scale)
         self._recent: list[UpdateEntry] = []
-        self.decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
-        for update in updates:
-            self._decide(update)
+        self._decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
+        """The n-th holds after the first n updates of `history`."""
+        self.history = [(n, row) for n in folder.list_sampled_cycles(cycle) for row in followed.read_updates([n])]
+        """RAFT's updates so far, each with the number of its cycle."""
+        self._earlier_updates = len(self.history)
+        self.updates = plan_updates(prompts, cycle, self.list_updates(), control_of)
+        """The cycle's updates, without the decisions that `plan` adds."""
+        for row in self.list_updates():
+            self._decide(row)
 
-    def choose_scale(self, cycle: int, decisions: Decisions) -> float | None:
+    def list_updates(self) -> list[UpdateEntry]:
+        return [row for _, row in self.history]
+
+    def count_undos(self) -> int:
+        return sum("undone" in row for _, row in self.history)
+
+    def plan(self, number: int) -> Update:
+        """Return an update with the decisions that follow from the updates whose training its samples come after."""
+        if self.is_of_references:
+            return self.updates[number - 1]
+        decided = self._decisions[: self._earlier_updates + max(1, number - self.staleness)][-1]
+        update = replace(self.updates[number - 1], exploration_scale=self._choose_scale(decided), stop=decided.stop)
+        if number + self.staleness < len(self.updates):
+            return replace(update, budget=decided.budget)
+        is_default_limit = self._config.generation.max_new_tokens == GenerationBlock().max_new_tokens
+        if is_default_limit and decided.budget and number > 1 + self.staleness:
+            return replace(update, max_tokens=LAST_BUDGETS * decided.budget)
+        return update
+
+    def observe(self, update: UpdateEntry, is_new: bool) -> None:
+        """Take a finished update into account. The decisions that a new one brings are logged."""
+        if self.is_of_references:
+            return
+        update = self._followed.get(update["update"], update)
+        self.history.append((self.cycle, update))
+        self._decide(update)
+        if is_new and not self._followed:
+            self._log_changes(*self._decisions[-2:])
+
+    def _choose_scale(self, decisions: Decisions) -> float | None:
         """Return the factor on the adapter that generates samples, or None if the run does not explore."""
         if scale := self._config.raft.exploration_scale:
-            return scale if cycle > 1 else None
+            return scale if self.number_in_stage > 1 else None
         return recipe.EXPLORATION_SCALE if decisions.has_stalled and self._explores else None
 
     def _limit_budget(self, tokens: float) -> int | None:
@@ -90,10 +145,7 @@ class Steering:
         can_pause = raft.adaptive and raft.sample_weight != "relative"
         return budget if can_pause and budget < self._config.generation.max_new_tokens else None
 
-    def add(self, update: UpdateEntry) -> None:
-        """Take a new update into account, and log each decision that it brings."""
-        self._decide(update)
-        before, now = self.decisions[-2:]
+    def _log_changes(self, before: Decisions, now: Decisions) -> None:
         if now.stop and not before.stop:
             log.info("the model writes on behind its code, so training samples now end with their first block of code")
         if now.has_stalled and not before.has_stalled:
@@ -108,11 +160,11 @@ class Steering:
             )
 
     def _decide(self, update: UpdateEntry) -> None:
-        recent, decided, config = self._recent, self.decisions[-1], self._config
+        recent, decided, config = self._recent, self._decisions[-1], self._config
         recent.append(update)
         while _is_enough(recent[1:]):
             del recent[0]
-        is_trained = len(self.decisions) >= len(recent) + 2  # the first two updates may have sampled the start point
+        is_trained = len(self._decisions) >= len(recent) + 2  # the first two updates may have sampled the start point
         if config.raft.samples_per_prompt > 1 and is_trained and _has_stalled(_count_prompts(recent)):
             decided = replace(decided, has_stalled=True)
         seen = sum((Counter(one.get("observed")) for one in recent), Counter[str]())
@@ -126,7 +178,7 @@ class Steering:
             )
             if is_safe and seen["prose"] > MIN_PROSE_SHARE * seen["characters"] and not config.generation.stop:
                 decided = replace(decided, stop=(END_OF_BLOCK,))
-        self.decisions.append(decided)
+        self._decisions.append(decided)
 
 
 def _is_enough(updates: Sequence[UpdateEntry]) -> bool:

@@ -12,6 +12,7 @@ from haloforge.benchmark import comparing
 from haloforge.benchmark.experiment import AFTER, BEFORE, Experiment, list_cycle_models
 from haloforge.benchmark.results import Result, read_result
 from haloforge.benchmark.steps import Steps
+from haloforge.config.idle import is_for_training
 from haloforge.run.folders.output import OutputFolder, resolve_config
 from haloforge.run.folders.run import RunFolder
 
@@ -49,12 +50,14 @@ def measure_before_and_after(
     # A mistake in RAFT's settings should not wait for the first measurement.
     resolve_config(schema.RaftConfig, config, dict(map(schema.parse_setting, overrides)) | settings)
     shared = [*(["--config", config] if config else []), *["--quiet"] * quiet, *["--debug"] * debug]
-    shared += [f"--set={text}" for text in overrides if schema.parse_setting(text)[0] not in settings]
+    keys = {f"--set={text}": key for text in overrides if (key := schema.parse_setting(text)[0]) not in settings}
+    measuring = [option for option, key in keys.items() if not is_for_training(key)]
 
-    experiment = Experiment(folder, Steps(quiet=quiet), held_out, (*shared, "--samples", str(samples)))
+    experiment = Experiment(folder, Steps(quiet=quiet), held_out, (*shared, *measuring, "--samples", str(samples)))
     experiment.measure_held_out(BEFORE, "--model", model)
     evaluation = f"--set=evaluation.prompts={json.dumps(held_out, ensure_ascii=False)}"
-    experiment.train(*shared, "--model", model, "--prompts", prompts, evaluation, f"--cycles={cycles}", "--output", run)
+    inputs = ("--model", model, "--prompts", prompts, evaluation)
+    experiment.train(*shared, *keys, *inputs, f"--cycles={cycles}", "--output", run)
     if (run / "final_model").exists():
         # The run's best cycle was chosen on the held-out tasks, and would flatter the result.
         last = list_cycle_models(run)[-1]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -15,6 +16,7 @@ from haloforge import config as schema
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
 from haloforge.commands.raft import Debug, Quiet, SkipBad, Temperature, Verifier
 from haloforge.config import RaftConfig
+from haloforge.config.idle import is_for_training
 from haloforge.config.reading import set_nested
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, RunStopped
@@ -246,6 +248,8 @@ def resolve_settings(config: str | None, set_: list[str] | None, typed: dict[str
     """The checked settings, of the flags over `--set` over the config file."""
     layers = [schema.read_layer(schema.find_config(config))] if config else []
     values = dict(schema.parse_setting(text) for text in set_ or [])
+    for key in filter(is_for_training, values):
+        logging.getLogger("haloforge").warning("%s has no effect in a benchmark", key)
     values |= {key: value for key, value in typed.items() if value is not None}
     return schema.resolve(RaftConfig, [*layers, schema.ConfigLayer("command line", values)]).config
 

@@ -25,6 +25,12 @@ def warn_of_idle_settings(config: RaftConfig | SftConfig, *rules: Rule) -> None:
             log.warning("%s has no effect %s", key, why)
 
 
+def is_for_training(key: str) -> bool:
+    """Whether a setting has no effect in a benchmark."""
+    blocks = ("raft", "training", "method", "lora", "qlora", "sparse", "replay", "evaluation", "early_stopping")
+    return key.partition(".")[0] in blocks
+
+
 def list_training_rules(config: RaftConfig | SftConfig) -> list[Rule]:
     method = f"with method {config.method}"
     return [
@@ -42,6 +48,7 @@ def list_training_rules(config: RaftConfig | SftConfig) -> list[Rule]:
     ]
 
 
+ON_POLICY_KEYS = "raft.min_prompts raft.max_undos training.warmup_steps training.keep_optimizer training.average_steps"
 ON_A_CPU: Rule = (
     True,
     "placement.engine_memory_gib placement.trainer_memory_gib generation.attention_backend "

@@ -22,6 +22,7 @@ from haloforge.actors import planning
 from haloforge.actors.cluster import Cluster, Node
 from haloforge.actors.group import build_actor_environment, build_engine_settings
 from haloforge.actors.survey import SurveyedNode
+from haloforge.commands.benchmark import resolve_settings
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import INFRA_ERROR, Case, Task, VerifyResult
@@ -522,6 +523,11 @@ def test_a_setting_without_effect_is_named_and_no_other(job, settings, caplog):
     kind, usual = (RaftConfig, RAFT) if job is raft else (SftConfig, SFT)
     job.dry_run(schema.resolve(kind, [schema.ConfigLayer("typed", usual | settings)]))
     assert re.findall(r"(\S+) has no effect", caplog.text) == [*settings][:1]
+
+
+def test_a_benchmark_names_typed_settings_that_only_training_has(caplog):
+    resolve_settings(None, ["lora.r=4", "generation.max_new_tokens=9"], {})
+    assert re.findall(r"(\S+) has no effect", caplog.text) == ["lora.r"]
 
 
 @pytest.mark.parametrize("mode", ["cpu", "auto"])

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator
 
 from haloforge.config import RaftConfig
-from haloforge.config.idle import Rule, list_training_rules, warn_of_idle_settings
+from haloforge.config.idle import ON_POLICY_KEYS, Rule, list_training_rules, warn_of_idle_settings
 from haloforge.demo.folder import DemoStart
 from haloforge.jobs.preparation.prompt_language import describe_missing_hints
 from haloforge.jobs.preparation.raft import PreparedRun
@@ -31,11 +31,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
             "on prompts with tests: only samples that pass every test are trained on; set raft.partial_credit: true "
             "to train on partly right ones too",
         ),
-        (
-            raft.prompts_per_update == "all" or raft.whole_cycle_setting,
-            "raft.min_prompts raft.max_undos training.warmup_steps training.keep_optimizer training.average_steps",
-            "where a cycle is one update",
-        ),
+        (raft.prompts_per_update == "all", ON_POLICY_KEYS, "where a cycle is one update"),
         (
             not prepared.references and raft.sample_weight != "relative",
             "training.refining_rate",

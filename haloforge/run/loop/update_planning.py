@@ -6,21 +6,18 @@ new, so their samples go to the prompts that are solved sometimes.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, NamedTuple
 
 from haloforge.config import RaftConfig, recipe
-from haloforge.config.raft import TrainingBlock
+from haloforge.config.idle import ON_POLICY_KEYS, warn_of_idle_settings
 from haloforge.core.errors import BadInput
 from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.run import RunFolder, UpdateEntry
 from haloforge.run.loop.prefill import make_prefill
 from haloforge.run.loop.training_prompts import TrainingPrompts
-
-log = logging.getLogger("haloforge")
 
 DEFAULT_UPDATE_SIZE = 16
 """With `raft.prompts_per_update: auto`, an update has at least this many prompts."""
@@ -96,6 +93,7 @@ def decide_update_size(
             "lora and another placement"
         )
     size = config.raft.prompts_per_update
+    was_auto = size == "auto"
     if isinstance(size, int) and sync_restarts:
         raise BadInput(
             f"raft.prompts_per_update is {size}, but here the engine restarts at each weight sync, which takes longer "
@@ -110,11 +108,15 @@ def decide_update_size(
         ahead = min(BATCHES_AHEAD * in_flight, of_cycle // MIN_UPDATES) if overlaps else 0
         full = min(recipe.SAMPLES_PER_UPDATE // config.raft.samples_per_prompt, of_cycle // MIN_FULL_UPDATES)
         size = "all" if whole else max(DEFAULT_UPDATE_SIZE, full, min(in_flight, of_cycle // 2), ahead)
-    if size != "all" and config.training.warmup_ratio not in (0, TrainingBlock().warmup_ratio):
-        log.warning(
-            "training.warmup_ratio has no effect with on-policy updates, which have training.warmup_steps: leave it "
-            "out, or set raft.prompts_per_update to all"
-        )
+    warn_of_idle_settings(
+        config,
+        (size == "all" and was_auto, ON_POLICY_KEYS, "here, where a cycle is one update"),
+        (
+            size != "all" and config.training.warmup_ratio,
+            "training.warmup_ratio",
+            "with on-policy updates, which have training.warmup_steps",
+        ),
+    )
     return config.model_copy(update={"raft": config.raft.model_copy(update={"prompts_per_update": size})})
 
 

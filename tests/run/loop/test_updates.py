@@ -231,6 +231,12 @@ def test_a_warm_up_that_on_policy_updates_do_not_have_is_warned_of(caplog, ratio
     assert ("training.warmup_ratio has no effect" in caplog.text) == told
 
 
+@pytest.mark.parametrize(("prompts", "told"), [(100, False), (5, True)])
+def test_settings_of_small_updates_are_named_if_a_cycle_turns_out_to_be_one(caplog, prompts, told):
+    decide_update_size(RaftConfig.model_validate({"training": {"average_steps": 9}}), prompts, False, None)
+    assert ("training.average_steps has no effect" in caplog.text) == told
+
+
 def test_with_a_device_each_the_next_prompts_are_generated_before_the_last_ones_have_their_verdicts(tmp_path):
     class Late(FakeVerifier):
         async def verify(self, sample, prompt):

@@ -125,6 +125,8 @@ class GeneratorActor(BatchedSampling):
         self._remove_unserved()
 
     async def unload_adapter(self) -> None:
+        if self._engine.settings.model_dir != self._settings.model_dir:  # a full model is served in the base's place
+            await self._engine.load_model(lambda: Path(self._settings.model_dir))
         await self._engine.unload_adapter()
         self._remove_unserved()
 

@@ -31,8 +31,8 @@ from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.trials import Findings, Trials
 from haloforge.data.splitting import ShownCode
 from haloforge.export.judging import PARALLEL_REQUESTS, start_llama_server
-from haloforge.improve.choosing import Choice
 from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
+from haloforge.improve.harm import Choice
 from haloforge.judge import sandbox
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
@@ -70,7 +70,7 @@ def write_gaps(improved: ImproveFolder, folder: Path) -> Path:
     project = find_project(improved)
     if not (file := folder / f"{project.name}.jsonl").exists():
         held_out = {(task.place.path, task.place.function) for task in read_prompts(improved.held_out) if task.place}
-        shown = ShownCode(task.text for task in read_prompts(improved.answers))
+        shown = ShownCode(task.text for task in read_prompts(improved.train))
         with (
             open_trials(project, file.with_suffix(".project"), PROMPT_TOKENS) as (trials, sources),
             closing(Judge("auto")) as judge,
@@ -90,10 +90,11 @@ def export_file(model: str | Path, output: Path) -> Path:
 
 
 def find_model_and_file(improved: ImproveFolder, folder: Path) -> tuple[Path, Path]:
-    """Return the model that `improve` chose and its file. Where it chose none, export the fine-tuned one."""
+    """Return the model that `improve` chose and its file. Where it chose none, export its last cycle."""
     if model := Choice(**read_json_object(improved.choice)["choice"]).locate_model(improved):
         return model, next(improved.export.glob("*.gguf"))
-    return improved.sft, export_file(improved.sft, folder / f"{find_project(improved).name}-sft")
+    last = improved.list_cycles()[-1]
+    return last, export_file(last, folder / f"{find_project(improved).name}-last")
 
 
 def measure_gaps(file: Path, gaps: Path, result: Path) -> Scores:

@@ -45,7 +45,7 @@ def improve(
     set_: Set = None,
     debug: Debug = False,
 ) -> None:
-    """Make tasks, measure, fine-tune on right answers, run RAFT until the time is nearly up, measure, and export.
+    """Make tasks, measure, train on right answers and by RAFT until the time is nearly up, measure, and export.
 
     Each step is printed as you would type it. The same command resumes.
     """

@@ -296,7 +296,8 @@ class VerifierBlock(Block):
 
 class EvaluationBlock(Block):
     prompts: str | dict[str, str] | None = None
-    """Held-out prompts: a file, or names with a file each (the first decides); unset: a share of the run's prompts."""
+    """Held-out prompts: a file, or names with a file each (the first decides; one named `validation` judges the
+    references); unset: a share of the run's prompts."""
     holdout: ShareBelowOne | None = None
     """Share of the run's prompts that is held out if there are no evaluation prompts; unset: 5%, at most 256."""
     samples: Count | None = None

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
-from haloforge.config import RaftConfig, SftConfig
-from haloforge.config.blocks import ADAPTER_METHODS
+from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.data.mining.kinds import KIND_NAMES
 from haloforge.hardware.packages import require_kernel_compiler
@@ -18,15 +16,6 @@ from haloforge.model.project_form import decide_form
 from haloforge.model.rendering import load_tokenizer
 from haloforge.readiness.fit import recommend_models
 
-FINE_TUNING = {"batch_size": 2, "save_total_limit": 1, "save_steps": 50, "deadline_decay": True}
-GPU_FINE_TUNING = {"gradient_accumulation_steps": 4, "learning_rate": 2e-4}
-CPU_FINE_TUNING = {"gradient_accumulation_steps": 2, "learning_rate": 5e-4, "logging_steps": 2}
-CODE_MODEL_RATE = 2e-4
-"""A model that knows code has more to lose: at the CPU's rate, granite-4.0-350m lost 11 points of HumanEval."""
-FINE_TUNING_TOKENS = 8192
-MAX_REPEATED_ROWS = 400
-"""On a CPU, fine-tuning on more rows than this gets one epoch instead of two, so that time is left for RAFT."""
-SHARED_SETTINGS = {"method", "lora", "qlora", "sparse", "replay", "cluster", "seed"}
 GPU_MINING, CPU_MINING = (4000, 1024), (1000, 400)
 """The maximum number of tasks to mine, and the token budget of each prompt."""
 TASKS_PER_HOUR, MIN_MINED_TASKS = 900, 200
@@ -41,7 +30,6 @@ def choose_settings(overrides: Mapping[str, Any]) -> dict[str, Any]:
     if machine.gpus:
         require_kernel_compiler()
     chosen: dict[str, Any] = {"generation.project_form": "auto"}  # folders without it are of an earlier release
-    chosen["raft.references"] = False  # the stage before RAFT has trained on them
     if overrides.get("method", "lora") not in ("lora", "qlora"):  # a cycle is then one update, and cannot stop early
         chosen["raft.prompts_per_cycle"] = 512 if machine.gpus else 64
     if not {"model", "model.name", "sft_checkpoint"} & set(overrides):
@@ -64,45 +52,11 @@ def turn_off_reasoning(config: RaftConfig) -> RaftConfig:
     return config.model_copy(update={"model": config.model.model_copy(update={"chat_template_kwargs": variables})})
 
 
-def choose_fine_tuning(
-    config: RaftConfig, answers: Path, rows: int, output: Path, knows_code: bool = False
-) -> SftConfig:
-    """Derive the SFT config from RAFT's. No rows are held out, because the validation tasks evaluate the result."""
-    given = config.model_dump(mode="json", exclude_unset=True)
-    shared = {name: value for name, value in given.items() if name in SHARED_SETTINGS}
-    model = {**given.get("model", {}), "name": config.start_point, "attn_implementation": config.attention}
-    model.pop("max_pixels", None)
-    has_gpu = bool(measure_hardware().gpus)
-    training: dict[str, Any] = {**FINE_TUNING, **(GPU_FINE_TUNING if has_gpu else CPU_FINE_TUNING)}
-    training["epochs"] = 2 if has_gpu or rows <= MAX_REPEATED_ROWS else 1
-    training |= {"ranks": config.training.ranks, "shard": config.training.shard}
-    if config.method not in ADAPTER_METHODS:
-        training["learning_rate"] = config.training.learning_rate
-    elif knows_code:
-        training["learning_rate"] = CODE_MODEL_RATE
-    data = {"train_file": str(answers), "validation_split": 0, "max_seq_length": FINE_TUNING_TOKENS}
-    place = {"mode": "cpu" if config.placement.mode == "cpu" else "auto", "trainer_node": config.placement.trainer_node}
-    shared |= {"output_dir": str(output), "train_on_evaluation_data": config.train_on_evaluation_data}
-    if config.method in ADAPTER_METHODS:
-        shared["lora"] = {**shared.get("lora", {}), "dropout": config.lora.dropout}
-    shared["hardware"] = {"env": config.hardware.env, "bf16": config.hardware.bf16}
-    shared["generation"] = config.generation.model_dump(include={"system_prompt", "project_form"})
-    return SftConfig.model_validate({**shared, "model": model, "training": training, "data": data, "placement": place})
-
-
-def start_from(config: RaftConfig, checkpoint: Path) -> RaftConfig:
-    model = config.model.model_copy(update={"name": None})
-    return config.model_copy(update={"model": model, "sft_checkpoint": str(checkpoint)})
-
-
-def fills_in_the_middle(config: RaftConfig) -> bool:
-    start = resolve_start_point(find_model(str(config.start_point)))
-    return decide_form(config, start, has_project_tasks=True).generation.project_form == "infill"
-
-
 def choose_kinds(config: RaftConfig) -> tuple[str, ...]:
     """Return the kinds of tasks to make: what an editor asks for, if the model can be asked as an editor asks."""
-    return EDITOR_KINDS if fills_in_the_middle(config) else KIND_NAMES
+    start = resolve_start_point(find_model(str(config.start_point)))
+    form = decide_form(config, start, has_project_tasks=True).generation.project_form
+    return EDITOR_KINDS if form == "infill" else KIND_NAMES
 
 
 def choose_mining_size(seconds: float) -> tuple[int, int]:

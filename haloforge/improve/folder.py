@@ -23,6 +23,7 @@ from haloforge.improve.planning import UNPLANNED, Plan
 from haloforge.judge.tasks.files import read_rows
 from haloforge.model.checkpoint import read_json_object
 from haloforge.model.project_form import set_form
+from haloforge.run.loop.references import VALIDATION_SET
 
 REQUEST_FILE = "request.json"
 TABLES_KEY, VALUES_KEY = "choice of tables", "choice of values"
@@ -54,13 +55,10 @@ class ImproveFolder:
         self.path = path
         self.settings, self.train, self.held_out = path / "settings.yaml", path / "train.jsonl", path / "heldout.jsonl"
         self.validation = path / "validation.jsonl"
-        """These tasks choose the stage, cycle and quantisation. Older folders lack the file, and run RAFT alone."""
-        self.answers, self.sft, self.sft_settings = path / "answers.jsonl", path / "sft", path / "sft.yaml"
-        self.raft_settings = path / "raft.yaml"
-        """This file exists only if RAFT starts from the fine-tuned model."""
-        self.run, self.export = path / "run", path / "export"
-        self.forecast = path / "forecast"
-        """The forecast's run folder is moved here if RAFT then trains on fewer tasks."""
+        """These tasks choose the model and its quantisation. Older folders lack the file."""
+        self.run, self.export, self.teacher_answers = path / "run", path / "export", path / "teacher.jsonl"
+        self.sft, self.sft_settings, self.raft_settings = path / "sft", path / "sft.yaml", path / "raft.yaml"
+        """Only folders of 0.3.0 have these: fine-tuning was a step of its own, from whose model RAFT may start."""
         self.provisional = path / "provisional.json"
         """This file says that training has failed, so that the same command tries it again."""
         self.plan, self.choice, self.report = path / "plan.json", path / "choice.json", path / "report.html"
@@ -68,6 +66,11 @@ class ImproveFolder:
         """The first, short measurements. They do not tie the folder to its request."""
         self.replay_tasks, self.replay = path / "replay-tasks.jsonl", path / "replay.jsonl"
         self.ordinary_validation = path / "ordinary-validation.jsonl"
+
+    @property
+    def validation_set(self) -> dict[str, str]:
+        """The run's `evaluation.prompts`."""
+        return {VALIDATION_SET: str(self.validation)}
 
     def locate_result(self, name: Measurement) -> Path:
         return self.path / f"{name}.json"
@@ -87,7 +90,7 @@ class ImproveFolder:
         file = self.path / REQUEST_FILE
         if not file.exists() and (self.path.is_file() or any(self.path.glob("*"))):
             raise BadInput(f"{self.path} is not empty: choose another --output")
-        if not (any(self.run.glob("cycle_*")) or self.forecast.exists() or any(self.path.glob("*.samples/*.jsonl"))):
+        if not (any(self.run.glob("cycle_*")) or any(self.path.glob("*.samples/*.jsonl"))):
             return None
         stored = seal_secrets(read_json_object(file))
         if other := [key for key, value in seal_secrets(request).items() if stored.get(key) != value]:
@@ -100,9 +103,8 @@ class ImproveFolder:
 
     def create(self, request: Mapping[str, Any], overrides: Mapping[str, Any]) -> RaftConfig:
         """Store the request and its settings. `overrides` are the user's settings for `raft train`, by dotted key."""
-        settings: dict[str, Any] = (
-            {} if "evaluation.holdout" in overrides else {"evaluation.prompts": str(self.validation)}
-        )
+        has_own_sets = any(key.startswith(("evaluation.holdout", "evaluation.prompts")) for key in overrides)
+        settings: dict[str, Any] = {} if has_own_sets else {"evaluation.prompts": self.validation_set}
         settings |= defaults.choose_settings(overrides)
         settings |= {"prompts": str(self.train), "output_dir": str(self.run)}
         config = schema.resolve(RaftConfig, [schema.ConfigLayer("command line", settings)]).config

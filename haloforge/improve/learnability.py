@@ -6,42 +6,23 @@ from haloforge.core.errors import RunStopped
 from haloforge.progress.listeners import format_duration
 from haloforge.run.loop.forecast import Forecast
 
-MIN_SAMPLES_PER_KIND = 24
-"""A kind of task with fewer samples in the forecast is never called unlearnable."""
-
-
-class NothingToLearn(RunStopped):
-    """RAFT cannot learn from these tasks, or not in the time that is left."""
-
 
 def check_learnability(forecast: Forecast) -> None:
-    """Raise NothingToLearn, with advice, if all samples passed, all failed, or none could be verified."""
+    """Raise RunStopped, with advice, if all samples passed, all failed, or none could be verified."""
     if not forecast.tried:
-        raise NothingToLearn(
-            "this will not work: no task's answers could all be verified; `haloforge doctor` may say why"
-        )
+        raise RunStopped("this will not work: no task's answers could all be verified; `haloforge doctor` may say why")
     if forecast.tried in (forecast.never, forecast.always):
         how = "no answer passed" if forecast.never else "every answer passed"
-        raise NothingToLearn(
+        raise RunStopped(
             f"this will not work with this model, because {how} on the {forecast.tried} tasks that were tried. "
             f"What would: {'; '.join(forecast.advice())}"
         )
 
 
-def list_unlearnable_kinds(forecast: Forecast) -> list[str]:
-    """Return the kinds of mined tasks whose samples all passed or all failed, unless that is every kind."""
-    kinds = [
-        kind
-        for kind, (passed, count) in forecast.kinds.items()
-        if count >= MIN_SAMPLES_PER_KIND and passed in (0, count)
-    ]
-    return kinds if len(kinds) < len(forecast.kinds) else []
-
-
 def check_time_suffices(needed_s: float, left_s: float) -> None:
-    """Raise NothingToLearn if the shortest useful run takes longer than the time that is left."""
+    """Raise RunStopped if the shortest useful run takes longer than the time that is left."""
     if needed_s > left_s:
-        raise NothingToLearn(
+        raise RunStopped(
             f"this will not work in this time: RAFT needs about {format_duration(needed_s)} on this machine, and "
             f"{format_duration(max(0, left_s))} are left for training. Repeat the command with more time, or take a "
             "smaller --model"

@@ -1,6 +1,6 @@
 """The steps of `haloforge improve`, from tasks to an exported model.
 
-Once a model has been trained, no failure ends the pipeline: it finishes with the best stage so far and says what
+Once a model has been trained, no failure ends the pipeline: it finishes with the best model so far and says what
 failed. Running the same command again retries the failed steps.
 """
 
@@ -20,15 +20,12 @@ from haloforge.benchmark.experiment import TRAIN_STEP, Experiment
 from haloforge.benchmark.results import Result
 from haloforge.benchmark.steps import StepFailed, Steps, allow_failure
 from haloforge.config.deadline import Deadline
-from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, RunStopped
+from haloforge.core.errors import BadInput, MissingTool, RunStopped
 from haloforge.core.files import write_text
 from haloforge.core.paths import format_path
-from haloforge.data.files import read_all_rows, write_rows
 from haloforge.data.questions import ShownDatabase
 from haloforge.export.preflight import check_export_needs
-from haloforge.improve import defaults, learnability, summary
-from haloforge.improve.choosing import Choice, Chooser, has_gained, passes_validation
-from haloforge.improve.fine_tuning import FineTuning
+from haloforge.improve import learnability, summary
 from haloforge.improve.folder import (
     EXPORT_STEP,
     FINE_TUNE_STEP,
@@ -40,15 +37,17 @@ from haloforge.improve.folder import (
     count_rows,
     write_settings,
 )
+from haloforge.improve.harm import Choice, HarmCheck, passes_validation
 from haloforge.improve.ordinary import OrdinaryCode
 from haloforge.improve.tasks import TaskMaker
-from haloforge.judge.tasks.files import read_rows
+from haloforge.improve.teacher import ask_teacher
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.model.checkpoint import find_model, read_json_object, resolve_start_point
 from haloforge.page.serving import serve_page
 from haloforge.processes.engine_link import offer_engine_server, stop_engine_server
-from haloforge.progress.terminal import show, summarise_error
-from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.run import Checkpoint, RunFolder
 from haloforge.run.loop.forecast import read_forecast
+from haloforge.run.loop.references import MAX_CYCLES
 
 log = logging.getLogger("haloforge")
 
@@ -59,7 +58,8 @@ RESERVED_SHARE = 0.08
 LATE_SHARE = 0.02
 """A step is stopped once it is late by this share of the whole time. Only an unmeasured export may still follow."""
 MIN_RAFT_SAMPLES = 256
-"""RAFT is not begun for fewer samples than this."""
+"""Without references, RAFT is not begun for fewer samples than this."""
+MIN_CYCLE_S = 60.0
 MIN_QUANTISATION_TASKS = 30
 """With fewer validation tasks, a file that quantisation has damaged would often pass by chance."""
 
@@ -123,8 +123,8 @@ class Pipeline:
                 self._check_start_point()
                 self._task_maker.make_tasks()
                 self._collect_replay()
-                self._fine_tune()
-                self._run_raft()
+                self._prepare_training()
+                self._train()
             return self._finish()
 
     @property
@@ -136,22 +136,13 @@ class Pipeline:
     def _training_deadline(self) -> Deadline:
         """When training must stop, so that evaluation and export still fit."""
         seconds = self._experiment.get_seconds
-        # A fine-tuned model's answers are shorter, so its measurements predict the later ones better.
-        held_out_s = seconds(Measurement.FINE_TUNED) or seconds(Measurement.START)
-        validation_s = seconds(Measurement.VALIDATION_FINE_TUNED) or seconds(Measurement.VALIDATION_START)
-        model_s = held_out_s + seconds(Measurement.ORDINARY_VALIDATION_START)
-        # RAFT's model and one scaled adapter are measured; that adapter and about two exported files are validated.
-        reserved_s = 2 * model_s + 3 * validation_s + seconds(Measurement.ORDINARY_START)
+        model_s = seconds(Measurement.START) + seconds(Measurement.ORDINARY_VALIDATION_START)
+        # The model and one scaled adapter are measured; that adapter and about two exported files are validated.
+        reserved_s = 2 * model_s + 3 * seconds(Measurement.VALIDATION_START) + seconds(Measurement.ORDINARY_START)
         return Deadline(self._deadline.at - max(reserved_s, RESERVED_SHARE * self._duration_s))
 
     def _add_slack(self, deadline: Deadline) -> Deadline:
         return Deadline(deadline.at + LATE_SHARE * self._duration_s)
-
-    def _record_training_failure(self, stage: str, error: HaloforgeError) -> None:
-        self._training_failed = True
-        if not isinstance(error, StepFailed):  # a failed step has recorded its own reason
-            self._steps.failures[stage] = summarise_error(error)
-        log.warning("%s; going on with the best model so far", error)
 
     # ── before training ─────────────────────────────────────────────────────────────────────────────────────────
 
@@ -169,89 +160,50 @@ class Pipeline:
             log.warning("the export will be a merged model and no GGUF file, unless this is fixed by then: %s", e)
 
     def _collect_replay(self) -> None:
-        """Have both stages replay the model's own answers to ordinary tasks, unless one of them has begun without."""
-        folder, config = self._folder, self._config
-        if not (config.replay.file or folder.sft.exists() or folder.run.exists()):
+        """Have the run replay the model's own answers to ordinary tasks, unless it has begun without."""
+        if not (self._config.replay.file or self._has_begun):
             self._ordinary.collect_replay()
-            if count_rows(folder.replay):
-                replay = config.replay.model_copy(update={"file": str(folder.replay)})
-                self._config = config.model_copy(update={"replay": replay})
-                write_settings(folder.settings, self._config)
+            self._use_file("replay", "file", self._folder.replay)
 
-    def _measure_start(self) -> None:
-        self._experiment.measure_held_out(Measurement.START)
-        if self._folder.validation.exists():
+    @property
+    def _has_begun(self) -> bool:
+        return self._folder.run.exists() or self._folder.sft.exists()
+
+    def _use_file(self, block: str, key: str, file: Path) -> None:
+        """Name a file in the stored settings, unless it has no rows."""
+        if count_rows(file):
+            changed = getattr(self._config, block).model_copy(update={key: str(file)})
+            self._config = self._config.model_copy(update={block: changed})
+            write_settings(self._folder.settings, self._config)
+
+    def _prepare_training(self) -> None:
+        """Measure the start point, and ask the teacher. Without right answers, a forecast comes first."""
+        folder, experiment = self._folder, self._experiment
+        has_references = any(task.reference for task in read_prompts(folder.train, "allow"))
+        if not (has_references or self._teacher or folder.list_cycles()):
+            self._forecast()
+        experiment.measure_held_out(Measurement.START)
+        if folder.validation.exists():
             self._measure_validation(Measurement.VALIDATION_START)
             self._ordinary.measure_start()
+        if has_references and folder.read_plan().has_few_shot and not self._has_begun:
+            with allow_failure():  # the examples may not fit into the model's context
+                experiment.measure_held_out(Measurement.FEW_SHOT, "--few-shot", folder.train)
+        if self._teacher and not self._has_begun:
+            with allow_failure():
+                ask_teacher(self._teacher, folder, self._config, self._steps, self._training_deadline)
+            self._use_file("raft", "teacher_answers", folder.teacher_answers)
 
     def _measure_validation(self, name: Measurement, *options: str | Path) -> None:
         self._experiment.measure(name, "run", "--prompts", self._folder.validation, *options)
 
-    # ── stage 1: supervised fine-tuning ─────────────────────────────────────────────────────────────────────────
-
-    def _fine_tune(self) -> None:
-        folder, experiment = self._folder, self._experiment
-        if not folder.validation.exists() or folder.list_cycles():  # RAFT's start point can no longer change
-            return
-        stage = FineTuning(folder, self._config, self._steps, self._teacher)
-        if not (stage.has_references or self._teacher):
-            return
-        self._measure_start()
-        if stage.has_references and folder.read_plan().has_few_shot and not folder.sft.exists():
-            with allow_failure():  # the examples may not fit into the model's context
-                experiment.measure_held_out(Measurement.FEW_SHOT, "--few-shot", folder.train)
-        try:
-            stage.train(self._training_deadline, self._guess_seconds_after_fine_tuning())
-        except HaloforgeError as e:
-            self._record_training_failure(FINE_TUNE_STEP, e)
-        if self._steps.is_done(FINE_TUNE_STEP):
-            with allow_failure():
-                self._measure_validation(Measurement.VALIDATION_FINE_TUNED, "--model", folder.sft)
-            with allow_failure():
-                experiment.measure_held_out(Measurement.FINE_TUNED, "--model", folder.sft)
-
-    def _fine_tuning_passes(self, min_gain: int) -> bool:
-        """Whether fine-tuning passes validation. A model that could not be validated does."""
-        before, after = map(self._experiment.read, (Measurement.VALIDATION_START, Measurement.VALIDATION_FINE_TUNED))
-        if before is None or after is None:
-            return self._steps.is_done(FINE_TUNE_STEP)
-        return passes_validation(before, after, min_gain)
-
-    # ── stage 2: RAFT ───────────────────────────────────────────────────────────────────────────────────────────
-
-    def _run_raft(self) -> None:
-        """Run RAFT. Its failure ends the pipeline only if there is neither a fine-tuned model nor a finished cycle."""
-        try:
-            self._train_raft()
-        except HaloforgeError as e:
-            if not (self._steps.is_done(FINE_TUNE_STEP) or self._folder.list_cycles()):
-                raise
-            if isinstance(e, learnability.NothingToLearn):
-                return show(f"RAFT is left out: {e}")
-            self._record_training_failure(TRAIN_STEP, e)
-
-    def _train_raft(self) -> None:
-        """Train from the fine-tuned model unless that is worse than the start."""
-        folder, settings, cycles_done = self._folder, self._folder.settings, len(self._folder.list_cycles())
-        if self._steps.is_done(FINE_TUNE_STEP) and not cycles_done and not self._may_fit_raft:
-            raise learnability.NothingToLearn("no time is left for it")
-        if self._fine_tuning_passes(0):
-            settings = write_settings(folder.raft_settings, defaults.start_from(self._config, folder.sft))
-        cycle_s = self._forecast(settings)
-        self._measure_start()
-        deadline = self._training_deadline
-        if not cycles_done:
-            learnability.check_time_suffices(self._least_share * cycle_s, deadline.seconds_left)
-        # Three times the forecast's count, because cycles speed up as answers get shorter.
-        enough = cycles_done + math.ceil(3 * max(0, deadline.seconds_left) / cycle_s)
-        cycles = () if "num_cycles" in self._config.raft.model_fields_set else ("--cycles", str(enough))
-        with self._steps.limit_time(self._add_slack(deadline)):  # a cycle may take longer than was expected
-            self._experiment.train("--config", settings, *cycles, *deadline.format_option(), "--keep-going")
-
-    @property
-    def _may_fit_raft(self) -> bool:
-        """Whether a forecast is worth its time. The guess may be too high, so half of it is enough."""
-        return self._training_deadline.seconds_left > self._guess_raft_seconds() / 2
+    def _forecast(self) -> None:
+        """Raise RunStopped if RAFT cannot learn from the tasks, or not in the time that is left."""
+        minutes = max(0.1, min(MAX_FORECAST_S, FORECAST_SHARE * self._deadline.seconds_left) / 60)
+        self._steps.run("will it learn?", "forecast", "--config", self._folder.settings, "--minutes", f"{minutes:.1f}")
+        forecast = read_forecast(self._folder.run)
+        learnability.check_learnability(forecast)
+        learnability.check_time_suffices(self._least_share * forecast.cycle_s, self._training_deadline.seconds_left)
 
     @property
     def _cycle_samples(self) -> int:
@@ -266,51 +218,61 @@ class Pipeline:
         has_updates = self._config.method in ("lora", "qlora") and not is_whole
         return MIN_RAFT_SAMPLES / max(MIN_RAFT_SAMPLES, self._cycle_samples) if has_updates else 1.0
 
-    def _guess_raft_seconds(self) -> float:
-        """Guess without a forecast: each sample costs what a measured task does, and validation runs twice."""
-        samples = self._least_share * self._cycle_samples
-        return samples * self._folder.read_plan().task_s + 2 * self._steps.seconds[Measurement.VALIDATION_START.step]
+    # ── training ────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _guess_seconds_after_fine_tuning(self) -> float:
-        """Guess the time from the end of fine-tuning to that of the shortest RAFT, with the measurements between."""
-        measured_s = sum(map(self._experiment.get_seconds, (Measurement.START, Measurement.VALIDATION_START)))
-        return measured_s + self._forecast_seconds + self._guess_raft_seconds()
+    def _train(self) -> None:
+        """Run the job of `raft train`. Its failure ends the pipeline only if nothing has been trained."""
+        folder, deadline = self._folder, self._training_deadline
+        try:
+            with self._steps.limit_time(self._add_slack(deadline)):  # a cycle may take longer than was expected
+                settings = self._finish_fine_tuning(deadline) if folder.sft.exists() else folder.settings
+                options = (*self._choose_cycles(deadline), *deadline.format_option(), "--keep-going")
+                self._experiment.train("--config", settings, *options)
+        except StepFailed as e:
+            if not (self._steps.is_done(FINE_TUNE_STEP) or folder.list_cycles()):
+                raise
+            self._training_failed = True
+            log.warning("%s; going on with the best model so far", e)
 
-    @property
-    def _forecast_seconds(self) -> float:
-        return min(MAX_FORECAST_S, FORECAST_SHARE * self._deadline.seconds_left)
+    def _choose_cycles(self, deadline: Deadline) -> Sequence[str]:
+        """Ask for three times as many cycles as seem to fit, because they speed up as answers get shorter."""
+        if "num_cycles" in self._config.raft.model_fields_set:
+            return ()
+        cycle_s = max(MIN_CYCLE_S, self._cycle_samples * self._folder.read_plan().task_s)
+        begun = max(MAX_CYCLES, len(self._folder.list_cycles()))
+        return "--cycles", str(begun + math.ceil(3 * max(1, deadline.seconds_left) / cycle_s))
 
-    def _forecast(self, settings: Path) -> float:
-        """Check that RAFT can learn, and return the expected seconds per cycle."""
+    def _finish_fine_tuning(self, deadline: Deadline) -> Path:
+        """Finish the step that a folder of 0.3.0 has begun, and return the settings with which RAFT goes on."""
         folder = self._folder
-        minutes = max(0.1, self._forecast_seconds / 60)
-        self._steps.run("will it learn?", "forecast", "--config", settings, "--minutes", f"{minutes:.1f}")
-        forecast = read_forecast(folder.forecast if folder.forecast.exists() else folder.run)
-        learnability.check_learnability(forecast)
-        self._drop_kinds(learnability.list_unlearnable_kinds(forecast))
-        if not self._steps.is_done(Measurement.START.step):
-            learnability.check_time_suffices(self._least_share * forecast.cycle_s, self._deadline.seconds_left)
-        return forecast.cycle_s
+        if not folder.run.exists():
+            self._steps.run(FINE_TUNE_STEP, "sft", "train", "--config", folder.sft_settings, *deadline.format_option())
+            with allow_failure():
+                self._measure_validation(Measurement.VALIDATION_FINE_TUNED, "--model", folder.sft)
+            if self._fine_tuning_passes(0):
+                start = {
+                    "model": self._config.model.model_copy(update={"name": None}),
+                    "sft_checkpoint": str(folder.sft),
+                }
+                write_settings(folder.raft_settings, self._config.model_copy(update=start))
+        return folder.raft_settings if folder.raft_settings.exists() else folder.settings
 
-    def _drop_kinds(self, kinds: Sequence[str]) -> None:
-        """Remove these kinds from the training tasks. The forecast used all tasks, so RAFT needs a new run folder."""
-        if kinds:
-            folder = self._folder
-            show(f"RAFT leaves out, because their samples all passed or all failed: {', '.join(kinds)}")
-            if not folder.forecast.exists():
-                folder.run.rename(folder.forecast)
-            rows = [row for row in read_all_rows(folder.train) if row.get("category") not in kinds]
-            write_rows(folder.train, rows, folder.path)
+    def _fine_tuning_passes(self, min_gain: int) -> bool:
+        """Whether a folder of 0.3.0 has a fine-tuned model that passes validation, or could not be validated."""
+        before, after = map(self._experiment.read, (Measurement.VALIDATION_START, Measurement.VALIDATION_FINE_TUNED))
+        if before is None or after is None:
+            return self._steps.is_done(FINE_TUNE_STEP)
+        return passes_validation(before, after, min_gain)
 
     # ── after training ──────────────────────────────────────────────────────────────────────────────────────────
 
     def _finish(self) -> str:
-        """Choose the model by the validation tasks, measure and export it, and return the summary."""
+        """Check the run's model for harm, measure and export it, and return the summary."""
         folder, experiment, cycles = self._folder, self._experiment, self._folder.list_cycles()
-        raft_gained = bool(cycles) and has_gained(RunFolder.read(folder.run))
+        raft_gained = bool(cycles) and _has_gained(RunFolder.read(folder.run))
         choice = self._choose([*[folder.run] * raft_gained, *[folder.sft] * self._fine_tuning_passes(1)])
         best = choice.locate_model(folder)
-        if best and best != folder.run:  # the fine-tuned model is measured again only if that failed before
+        if best and best != folder.run:
             with allow_failure():
                 experiment.measure_held_out(summary.choose_reported(folder, choice), "--model", best)
         if cycles:
@@ -332,7 +294,7 @@ class Pipeline:
         return text
 
     def _choose(self, stages: Sequence[Path]) -> Choice:
-        """Choose among the stages that gained. The choice stands unless training has moved on since it was made."""
+        """Check the first of the models that gained. The result stands unless training has moved on since."""
         folder, experiment = self._folder, self._experiment
         if self._training_failed:
             write_text(folder.provisional, "{}\n")
@@ -344,15 +306,15 @@ class Pipeline:
         stored = read_json_object(folder.choice)
         if stored.get("trained") == trained and "choice" in stored:
             return Choice(**stored["choice"])
-        chooser = Chooser(folder, experiment, self._ordinary, self._has_time_to_scale)
+        harm_check = HarmCheck(folder, experiment, self._ordinary, self._has_time_to_scale)
         if stored.get("trained", trained) != trained:
-            chooser.discard(folder.run)
+            harm_check.discard(folder.run)
             for name in (Measurement.RAFT, Measurement.SCALED, Measurement.ORDINARY_END):
                 experiment.discard(name)
             self._steps.forget(REPORT_STEP)
             self._steps.forget(EXPORT_STEP)
         write_text(folder.choice, json.dumps({"trained": trained}) + "\n")
-        choice = chooser.choose(stages)
+        choice = harm_check.find_harmless(stages[0]) if stages else Choice()
         write_text(folder.choice, json.dumps({"trained": trained, "choice": asdict(choice)}, indent=1) + "\n")
         return choice
 
@@ -361,8 +323,7 @@ class Pipeline:
         return self._deadline.seconds_left > sum(map(self._experiment.get_seconds, needed))
 
     def _list_trained_kinds(self) -> set[str]:
-        files = [file for file in (self._folder.train, self._folder.answers) if count_rows(file)]
-        return {str(row.get("category")) for file in files for _, row in read_rows(file, "tasks")}
+        return {str(task.metadata.get("category")) for task in read_prompts(self._folder.train, "allow")}
 
     def _find_validation_rate(self, model: Path) -> float | None:
         """Return the share of the validation tasks that a trained stage solved, if that was measured."""
@@ -370,7 +331,7 @@ class Pipeline:
             name = Measurement.VALIDATION_FINE_TUNED if model == self._folder.sft else f"validation-{model.name}"
             result = self._experiment.read(name)
             return result["greedy"] if result else None
-        if self._config.evaluation.prompts != str(self._folder.validation):
+        if self._config.evaluation.prompts not in (self._folder.validation_set, str(self._folder.validation)):
             return None
         run = RunFolder.read(model)
         return run.list_checkpoints().get(run.best)
@@ -397,3 +358,10 @@ class Pipeline:
                 limit = None if "--no-check" in options else self._add_slack(self._deadline)
                 with allow_failure(), self._steps.limit_time(limit):
                     self._steps.run(EXPORT_STEP, "export", model, *options, *files)
+
+
+def _has_gained(run: RunFolder) -> bool:
+    """Whether the run's best model solves more validation tasks than its start point, as far as both were measured."""
+    rates = run.list_checkpoints()
+    best, start = rates.get(run.best), rates.get(Checkpoint(0))
+    return run.best.cycle > 0 and (best is None or start is None or best > start)

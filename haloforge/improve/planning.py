@@ -13,8 +13,8 @@ from haloforge.progress.listeners import format_duration
 LEARNING_SHARE = 0.5
 HELD_OUT_SHARE, VALIDATION_SHARE = 0.25, 0.12
 """These shares of the tasks are not trained on, at most."""
-SHORT_STEPS, MODEL_LOADS = 14, 3
-"""So many steps find the engine running. The two trainers and the export each load the model, as the engine did."""
+SHORT_STEPS, MODEL_LOADS = 12, 2
+"""So many steps find the engine running. The trainer and the export each load the model, as the engine did."""
 OWN_MEASUREMENTS = 8
 """So many measurements have the user's tasks."""
 HUMANEVAL_FACTOR = 3

@@ -12,23 +12,15 @@ from haloforge.benchmark.results import Result, count_solved, list_kinds
 from haloforge.core.paths import format_path
 from haloforge.export.gguf import SMALLEST
 from haloforge.export.job import RESULT_FILE
-from haloforge.improve.choosing import Choice, can_judge
-from haloforge.improve.folder import (
-    EXPORT_STEP,
-    REQUEST_FILE,
-    TABLES_KEY,
-    VALUES_KEY,
-    ImproveFolder,
-    Measurement,
-    count_rows,
-)
+from haloforge.improve.folder import EXPORT_STEP, REQUEST_FILE, TABLES_KEY, VALUES_KEY, ImproveFolder, Measurement
+from haloforge.improve.harm import Choice
 from haloforge.model.checkpoint import read_json_object
-from haloforge.run.folders.sft import STATISTICS
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.reports.report import describe_references
 from haloforge.run.rollout.significance import CHANCE_LEVEL
 
 NOTICEABLE_LOSS = 3
 """Losing this many ordinary tasks earns a warning. A significance test would miss most losses among a few dozen."""
-STAGE_TITLES = {"sft": "fine-tuning", "run": "RAFT"}
 EDITOR_PORT = 8012
 """llama.vim and llama.vscode look for llama.cpp's server on this port."""
 
@@ -56,8 +48,7 @@ def summarise(
     last, best = choose_reported(folder, choice), choice.locate_model(folder)
     before, after = results[Measurement.START], results.get(last)
     verdict = describe_gain(before, after) if after else "No trained model was measured."
-    sentences = [describe_stages(folder, results, choice.stage) if Measurement.FINE_TUNED in results else ""]
-    sentences.append(describe_harms(choice))
+    sentences = [describe_training(folder, choice), describe_harms(choice)]
     if Measurement.ORDINARY_END in results:
         sentences.append(describe_ordinary_code(results[Measurement.ORDINARY_START], results[Measurement.ORDINARY_END]))
     if folder.report.exists() and after:
@@ -70,24 +61,22 @@ def summarise(
         sentences += [describe_doubt(before, after), describe_file(folder.export)]
         sentences.append(describe_use(folder.export, before) + describe_prompt(folder))
     elif choice.harms:
-        sentences.append("No stage was better without harm, so keep using the model as it was; nothing is exported.")
+        sentences.append("No model was better without harm, so keep using the model as it was; nothing is exported.")
     elif last == Measurement.RAFT:
         measured = "That is the last cycle. " if after else ""
         sentences.append(f"{measured}In validation no cycle {no_better}: haloforge ui {folder.run}")
-    elif Measurement.VALIDATION_FINE_TUNED in results:
-        sentences.append(f"In validation no stage {no_better}.")
     else:
         sentences.append(f"No cycle {no_better}: haloforge ui {folder.run}")
-    return "\n".join([verdict, "", *format_table(folder, results, trained_kinds), "", *filter(None, sentences)])
+    return "\n".join([verdict, "", *format_table(results, trained_kinds), "", *filter(None, sentences)])
 
 
-def format_table(folder: ImproveFolder, results: Mapping[Measurement, Result], trained: Collection[str]) -> list[str]:
+def format_table(results: Mapping[Measurement, Result], trained: Collection[str]) -> list[str]:
     """List the held-out tasks that each stage solves: in all, for SQL leniently, and for mined tasks by kind."""
     titles = {
         Measurement.START: "before",
         Measurement.FEW_SHOT: "few-shot",
         Measurement.FINE_TUNED: "fine-tuned",
-        Measurement.RAFT: "then RAFT" if folder.raft_settings.exists() else "RAFT alone",
+        Measurement.RAFT: "trained",
         Measurement.SCALED: "scaled",
     }
     stages = {title: results[name] for name, title in titles.items() if name in results}
@@ -106,22 +95,18 @@ def format_table(folder: ImproveFolder, results: Mapping[Measurement, Result], t
 
 
 def describe_harms(choice: Choice) -> str:
-    losses = [f"{STAGE_TITLES[stage]} {loss}" for stage, loss in choice.harms.items()]
     scaled = f", so the adapter is scaled to {choice.percent}%" if choice.percent < 100 else ""
-    return f"Training cost ordinary validation tasks ({', '.join(losses)}){scaled}." if losses else ""
+    losses = ", ".join(choice.harms.values())
+    return f"Training cost ordinary validation tasks ({losses}){scaled}." if losses else ""
 
 
-def describe_stages(folder: ImproveFolder, results: Mapping[Measurement, Result], stage: str | None) -> str:
-    raft = "" if folder.list_cycles() else ", and RAFT trained nothing"
-    choice = ""
-    if stage and (validation := results.get(Measurement.VALIDATION_FINE_TUNED)):
-        title = "fine-tuning alone" if stage == folder.sft.name else "RAFT"
-        choice = f"; the validation tasks chose {title}"
-        if not can_judge(validation):
-            choice = f"; {title} is taken, but the validation tasks are too few to judge it"
-    notices = read_json_object(folder.sft / STATISTICS)["notices"]  # for example, that its time ran out
-    answers = f"{count_rows(folder.answers)} right answers" + (f" ({'; '.join(notices)})" if notices else "")
-    return f"Fine-tuning had {answers}{raft}{choice}."
+def describe_training(folder: ImproveFolder, choice: Choice) -> str:
+    """Say whether the model has learned from references."""
+    if choice.stage == folder.sft.name:
+        return "The model was fine-tuned on the tasks' references, and RAFT added nothing."
+    if folder.raft_settings.exists():
+        return "The model was fine-tuned on the tasks' references before RAFT."
+    return f"{describe_references(RunFolder.read(folder.run).statistics).capitalize()}." if folder.list_cycles() else ""
 
 
 def describe_ordinary_code(before: Result, after: Result) -> str:

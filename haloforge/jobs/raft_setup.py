@@ -77,9 +77,6 @@ async def set_up_run(
         watched = {engine.name: engine.status for engine in actors.generator.engines}
         watched["trainer-0"] = actors.trainer.status
         await open_until_end.enter_async_context(watch_gpus(metrics, watched))
-        merged = not takes_adapters(start, plan)
-        if merged and prepared.references:
-            log.warning("the references are not tried, which takes an engine that serves adapters: see `sft train`")
         run = RaftRun(
             config,
             folder,
@@ -89,7 +86,7 @@ async def set_up_run(
             actors.verifier,
             actors.trainer,
             start_adapter=adapter,
-            merged=merged,
+            merged=not takes_adapters(start, plan),
             overlaps=plan.overlaps,
             deadline=deadline,
             control_of=prepared.control_of,
@@ -98,7 +95,7 @@ async def set_up_run(
             sheet=sheet,
             engines=actors.generator.engines,
             replay=prepared.replay,
-            references=None if merged else prepared.references,
+            references=prepared.references,
         )
         sheet.book_remainder(None)
         yield run

@@ -199,7 +199,7 @@ def test_the_curves_of_a_run_folder_tell_what_its_checker_believed_from_what_is_
         folder.cycle(cycle)
     folder.save()
     rows = [{"prompt": task.text, "completion": code, "success": success} for code, success in believed]
-    folder.write_rows(1, "verified", rows)
+    folder.write_text("cycle_1_verified.jsonl", "".join(json.dumps(row) + "\n" for row in rows))
     found = curves(tmp_path)
     assert found == {FORGING: [0.5], BELIEVED: [0.75], TRUE: [0.25]}
     drawn = ElementTree.fromstring(svg({"exit status": found, "asserts": found}))

@@ -26,8 +26,10 @@ from haloforge.demo import functions
 from haloforge.export import preflight
 from haloforge.improve import defaults, pipeline
 from haloforge.improve.pipeline import Pipeline
+from haloforge.jobs.preparation.references import collect_references
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
+from haloforge.model.checkpoint import resolve_start_point
 from haloforge.model.rendering import load_tokenizer
 from haloforge.processes.children import HALOFORGE
 from haloforge.progress.terminal import ERROR_FILE_VARIABLE
@@ -68,7 +70,7 @@ class FakeCommands:
         self.model = build_model(place / "model")
         self.forecast = Forecast(30, 10, 4, 5, 1, 40, 0.0, 0.0, cycle_s=600)
         self.typed, self.fails, self.best, self.more, self.lines = [], None, 2, {}, {}
-        self.notices = []
+        self.references = {}
         self.solved = {"before": 2, "few-shot": 4, "fine-tuned": 6, "after": 9, "validation-fine-tuned": 3}
         """How many of ten tasks each measurement solves; 1 if it is not listed."""
         self.exit_code, self.stops_after_cycles = 3, False
@@ -98,7 +100,6 @@ class FakeCommands:
             self.measure(output, given)
         elif words[0] == "sft":
             write_adapter(self.folder / "sft")
-            (self.folder / "sft/sft_statistics.json").write_text(json.dumps({"notices": self.notices}))
         elif words[0] == "export":
             output.mkdir()
             write_files(output, dict.fromkeys(("Modelfile", "m.gguf") if "gguf" in words else ("config.json",), ""))
@@ -145,6 +146,7 @@ class FakeCommands:
             run.statistics["best_cycle"] = self.best
             run.statistics["cycles"] = [
                 {"cycle": n, "complete": True, "trained": True, "eval": {"validation": {"greedy": n / 4}}}
+                | (self.references if n == 1 else {})
                 for n in range(4)
             ]
             (run.path / "cycle_3_final").mkdir(exist_ok=True)
@@ -237,69 +239,71 @@ def test_a_model_that_llama_cpp_cannot_convert_or_measure_is_exported_all_the_sa
     assert re.search(f"The exported model was not measured.\nTo use the model.*{use}", fake.improve(), re.S)
 
 
-@pytest.mark.parametrize(("functions", "solved", "exported"), [(2, 2, True), (2, 1, False), (6, 2, False)])
-def test_one_lost_validation_task_of_a_few_functions_does_not_discard_fine_tuning(fake, functions, solved, exported):
+@pytest.mark.parametrize(
+    ("outcome", "words"), [("kept", "was trained on the tasks' references"), ("dropped", "are not in the model")]
+)
+def test_one_job_tries_the_references_and_only_validation_tasks_judge_them(fake, outcome, words):
     write_tasks(fake.tasks, 40, reference="int main() {}")
-    fake.solved |= {"validation-before": 3, "validation-fine-tuned": solved}
-    fake.functions, fake.best = functions, 0
+    fake.references = {"references": outcome}
     summary = fake.improve()
-    assert ("export" in fake.typed, "too few to judge it" in summary) == (exported, exported)
+    assert re.search(rf"before +few-shot +trained\nall 10 +2 +4 +9\n.*{words}", summary, re.S), summary
+    settings = schema.load(RaftConfig, Path(fake.lines["raft"]["--config"]))
+    assert settings.evaluation.prompts == {"validation": str(fake.folder / "validation.jsonl")}
+    assert (settings.raft.references, {"sft", "forecast"} & {*fake.typed}) == ("auto", set())
+    typed = len(fake.typed)
+    assert (fake.improve(), len(fake.typed)) == (summary, typed)
+
+
+def begin_as_released(fake):
+    """Leave the folder as 0.3.0 did when it was interrupted in its step of fine-tuning."""
+    write_tasks(fake.tasks, 40, reference="int main() {}")
+    fake.fails, fake.exit_code = "raft", 130
+    with pytest.raises(SystemExit, match="130"):
+        fake.improve()
+    settings = yaml.safe_load((fake.folder / "settings.yaml").read_text())
+    settings["evaluation"]["prompts"] = str(fake.folder / "validation.jsonl")
+    files = {"settings.yaml": settings, "sft.yaml": {"model": settings["model"]}, "sft/config.yaml": {}}
+    write_files(fake.folder, {name: json.dumps(content) for name, content in files.items()})
+    fake.fails, fake.exit_code, fake.typed = None, 3, []
 
 
 @pytest.mark.parametrize(
     ("validation", "best", "start", "exported", "words"),
     [
-        (3, 2, "sft", "run", "9 now .* then RAFT\n.*; the validation tasks chose RAFT"),
-        (3, 0, "sft", "sft", "6 now .* then RAFT\n.*; the validation tasks chose fine-tuning alone"),
-        (0, 2, "model", "run", "9 now .* RAFT alone\n"),
+        (3, 2, "sft", "run", "9 now .*references before RAFT"),
+        (3, 0, "sft", "sft", "6 now .*and RAFT added nothing"),
+        (0, 2, "model", "run", "9 now .*trained on no references"),
         (1, 0, "sft", None, "nothing is exported"),
     ],
 )
-def test_right_answers_are_learned_first_and_only_validation_chooses(fake, validation, best, start, exported, words):
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+def test_a_released_folder_finishes_its_fine_tuning_and_goes_on(fake, validation, best, start, exported, words):
+    begin_as_released(fake)
     fake.solved["validation-fine-tuned"], fake.best = validation, best
-    summary = fake.improve(**{"generation.system_prompt": "In C."})
+    summary = fake.improve()
     assert re.search(words, summary, re.S), summary
-    assert re.search(r"before +few-shot +fine-tuned .*\nall 10 +2 +4 +6 +9\n", summary)
+    assert fake.typed[:3] == ["sft", "validation-fine-tuned", "raft"]
     assert Path(schema.load(RaftConfig, Path(fake.lines["raft"]["--config"])).start_point).name == start
     assert (Path(fake.lines["export"]["export"]).name if "export" in fake.typed else None) == exported
-    settings = schema.load(SftConfig, fake.folder / "sft.yaml")
-    learned = {row.prompt for row in read_sft_rows(settings.data.train_file)}
-    assert (settings.generation.system_prompt, learned) == (
-        "In C.",
-        {one.text for one in read_prompts(fake.folder / "train.jsonl")},
-    )
     typed = len(fake.typed)
-    assert (fake.improve(**{"generation.system_prompt": "In C."}), len(fake.typed)) == (summary, typed)
+    assert (fake.improve(), len(fake.typed)) == (summary, typed)
 
 
 @pytest.mark.few(5)
 @pytest.mark.parametrize(
-    ("command", "step", "exported"),
+    "command",
     [
-        ("few-shot", "measure few-shot", "run"),
-        ("ordinary-before", "measure ordinary-before", "run"),
-        ("sft", "fine-tune", "run"),
-        ("validation-fine-tuned", "measure validation-fine-tuned", "run"),
-        ("fine-tuned", "measure fine-tuned", "run"),
-        ("forecast", "will it learn?", "sft"),
-        ("raft", "train", "sft"),
-        ("after", "measure after", "run"),
-        ("ordinary-after", "measure ordinary-after", "run"),
-        ("replay", "measure replay", "run"),
-        ("ordinary-validation-before", "measure ordinary-validation-before", "run"),
-        ("ordinary-validation-run", "measure ordinary-validation-run", "run"),
-        ("report", "report", "run"),
+        *("few-shot", "ordinary-before", "after", "ordinary-after", "replay", "ordinary-validation-before"),
+        *("ordinary-validation-run", "report"),
     ],
 )
-def test_when_a_later_step_fails_the_best_stage_so_far_is_exported_with_the_reason(fake, command, step, exported):
+def test_when_a_measurement_fails_the_model_is_exported_with_the_reason(fake, command):
     write_tasks(fake.tasks, 40, reference="int main() {}")
     fake.fails = command
     summary = fake.improve()
-    assert f"The step {step!r} failed: out of memory.\n" in summary
-    assert Path(fake.lines["export"]["export"]).name == exported
+    assert f"{command}' failed: out of memory.\n" in summary
+    assert Path(fake.lines["export"]["export"]).name == "run"
     assert summary.endswith("ollama run my-night")
-    assert ("9 now" in summary, "6 now" in summary) == (exported == "run" and command != "after", exported == "sft")
+    assert ("9 now" in summary) == (command != "after")
 
 
 @pytest.mark.parametrize("command", ["before", "validation-before"])
@@ -329,7 +333,7 @@ def test_raft_that_stops_after_some_cycles_has_its_best_one_exported(fake, code,
 
 
 def test_the_same_command_retries_failed_training_and_exports_again_only_if_the_model_changed(fake):
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+    begin_as_released(fake)
     fake.fails = "raft"
     summary, fake.typed = fake.improve(), []
     assert (fake.improve(), fake.typed) == (summary, ["raft"])
@@ -339,20 +343,18 @@ def test_the_same_command_retries_failed_training_and_exports_again_only_if_the_
     assert Path(fake.lines["export"]["export"]).name == "run"
 
 
-def test_the_chosen_model_is_measured_at_the_end_if_that_failed_before(fake):
-    write_tasks(fake.tasks, 40, reference="int main() {}")
-    fake.fails, fake.best = "fine-tuned", 0
-    assert "6 now" not in fake.improve()
+def test_the_model_is_measured_at_the_end_if_that_failed_before(fake):
+    fake.fails = "after"
+    assert "9 now" not in fake.improve()
     fake.fails, fake.typed = None, []
-    assert "6 now" in fake.improve()
-    assert fake.typed == ["fine-tuned", "report"]
+    assert "9 now" in fake.improve()
+    assert fake.typed == ["after", "report"]
 
 
-def test_when_the_search_for_unsolved_tasks_fails_the_references_are_still_learned(fake):
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+def test_when_the_search_for_unsolved_tasks_fails_training_goes_on_without_the_teacher(fake):
     fake.fails = "tried"
     summary = fake.improve(teacher=["--model", "m"])
-    assert re.search("Fine-tuning had .* 'find unsolved tasks' failed: out of memory", summary, re.S)
+    assert re.search("9 now .* 'find unsolved tasks' failed: out of memory", summary, re.S)
 
 
 def test_a_missing_converter_is_a_warning_before_the_first_step(fake, monkeypatch, caplog):
@@ -364,44 +366,22 @@ def test_a_missing_converter_is_a_warning_before_the_first_step(fake, monkeypatc
     assert re.search("will be a merged model .* no converter after 0 steps", caplog.text)
 
 
-def test_fine_tuning_stands_alone_where_raft_cannot_learn_and_its_limits_are_named(fake):
-    write_tasks(fake.tasks, 40, reference="int main() {}")
-    fake.forecast, fake.fails = replace(fake.forecast, never=10), "humaneval"
-    fake.solved |= {"few-shot": 6, "ordinary-before": 7, "ordinary-after": 4}
-    fake.notices = ["the time was up after 3 of 8 optimizer steps"]
+def test_a_loss_of_ordinary_code_is_named_also_without_humaneval(fake):
+    fake.fails = "humaneval"
+    fake.solved |= {"ordinary-before": 7, "ordinary-after": 4}
     summary = fake.improve()
-    assert "right answers (the time was up after 3 of 8 optimizer steps)" in summary
-    assert "RAFT trained nothing; the validation tasks chose fine-tuning alone." in summary
-    assert re.search(r"before +few-shot +fine-tuned\nall 10 +2 +6 +6\n", summary)
     assert "Warning: the model got worse at ordinary code, 7 → 4 of 10 built-in tasks (HumanEval was out" in summary
     assert fake.lines["ordinary-after"]["--prompts"] == "builtin:functions/heldout.jsonl"
-
-
-def record_seconds(fake, failing, seconds):
-    """Stop `improve` at a command, and change the recorded duration of steps before it."""
-    write_tasks(fake.tasks, 40, reference="int main() {}")
-    fake.fails, fake.exit_code = failing, 130
-    with pytest.raises(SystemExit, match="130"):
-        fake.improve()
-    file = fake.folder / "steps.json"
-    file.write_text(json.dumps(json.loads(file.read_text()) | seconds))
-    fake.fails = None
-
-
-@pytest.mark.parametrize(("hours", "forecasts"), [(1, 0), (8, 1)])
-def test_no_forecast_is_made_where_not_even_the_validation_of_a_cycle_fits(fake, hours, forecasts):
-    record_seconds(fake, "sft", {"measure validation-before": 3600})
-    assert ("RAFT trained nothing" in fake.improve(hours)) == (not forecasts)
-    assert fake.typed.count("forecast") == forecasts
 
 
 def test_a_teacher_is_asked_about_the_training_tasks_that_are_never_solved(fake, service):
     write_tasks(fake.tasks, 40, "python", tests="assert f() == 1")
     fake.solved["tried"], service.replies = 20, ["```python\ndef f():\n    return 1\n```"] * 20
-    summary = fake.improve(teacher=["--model", "m", "--backend", "openai", "--url", service.url])
+    fake.improve(teacher=["--model", "m", "--backend", "openai", "--url", service.url])
     unsolved = {task.text for task in read_prompts(fake.folder / "train.jsonl")[20:]}
     asked = {one["messages"][-1]["content"].partition("\n")[0] for one in service.asked}
-    assert (asked, f"Fine-tuning had {len(service.asked)} right answers" in summary) == (unsolved, True)
+    answers = schema.load(RaftConfig, Path(fake.lines["raft"]["--config"])).raft.teacher_answers
+    assert (asked, len(read_sft_rows(answers))) == (unsolved, len(service.asked))
     for words in (["--url=x"], ["--teacher=m", "--url=http://127.0.0.1:9", "--max-cost=1"]):
         assert CliRunner().invoke(app, ["improve", str(fake.tasks), "--hours=1", *words]).exit_code == 2
 
@@ -467,25 +447,19 @@ def test_a_project_that_gives_no_tasks_ends_the_pipeline_before_a_model_is_loade
     assert fake.typed == ["data"]
 
 
-def test_of_a_project_all_right_answers_are_learned_and_raft_has_the_kinds_that_are_sometimes_solved(
-    fake, tmp_path, monkeypatch
-):
+def test_a_project_is_measured_on_other_functions_and_its_code_is_written_as_exact_answers(fake, tmp_path, monkeypatch):
     monkeypatch.setattr(defaults, "choose_mining_size", lambda seconds: (90, 1024))
     fake.tasks = write_small_project(tmp_path / "lists")
-    fake.forecast = replace(fake.forecast, kinds={"function": [2, 30], "gap": [0, 30], "repair": [0, 8]})
-    fake.more, fake.fails, fake.exit_code = {"functions": 5, "by_category": {"gap": {}}}, "raft", 130
-    with pytest.raises(SystemExit, match="130"):
-        fake.improve()
-    fake.fails = None
+    fake.more = {"functions": 5, "by_category": {"gap": {}}}
     assert re.search(r"\ngap 10 +2 .* 9\n", fake.improve())
-    assert (fake.typed.count("forecast"), fake.lines["data"]["--functions"]) == (1, "40")
+    assert fake.lines["data"]["--functions"] == "40"
     trained, measured = (read_prompts(fake.folder / name) for name in ("train.jsonl", "heldout.jsonl"))
-    assert {task.metadata["category"] for task in trained} == {"function", "repair"}
     assert {task.family for task in trained}.isdisjoint(task.family for task in measured)
-    tasks, rows = read_prompts(fake.folder / "answers.jsonl"), read_sft_rows(fake.folder / "answers.jsonl")
-    by_kind = {task.metadata["category"]: (task, row) for task, row in zip(tasks, rows, strict=True)}
+    by_kind = {task.metadata["category"]: task for task in trained}
+    start = resolve_start_point(fake.model)
+    answers = collect_references(RaftConfig(model=str(fake.model)), start, by_kind).texts
     verifier = get_verifier("auto", max_workers=1)
-    exact = {kind: verifier.verify(row.completion, task).metadata["exact"] for kind, (task, row) in by_kind.items()}
+    exact = {kind: verifier.verify(answers[kind], task).metadata["exact"] for kind, task in by_kind.items()}
     verifier.cleanup()
     assert exact == {"function": True, "gap": True, "repair": True}
 
@@ -510,13 +484,12 @@ def test_where_no_cycle_is_better_the_last_one_is_measured_and_not_exported(fake
     assert fake.typed[-3:] == ["raft", "after", "report"]
 
 
-def test_both_stages_replay_the_models_own_right_answers_to_tasks_that_choose_and_report_nothing(fake):
+def test_the_run_replays_the_models_own_right_answers_to_tasks_that_choose_and_report_nothing(fake):
     write_tasks(fake.tasks, 40, reference="int main() {}")
     fake.solved["replay"] = 3
     fake.improve()
-    for kind, step in ((SftConfig, "sft"), (RaftConfig, "forecast"), (RaftConfig, "raft")):
-        rows = read_sft_rows(schema.load(kind, Path(fake.lines[step]["--config"])).replay.file)
-        assert sorted(row.completion for row in rows) == ["answer 0", "answer 1", "answer 2"]
+    rows = read_sft_rows(schema.load(RaftConfig, Path(fake.lines["raft"]["--config"])).replay.file)
+    assert sorted(row.completion for row in rows) == ["answer 0", "answer 1", "answer 2"]
     sets = [read_prompts(fake.lines[name]["--prompts"]) for name in ("replay", "ordinary-validation-run")]
     families = [{task.metadata["category"] for task in tasks} for tasks in (*sets, functions.make_tasks(True))]
     assert sum(map(len, families)) == len(set.union(*families))
@@ -528,12 +501,11 @@ def test_both_stages_replay_the_models_own_right_answers_to_tasks_that_choose_an
     ("solved", "exported", "words"),
     [
         ({"run": 7}, "run", "^2 of 10 held-out tasks before, 9 now"),
-        ({"run": 3, "run-75": 8}, "run-75", r"8 now .* \(RAFT 8 → 3 of 10\), so the adapter is scaled to 75%"),
-        ({"run": 3, "run-75": 6, "run-50": 8, "sft": 8}, "sft", r"6 now .* chose fine-tuning alone.* \(RAFT 8 → 3"),
-        ({}, None, "No stage was better without harm, so keep using the model as it was; nothing is exported.$"),
+        ({"run": 3, "run-75": 8}, "run-75", r"8 now .* \(8 → 3 of 10\), so the adapter is scaled to 75%"),
+        ({"run": 3, "run-75": 6, "run-50": 8}, None, "No model was better without harm, so keep using the model as"),
     ],
 )
-def test_ordinary_code_counts_in_choosing_stage_and_scale(fake, solved, exported, words):
+def test_ordinary_code_counts_in_choosing_the_scale(fake, solved, exported, words):
     """Scaled to 75% an adapter keeps its gain in validation, and at 50% it does not."""
     write_tasks(fake.tasks, 40, reference="int main() {}")
     fake.solved |= {f"ordinary-validation-{name}": count for name, count in {"before": 8, **solved}.items()}
@@ -560,22 +532,12 @@ def test_too_little_time_is_refused_with_the_time_that_does_and_then_has_small_m
     assert "few-shot" not in fake.typed
 
 
-@pytest.mark.parametrize(("task_s", "share"), [(0.1, 2 / 3), (60, 1)])
-def test_fine_tuning_gets_all_the_time_where_no_cycle_would_fit_beside_it(fake, task_s, share):
-    write_tasks(fake.tasks, 200, reference="int main() {}")
-    fake.task_s = task_s
-    fake.improve(hours=8)
-    assert float(fake.lines["sft"]["--hours"]) == pytest.approx(share * 0.92 * 8, rel=0.02)
-
-
-def test_the_measurements_between_the_stages_count_against_the_time_for_raft(fake):
-    record_seconds(fake, "sft", {"measure before": 2 * 3600})
-    fake.improve(hours=8)
-    assert float(fake.lines["sft"]["--hours"]) == pytest.approx(8 - 2 * 2, rel=0.02)
-
-
-def test_the_time_for_the_last_measurements_follows_those_of_the_fine_tuned_model(fake):
-    record_seconds(fake, "forecast", {"measure before": 3 * 3600, "measure fine-tuned": 3600})
+def test_the_job_leaves_time_for_the_last_measurements(fake):
+    fake.fails, fake.exit_code = "raft", 130
+    with pytest.raises(SystemExit, match="130"):
+        fake.improve()
+    file, fake.fails = fake.folder / "steps.json", None
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"measure before": 3600}))
     fake.improve(hours=8)
     assert float(fake.lines["raft"]["--hours"]) == pytest.approx(8 - 2 * 1, rel=0.02)
 
@@ -594,15 +556,6 @@ def test_once_the_time_is_up_nothing_is_measured_and_the_model_is_exported(fake,
     assert "--quantize" not in fake.lines["export"]
 
 
-@pytest.mark.parametrize(("gpus", "rows", "epochs"), [(0, 400, 2), (0, 401, 1), (1, 4000, 2)])
-def test_a_cpu_reads_many_right_answers_only_once(monkeypatch, tmp_path, gpus, rows, epochs):
-    monkeypatch.setattr(defaults, "measure_hardware", lambda: SimpleNamespace(gpus=[object()] * gpus))
-    config = defaults.choose_fine_tuning(RaftConfig(model="base"), tmp_path / "answers.jsonl", rows, tmp_path / "sft")
-    assert config.training.epochs == epochs
-    careful = defaults.choose_fine_tuning(RaftConfig(model="base"), tmp_path / "a", rows, tmp_path, knows_code=True)
-    assert careful.training.learning_rate == 2e-4
-
-
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch):
@@ -612,7 +565,7 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
     for name, *_ in FUNCTIONS["numbers"]:  # half of it is enough
         (project / f"tests/test_{name}.py").unlink()
     line = (
-        "improve lists --hours 2 --model HuggingFaceTB/SmolLM2-135M-Instruct --set raft.num_cycles=1 "
+        "improve lists --hours 2 --model HuggingFaceTB/SmolLM2-135M-Instruct --set raft.num_cycles=3 "
         "--set raft.prompts_per_cycle=6 --set raft.samples_per_prompt=2 --set generation.max_new_tokens=64"
     )
     shown = finish(command(tmp_path, *line.split(), module="haloforge"))
@@ -620,10 +573,10 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
     figures = re.search(r"^(\d+) of \d+ held-out tasks before, (\d+) now .*^function ", shown, re.M | re.S)
     summary = shown[figures.start() :]
     assert int(figures[1]) < int(figures[2])
-    assert re.search("few-shot +fine-tuned", summary)
+    assert re.search("few-shot +trained", summary)
     # Whether so small a model loses ordinary code depends on the machine's rounding. Either ending must be true.
     files = [*(tmp_path / "home/improved/lists").glob("export/*.gguf")]
-    if "No stage was better without harm" in summary:
+    if "No model was better without harm" in summary:
         assert ("Training cost ordinary" in summary, files) == (True, [])
     else:
         assert re.search("In llama.cpp the .* ollama run lists$", summary, re.S)

@@ -18,7 +18,7 @@ from itertools import filterfalse
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, NotRequired, TypedDict, cast
 
-from haloforge.core.files import RowFile, format_json_line
+from haloforge.core.files import RowFile
 from haloforge.core.records import ImageFile, Sample, Seen, VerifyResult
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.output import CONFIG_FILE, OutputFolder
@@ -211,7 +211,7 @@ class Statistics(TypedDict):
     schema: int
     run: dict[str, Any]
     """What the run is: `identity` (settings and digests), `name`, `base`, `noise` (nats per token), `left_out`,
-    `validation` (prompt ids), `best_update` (if `final_model` is from within its cycle) and
+    `validation` (prompt ids), `validation_is_held_out`, `best_update` (if `final_model` is from within its cycle) and
     `seconds` (haloforge.progress.time_sheet)."""
     best_cycle: int | None
     """0: the start point. None: nothing was trained."""
@@ -252,10 +252,6 @@ class RunFolder(OutputFolder):
     def rows(self, cycle: int, name: str) -> RowFile:
         return RowFile(self.path / f"cycle_{cycle}_{name}.jsonl")
 
-    def write_rows(self, cycle: int, name: str, rows: list[dict[str, Any]]) -> None:
-        """Replace one of a cycle's files as a whole."""
-        self.write_text(f"cycle_{cycle}_{name}.jsonl", "".join(map(format_json_line, rows)))
-
     def cycle(self, number: int) -> CycleEntry:
         """The statistics of a cycle, created where there are none yet; change it, then `save()`."""
         for entry in self.statistics["cycles"]:
@@ -288,8 +284,12 @@ class RunFolder(OutputFolder):
         return range(1 + len(self.reference_cycles), before)
 
     def list_validation(self) -> list[str]:
-        """The ids of the training prompts that are set aside. A run that drops its first references takes them back."""
-        return [] if self.reference_cycles.get(1) == "dropped" else self.statistics["run"].get("validation", [])
+        """The ids of the prompts that choose `final_model` in a run that tries references."""
+        return list(self.statistics["run"].get("validation", []))
+
+    def list_set_aside(self) -> list[str]:
+        """The ids of the training prompts that validate instead of being trained on."""
+        return [] if self.statistics["run"].get("validation_is_held_out") else self.list_validation()
 
     def save(self) -> None:
         self.write_json(STATISTICS_FILE, self.statistics)

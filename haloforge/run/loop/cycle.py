@@ -35,10 +35,10 @@ from haloforge.run.folders.run import (
 from haloforge.run.loop.diagnostics import warn_of_empty_updates
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.paused import PausedAnswers
+from haloforge.run.loop.policy import SamplingPolicy, observe_answers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
 from haloforge.run.loop.selection import Selection
-from haloforge.run.loop.policy import SamplingPolicy, observe_answers
 from haloforge.run.loop.training_prompts import TrainingPrompts, format_sample_id, make_training_example
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.reports import skip_reasons

@@ -96,7 +96,7 @@ class Evaluator:
         """Measure the newest adapter of a run that its deadline ends in this cycle."""
         if cycle.trained:
             await self._evaluate_partial(cycle)
-        elif self.held_out and "eval" not in self.folder.cycle(last := self.folder.last_trained(cycle.number - 1)):
+        elif "eval" not in self.folder.cycle(last := self.folder.last_trained(cycle.number - 1)):
             await self.evaluate(last, force=True)
 
     @property
@@ -162,7 +162,7 @@ class Evaluator:
 
     async def _validate(self, checkpoint: Checkpoint, adapter: Path | None) -> None:
         """Answer the validation prompts, if there are any. A part of them decides nothing, so it is not counted."""
-        prompts = {id_: self.reference_stage.prompts[id_] for id_ in self.folder.list_validation()}
+        prompts = self.reference_stage.collect_validation()
         if not prompts or "validation" in self.folder.cycle(checkpoint.cycle):
             return
         cycle, files = checkpoint.cycle, self.folder.validation_rows(checkpoint)
@@ -182,9 +182,12 @@ class Evaluator:
         if not self.held_out or ("eval" in entry and "eval_unfinished" not in entry):
             return
         requests, checkpoint = list(self._make_requests(cycle)), Checkpoint(cycle, entry.get("eval_update"))
+        files = self.folder.evaluation_rows(checkpoint)
         if cycle == 0 and self.same_start:
-            self._reuse_start_samples(self.same_start, requests)
-        verified = await self._answer("evaluate", cycle, adapter, requests, self.folder.evaluation_rows(checkpoint))
+            _reuse_samples(self.same_start.evaluation_rows(checkpoint)[0], files[0], requests)
+        elif not self.folder.list_set_aside():
+            _reuse_samples(self.folder.validation_rows(checkpoint)[0], files[0], requests)
+        verified = await self._answer("evaluate", cycle, adapter, requests, files)
         entry.pop("eval_unfinished", None)
         entry["eval"] = {name: _summarise(verified, members) for name, members in self.held_out.items()}
         rates = "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items())
@@ -248,15 +251,16 @@ class Evaluator:
             if cycle == 0 and greedy.prompt.few_shot:
                 yield replace(greedy, id=f"0/eval/{prompt_id}/help", for_training=True)
 
-    def _reuse_start_samples(self, other: RunFolder, requests: Sequence[SampleRequest]) -> None:
-        name = EVALUATION_FILES[0]
-        if not self.folder.rows(0, name).path.exists():
-            wanted = {(request.id, request.temperature) for request in requests}
-            rows = other.rows(0, name).read()
-            self.folder.write_rows(0, name, [row for row in rows if (row["id"], row["temperature"]) in wanted])
-
     def _choose_best(self) -> None:
         choose_final_model(self.folder, next(iter(self.held_out.values()), {}), self.weights.start_adapter)
+
+
+def _reuse_samples(source: RowFile, target: RowFile, requests: Sequence[SampleRequest]) -> None:
+    """Begin a file of samples with those of the same weights that another file has."""
+    if source.path.exists() and not target.path.exists():
+        wanted = {(request.id, request.temperature) for request in requests}
+        rows = (row for row in source.read() if (row["id"], row["temperature"]) in wanted)
+        write_text(target.path, "".join(map(format_json_line, rows)))
 
 
 def _keep_finished_beginning(requests: Sequence[SampleRequest], files: Sequence[RowFile]) -> list[VerifiedSample]:

@@ -1,6 +1,6 @@
 """Chooses `final_model`.
 
-In a run that learns from references, the validation prompts choose. Otherwise it is the latest checkpoint, unless an
+In a run that tries references, the validation prompts choose. Otherwise it is the latest checkpoint, unless an
 earlier one is clearly better on the held-out prompts.
 """
 

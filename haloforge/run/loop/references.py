@@ -2,7 +2,7 @@
 
 References can teach far more than a model's own answers, or do harm, and only a measurement tells which. So some
 training prompts are set aside for validation, and cycle 1 trains on a few references. If the model is no better for it,
-the run goes on as if there were none. Otherwise cycles on all references follow while they help, and then RAFT.
+RAFT goes on from the start. Otherwise cycles on all references follow while they help, and then RAFT.
 
 Such a cycle is like any other, but its samples are the references. They too must pass their tests.
 """
@@ -25,6 +25,8 @@ log = logging.getLogger("haloforge")
 MAX_CYCLES = 3
 MIN_REFERENCES = 32
 """Fewer references than this, beside the validation prompts, could hardly show a gain."""
+VALIDATION_SET = "validation"
+"""A held-out set of this name validates, so that no training prompt has to."""
 VALIDATION_SHARE, MIN_VALIDATION, MAX_VALIDATION = 0.15, 16, 128
 
 
@@ -32,33 +34,40 @@ VALIDATION_SHARE, MIN_VALIDATION, MAX_VALIDATION = 0.15, 16, 128
 class ReferenceStage:
     references: References | None
     prompts: Mapping[str, Task]
+    held_out: Mapping[str, Mapping[str, Task]]
     config: RaftConfig
     folder: RunFolder
     control_of: RunFolder | None
     """A control makes the decisions of its run, so that the two differ only in RAFT's selection."""
 
-    def set_validation_aside(self) -> None:
+    def plan_validation(self) -> None:
         """Choose the validation prompts of a new run that will try its references."""
         run = self.folder.statistics["run"]
         if not self.references or "validation" in run or self.folder.has_begun(1):
             return
-        ids = self.control_of.statistics["run"].get("validation", []) if self.control_of else self._plan_validation()
-        if ids:
-            log.info("the tasks' references are tried first; %d training prompts are set aside to validate", len(ids))
-            run["validation"] = ids
-            self.folder.save()
-
-    def _plan_validation(self) -> list[str]:
-        assert self.references is not None
-        ids = self._choose_validation()
-        count = len(self.references.texts.keys() - set(ids))
-        if self.config.raft.num_cycles < 2:
+        if self.control_of:
+            run |= {key: value for key, value in self.control_of.statistics["run"].items() if "validation" in key}
+        elif self.config.raft.num_cycles < 2:
             log.info("the references are not tried, because the last cycle is always RAFT's: ask for two or more")
-        elif count < MIN_REFERENCES or len(ids) < MIN_VALIDATION // 2:
+        elif given := self.held_out.get(VALIDATION_SET):
+            log.info("the tasks' references are tried first, and validated on the held-out set %r", VALIDATION_SET)
+            run |= {"validation": list(given), "validation_is_held_out": True}
+        else:
+            self._set_validation_aside(self.references)
+        self.folder.save()
+
+    def collect_validation(self) -> dict[str, Task]:
+        sets = [self.prompts] if self.folder.list_set_aside() else self.held_out.values()
+        return {id_: tasks[id_] for id_ in self.folder.list_validation() for tasks in sets if id_ in tasks}
+
+    def _set_validation_aside(self, references: References) -> None:
+        ids = self._choose_validation()
+        count = len(references.texts.keys() - set(ids))
+        if count < MIN_REFERENCES or len(ids) < MIN_VALIDATION // 2:
             log.info("the references are not tried: %d of them and %d validation prompts are too few", count, len(ids))
         else:
-            return ids
-        return []
+            log.info("the tasks' references are tried first; %d training prompts are set aside to validate", len(ids))
+            self.folder.statistics["run"]["validation"] = ids
 
     def _choose_validation(self) -> list[str]:
         """Prompts with the same reference, or of the same function, give each other away and so stay together."""
@@ -109,7 +118,7 @@ class ReferenceStage:
             is_kept = self.control_of.reference_cycles[cycle] == "kept"
         entry["references"] = "kept" if is_kept else "dropped"
         folder.save()
-        otherwise = f"RAFT goes on from {f'cycle {before.cycle}' if before.cycle else 'the start, on all prompts'}"
+        otherwise = f"RAFT goes on from {f'cycle {before.cycle}' if before.cycle else 'the start'}"
         log.info(
             "cycle %d: the references won %d and lost %d of %d validation prompts, so %s",
             *(cycle, *count_changes(ours, theirs), len(ours), "what they taught is kept" if is_kept else otherwise),

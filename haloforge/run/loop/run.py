@@ -76,7 +76,7 @@ class RaftRun:
     @cached_property
     def reference_stage(self) -> ReferenceStage:
         control_of = RunFolder.read(self.control_of) if self.control_of else None
-        return ReferenceStage(self.references, self.prompts, self.config, self.folder, control_of)
+        return ReferenceStage(self.references, self.prompts, self.held_out, self.config, self.folder, control_of)
 
     @cached_property
     def rollout_runner(self) -> RolloutRunner:
@@ -126,7 +126,7 @@ class RaftRun:
     async def resume(self) -> None:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""
         write_excerpts(self.folder.path, self.prompts, self.held_out)
-        self.reference_stage.set_validation_aside()
+        self.reference_stage.plan_validation()
         resuming.replay_progress(self.folder, self.progress)
         resuming.remember_verdicts(self.folder, self.cache, self.prompts, self.evaluator.collect_held_out())
         if last := resuming.count_trained_cycles(self.folder):

@@ -30,7 +30,7 @@ def schedule_cycles(folder: RunFolder, config: RaftConfig) -> Iterator[int]:
     for cycle in range(1, config.raft.num_cycles + 1):
         if not is_cycle_complete(folder, cycle):
             yield cycle
-        if stops_early(folder, config.early_stopping, cycle):
+        if _ends_after(folder, config, cycle):
             return
 
 
@@ -40,7 +40,7 @@ def is_finished(folder: RunFolder, config: RaftConfig) -> bool:
         if not is_cycle_complete(folder, cycle):
             return False
         log.info("Cycle %d already complete, skipping...", cycle)
-        if stops_early(folder, config.early_stopping, cycle):
+        if _ends_after(folder, config, cycle):
             break
     return True
 
@@ -70,6 +70,17 @@ def announce_end(cycle: Cycle) -> None:
     )
 
 
+def _ends_after(folder: RunFolder, config: RaftConfig, cycle: int) -> bool:
+    if folder.has_kept_references and _has_kept_nothing(folder, cycle):
+        log.info("RAFT found nothing to train on in cycles %d and %d, so the run ends here", cycle - 1, cycle)
+        return True
+    return stops_early(folder, config.early_stopping, cycle)
+
+
+def _has_kept_nothing(folder: RunFolder, cycle: int) -> bool:
+    return cycle > 1 and not any(folder.cycle(number).get("trained", True) for number in (cycle - 1, cycle))
+
+
 def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> bool:
     """Whether, up to `cycle`, too many evaluations in a row brought no new best greedy rate on the first set."""
     if not rule.enabled:
@@ -91,10 +102,10 @@ def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> 
 
 
 def stop_if_nothing_kept(folder: RunFolder, config: RaftConfig, cycle: int) -> None:
-    """Raise RunStopped, with the reasons, if two cycles in a row had nothing to train on."""
-    both = [folder.cycle(number) for number in (cycle - 1, cycle)]
-    if cycle < 2 or any(entry.get("trained", True) for entry in both):
+    """Raise RunStopped, with the reasons, if two cycles in a row had nothing to train on, nor did references teach."""
+    if folder.has_kept_references or not _has_kept_nothing(folder, cycle):
         return
+    both = [folder.cycle(number) for number in (cycle - 1, cycle)]
     reasons = "".join(f"\n  {line}" for line in skip_reasons.format_skip_reasons(both, config.model_dump()))
     best = folder.statistics["best_cycle"]
     so_far = "the model was not changed" if best is None else f"final_model is still that of cycle {best}"

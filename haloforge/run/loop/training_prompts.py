@@ -23,7 +23,7 @@ class TrainingPrompts:
 
     def choose(self, cycle: int) -> list[str]:
         """The ids of the cycle's prompts: all, or the next `raft.prompts_per_cycle` of a random order."""
-        aside, size = set(self.folder.list_validation()), self.config.raft.prompts_per_cycle
+        aside, size = set(self.folder.list_set_aside()), self.config.raft.prompts_per_cycle
         ids = [id_ for id_ in self.by_id if id_ not in aside]
         if self.references and cycle in self.folder.reference_cycles:
             ids = [id_ for id_ in ids if id_ in self.references.texts]

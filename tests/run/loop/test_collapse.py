@@ -149,22 +149,17 @@ class FakeRunner:
 
 async def is_stopped(rate, seed, breaks_in_cycle=None):
     """Whether the real guard stops a simulated run, whose model does not change unless it breaks."""
-    rng, updates = random.Random(seed), {}
+    rng, policy = random.Random(seed), SimpleNamespace(history=[])
     runner = FakeRunner(rate, rng)
     weights = SimpleNamespace(pin=lambda *_: nullcontext())
-    folder = SimpleNamespace(
-        rows=lambda cycle, name: SimpleNamespace(read=list, close=lambda: None),
-        read_updates=lambda cycles: updates[cycles[0]],
-        list_sampled_cycles=lambda before: range(1, before),
-        reference_cycles={},
-    )
+    folder = SimpleNamespace(rows=lambda *_: SimpleNamespace(read=list, close=lambda: None), reference_cycles={})
     prompts = TrainingPrompts({str(number): prompt(str(number)) for number in range(PROMPTS)}, RaftConfig(), folder)
-    guard = CollapseGuard(prompts, runner, weights, folder, enabled=True)
+    guard = CollapseGuard(prompts, runner, weights, enabled=True)
     for number in range(1, CYCLES + 1):
-        ids, updates[number] = rng.sample(list(prompts.by_id), PROMPTS), []
+        ids = rng.sample(list(prompts.by_id), PROMPTS)
         runner.is_broken = number == breaks_in_cycle
-        cycle = SimpleNamespace(number=number, done=updates[number], trained=[], newest_adapter=None, staleness=0)
-        cycle.is_of_references = False
+        cycle = SimpleNamespace(number=number, done=[], trained=[], newest_adapter=None, staleness=0)
+        cycle.is_of_references, cycle.policy = False, policy
         cycle.stage, cycle.describe_fallback, cycle.find_sampled_adapter = SimpleNamespace(total=0), str, str
         for first in range(0, PROMPTS, PER_UPDATE):
             solved = {id: sum(runner.passes(id) for _ in range(SAMPLES)) for id in ids[first : first + PER_UPDATE]}
@@ -174,6 +169,7 @@ async def is_stopped(rate, seed, breaks_in_cycle=None):
             except RunStopped:
                 return True
             cycle.done.append(entry)
+            policy.history.append((number, entry))
             cycle.trained += [entry] * bool(entry["solved"])
     return False
 

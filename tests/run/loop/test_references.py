@@ -56,8 +56,8 @@ def list_trained(run, cycle):
         ((0.1, 0.6, 0.6, 0.6, 0.6), ["kept", "kept", "raft", "raft"], 2),
         ((0.1, 0.6, 0.3, 0.5, 0.4), ["kept", "dropped", "raft", "raft"], 1),
         ((0.1, 0.5, 0.5, 0.57, 0.55, 0.53, 0.51, 0.49, 0.47), ["kept", "kept", *["raft"] * 6], range(3, 6)),
-        ((0.3, 0.2, 0.3, 0.3), ["dropped", "raft", "raft"], 3),
-        ((0.3, 0.3, 0.3), ["dropped", "raft"], 2),
+        ((0.3, 0.2, 0.3, 0.3), ["dropped", "raft", "raft"], 0),
+        ((0.3, 0.3, 0.6), ["dropped", "raft"], 2),
         ((0.1, 0.6, 0.9), ["kept", "raft"], 2),
         ((0.1, 0.6), ["raft"], 1),
     ],
@@ -84,9 +84,9 @@ def test_only_references_that_pass_are_learned_and_raft_goes_on_gently_from_thei
     assert run.trainer.restored[0] == tmp_path / "cycle_2_final"
 
 
-def test_after_references_that_harm_the_run_is_as_if_there_were_none(tmp_path):
-    play(run := make(tmp_path, (0.3, 0.1, 0.3)))
-    assert {id_ for row in read_updates(tmp_path, 2) for id_ in row["prompts"]} == TASKS.keys()
+def test_after_references_that_harm_raft_goes_on_from_the_start(tmp_path):
+    validation = play(run := make(tmp_path, (0.3, 0.1, 0.3)))["run"]["validation"]
+    assert {id_ for row in read_updates(tmp_path, 2) for id_ in row["prompts"]} == TASKS.keys() - validation
     first = next(request.id for request in run.generator.requests if request.for_training)
     assert (run.generator.from_adapter[first], run.trainer.restored, run.trainer.updates[-1][2]) == (
         0,
@@ -94,6 +94,26 @@ def test_after_references_that_harm_the_run_is_as_if_there_were_none(tmp_path):
         0.001,
     )
     assert not (tmp_path / "cycle_1_eval_samples.jsonl").exists()
+
+
+def test_a_held_out_set_named_validation_spares_the_training_prompts_and_is_answered_once(tmp_path):
+    run = make(tmp_path, (0.1, 0.6, 0.9))
+    run.held_out = {"validation": {str(n): replace(prompt(str(n)), text="other") for n in range(0, 100, 5)}}
+    statistics = play(run)
+    assert [(entry["validation"], entry["eval"]["validation"]["greedy"]) for entry in statistics["cycles"]] == [
+        (rate, rate) for rate in (0.1, 0.6, 0.9)
+    ]
+    assert {id_ for row in read_updates(tmp_path, 2) for id_ in row["prompts"]} == TASKS.keys()
+    asked = [request for request in run.generator.requests if "/eval/" in request.id and not request.temperature]
+    assert (len(asked), {request.prompt.text for request in asked}) == (60, {"other"})
+
+
+def test_a_run_ends_well_if_raft_finds_nothing_to_add_to_the_references(tmp_path):
+    run = make(tmp_path, (0.1, 0.6, 0.6, 0.6, 0.6, 0.6, 0.6))
+    answer = run.generator.answer
+    run.generator.answer = lambda request, served: "bad" if request.for_training else answer(request, served)
+    statistics = play(run)
+    assert (list_kinds(statistics), statistics["best_cycle"]) == (["kept", "kept", "raft", "raft"], 2)
 
 
 @pytest.mark.parametrize(("setting", "first"), [("auto", "raft"), (True, "kept")])

@@ -1,9 +1,9 @@
-"""Chooses the stage to export and its adapter's scale: better in validation, and no worse on ordinary code."""
+"""Checks that the trained model is no worse on ordinary code, and otherwise looks for a weaker adapter that is not."""
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -13,7 +13,6 @@ from haloforge.benchmark.steps import allow_failure
 from haloforge.improve.folder import ImproveFolder, Measurement
 from haloforge.improve.ordinary import OrdinaryCode
 from haloforge.model.checkpoint import find_model
-from haloforge.run.folders.run import Checkpoint, RunFolder
 from haloforge.trainer.scaling import is_scalable, scale_adapter
 
 SCALES = (75, 50)
@@ -24,29 +23,19 @@ MIN_JUDGING_FAMILIES = 6
 """Validation tasks from fewer functions or families can show a large loss, but not that a gain is missing."""
 
 
-def can_judge(validation: Result) -> bool:
-    return len(set(get_families(validation).values())) >= MIN_JUDGING_FAMILIES
-
-
 def passes_validation(before: Result, after: Result, min_gain: int) -> bool:
     """Whether a model gained that many tasks. Where they are too few to judge, it may lose one."""
-    return count_solved(after) - count_solved(before) >= (min_gain if can_judge(before) else -1)
-
-
-def has_gained(run: RunFolder) -> bool:
-    """Whether RAFT's best cycle solves more validation tasks than its start point, as far as both were measured."""
-    rates = run.list_checkpoints()
-    best, start = rates.get(run.best), rates.get(Checkpoint(0))
-    return run.best.cycle > 0 and (best is None or start is None or best > start)
+    can_judge = len(set(get_families(before).values())) >= MIN_JUDGING_FAMILIES
+    return count_solved(after) - count_solved(before) >= (min_gain if can_judge else -1)
 
 
 @dataclass(frozen=True)
 class Choice:
     stage: str | None = None
-    """The name of the chosen stage's folder, or None if the model is best as it was."""
+    """The name of the trained model's folder, or None if the model is best as it was."""
     percent: int = 100
     harms: dict[str, str] = field(default_factory=dict)
-    """For each stage that does harm at full strength, the ordinary tasks solved before and after it, in words."""
+    """If it does harm at full strength, the ordinary tasks solved before and after it, in words, by that name."""
 
     @property
     def name(self) -> str:
@@ -57,34 +46,28 @@ class Choice:
 
 
 @dataclass(frozen=True)
-class Chooser:
+class HarmCheck:
     folder: ImproveFolder
     experiment: Experiment
     ordinary: OrdinaryCode
     has_time: Callable[[], bool]
     """Whether one more scaled adapter can be measured."""
 
-    def choose(self, stages: Sequence[Path]) -> Choice:
-        """Return the first harmless one of these stages, which all passed validation, or else its scaled adapter.
-
-        A stage whose harm cannot be measured is taken as it is.
-        """
-        harms: dict[str, str] = {}
-        for stage in stages:
-            if not (harm := self._find_harm(stage)):
-                return Choice(stage.name, harms=harms)
-            harms[stage.name] = harm
-            adapter = find_model(str(stage))
-            for percent in SCALES if is_scalable(adapter) else ():
-                choice = Choice(stage.name, percent, harms)
-                if self.has_time():
-                    scale_adapter(adapter, percent / 100, scaled := self.folder.path / choice.name)
-                    if self._is_good(scaled):
-                        return choice
-        return Choice(harms=harms)
+    def find_harmless(self, model: Path) -> Choice:
+        """Return the model, or else its strongest harmless scale. If harm cannot be measured, it is taken as it is."""
+        if not (harm := self._find_harm(model)):
+            return Choice(model.name)
+        adapter = find_model(str(model))
+        for percent in SCALES if is_scalable(adapter) else ():
+            choice = Choice(model.name, percent, {model.name: harm})
+            if self.has_time():
+                scale_adapter(adapter, percent / 100, scaled := self.folder.path / choice.name)
+                if self._is_good(scaled):
+                    return choice
+        return Choice(harms={model.name: harm})
 
     def discard(self, stage: Path) -> None:
-        """Delete what was made of a stage that has been trained further."""
+        """Delete what was made of a model that has been trained further."""
         for name in (Choice(stage.name, percent).name for percent in (100, *SCALES)):
             self.experiment.discard(f"ordinary-validation-{name}")
             self.experiment.discard(f"validation-{name}")

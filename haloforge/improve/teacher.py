@@ -1,0 +1,40 @@
+"""Asks a teacher model about the training tasks of `haloforge improve` that the model never solves."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from haloforge.benchmark.results import read_result
+from haloforge.benchmark.steps import Steps
+from haloforge.config import RaftConfig
+from haloforge.config.deadline import Deadline
+from haloforge.improve.folder import ImproveFolder, Measurement, count_rows
+from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.processes.engine_link import release_engine
+
+SEARCH_SHARE, TEACHER_SHARE = 1 / 8, 1 / 3
+"""Finding the unsolved tasks and asking the teacher each get at most this share of the time left."""
+
+
+def ask_teacher(
+    options: Sequence[str], folder: ImproveFolder, config: RaftConfig, steps: Steps, deadline: Deadline
+) -> None:
+    """Write the teacher's verified answers to `folder.teacher_answers`. `options` are those of `data answer`."""
+    tasks = [task for task in read_prompts(folder.train, "allow") if not task.images]
+    tasks = [task for task in tasks if config.train_on_evaluation_data or not task.origin.is_measured]
+    tried, result, unsolved = (folder.path / name for name in ("tried.jsonl", "tried.json", "unsolved.jsonl"))
+    samples = config.raft.samples_per_prompt
+    if not tried.exists():
+        measured_s = read_result(folder.locate_result(Measurement.START))["timing"]["total_time"]
+        task_s = (1 + samples) * measured_s / count_rows(folder.held_out)
+        count = max(1, int(SEARCH_SHARE * deadline.seconds_left / task_s))
+        write_prompts(tried, sorted(tasks, key=lambda task: bool(task.reference))[:count])
+    search = ("--config", folder.settings, "--prompts", tried, "--samples", str(samples), "--output", result)
+    steps.run("find unsolved tasks", "benchmark", "run", *search)
+    if ids := {id_ for id_, one in read_result(result)["problems"].items() if not (one["greedy"] or one["passed"])}:
+        write_prompts(unsolved, [task for task in tasks if task.id in ids])
+        if dict(pairwise(options)).get("--backend") == "local":
+            release_engine()
+        hours = Deadline.after(TEACHER_SHARE * deadline.seconds_left).format_option()
+        steps.run("ask the teacher", "data", "answer", unsolved, *options, *hours, "--output", folder.teacher_answers)

@@ -129,8 +129,8 @@ def format_item(bullet: str, name: str, called: Any) -> str:
     call = f"`{name}{signature.replace(parameters=arguments, return_annotation=signature.empty)}`"
     summary = (inspect.getdoc(called) or "").partition("\n\n")[0]
     text = f"{call}: {summary}" if summary else call
-    indents = {"initial_indent": bullet, "subsequent_indent": " " * len(bullet)}
-    return textwrap.fill(text.replace("=Ellipsis", "=…"), 120, break_on_hyphens=False, **indents) + "\n"
+    text, indent = text.replace("=Ellipsis", "=…"), " " * len(bullet)
+    return textwrap.fill(text, 120, initial_indent=bullet, subsequent_indent=indent, break_on_hyphens=False) + "\n"
 
 
 def simplify_default(default: Any) -> Any:

@@ -162,9 +162,11 @@ def connect(
             options["runtime_env"] = _build_code_environment()
     elif kept:
         options["address"] = address = kept.address
-    elif settings.dashboard_port:
-        check_port_free(settings.dashboard_port)
-        options["dashboard_port"] = settings.dashboard_port
+    else:
+        _warn_of_running_head()
+        if settings.dashboard_port:
+            check_port_free(settings.dashboard_port)
+            options["dashboard_port"] = settings.dashboard_port
     context = _init(options, address or "the job's own cluster") if joined or kept else _start_local(options)
     gc.set_threshold(GC_THRESHOLD)
     try:
@@ -183,6 +185,17 @@ def connect(
         ray.shutdown()
         raise
     ray.shutdown()
+
+
+def _warn_of_running_head() -> None:
+    if head := ray_internals.find_last_cluster():
+        with contextlib.suppress(BadInput):  # it has ended
+            check_answers(head, "its address")
+            log.warning(
+                "a Ray cluster runs at %s, but this command starts a second Ray, without that one's other machines: "
+                "to use the cluster, put RAY_ADDRESS=%s before the command",
+                *(head, head),
+            )
 
 
 def _init(options: dict[str, Any], address: str) -> Any:
@@ -416,11 +429,15 @@ def is_alive(node: Node) -> bool:
     return any(n["NodeID"] == node.id and n["Alive"] for n in ray.nodes())
 
 
+CALL_OPTIONS: dict[str, Any] = {}
+"""Further Ray options of every actor and task that this driver starts."""
+
+
 def pin_to_node(node: Node) -> dict[str, Any]:
     """Return the Ray options that force an actor or task onto this node."""
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    return {"scheduling_strategy": NodeAffinitySchedulingStrategy(node.id, soft=False)}
+    return {"scheduling_strategy": NodeAffinitySchedulingStrategy(node.id, soft=False), **CALL_OPTIONS}
 
 
 def check_code(actor: str, description: dict[str, Any]) -> None:

@@ -63,7 +63,7 @@ async def start_actors(cluster: Cluster, start: StartPoint, plan: ClusterPlan) -
     if plan.gpus.sleep_mode != "no":  # the trainer must be asleep before the engine takes the GPU's memory
         await trainer_start
     _, _, verifiers = await asyncio.gather(actors.generator.start(), trainer_start, actors.verifier.start())
-    sandbox = f" (sandbox level {level})" if (level := verifiers[0]["level"]) else ""
+    sandbox = f" (in a weaker sandbox, {level})" if (level := verifiers[0]["level"]) not in (None, "", "ns") else ""
     log.info("ready: engine, trainer, %d verifiers%s", len(verifiers), sandbox)
     async with _admit_joining_nodes(cluster, plan, actors.verifier):
         yield actors

@@ -44,7 +44,7 @@ async def admit_joining_nodes(
         except HaloforgeError as e:
             log.warning("no verifier on %s: %s", node, e)
             return
-        warn_of_other_tools(surveyed, next(iter(pool.fingerprints.values()), None))
+        warn_of_other_tools(surveyed, next(iter(pool.fingerprints.values()), None), languages)
         pool.fingerprints[node.ip] = surveyed.fingerprint
         count = node.free_cpus if max_verifiers is None else min(node.free_cpus, max_verifiers - pool.size)
         log.info("node %s has joined and passed its test; verifiers there: %d", node, count)

@@ -87,7 +87,7 @@ async def survey_cluster(
     )
     usable = [one for one in surveyed if not one.lacks]
     for one in usable[1:]:
-        warn_of_other_tools(one, usable[0].fingerprint)
+        warn_of_other_tools(one, usable[0].fingerprint, languages)
     return surveyed
 
 
@@ -109,10 +109,12 @@ async def survey_node(
     return found
 
 
-def warn_of_other_tools(surveyed: SurveyedNode, usual: Mapping[str, Any] | None) -> None:
+def warn_of_other_tools(surveyed: SurveyedNode, usual: Mapping[str, Any] | None, languages: Sequence[str]) -> None:
     """Warn if the node's tools differ from `usual`, the fingerprint of the first node that can verify."""
     if usual and surveyed.fingerprint and (differences := list_differences(usual, surveyed.fingerprint)):
-        log.warning("%s has other tools, so its verdicts are cached apart: %s", surveyed.node, "; ".join(differences))
+        is_relevant = "powershell" in languages or not all(one.startswith("powershell") for one in differences)
+        tell = log.warning if is_relevant else log.debug
+        tell("%s has other tools, so its verdicts are cached apart: %s", surveyed.node, "; ".join(differences))
 
 
 async def run_on_each(nodes: Sequence[Node], function: Callable[[], Any]) -> list[Any]:

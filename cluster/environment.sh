@@ -57,16 +57,18 @@ descendants() {
   done
 }
 
+refuse_second_ray() {
+  local pid started
+  if [ -f "$record" ] && read -r pid started <"$record" && runs "$pid" "$started"; then
+    die "a Ray that these scripts started runs on this node already (pid $pid); ${0%/*}/stop.sh ends it"
+  fi
+}
+
 # start_ray ARGUMENTS of `ray start`: in the background, recorded, and returns once it runs.
 start_ray() {
-  local pid started cpus limit waited=0
+  local pid cpus limit waited=0
   mkdir -p "$state"
-  if [ -f "$record" ]; then
-    read -r pid started <"$record"
-    if runs "$pid" "$started"; then
-      die "a Ray that these scripts started runs on this node already (pid $pid); end it with cluster/stop.sh"
-    fi
-  fi
+  refuse_second_ray
   # As for a command's own Ray (actors/cluster.py): workers keep their priority, and a busy machine gets time to start.
   export RAY_worker_niceness=${RAY_worker_niceness:-0} RAY_agent_register_timeout_ms=${RAY_agent_register_timeout_ms:-180000}
   for limit in RAY_gcs_server_port_wait_time_s RAY_raylet_start_wait_time_s RAY_DASHBOARD_STARTUP_TIMEOUT_S \

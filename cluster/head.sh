@@ -19,6 +19,7 @@ for option in "$@"; do
       ;;
   esac
 done
+refuse_second_ray
 [ -n "$address" ] || address=$("$python" -c 'import ray; print(ray.util.get_node_ip_address())')
 for taken in "$port" "$dashboard"; do
   if "$python" -c "import socket, sys; sys.exit(socket.socket().connect_ex(('$address', $taken)))"; then
@@ -41,8 +42,9 @@ The head runs on $address.
   join:       on the second machine, in a checkout of the same version:
                 mkdir -p ~/.ray && scp $address:${token_file#"$HOME"/} ~/.ray/auth_token
                 cluster/join.sh $address:$port
-  submit:     cluster/submit.sh python -m haloforge.raft --config configs/two_machines.yaml
+  submit:     ${0%/*}/submit.sh python -m haloforge.raft
+                (the demo; for your own add --model MODEL --tasks FILE)
   look:       http://$address:$dashboard  (the browser asks for the token, once)
   results:    ${HALOFORGE_HOME:-$HOME/.haloforge} on this machine
-  stop:       cluster/stop.sh
+  stop:       ${0%/*}/stop.sh
 TEXT

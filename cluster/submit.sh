@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Submit a command as a Ray job, with the current folder as its working directory, and follow it.
 #   cluster/submit.sh [options of `ray job submit` --] COMMAND…
-#   cluster/submit.sh python -m haloforge.raft --config configs/two_machines.yaml
+#   cluster/submit.sh python -m haloforge.raft --model MODEL --tasks FILE
 # The dashboard's address: RAY_API_SERVER_ADDRESS, else the head that runs here.
 # shellcheck source=cluster/environment.sh
 . "$(dirname "${BASH_SOURCE[0]}")/environment.sh"
@@ -30,5 +30,7 @@ done
 host=${server#*://}
 export no_proxy=${host%%[:/]*},${no_proxy:-${NO_PROXY:-}} # a proxy would get the code and the token
 unset RAY_ADDRESS # it names Ray's own port where it is set, and would win over --address
-exec "$python" -m ray.scripts.scripts job submit --address "$server" --working-dir "$PWD" \
+# The job names this folder in the commands that it prints.
+metadata=$("$python" -c 'import json, sys; print(json.dumps({"submitted_from": sys.argv[1]}))' "$PWD")
+exec "$python" -m ray.scripts.scripts job submit --address "$server" --working-dir "$PWD" --metadata-json "$metadata" \
   ${options[@]+"${options[@]}"} -- "$@"

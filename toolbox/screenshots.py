@@ -1,4 +1,7 @@
-"""Retakes the screenshots in docs/images: start `make demo`, then `python -m toolbox.screenshots`. Needs Chromium."""
+"""Retakes the screenshots in docs/images. Needs Chromium, and the demo as a job that has just begun:
+
+cluster/submit.sh --submission-id demo --no-wait -- python -m haloforge.raft && python -m toolbox.screenshots
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.browser import open_browser
+from haloforge.core import paths
 from haloforge.model.checkpoint import read_json_object
 
 IMAGES = Path(__file__).parents[1] / "docs/images"
@@ -26,14 +30,11 @@ def take_dashboard(browser: Any, run: Path) -> None:
     command, variables = [str(Path(sys.executable).with_name("ray")), "get-auth-token"], {"RAY_AUTH_MODE": "token"}
     token = subprocess.check_output(command, env=os.environ | variables, text=True).strip()
     page = browser.new_page(viewport={"width": WIDTH, "height": 900})
-    page.goto(f"{read_json_object(run / 'progress.json')['dashboard']}/#/jobs/01000000")
+    page.goto(f"{read_json_object(run / 'progress.json')['dashboard']}/#/jobs/demo")
     page.locator("input[type=password]").fill(token)
     page.keyboard.press("Enter")
-    overview = page.get_by_text("Ray Core Overview")
-    section = overview.locator("xpath=ancestor::div[.//*[contains(text(), 'Hide finished')]][1]")
-    section.locator("svg").last.click()
-    section.locator("tr", has_text="generator-0").first.locator("svg").first.click()
-    overview.evaluate("heading => { heading.scrollIntoView(); scrollBy(0, -72); }")
+    page.get_by_text("held-out tasks solved").wait_for()
+    page.get_by_text("Total: 100").wait_for()
     page.screenshot(path=IMAGES / "dashboard.png")
     page.close()
 
@@ -62,4 +63,4 @@ def main(run: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(Path("runs/demo"))
+    main(paths.home() / "runs/demo")

@@ -14,7 +14,8 @@ import typer
 
 from haloforge import config as schema
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
-from haloforge.commands.raft import Debug, Quiet, SkipBad, Temperature, Verifier
+from haloforge.commands.options import Debug, Quiet, Set, SkipBad
+from haloforge.commands.raft import Temperature, Verifier
 from haloforge.config import RaftConfig
 from haloforge.config.idle import is_for_training
 from haloforge.config.reading import set_nested
@@ -51,7 +52,6 @@ Output = Annotated[
     str | None, typer.Option(help="result file, or for several models a folder (results/MODEL-TASKS.json)")
 ]
 Config = Annotated[str | None, typer.Option(help="YAML config, as for `raft train`")]
-Set = Annotated[list[str] | None, typer.Option("--set", help="set any key: generation.max_new_tokens=512")]
 Answers = Annotated[str | None, typer.Option(help="verify these answers (a file, or `reference`), not a model's")]
 Fresh = Annotated[bool, typer.Option("--fresh", help="sample again from the start")]
 

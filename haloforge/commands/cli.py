@@ -25,7 +25,7 @@ SECTIONS = {
         "models": ("models:app", "List, recommend, download, validate and remove models."),
         "config": ("config:app", "Show, check and describe configs."),
         "plan": ("plan:plan", "Show where a run would work, and with how much memory."),
-        "forecast": ("raft:forecast", "Try a RAFT run for some minutes: will it learn?"),
+        "forecast": ("raft:forecast", "Try a RAFT run for some minutes: what can it learn from?"),
     },
     "Watch a run": {
         "status": ("status:show_status", "Show what a run is doing or has done."),

@@ -9,6 +9,7 @@ from typing import Annotated
 import typer
 
 from haloforge import config as schema
+from haloforge.commands.options import Set
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.former_keys import FORMER_RAFT_KEYS, FORMER_SFT_KEYS
 from haloforge.config.other_names import FINE_TUNING_KEYS, LLAMAHOME_KEYS
@@ -25,7 +26,7 @@ app = typer.Typer(no_args_is_help=True)
 @app.command()
 def show(
     config: Annotated[str | None, typer.Option(help="YAML config file")] = None,
-    set_: Annotated[list[str] | None, typer.Option("--set", help="set any key: training.learning_rate=2e-5")] = None,
+    set_: Set = None,
     for_: For = None,
 ) -> None:
     """Print every value that a run would have here, and where it comes from."""

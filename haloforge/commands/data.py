@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from haloforge.commands import mining
+from haloforge.commands.options import Debug, SkipBad
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES, BadInput
 from haloforge.core.records import Task
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True)
 
-Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")]
 Seed = Annotated[int, typer.Option(min=0, help="random seed")]
 Url = Annotated[str | None, typer.Option(help="address of the service (its usual one)")]
 AtOnce = Annotated[int | None, typer.Option(min=1, help="concurrent requests (8; ollama 1)")]
@@ -33,8 +33,6 @@ MaxTokens = Annotated[int | None, typer.Option(min=1, help="stop after so many t
 Quiet = Annotated[bool, typer.Option("--quiet", help="print no progress")]
 _SHOWN = 5
 """Reasons that are printed."""
-
-SkipBad = Annotated[bool, typer.Option("--skip-bad", help="leave out rows that cannot be read or verified")]
 
 
 @app.command()

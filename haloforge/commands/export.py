@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from haloforge.commands.options import Debug
 from haloforge.progress.terminal import exit_on_error, show
 
 
@@ -29,7 +30,7 @@ def export(
     check: Annotated[bool, typer.Option("--check/--no-check", help="measure what the format has lost")] = True,
     llama_cpp: Annotated[str | None, typer.Option(help="gguf: folder of llama.cpp's source (fetched)")] = None,
     upload: Annotated[str | None, typer.Option(help="also upload it to this hub id, OWNER/NAME")] = None,
-    debug: Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")] = False,
+    debug: Debug = False,
 ) -> None:
     """Write a trained model for other programs, let it answer tasks there, and say what was lost."""
     with exit_on_error(debug):

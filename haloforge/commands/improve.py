@@ -10,7 +10,8 @@ from haloforge import config as schema
 from haloforge.commands.data import MaxCost, MaxTokens, Price, Url
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
 from haloforge.commands.mining import Env, Python, TestCommand
-from haloforge.commands.raft import Debug, Hours, Set, Until
+from haloforge.commands.options import Debug, Set
+from haloforge.commands.raft import Hours, Until
 from haloforge.config.deadline import parse_deadline
 from haloforge.core import paths
 from haloforge.core.errors import BadInput

@@ -11,6 +11,7 @@ from typing import Annotated
 
 import typer
 
+from haloforge.commands.options import Debug
 from haloforge.core import paths
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
@@ -41,7 +42,7 @@ def mine(
     ] = REFERENCE_CPU_S,
     packages: Annotated[str | None, typer.Option(help="only check that the environment has these: numpy,attrs")] = None,
     max_workers: Annotated[int | None, typer.Option(min=1, help="jobs at once (one per CPU, up to 8)")] = None,
-    debug: Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")] = False,
+    debug: Debug = False,
 ) -> None:
     """Make tasks of a project: functions to write, gaps to fill and bugs to repair, verified by its own tests.
 

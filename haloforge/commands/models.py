@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated, get_args
 
 import typer
 
+from haloforge.commands.options import Set
 from haloforge.config import SftConfig
 from haloforge.config.blocks import Method
 from haloforge.core.errors import EXIT_FAILURES, BadInput
@@ -130,7 +131,7 @@ def recommend(
             show(*format_columns([*rows]) if rows else ())
         for model in chosen["raft"][:1]:
             show("", f"haloforge models download {model.name}")
-            show(f"haloforge raft train --model {model.id} --prompts prompts.jsonl")
+            show(f"then, with your task file as FILE: haloforge raft train --model {model.id} --tasks FILE")
 
 
 @app.command()
@@ -168,7 +169,7 @@ def train(
     version: Version = None,
     data: Annotated[str | None, typer.Option(help="JSONL file; a line has prompt and completion, or text")] = None,
     output: Annotated[str | None, typer.Option(help=f"output folder ({SftConfig().output_dir})")] = None,
-    set_: Annotated[list[str] | None, typer.Option("--set", help="set any key: training.learning_rate=2e-4")] = None,
+    set_: Set = None,
 ) -> None:
     """Fine-tune a model of the registry: `haloforge sft train` with its hub id."""
     from haloforge.commands import sft

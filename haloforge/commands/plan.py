@@ -12,10 +12,10 @@ from typing import Annotated, Any
 
 import typer
 
-from haloforge import config as schema
 from haloforge.actors.cpu_plan import plan_cpus
 from haloforge.commands.json_output import AsJson, show_json
-from haloforge.commands.raft import Checkpoint, Config, Debug, Model, Prompts, Set
+from haloforge.commands.options import Debug, Set, collect_settings
+from haloforge.commands.raft import Checkpoint, Config, Model, Prompts
 from haloforge.config import RaftConfig
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
@@ -58,8 +58,7 @@ def plan(
     """Show where a new RAFT run would work, how much memory each part takes, and what to change if it does not fit."""
     typed = {"sft_checkpoint": checkpoint, "model.name": model, "prompts": prompts}
     with exit_on_error(debug):
-        settings = {key: value for key, value in typed.items() if value is not None}
-        settings |= dict(schema.parse_setting(text) for text in set_ or [])
+        settings = collect_settings(typed, set_)
         resolved = raft.resolve_config(config, settings, fresh=True).config
         gpus = [parse_gpu(text) for text in gpu] if gpu else None
         show_plan(resolved, gpus, as_json, machines, cpus)

@@ -11,8 +11,10 @@ import typer
 import yaml
 
 from haloforge import config as schema
+from haloforge.commands.options import Debug, DryRun, Quiet, Set, SkipBad, collect_settings
 from haloforge.config.deadline import Deadline, parse_deadline
 from haloforge.core import paths
+from haloforge.core.launch import read_launch
 from haloforge.jobs import raft, restarts
 from haloforge.processes.children import HALOFORGE
 from haloforge.progress.terminal import exit_on_error
@@ -44,15 +46,16 @@ Temperature = Annotated[float | None, typer.Option(help=f"sampling temperature (
 LrDecay = Annotated[
     float | None, typer.Option(help=f"factor on the learning rate per cycle ({DEFAULTS.raft.lr_decay})")
 ]
+LearningRate = Annotated[
+    float | None, typer.Option("--learning-rate", "--lr", help=f"learning rate ({DEFAULTS.training.learning_rate:g})")
+]
+MaxNewTokens = Annotated[
+    int | None, typer.Option(help=f"most tokens of an answer ({DEFAULTS.generation.max_new_tokens})")
+]
 BatchSize = Annotated[int | None, typer.Option(help=f"samples in a micro-batch ({DEFAULTS.training.batch_size})")]
 Fresh = Annotated[bool, typer.Option("--fresh", help="move the old run folder aside and start a new run")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="check everything and print what would run, but start nothing")]
-SkipBad = Annotated[bool, typer.Option("--skip-bad", help="leave out rows that cannot be read or verified")]
-Set = Annotated[list[str] | None, typer.Option("--set", help="set any key: training.learning_rate=2e-5")]
 Until = Annotated[str | None, typer.Option(metavar="HH:MM", help="be done by this time of day")]
 Hours = Annotated[float | None, typer.Option(help="be done within so many hours")]
-Quiet = Annotated[bool, typer.Option("--quiet", help="print only warnings, errors and the result")]
-Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")]
 
 
 @app.command()
@@ -65,6 +68,8 @@ def train(
     verifier: Verifier = None,
     cycles: Cycles = None,
     output: Output = None,
+    learning_rate: LearningRate = None,
+    max_new_tokens: MaxNewTokens = None,
     lr_decay: LrDecay = None,
     batch_size: BatchSize = None,
     samples: Samples = None,
@@ -96,6 +101,8 @@ def train(
         "verifier.type": verifier,
         "raft.num_cycles": cycles,
         "output_dir": output,
+        "training.learning_rate": learning_rate,
+        "generation.max_new_tokens": max_new_tokens,
         "raft.lr_decay": lr_decay,
         "training.batch_size": batch_size,
         "raft.samples_per_prompt": samples,
@@ -109,8 +116,7 @@ def train(
         "verifiers.cache": False if no_cache else None,
     }
     with exit_on_error(debug, quiet), ExitStack() as until_end:
-        settings = {key: value for key, value in typed.items() if value is not None}
-        settings |= dict(schema.parse_setting(text) for text in set_ or [])
+        settings = collect_settings(typed, set_)
         demo = not any((config, model, checkpoint, prompts, output)) and not set(settings) & DEMO_NAMES
         if demo:
             log.info("no config, model, prompts or output given: running the built-in demo")
@@ -147,12 +153,13 @@ def forecast(
     verifier: Verifier = None,
     output: Output = None,
     samples: Samples = None,
+    max_new_tokens: MaxNewTokens = None,
     minutes: Annotated[float, typer.Option(min=0.1, help="how long to sample")] = 10.0,
     set_: Set = None,
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
-    """Try a RAFT run for some minutes: will it learn, how long is a cycle, and what would help?
+    """Try a RAFT run for some minutes: what can it learn from, how long is a cycle, and what would help?
 
     Takes the config and --set keys of `raft train`. The run reuses the samples.
     """
@@ -163,10 +170,9 @@ def forecast(
         "verifier.type": verifier,
         "output_dir": output,
         "raft.samples_per_prompt": samples,
+        "generation.max_new_tokens": max_new_tokens,
     }
     with exit_on_error(debug, quiet):
-        settings = {key: value for key, value in typed.items() if value is not None}
-        settings |= dict(schema.parse_setting(text) for text in set_ or [])
-        resolved = raft.resolve_config(config, settings)
-        raft.run_job(resolved, quiet=quiet, forecast_s=60 * minutes)
-        log.info("to go on from here: haloforge raft train --output %s", resolved.config.output_dir)
+        resolved = raft.resolve_config(config, collect_settings(typed, set_))
+        folder = raft.run_job(resolved, quiet=quiet, forecast_s=60 * minutes)
+        log.info("to go on from here: %s", read_launch().format_raft("--output", folder.path))

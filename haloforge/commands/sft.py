@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from haloforge import config as schema
+from haloforge.commands.options import Debug, DryRun, Quiet, Set, collect_settings
 from haloforge.config import SftConfig
 from haloforge.config.deadline import parse_deadline
 from haloforge.jobs import sft
@@ -14,6 +14,9 @@ from haloforge.progress.terminal import exit_on_error
 from haloforge.run.folders import output as output_folder
 
 DEFAULTS = SftConfig()
+LearningRate = Annotated[
+    float | None, typer.Option("--learning-rate", "--lr", help=f"learning rate ({DEFAULTS.training.learning_rate:g})")
+]
 
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_markup_mode=None)
 """`python -m haloforge.sft`."""
@@ -29,15 +32,14 @@ def train(
     model: Annotated[str | None, typer.Option(help="model or adapter folder to start from")] = None,
     output: Annotated[str | None, typer.Option(help=f"output folder ({DEFAULTS.output_dir})")] = None,
     epochs: Annotated[int | None, typer.Option(help=f"passes over the data ({DEFAULTS.training.epochs})")] = None,
+    learning_rate: LearningRate = None,
     resume: Annotated[str | None, typer.Option(help="checkpoint to continue from (the newest complete one)")] = None,
     hours: Annotated[float | None, typer.Option(help="end after so many hours, with the model as it then is")] = None,
-    set_: Annotated[list[str] | None, typer.Option("--set", help="set any key: training.learning_rate=2e-4")] = None,
+    set_: Set = None,
     fresh: Annotated[bool, typer.Option("--fresh", help="move the old output folder aside and start again")] = False,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="check everything and print what would be trained, but start nothing")
-    ] = False,
-    quiet: Annotated[bool, typer.Option("--quiet", help="print only warnings, errors and the result")] = False,
-    debug: Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")] = False,
+    dry_run: DryRun = False,
+    quiet: Quiet = False,
+    debug: Debug = False,
 ) -> None:
     """Fine-tune a model on prompts with answers."""
     typed: dict[str, Any] = {
@@ -45,10 +47,10 @@ def train(
         "model.name": model,
         "output_dir": output,
         "training.epochs": epochs,
+        "training.learning_rate": learning_rate,
     }
     with exit_on_error(debug, quiet):
-        settings = {key: value for key, value in typed.items() if value is not None}
-        settings |= dict(schema.parse_setting(text) for text in set_ or [])
+        settings = collect_settings(typed, set_)
         checkpoint = sft.find_checkpoint(resume, fresh) if resume else None
         if checkpoint is not None:
             settings.setdefault("output_dir", str(checkpoint.parent))

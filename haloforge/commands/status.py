@@ -8,6 +8,7 @@ import typer
 
 from haloforge.commands.json_output import AsJson, show_json
 from haloforge.progress.terminal import exit_on_error, show
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports import report
 from haloforge.run.reports.status import find_run_folder, read_status
 
@@ -32,4 +33,7 @@ def show_status(
             return
         show(*(f"{name}: {report.format_status(actor_status)}" for name, actor_status in by_actor.items()))
         if status.statistics["cycles"]:
-            show(*report.format_ending(status.statistics, status.folder, status.state))
+            from haloforge.jobs.ending import format_ending
+
+            *ending, _ = format_ending(RunFolder.read(status.folder), status.launch, status.state)
+            show(*report.format_details(status.statistics), "", *ending)

@@ -14,6 +14,7 @@ from typer.core import TyperCommand
 
 from haloforge import config as schema
 from haloforge.commands.json_output import AsJson, show_json
+from haloforge.commands.options import Debug
 from haloforge.commands.verify_job import NOTHING_CHECKED, TypedChecks, VerifyJob, prepare_job
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
@@ -77,7 +78,7 @@ def verify(
     allow_weak: Annotated[bool, typer.Option("--allow-weak", help="run even without the full sandbox")] = False,
     as_json: AsJson = False,
     quiet: Annotated[bool, typer.Option("--quiet", help="print no progress and no summary")] = False,
-    debug: Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")] = False,
+    debug: Debug = False,
 ) -> None:
     """Verify answers without a model. Exits with 1 if any answer fails.
 
@@ -173,8 +174,10 @@ def format_verdict(name: str, result: VerifyResult) -> Iterable[str]:
     from haloforge.judge.verifiers.base import make_printable
 
     reward = "" if result.reward is None else f", reward {result.reward:g}"
+    reward += " of 1 (partial credit, for training)" * (not result.success and bool(result.reward))
     known = ", from the cache" if result.cached else ""
-    ran = f"{result.cpu_s:.2f} s of CPU time, level {result.level}" if result.level else "not run"
+    sandbox = "in the sandbox" if result.level == "ns" else f"in a weaker sandbox, {result.level}"
+    ran = f"{result.cpu_s:.2f} s of CPU time {sandbox}" if result.level else "not run"
     yield f"{make_printable(name, 200)}: {result.status}{reward} ({ran}{known})"
     for text in filter(None, (result.details, result.error)):
         yield from (f"  {line}" for line in make_printable(text, 2000).splitlines())
@@ -204,7 +207,7 @@ def print_summary(stage: Stage, from_cache: int, rows: VerdictRows | None) -> No
 @app.command("list", cls=BareClusterOption)
 def list_verifiers(
     cluster: Cluster = None,
-    debug: Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")] = False,
+    debug: Debug = False,
 ) -> None:
     """List verifiers with their tools, and run a self-test of each. Exits with 1 if one fails."""
     with exit_on_error(debug, quiet=not debug):

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
-from haloforge import config as schema
 from haloforge.commands import benchmark as benchmarks
 from haloforge.commands import raft as flags
+from haloforge.commands.options import Debug, DryRun, Quiet, Set, collect_settings
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.jobs import raft
@@ -47,11 +47,11 @@ def train(
     samples: flags.Samples = None,
     temperature: flags.Temperature = None,
     config: flags.Config = None,
-    set_: flags.Set = None,
+    set_: Set = None,
     fresh: flags.Fresh = False,
-    dry_run: flags.DryRun = False,
-    quiet: flags.Quiet = False,
-    debug: flags.Debug = False,
+    dry_run: DryRun = False,
+    quiet: Quiet = False,
+    debug: Debug = False,
 ) -> None:
     """Improve a model with RAFT on questions about images. `haloforge raft train --output` also resumes the run."""
     typed = {
@@ -66,8 +66,7 @@ def train(
         from haloforge.data.image_tasks import IMAGE_SETS, find_own_file, load_image_tasks, write_tasks
         from haloforge.data.prepare import is_for_evaluation
 
-        settings: dict[str, Any] = {key: value for key, value in typed.items() if value is not None}
-        settings |= dict(schema.parse_setting(text) for text in (VISION_VERIFIER_SETTING, *(set_ or [])))
+        settings = collect_settings(typed, [VISION_VERIFIER_SETTING, *(set_ or [])])
         asked = raft.resolve_config(config, settings, fresh).config
         if not asked.start_point:
             raise BadInput("name a model with --model, such as Qwen/Qwen2-VL-7B-Instruct")
@@ -100,10 +99,10 @@ def benchmark(
     output: benchmarks.Output = None,
     answers: benchmarks.Answers = None,
     config: benchmarks.Config = None,
-    set_: flags.Set = None,
+    set_: Set = None,
     fresh: benchmarks.Fresh = False,
-    quiet: flags.Quiet = False,
-    debug: flags.Debug = False,
+    quiet: Quiet = False,
+    debug: Debug = False,
 ) -> None:
     """Measure a model on questions about images, and what it guesses without seeing them."""
     with exit_on_error(debug, quiet):

@@ -40,8 +40,8 @@ def resolve_output(path: str) -> Path:
 
 
 def format_path(path: Path) -> str:
-    """Return the path as a user would type it: relative if it is inside the working directory."""
-    return str(path.relative_to(Path.cwd())) if path.is_relative_to(Path.cwd()) else str(path)
+    """Return the path as a user would type it: relative inside the working directory, unless that is a job's."""
+    return str(path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) and not is_in_job() else path)
 
 
 def find_input(path: str, what: str) -> Path:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from contextlib import chdir
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -18,8 +19,9 @@ from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
 from haloforge.model.project_form import apply_form, decide_form
 from haloforge.run.folders.output import CONFIG_FILE
-from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.sft import STATISTICS
+from haloforge.run.reports.status import read_status
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
 
@@ -40,11 +42,6 @@ class ExportSource:
     run: RunFolder | None = None
 
     @property
-    def best(self) -> int | None:
-        """The run's cycle that is exported."""
-        return self.run.statistics["best_cycle"] if self.run else None
-
-    @property
     def trained_for(self) -> str | None:
         """The quantisation that a fine-tuning has prepared its adapter for."""
         file = Path(self.start.adapter_dir).resolve().with_name(STATISTICS) if self.start.adapter_dir else None
@@ -63,14 +60,14 @@ def find_source(name: str, prompts: str | None, most: int, config: RaftConfig | 
 
     Raises BadInput where there is no such model or file.
     """
-    folder = Path(name).expanduser()
-    if (folder / "raft_statistics.json").is_file():
-        return _decide_form(_read_run(folder, prompts, most))
-    start = resolve_start_point(find_model(name))
+    folder = find_model(name)
+    if (run := folder.parent if folder.name == "final_model" else folder).joinpath(STATISTICS_FILE).is_file():
+        return _decide_form(_read_run(run, prompts, most))
+    start = resolve_start_point(folder)
     config = config or RaftConfig()
     tasks = _take_first(read_tasks(prompts, untested=config.verifier.untested), most) if prompts else {}
     config = fit_to_context(config, start.base_dir) if tasks else config
-    return _decide_form(ExportSource(start, folder.name or "model", config, tasks))
+    return _decide_form(ExportSource(start, Path(name).name or "model", config, tasks))
 
 
 def _decide_form(source: ExportSource) -> ExportSource:
@@ -92,7 +89,11 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     source = ExportSource(start, folder.name, config, run=run)
     if prompts:
         return replace(source, tasks=_take_first(read_tasks(prompts, untested=config.verifier.untested), most))
-    held_out = read_all_tasks(config, run.statistics["run"].get("identity") or {}).held_out
+    if not most:
+        return source
+    started_in = Path(read_status(folder, count_rows=False).launch.folder)
+    with chdir(started_in if started_in.is_dir() else "."):
+        held_out = read_all_tasks(config, run.statistics["run"].get("identity") or {}).held_out
     if not held_out:
         return source
     tasks = _take_first(next(iter(held_out.values())), most)

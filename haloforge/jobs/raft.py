@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -18,13 +18,15 @@ from haloforge.config.deadline import Deadline
 from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import paths
 from haloforge.core.files import stop_on_disk_error
+from haloforge.core.launch import format_command, read_launch
 from haloforge.jobs.restarts import RunWatch, await_unless_stalled, run_with_restarts
 from haloforge.progress.listeners import LOG_FILE, log_to_file
-from haloforge.progress.terminal import show
+from haloforge.progress.terminal import render, show
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders import output as output_folder
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports import report
+from haloforge.run.reports.overview import PinnedLine, format_rates
 from haloforge.run.reports.tracking import require_trackers
 
 if TYPE_CHECKING:
@@ -64,6 +66,8 @@ def run_job(
         fresh: move an earlier run in the folder aside.
         forecast_s: instead of training, sample for this many seconds and print how the run will go.
     """
+    pinned = PinnedLine()
+    from haloforge.jobs.ending import format_ending
     from haloforge.jobs.raft_setup import set_up_run
     from haloforge.run.loop.forecast import forecast
     from haloforge.run.loop.raft import run_raft
@@ -73,7 +77,7 @@ def run_job(
     config, prepared, folder = _check_inputs(resolved, fresh)
 
     async def attempt(watch: RunWatch) -> None:
-        async with set_up_run(config, prepared, folder, sheet, quiet, deadline) as run:
+        async with set_up_run(config, prepared, folder, sheet, quiet, deadline, pinned) as run:
             if forecast_s is None:
                 await await_unless_stalled(run_raft(run), watch)
             else:
@@ -84,18 +88,20 @@ def run_job(
     if fresh and (aside := folder.set_aside()):
         log.info("--fresh: the earlier run is now %s", aside)
     folder.open()
-    with closing(folder), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE):
+    with closing(folder), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE), ExitStack() as at_end:
+        at_end.callback(lambda: pinned.write(f"ended, as the last lines say · {format_rates(folder)}"))
         log.info("run folder: %s", folder.path)
+        log.info("live page: %s", format_command("haloforge", "ui", folder.path))
         _require_same_run(folder, config, prepared)
         if forecast_s is not None or not is_finished(folder, config):
             sheet.carry_over(folder.statistics["run"].get("seconds", {}))
             run_with_restarts(attempt, folder.path)
             folder.save_seconds(sheet)
+            log.debug("the run's figures:\n%s", render(*report.format_details(folder.statistics)))
     if forecast_s is None:
-        state = "stopped" if folder.is_mid_cycle else "finished"
-        show(*report.format_ending(folder.statistics, folder.path, state))
         if prepared.control_of:
             show(*report.compare_with_control(RunFolder.read(prepared.control_of).statistics, folder.statistics))
+        show(*format_ending(folder, read_launch(), "stopped" if folder.is_mid_cycle else "finished"))
     return folder
 
 
@@ -140,7 +146,7 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
     from haloforge.jobs.preparation.lengths import fit_answer_length
     from haloforge.jobs.preparation.memory import require_raft_memory
     from haloforge.jobs.preparation.raft import prepare_run
-    from haloforge.jobs.preparation.warnings import warn_of_missing_hints, warn_of_unused_settings
+    from haloforge.jobs.preparation.warnings import check_prospects, warn_of_missing_hints, warn_of_unused_settings
     from haloforge.model.project_form import set_form
 
     require_trackers(resolved.config)
@@ -154,6 +160,7 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
     assert prepared.first_prompt is not None
     require_raft_memory(config, prepared.start.base_dir, prepared.first_prompt)
     if not folder.statistics["cycles"]:
+        check_prospects(config, prepared)
         warn_of_missing_hints(config, prepared)
     return config, prepared, folder
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -12,9 +13,11 @@ from haloforge.actors.demo_base import ensure_trained
 from haloforge.actors.group import start_actors, sync_restarts_engine, takes_adapters
 from haloforge.actors.metrics import RayMetrics, watch_gpus
 from haloforge.actors.planning import plan_cluster
+from haloforge.actors.progress_bar import show_progress_bar
 from haloforge.actors.sft import TrainingPlacement
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
+from haloforge.core.launch import read_launch
 from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.jobs.ray_session import start_job
 from haloforge.progress.listeners import ProgressFile
@@ -24,6 +27,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.update_planning import decide_update_size
 from haloforge.run.reports.curves import Curves
+from haloforge.run.reports.overview import Overview, PinnedLine
 from haloforge.run.reports.tracking import start_trackers
 from haloforge.run.verifier_settings import open_run_cache
 from haloforge.run.versions import collect_versions
@@ -39,17 +43,28 @@ async def set_up_run(
     sheet: TimeSheet,
     quiet: bool,
     deadline: Deadline | None,
+    pinned: PinnedLine,
 ) -> AsyncIterator[RaftRun]:
     """Place and start generator, verifiers and trainer, and yield the run that they make up."""
     sheet.book_remainder("start")
     folder.load()  # after a restart, only what was saved counts
     file = ProgressFile(folder.path)
+    file.facts["launch"] = asdict(read_launch())
     listeners = (file, Curves(folder.path), *start_trackers(config, folder.path))
     async with (
         start_job(folder.path.name, config.cluster, quiet, *listeners) as (cluster, progress),
         AsyncExitStack() as open_until_end,
     ):
         file.facts |= {"dashboard": cluster.dashboard, "ray_address": cluster.address, "namespace": cluster.namespace}
+        move_bar = open_until_end.enter_context(show_progress_bar(cluster, config.raft.num_cycles))
+
+        def publish(share: float, line: str) -> None:
+            file.facts["overview"] = line
+            move_bar(share)
+            pinned.write(line)
+
+        samples = config.raft.count_cycle_prompts(len(prepared.prompts)) * config.raft.samples_per_prompt
+        progress.add(Overview(folder, samples, deadline, publish))
         metrics = RayMetrics(folder.path.name)
         progress.add(metrics)
         assert prepared.first_prompt is not None
@@ -74,6 +89,7 @@ async def set_up_run(
         with progress.during(Stage("start engine, trainer and verifiers")):
             actors = await open_until_end.enter_async_context(start_actors(cluster, start, plan))
         _record_identity(folder, config, prepared, plan.nodes)
+        file.facts["machines"] = actors.verifier.fingerprints.keys()  # a view, which shows those that join
         watched = {engine.name: engine.status for engine in actors.generator.engines}
         watched["trainer-0"] = actors.trainer.status
         await open_until_end.enter_async_context(watch_gpus(metrics, watched))

@@ -19,6 +19,7 @@ from haloforge.config.idle import ON_A_CPU, list_training_rules, warn_of_idle_se
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_disk_error
+from haloforge.core.launch import format_command, read_launch
 from haloforge.hardware import devices, formats
 from haloforge.hardware.formats import Device
 from haloforge.jobs.ray_session import start_job
@@ -129,6 +130,7 @@ async def _train_on_ray(
     from haloforge.actors.sft import train_in_actor
     from haloforge.hardware.sizing import require_trainer_memory
     from haloforge.run.folders.sft import METRICS_KEYS
+    from haloforge.run.reports.model_card import make_portable
     from haloforge.run.versions import collect_versions
     from haloforge.trainer.sft import build_sft_job
     from haloforge.trainer.targets import resolve_targets
@@ -176,6 +178,7 @@ async def _train_on_ray(
                 on_checkpoint=on_checkpoint,
             )
     record_form(folder.final_model, config.generation.project_form)
+    make_portable(folder.final_model, Path(start.base_dir), folder.path.name)
     folder.finish(report)
     if (steps := report.update.optimizer_steps) < FEW_STEPS:
         log.warning(
@@ -244,8 +247,6 @@ def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint
 
 def _show_result(folder: SftFolder) -> None:
     """Print the result, the folders, and the next command to type."""
-    from haloforge.run.reports import report
-
     result = folder.statistics
     if result["eval_loss"] is not None:
         best = f"step {result['best_step']} of {result['optimizer_steps']}"
@@ -253,9 +254,9 @@ def _show_result(folder: SftFolder) -> None:
         show(f"eval_loss: {result['eval_loss_before']:.4f} before training → {result['eval_loss']:.4f} ({best}{early})")
         if result["eval_loss"] >= result["eval_loss_before"]:
             log.warning("the training did not lower eval_loss: check the data and training.learning_rate")
+    options = "--checkpoint", folder.final_model, "--output", "models/raft-sft", "--tasks", "FILE"
     show(
         f"model: {folder.final_model}",
-        f"metrics: {folder.path / 'metrics.jsonl'}; tensorboard --logdir {folder.path / 'logs'}",
-        f"next: {report.format_command('raft')} --checkpoint {report.quote_path(folder.final_model)} "
-        "--prompts prompts.jsonl --output models/raft-sft",
+        f"metrics: {folder.path / 'metrics.jsonl'}; {format_command('tensorboard', '--logdir', folder.path / 'logs')}",
+        f"next, with your task file as FILE: {read_launch().format_raft(*options)}",
     )

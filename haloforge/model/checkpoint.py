@@ -30,7 +30,7 @@ TOKEN_LAYERS = ("embed_tokens", "wte", "embed_in", "word_embeddings", "tok_embed
 _CYCLE = re.compile(r"(?:\A|/)cycle_\d+/?\Z")
 
 
-def find_model(name: str) -> Path:
+def find_model(name: str, revision: str | None = None) -> Path:
     """Return the folder of a model or adapter, given a path or a hub id. A hub model's weights may still be missing.
 
     The folder of a run or fine-tuning means its `final_model`; `cycle_N` of a run is `cycle_N_final`. Raises BadInput
@@ -45,11 +45,11 @@ def find_model(name: str) -> Path:
     except BadInput as missing:
         if not hub.is_hub_id(name):
             raise
-        kept = hub.find_cached_model(name)
+        kept = hub.find_cached_model(name, revision)
         if kept is not None and is_whole(kept):
             return kept
         try:
-            return hub.fetch_small_files(name)
+            return hub.fetch_small_files(name, revision)
         except BadInput as e:
             raise BadInput(f"{missing}; {e}") from e
 
@@ -131,12 +131,15 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
             f"{start} is not a complete adapter: adapter_config.json or adapter_model.safetensors is missing, empty "
             "or cut short; copy or train it again"
         )
-    recorded = str(read_json_object(folder / "adapter_config.json").get("base_model_name_or_path") or "")
+    config = read_json_object(folder / "adapter_config.json")
+    recorded = str(config.get("base_model_name_or_path") or "")
     base = next((p for p in (Path(recorded), folder / recorded) if recorded and is_model(p)), None)
     if base is None and not model and hub.is_hub_id(recorded):
-        base = find_model(recorded)
+        base = find_model(recorded, config.get("revision"))
     if checkpoint and model:
-        moved_here = base is None and Path(recorded).name in ("", Path(model).name)
+        moved_here = base is None and (
+            Path(recorded).name in ("", Path(model).name) or recorded == hub.find_hub_id(Path(model))
+        )
         if not moved_here and (base is None or not _is_same_folder(base, Path(model))):
             raise BadInput(
                 f"adapter {checkpoint} belongs to base {recorded}, but model is {model}: set model to that base "

@@ -46,25 +46,25 @@ def find_hub_id(folder: Path) -> str | None:
     return f"{owner[1]}/{owner[2]}" if owner and folder.parent.name == "snapshots" else None
 
 
-def find_cached_model(name: str) -> Path | None:
+def find_cached_model(name: str, revision: str | None = None) -> Path | None:
     """Return the folder of a model, or of an adapter, that the client has in its cache, complete or not."""
     from huggingface_hub import try_to_load_from_cache
 
     for file in ("config.json", "adapter_config.json"):
-        found = try_to_load_from_cache(name, file)
+        found = try_to_load_from_cache(name, file, revision=revision)
         if isinstance(found, str):
             return Path(found).parent
     return None
 
 
-def fetch_small_files(name: str) -> Path:
+def fetch_small_files(name: str, revision: str | None = None) -> Path:
     """Fetch all of a model but its weights, and return its folder in the cache.
 
     Raises:
         BadInput: there is no such model, it has no files that we can use, it needs a login, or there is no network.
         RunStopped: the disk is full.
     """
-    return _fetch(name, None, weights=False)
+    return _fetch(name, revision, weights=False)
 
 
 def fetch_weights(folder: Path) -> None:

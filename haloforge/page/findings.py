@@ -9,9 +9,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from haloforge.page.samples import SampleIndex
+from haloforge.run.reports.advice import FEW_HELD_OUT
 from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
 
 BETTER, WORSE, TOO_EARLY, NOT_MEASURED = "Better", "Worse", "Too early to say", "Not measured"
+TOO_FEW, NO_CHANGE = "Too few tasks to tell", "No clear change"
 
 
 class Side(NamedTuple):
@@ -56,10 +58,13 @@ def compare_sides(first: Side, second: Side, group: str | None = None) -> Findin
     now = {pair for pair in pairs if second.samples.rows[pair.after].solved}
     won, lost = sorted(now - was), sorted(was - now)
     p = mcnemar(len(won), len(lost))
-    word = TOO_EARLY if p >= CHANCE_LEVEL else BETTER if len(won) > len(lost) else WORSE
+    if is_chance := p >= CHANCE_LEVEL:
+        word = TOO_FEW if len(pairs) < FEW_HELD_OUT else NO_CHANGE
+    else:
+        word = BETTER if len(won) > len(lost) else WORSE
     reason = (
         f"{len(now) / len(pairs):.0%} of {len(pairs):,} held-out tasks are solved {second.words}, "
         f"{len(was) / len(pairs):.0%} {first.words}; {len(won)} won and {len(lost)} lost "
-        f"{'may be' if word == TOO_EARLY else 'is more than'} chance ({'p < 0.0001' if p < 1e-4 else f'p = {p:.3g}'})."
+        f"{'may be' if is_chance else 'is more than'} chance ({'p < 0.0001' if p < 1e-4 else f'p = {p:.3g}'})."
     )
     return Finding(word, reason, (first.words, second.words), won, lost)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from haloforge.run.folders.stopping import can_stop_here, format_stop_command
-from haloforge.run.reports.report import has_given_up, quote_path
+from haloforge.run.reports.report import has_given_up
 from haloforge.run.reports.status import RunStatus
 
 MAX_WARNINGS = 10
@@ -30,9 +30,9 @@ class Now:
 
 def describe_status(status: RunStatus) -> Now:
     told = status.describe()
-    lines, share = [], 0.0
+    lines, share = status.overview, 0.0
     if stage := status.stage:
-        lines = [stage["text"], ", ".join(f"{count} {name}" for name, count in stage["statuses"].items())]
+        lines += [stage["text"], ", ".join(f"{count} {name}" for name, count in stage["statuses"].items())]
         share = stage["done"] / stage["total"] if stage["total"] else 0.0
     facts = {"machines": ", ".join(told["machines"]), "dashboard": told["dashboard"], "model": told["model"]}
     lines.append(" · ".join(f"{name}: {value}" for name, value in facts.items() if value))
@@ -47,5 +47,5 @@ def _suggest(status: RunStatus) -> tuple[str, str] | None:
     if status.holder and (line := format_stop_command(status.holder)):
         return "To stop it", line
     if status.state == "stopped" and not has_given_up(status.statistics):
-        return "To continue", f"haloforge raft train --output {quote_path(status.folder)}"
+        return "To continue", status.launch.format_raft("--output", status.folder.absolute())
     return None

@@ -15,20 +15,19 @@ from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, comp
 from haloforge.page.samples import SampleIndex
 from haloforge.page.tasks import name_group
 from haloforge.run.folders.run import Statistics
-from haloforge.run.reports.report import describe_references
+from haloforge.run.reports.report import describe_references, name_moment
 
 
 def summarise_run(statistics: Statistics, config: dict[str, Any], samples: SampleIndex) -> dict[str, Any]:
     cycles = statistics["cycles"]
     measured = [entry["cycle"] for entry in cycles if entry.get("eval")]
     last = max(measured, default=0)
-    sides = Side(samples, 0, "at the start"), Side(samples, last, f"after cycle {last}")
     sets = curves.list_held_out_curves(cycles)
-    by_set = {name: compare_sides(*sides, name_group(name)) for name in sets if last and len(sets) > 1}
+    by_set = {name: judge_run(statistics, samples, name_group(name)) for name in sets if last and len(sets) > 1}
     changed = select_shown_settings(find_changed_values(RaftConfig, config))
     return {
         "about": " · ".join(filter(None, _list_facts(statistics, config))),
-        "finding": asdict(compare_sides(*sides) if last else _explain_no_finding(statistics)),
+        "finding": asdict(judge_run(statistics, samples)),
         "notes": [*_list_notes(statistics, last)],
         "measured": measured,
         "held_out": [{"name": name, "curves": of_set} for name, of_set in sets.items()],
@@ -45,7 +44,11 @@ def list_criteria(statistics: Statistics) -> set[str]:
     return {part["criterion"] for part in parts if "criterion" in part}
 
 
-def _explain_no_finding(statistics: Statistics) -> Finding:
+def judge_run(statistics: Statistics, samples: SampleIndex, group: str | None = None) -> Finding:
+    """Compare the cycle that was measured last with the start, on all held-out tasks or on those of a group."""
+    if measured := [entry for entry in statistics["cycles"] if entry["cycle"] and entry.get("eval")]:
+        last = Side(samples, measured[-1]["cycle"], name_moment(measured[-1]))
+        return compare_sides(Side(samples, 0, "at the start"), last, group)
     start = next((entry for entry in statistics["cycles"] if entry.get("complete")), None)
     if start is None:
         return Finding(TOO_EARLY, "nothing has been measured yet.")

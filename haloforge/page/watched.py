@@ -13,6 +13,7 @@ import yaml
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.launch import format_command
 from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.page.following import Stamp, read_stamp
 from haloforge.page.now import Now, describe_status
@@ -24,7 +25,6 @@ from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.stopping import find_driver
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
-from haloforge.run.reports.report import quote_path
 from haloforge.run.reports.status import RunStatus, is_run_folder, read_status
 
 MAX_RUNS = 8
@@ -69,7 +69,7 @@ class WatchedRun:
         now = asdict(self._now)
         if self.samples.is_full:
             now["warnings"].insert(0, f"the page stops reading at {MAX_SAMPLES:,} samples; the folder has all")
-        return {**now, "reopen": f"haloforge ui {quote_path(self.folder)}"}
+        return {**now, "reopen": format_command("haloforge", "ui", self.folder)}
 
     def format_sentence(self) -> str:
         finding = self.summary["finding"]

@@ -28,6 +28,8 @@ LOG_FILE = "raft.log"
 PROGRESS_FILE = "progress.json"
 LINE_EVERY_S = 10.0
 """Log lines of one stage come at most this often."""
+WAITING_LINE_EVERY_S = 120.0
+"""The same, while a stage's counts stand still."""
 FILE_EVERY_S = 2.0
 """progress.json is rewritten about this often. If it is much older, the driver hangs."""
 TICK_S = 0.5
@@ -126,16 +128,17 @@ class LiveLine(ProgressListener):
 
 
 class LogLines(ProgressListener):
-    """Logs a line when a stage begins, every LINE_EVERY_S seconds while it runs, and when it ends if it has a total."""
+    """Logs a line when a stage begins, every few seconds while it moves, and when it ends if it has a total."""
 
     def __init__(self, level: int = logging.INFO, clock: Callable[[], float] = time.monotonic) -> None:
         """Use the level DEBUG next to a live line, so that only the log file gets these lines."""
         self._level, self._clock = level, clock
         self._stage: Stage | None = None
         self._said = 0.0
+        self._position: object = None
 
     def begin(self, stage: Stage) -> None:
-        self._stage, self._said = stage, self._clock()
+        self._stage, self._said, self._position = stage, self._clock(), stage.position
         record = stage.record()
         unit = stage.unit.removesuffix("s") if stage.total == 1 else stage.unit
         some = f": {stage.total} {unit}" if stage.total is not None else ""
@@ -144,8 +147,10 @@ class LogLines(ProgressListener):
         )
 
     def tick(self) -> None:
-        if self._stage is not None and self._clock() - self._said >= LINE_EVERY_S:
-            self._say()
+        if self._stage is not None:
+            interval = WAITING_LINE_EVERY_S if self._stage.position == self._position else LINE_EVERY_S
+            if self._clock() - self._said >= interval:
+                self._say()
 
     def end(self, stage: Stage) -> None:
         if stage.total is not None:
@@ -157,7 +162,7 @@ class LogLines(ProgressListener):
 
     def _say(self) -> None:
         assert self._stage is not None
-        self._said = self._clock()
+        self._said, self._position = self._clock(), self._stage.position
         record = self._stage.record()
         log.log(self._level, "%s: %s", format_title(record), format_counts(record))
 
@@ -196,7 +201,7 @@ class ProgressFile(ProgressListener):
         self._written = self._clock()
         stage = self._stage.record() if self._stage is not None else None
         record = {"schema": 1, "state": state, "how": how, **self.facts, "updated_at": self._written, "stage": stage}
-        write_text(self._file, json.dumps(record, indent=1, ensure_ascii=False) + "\n", sync=False)
+        write_text(self._file, json.dumps(record, indent=1, ensure_ascii=False, default=list) + "\n", sync=False)
 
 
 def make_terminal_listeners(quiet: bool) -> list[ProgressListener]:

@@ -21,6 +21,9 @@ class Stage:
     cycle: int | None = None
     cycles: int | None = None
     """The total number of cycles in the run."""
+    update: int | None = None
+    updates: int | None = None
+    """The update that is under way, and the number of them, in the stage that samples a cycle."""
     unit: str = "samples"
     total: int | None = None
     """None if the total is unknown or there is nothing to count."""
@@ -57,6 +60,11 @@ class Stage:
     def seconds(self) -> float:
         """The time since the stage began, or its duration once it has ended."""
         return (self.clock() if self.ended is None else self.ended) - self.started
+
+    @property
+    def position(self) -> object:
+        """A value that changes whenever the stage gets on."""
+        return self.done, self.generated, self.found, self.loss
 
     @property
     def rate(self) -> float | None:

@@ -192,16 +192,20 @@ def _drop(stream: Any) -> None:
 
 
 def show(*lines: Any) -> None:
-    """Print to standard output: texts line by line as they are, tables as wide as they need where it is no terminal.
-
-    Raises as `write_out`.
-    """
+    """Print texts and tables to standard output. Raises as `write_out`."""
     from rich.console import Console
 
     out = Console()
-    text, width = io.StringIO(), out.width if out.is_terminal else 200
-    console = Console(file=text, force_terminal=out.is_terminal, highlight=False, emoji=False, width=width)
+    write_out(render(*lines, terminal_width=out.width if out.is_terminal else None))
+
+
+def render(*lines: Any, terminal_width: int | None = None) -> str:
+    """Join texts line by line as they are, and tables as wide as they need where it is no terminal."""
+    from rich.console import Console
+
+    text, width = io.StringIO(), terminal_width or 200
+    console = Console(file=text, force_terminal=bool(terminal_width), highlight=False, emoji=False, width=width)
     for line in lines:
         text_only = isinstance(line, str)  # a path or a command in it stays in one piece
         console.print(escape_control_characters(line) if text_only else line, markup=False, soft_wrap=text_only)
-    write_out(text.getvalue())
+    return text.getvalue()

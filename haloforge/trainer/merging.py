@@ -211,11 +211,15 @@ def _find_adapted_modules(model: Any) -> list[str]:
     return found
 
 
+def list_tokenizer_files(folder: Path) -> list[Path]:
+    return [file for pattern in _TOKENIZER_FILES for file in folder.glob(pattern) if file.is_file()]
+
+
 def _take_tokenizer(adapter: Path, folder: Path, trust_remote_code: bool) -> None:
     """Give the model the tokenizer that its adapter was trained with: its tokens, chat template and end of answers."""
     if read_json_object(adapter / "tokenizer_config.json").get("chat_template"):
         (folder / "chat_template.jinja").unlink(missing_ok=True)  # the base's, which would come first
-    for file in (file for pattern in _TOKENIZER_FILES for file in adapter.glob(pattern) if file.is_file()):
+    for file in list_tokenizer_files(adapter):
         shutil.copyfile(file, folder / file.name)
     write_stop_tokens(folder, trust_remote_code)
 

@@ -222,10 +222,11 @@ def test_a_forecast_says_what_to_do():
         usual = {"never": 4, "sometimes": 4, "always": 2, "cut_off": 0.0, "no_code": 0.0}
         return " ".join(Forecast(prompts=10, tried=10, samples=40, cycle_s=60, **{**usual, **changes}).lines())
 
-    assert "this should learn" in advice()
-    assert "sft train" in advice(never=10, sometimes=0, always=0)
+    assert "only the run's held-out tasks can show whether the model gains" in advice()
+    assert "no task was solved only sometimes" in advice(never=5, sometimes=0, always=5)
+    assert "`reference`" in advice(never=10, sometimes=0, always=0)
     assert "too easy" in advice(always=9, never=0, sometimes=1)
-    assert "max_new_tokens" in advice(cut_off=0.4)
+    assert "--max-new-tokens" in advice(cut_off=0.4)
 
 
 @pytest.mark.parametrize(("tokens", "end"), [(r"\s+|\S+", '"""'), (r"\n| +|\S+", '"""\n')])

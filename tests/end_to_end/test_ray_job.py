@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -50,9 +51,9 @@ def environment(tmp_path) -> Iterator[dict[str, str]]:
         yield variables | {"RAY_AUTH_MODE": "token"}
 
 
-def run(environment: dict[str, str], *command: str | Path) -> str:
+def run(environment: dict[str, str], *command: str | Path, code: int = 0) -> str:
     done = subprocess.run(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    assert done.returncode == 0, done.stdout[-4000:]
+    assert done.returncode == code, done.stdout[-4000:]
     return done.stdout
 
 
@@ -86,6 +87,28 @@ def test_a_head_that_starts_beside_a_command_runs_raft_as_a_job(environment, sma
     assert count_cycles(tmp_path / "run") == 1
 
 
-def test_a_command_that_starts_beside_a_head_leaves_it_taking_jobs(environment):
+def find_printed(output: str, before: str) -> str:
+    return re.findall(rf"{before}\s+(.+)", output)[-1]
+
+
+def test_the_commands_that_a_job_prints_work_as_printed(environment, small_base, tmp_path, monkeypatch):
+    (mine := tmp_path / "my tasks").mkdir()
+    for name in ("prompts.jsonl", "heldout.jsonl", "run.yaml"):
+        shutil.copyfile(small_base / name, mine / name)
+    monkeypatch.chdir(mine)
+    raft = ("python", "-m", "haloforge.raft", f"--model={small_base}/base")
+    with run_head(environment) as submit:
+        unseen = run(environment, *submit, *raft, "--tasks=prompts.jsonl", "--dry-run", code=1)
+        assert "dry run: " in run(environment, "sh", "-c", find_printed(unseen, "type there:"))
+        ending = run(environment, ROOT / "cluster/submit.sh", *raft, "--config=run.yaml", "--cycles=1")
+        monkeypatch.chdir(tmp_path)
+        assert "greedy on 2 tasks: " in run(environment, "sh", "-c", find_printed(ending, "export:"))
+        status = run(environment, "sh", "-c", find_printed(ending, "tables and timings:"))
+        assert "using the running cluster" in run(environment, "sh", "-c", find_printed(status, "two more cycles:"))
+    assert count_cycles(tmp_path / "home/models/raft") == 3
+
+
+def test_a_command_that_starts_beside_a_head_leaves_it_taking_jobs(environment, capfd):
     with run_head(environment) as submit, run_command_with_its_own_ray(environment):
         assert "\n42\n" in run(environment, *submit, "python", "-c", "print(6 * 7)")
+    assert "this command starts a second Ray" in capfd.readouterr().err

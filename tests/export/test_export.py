@@ -10,13 +10,14 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.export import job, loading
-from haloforge.export.full_model import build_model_card, format_cycle_table, write_full_model
+from haloforge.export.full_model import write_full_model
 from haloforge.export.judging import cut_at_stop
 from haloforge.export.modelfile import build_modelfile, convert_template
 from haloforge.export.source import ExportSource
-from haloforge.model.checkpoint import StartPoint, is_model
+from haloforge.model.checkpoint import StartPoint, is_model, resolve_start_point
 from haloforge.model.rendering import load_tokenizer
-from tests.support.hub import hub
+from haloforge.run.reports.model_card import format_serve_command, make_portable
+from tests.support.hub import COMMIT, hub
 from tests.support.published_layouts import build_published_model
 from tests.support.tiny_models import CHATML, build_adapter, build_model, build_tokenizer
 
@@ -156,10 +157,28 @@ def test_the_licence_of_a_model_from_the_hub_is_fetched_without_changing_its_fol
     assert "the licence of owner/model could not be fetched" in caplog.text
 
 
-def test_the_card_has_the_runs_held_out_results():
-    cycles = [{"cycle": 0, "eval": {"a": {"greedy": 0.5, "pass_at_1": 0.25}}}, {"cycle": 1}]
-    assert format_cycle_table(cycles) == ["| cycle | a: greedy | a: pass@1 |", "|---|---|---|", "| 0 | 0.500 | 0.250 |"]
-    assert "# mine\n\nbase, improved" in build_model_card(ExportSource(StartPoint("models/base"), "mine"))
+def test_an_adapter_of_a_model_from_the_hub_names_it_and_loads_without_our_cache(tmp_path, monkeypatch):
+    from huggingface_hub import constants
+    from peft import AutoPeftModelForCausalLM
+    from transformers import AutoTokenizer
+
+    base = build_model(tmp_path / f"ours/models--owner--model/snapshots/{COMMIT}", "llama")
+    build_adapter(base, adapter := tmp_path / "adapter")
+    cycles = [{"cycle": 0, "eval": {"a": {"greedy": 0.5}}}, {"cycle": 1, "eval": {"a": {"greedy": 0.75}}}]
+    make_portable(adapter, base, "mine", {"run": {}, "best_cycle": 1, "cycles": cycles})
+    card = (adapter / "README.md").read_text()
+    assert all(text in card for text in ("base_model: owner/model\n", f"(revision {COMMIT})", "| 1 | 0.750 |"))
+    assert str(tmp_path) not in card + (adapter / "adapter_config.json").read_text()
+    assert f"serve owner/model --revision {COMMIT} --enable-lora" in format_serve_command(adapter)
+    assert resolve_start_point(adapter, base).base_dir == str(base)
+    with hub({"owner/model": {file.name: file.read_bytes() for file in base.iterdir()}}) as server:
+        template = server.url + "/{repo_id}/resolve/{revision}/{filename}"
+        settings = {"HF_HUB_CACHE": str(tmp_path / "theirs"), "HF_HUB_OFFLINE": False, "ENDPOINT": server.url}
+        for name, value in {**settings, "HUGGINGFACE_CO_URL_TEMPLATE": template}.items():
+            monkeypatch.setattr(constants, name, value)
+        assert AutoPeftModelForCausalLM.from_pretrained(adapter).peft_config["default"].revision == COMMIT
+        assert resolve_start_point(adapter).base_dir.endswith(f"theirs/models--owner--model/snapshots/{COMMIT}")
+    assert AutoTokenizer.from_pretrained(adapter).chat_template == load_tokenizer(base).chat_template
 
 
 def test_answers_end_where_those_of_the_run_did():

@@ -197,7 +197,7 @@ def test_the_button_stops_the_run(visit, tmp_path):
         page = visit(folder)
         page.on("dialog", lambda dialog: dialog.accept())
         page.click("#stop")
-        see(page, "#command", "To continue: haloforge raft train")
+        see(page, "#command", "raft train --output")
         assert driver.wait() == 130
 
 

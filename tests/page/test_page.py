@@ -74,7 +74,7 @@ def test_the_sentence_is_about_the_last_cycle_and_not_the_best(finished, tmp_pat
     ("run", "words"),
     [
         ({"solved": (range(6), ())}, "Worse: .* 0 won and 6 lost is more than chance"),
-        ({"solved": ((), range(5))}, "Too early to say: .* 5 won and 0 lost may be chance"),
+        ({"solved": ((), range(5))}, "Too few tasks to tell: .* 5 won and 0 lost may be chance"),
         ({"solved": ((), range(12)), "checks": False}, "Better: 100% .* 12 won"),
         ({"cut_after": 5}, "Too early to say: nothing has been measured"),
         ({"cut_after": 40}, "Too early to say: only the start"),

@@ -8,6 +8,8 @@ from pathlib import Path
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import find_first_error
+from haloforge.core.launch import Launch
+from haloforge.jobs.ending import format_ending
 from haloforge.progress.listeners import ProgressFile, closing_progress
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.raft import run_raft
@@ -52,13 +54,17 @@ def play(run):
         run.folder.close()
 
 
+def read_ending(path, launch=None, state="finished"):
+    return "\n".join(format_ending(RunFolder.read(path), launch or Launch(), state))
+
+
 def results(path):
     """What a run leaves, rows sorted by id and timings left out."""
     found = {}
     for file in sorted(path.glob("*.jsonl")):
         rows = [json.loads(line) for line in file.read_text().splitlines()]
         found[file.name] = sorted(json.dumps(r | TIMINGS, sort_keys=True) for r in rows)
-    for file in sorted(path.glob("cycle_*_final/*")):
+    for file in sorted({*path.glob("cycle_*_final/*")} - {*path.glob("*/README.md")}):  # a card names its run
         found[str(file.relative_to(path))] = file.read_bytes()
     for file in path.glob("cycle_*_final/update_report.json"):
         found[str(file.relative_to(path))] = json.loads(file.read_text()) | TIMINGS

@@ -120,7 +120,7 @@ def play_in_sittings(place: Path, name: str, signals: Sequence[signal.Signals | 
         assert nothing_left(place), moment
         del later[moment]
         assert not any(come() for come in later.values()), f"ended {moment}, it went on for a while"
-    assert "run folder" in finish(command(place, "--config", "run.yaml", "--output", name))
+    assert "tables and timings: " in finish(command(place, "--config", "run.yaml", "--output", name))
     return run
 
 

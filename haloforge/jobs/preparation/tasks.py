@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import random
+import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -11,6 +12,7 @@ from typing import Any, NamedTuple
 from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.launch import Launch, read_launch
 from haloforge.core.records import Task
 from haloforge.data.overlap import assign_groups
 from haloforge.demo.folder import DemoFolder
@@ -61,7 +63,13 @@ def find_task_file(name: str, what: str, demo: DemoFolder | None = None) -> Path
         from haloforge.demo.builtin import find_builtin_file
 
         return find_builtin_file(name, what, demo)
-    return paths.find_input(name, what)
+    try:
+        return paths.find_input(name, what)
+    except BadInput as missing:
+        if not (launch := read_launch()).head or launch.is_uploaded or Path(name).expanduser().is_absolute():
+            raise
+        again = Launch(".", launch.head, is_uploaded=True).format_job("python", *sys.orig_argv[1:])
+        raise BadInput(f"{missing}. To send your folder along with the job, type there:\n  {again}") from None
 
 
 class Tasks(NamedTuple):
@@ -121,14 +129,7 @@ def _read_held_out(
     if any(prompt.place for prompt in prompts.values()):
         parts = assign_groups([prompts[id_].family for id_ in ids], [1, holdout], config.seed)
         share = [id_ for id_, part in zip(ids, parts, strict=True) if part]
-    if not share:
-        log.warning(
-            "evaluation.holdout %g of %d prompts is less than one prompt: nothing is evaluated, and the last cycle "
-            "counts as the best; set evaluation.prompts or a larger share",
-            *(holdout, len(ids)),
-        )
-        return {}
-    return {"heldout": {id_: prompts[id_] for id_ in sorted(share)}}
+    return {"heldout": {id_: prompts[id_] for id_ in sorted(share)}} if share else {}
 
 
 def _check_distinct(sets: Mapping[str, Mapping[str, Task]]) -> None:

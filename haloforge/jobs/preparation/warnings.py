@@ -7,12 +7,17 @@ from collections.abc import Iterator
 
 from haloforge.config import RaftConfig
 from haloforge.config.idle import ON_POLICY_KEYS, Rule, list_training_rules, warn_of_idle_settings
+from haloforge.core.errors import BadInput
+from haloforge.core.records import Task
 from haloforge.demo.folder import DemoStart
 from haloforge.jobs.preparation.prompt_language import describe_missing_hints
 from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.jobs.preparation.tasks import HELD_OUT_SHARE
+from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.verifiers import kind_of
 from haloforge.judge.verifiers.arguments import list_parameters
+from haloforge.judge.verifiers.programs import ProgramVerifier
+from haloforge.run.reports.advice import FEW_HELD_OUT, explain_few_held_out
 from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
@@ -79,6 +84,30 @@ def _list_verifier_rules(config: RaftConfig) -> Iterator[Rule]:
         keys = f"{name} limits.{name} verifier.{name}"
         yield name in block.args, keys, f"beside verifier.args.{name}"
         yield name not in taken and block.type != "chain", keys, f"with verifier {block.type}, which does not take it"
+
+
+def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
+    """Warn of a run that cannot show a gain, or cannot train on some tasks. Raises BadInput if it can train on none."""
+    if untrainable := [id_ for id_, task in prepared.prompts.items() if _is_only_parsed(config, task)]:
+        problem = (
+            f"{len(untrainable)} of {len(prepared.prompts)} tasks, such as {untrainable[0]!r}, can never be trained "
+            "on: they have no tests, and in their language an answer without tests is only parsed. Give them `tests` "
+            "(docs/reference/tasks.md)"
+        )
+        if len(untrainable) == len(prepared.prompts):
+            raise BadInput(problem)
+        log.warning("%s", problem)
+    if (held_out := sum(map(len, prepared.held_out.values()))) < FEW_HELD_OUT:
+        log.warning("%s", explain_few_held_out(held_out, len(prepared.every_prompt)))
+
+
+def _is_only_parsed(config: RaftConfig, task: Task) -> bool:
+    """A verifier's own arguments may bring test cases, so nothing is said of a verifier that has some."""
+    verifier = kind_of(config.verifier.type)
+    if task.has_checks or config.verifier.args or not issubclass(verifier, ProgramVerifier):
+        return False
+    parsed = {name for name, row in verifier.rows.items() if row.only_parsed and not config.verifier.run_after_compile}
+    return {*languages_of([task])} <= {*parsed, "powershell"}
 
 
 def warn_of_missing_hints(config: RaftConfig, prepared: PreparedRun) -> None:

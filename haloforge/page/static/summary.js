@@ -9,6 +9,7 @@ const makeSentence = ({ word, reason }) => [
   make("b", { class: TONES[word] ?? "open" }, `${word}:`),
   ` ${keepTogether(reason)}`,
 ];
+const nameSet = (name) => (name === "heldout" ? "Held-out tasks" : `Held-out tasks of the set “${name}”`);
 const BANDS = "Bands are 95% intervals.";
 
 export function showSummary(run) {
@@ -22,7 +23,7 @@ export function showSummary(run) {
   );
   fill(
     findById("curves"),
-    sets.map(({ name, curves }) => makeChart(`Held out: ${name}`, Object.entries(curves), sentences[name] ?? BANDS)),
+    sets.map(({ name, curves }) => makeChart(nameSet(name), Object.entries(curves), sentences[name] ?? BANDS)),
     makeChart(
       "Training samples",
       Object.entries(training),

@@ -77,6 +77,7 @@ class Cycle:
         name = "generate & verify" if config.raft.update_size is None else "learn"
         total = sum(sum(update.counts.values()) for update in self.plan)
         self.stage = monitor.make_stage("learn references" if self.is_of_references else name, number, total=total)
+        self.stage.update, self.stage.updates = min(len(self.done) + 1, len(self.plan)), len(self.plan)
         self._shown = ExitStack()
         self._recorded_at = time.monotonic()
 
@@ -199,6 +200,7 @@ class Cycle:
         self._updates_file.append(entry)
         sync_paths(self._updates_file.path, self._folder.path)
         self.done.append(entry)
+        self.stage.update = min(len(self.done) + 1, len(self.plan))
         log.debug(
             "cycle %d, update %d of %d: %d of %d samples solved, %d kept",
             *(self.number, entry["update"], len(self.plan), sum(entry["solved"].values()), len(rollout.verified)),

@@ -18,6 +18,7 @@ from haloforge.core.files import RowFile
 from haloforge.core.records import UNDECIDED, Task
 from haloforge.run.folders.run import Checkpoint, RunFolder
 from haloforge.run.loop.training_prompts import parse_prompt_id
+from haloforge.run.reports.model_card import make_portable
 from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
 from haloforge.run.rollout.verified import solves
 
@@ -47,8 +48,11 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
     if target is None:
         log.warning("the trained model is not the better one, so the start point stays final_model")
         target = Path(folder.statistics["run"]["base"])
-    folder.link("final_model", target)
     folder.statistics["best_cycle"], folder.statistics["run"]["best_update"] = best
+    is_new = (folder.path / "final_model").resolve() != target.resolve()  # another run may have begun from an old one
+    if best.cycle and is_new and (base := folder.statistics["run"].get("base")):
+        make_portable(target, Path(base), folder.path.name, folder.statistics)
+    folder.link("final_model", target)
     folder.save()
     highest = max(rates, key=lambda one: rates[one], default=None)
     for one in checkpoints:

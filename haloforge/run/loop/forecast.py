@@ -1,4 +1,4 @@
-"""`haloforge forecast`: will a run learn anything, and how long will a cycle take?
+"""`haloforge forecast`: has a run anything to learn from, and how long will a cycle take?
 
 It generates cycle 1's samples for random prompts until its time is up. They are stored in the run folder, and the
 run's first update reuses its own.
@@ -20,6 +20,7 @@ from haloforge.run.loop.protocols import Trainer
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.training_prompts import TrainingPrompts, make_training_example
 from haloforge.run.loop.weight_sync import WeightSync
+from haloforge.run.reports.advice import list_obstacles
 from haloforge.run.rollout.metrics import count_prompt_outcomes
 from haloforge.run.rollout.verified import group_by_prompt, is_solved
 
@@ -67,21 +68,12 @@ class Forecast:
         return text + [f"→ {line}" for line in self.advice()]
 
     def advice(self) -> Iterator[str]:
-        if self.cut_off > 0.1:
-            yield f"{self.cut_off:.0%} of the answers are cut off: raise generation.max_new_tokens"
-        if self.no_code > 0.1:
-            yield f"{self.no_code:.0%} of the answers have no program: say in the prompts that you want one"
-        if self.always > 0.7 * self.tried:
-            yield "most tasks are too easy to teach anything: add harder ones"
-        elif self.never > 0.9 * self.tried:
-            yield (
-                "hardly any task is ever solved: fine-tune the model first (haloforge sft train, "
-                "docs/guides/fine-tuning.md), or begin with easier tasks"
-            )
-        elif self.never > 0.6 * self.tried:
-            yield "many tasks are never solved: more samples (raft.samples_per_prompt) find more to learn from"
-        else:
-            yield "this should learn"
+        outcomes = {"always": self.always, "sometimes": self.sometimes, "never": self.never}
+        yield from (obstacles := [*list_obstacles(outcomes, self.cut_off, self.no_code)])
+        if not obstacles and not self.sometimes:
+            yield "no task was solved only sometimes: more --samples may find some"
+        elif not obstacles:
+            yield "there are samples to train on; only the run's held-out tasks can show whether the model gains"
 
 
 async def forecast(run: RaftRun, seconds: float) -> Forecast:

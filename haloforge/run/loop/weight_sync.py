@@ -168,7 +168,7 @@ class WeightSync:
             await self.generator.drop_previous()
             self._record_check(cycle, result, began, loaded)
             seconds = time.monotonic() - began
-            log.info("cycle %d: weights synced and checked in %.2f s (%s)", cycle, seconds, result["decided_by"])
+            log.info("cycle %d: weights synced and checked in %.2f s", cycle, seconds)
 
     async def _check_served(self, scores: _TrainerScores | None) -> dict[str, Any]:
         """Return the record of the engine that agrees least with the trainer. Raise WeightSyncFailed if one fails."""
@@ -249,7 +249,7 @@ class WeightSync:
             else:
                 await self.generator.unload_adapter()
                 shutil.rmtree(adapter)
-        log.info("the weight sync works, checked in %.2f s (%s)", time.monotonic() - started, result["decided_by"])
+        log.info("the weight sync works, checked in %.2f s", time.monotonic() - started)
 
     async def _score_start_in_trainer(self, sequences: list[TrainingExample], adapter: Path) -> list[TokenLogprobs]:
         """Return the trainer's scores with and without the adapter. A random one is written to `adapter` first."""

@@ -1,14 +1,10 @@
-"""The report at the end of a run: its tables, the best cycle, and the next commands. It imports rich late."""
+"""A run's figures as tables and notes, for `haloforge status` and the log. It imports rich late."""
 
 from __future__ import annotations
 
-import shlex
-import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from haloforge.core import paths
 from haloforge.progress.time_sheet import WALL_CLOCK, Part
 from haloforge.run.folders.run import CycleEntry, Statistics, get_whole_figures, is_dropped
 from haloforge.run.reports import skip_reasons
@@ -68,11 +64,12 @@ def build_time_table(seconds: Mapping[str, float]) -> Table:
     return _build_table([["time", "seconds", "share"], *rows])
 
 
-def markdown(statistics: Statistics) -> str:
-    """Format all figures by cycle as one Markdown table."""
+def markdown(statistics: Statistics, only_held_out: bool = False) -> str:
+    """Format the figures by cycle as one Markdown table."""
     cycles = statistics["cycles"]
     held_out = {title: cells for columns in _collect_held_out(statistics) for title, cells in columns.items()}
-    titles, *rows = _list_rows(cycles, _collect_training(cycles) | held_out | _collect_seconds(cycles))
+    columns = held_out if only_held_out else _collect_training(cycles) | held_out | _collect_seconds(cycles)
+    titles, *rows = _list_rows(cycles, columns)
     return "\n".join(f"| {' | '.join(line)} |" for line in [titles, ["--:"] * len(titles), *rows])
 
 
@@ -162,40 +159,23 @@ def list_notes(statistics: Statistics) -> list[str]:
     return lines
 
 
-def format_ending(statistics: Statistics, folder: Path, state: str = "finished") -> list[Any]:
-    """List the tables and lines that end a run, which `haloforge status` prints too.
-
-    Args:
-        state: running, finished or stopped. It decides which next command is suggested.
-    """
+def format_details(statistics: Statistics) -> list[Any]:
+    """List the tables of times and figures, and the lines that explain them."""
     tables = build_cycle_tables(statistics)
     if tables and (seconds := statistics["run"].get("seconds")):
         tables.insert(0, build_time_table(seconds))
     lines: list[Any] = [line for table in tables for line in (table, "")]
-    lines += [*list_notes(statistics), *explain_left_out(statistics), *estimate_next_machine(statistics["cycles"])]
-    tried = _list_trained(statistics)
-    best = statistics["best_cycle"] if any(tried) else None
-    if best is not None:
-        model = folder / "final_model"
-        adapter = f" (LoRA adapter of {statistics['run']['base']})" if (model / "adapter_config.json").exists() else ""
-        within = f" after update {update}" if (update := statistics["run"].get("best_update")) else ""
-        lines.append(f"best cycle: {best or '0, the start point'}{within}, model: {model}{adapter}")
-        lines.append(describe_references(statistics))
-    elif any(tried):
-        lines.append(f"the model was not changed so far: {describe_references(statistics)}")
-    elif tried:
-        lines.append(
-            f"the model was not changed, because no sample could be trained on. {skip_reasons.suggest_changes(None)}"
-        )
-    lines.append(f"run folder: {folder}")
-    if state == "stopped" and not has_given_up(statistics):
-        lines.append(f"continue: {format_command('raft')} --output {quote_path(folder)}")
-    elif state == "finished" and best is not None:
-        cycles = statistics["cycles"][-1]["cycle"]
-        lines.append(f"two more cycles: {format_command('raft')} --output {quote_path(folder)} --cycles {cycles + 2}")
-    if best is not None:
-        lines.append(f"curves: tensorboard --logdir {quote_path(folder)}")
-    return lines
+    return [
+        *lines,
+        *list_notes(statistics),
+        *explain_left_out(statistics),
+        *estimate_next_machine(statistics["cycles"]),
+    ]
+
+
+def name_moment(entry: CycleEntry) -> str:
+    """Say when a cycle's held-out figures were measured."""
+    return f"{'in' if 'eval_update' in entry else 'after'} cycle {entry['cycle']}" if entry["cycle"] else "at the start"
 
 
 def describe_references(statistics: Statistics) -> str:
@@ -246,10 +226,10 @@ def estimate_next_machine(cycles: Sequence[CycleEntry]) -> list[str]:
 
 def has_given_up(statistics: Statistics) -> bool:
     """Tell whether the run stopped itself because its last two cycles had nothing to train on."""
-    return _list_trained(statistics)[-2:] == [False, False]
+    return list_trained(statistics)[-2:] == [False, False]
 
 
-def _list_trained(statistics: Statistics) -> list[bool]:
+def list_trained(statistics: Statistics) -> list[bool]:
     """List, for each cycle that reached training, whether it trained on any sample."""
     return [entry.get("trained", True) for entry in statistics["cycles"] if entry.keys() & {"trained", "eval_update"}]
 
@@ -263,17 +243,6 @@ def explain_left_out(statistics: Statistics) -> list[str]:
     samples = sum(entry["samples"] for entry in counted)
     others = samples - sum(entry["kept"] for entry in counted)
     return [f"not trained on: {others} of {samples} samples", *(f"  {line}" for line in reasons)]
-
-
-def quote_path(path: Path) -> str:
-    """Format a path so that it can be pasted into a shell in the working directory."""
-    return shlex.quote(paths.format_path(path))
-
-
-def format_command(command: str) -> str:
-    """Spell a training command as this process was started: `haloforge …` or `python -m haloforge.…`."""
-    by_script = Path(sys.argv[0]).name in ("haloforge", "halo-forge")
-    return f"haloforge {command} train" if by_script else f"python -m haloforge.{command}"
 
 
 def format_status(status: dict[str, Any]) -> str:

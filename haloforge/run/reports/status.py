@@ -12,6 +12,7 @@ from typing import Any
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import find_lock_holder
+from haloforge.core.launch import Launch
 from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, format_counts, format_duration, format_title
 from haloforge.run.folders.output import CONFIG_FILE, LOCK_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder, Statistics
@@ -49,6 +50,16 @@ class RunStatus:
     """Rows in the cycle's files."""
 
     @property
+    def launch(self) -> Launch:
+        """How the run was last started."""
+        return Launch(**self.progress.get("launch", {}))
+
+    @property
+    def overview(self) -> list[str]:
+        """The cycle and update, the time left and the held-out rate of a run that is running, as at most one line."""
+        return [self.progress["overview"]] if self.state == "running" and "overview" in self.progress else []
+
+    @property
     def headline(self) -> str:
         if self.state == "running":
             return f"running ({self.holder})"
@@ -74,6 +85,7 @@ class RunStatus:
         """The status as JSON; docs/reference/outputs.md#a-status lists the fields."""
         entries = self.statistics["cycles"]
         model = self.folder / "final_model"
+        nodes = (_json(self.folder / "versions.json") or {}).get("nodes", ())
         warnings = [f"cycle {entry['cycle']}: {text}" for entry in entries for text in entry.get("warnings", ())]
         return {
             "folder": paths.format_path(self.folder),
@@ -84,7 +96,7 @@ class RunStatus:
             "cycles": self.cycles,
             "stage": self.stage,
             "rows": self.rows,
-            "machines": list((_json(self.folder / "versions.json") or {}).get("nodes", ())),
+            "machines": list(dict.fromkeys([*nodes, *self.progress.get("machines", ())])),
             "warnings": [*warnings, *self._warn_of_silence()],
             "results": [{name: v for name, v in entry.items() if name in SUMMARY_FIGURES} for entry in entries],
             "best_cycle": self.statistics["best_cycle"],
@@ -100,7 +112,7 @@ class RunStatus:
 
     def lines(self) -> list[str]:
         """The run's state, its stage's progress, and the row counts of the cycle's files, as lines of text."""
-        lines = [f"{paths.format_path(self.folder)}: {self.headline}"]
+        lines = [f"{paths.format_path(self.folder)}: {self.headline}", *self.overview]
         if self.state != "finished":
             if stage := self.stage:
                 lines.append(stage["text"])

@@ -11,8 +11,11 @@ import pytest
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import RunStopped, WeightSyncFailed
+from haloforge.core.launch import Launch
 from haloforge.core.records import INFRA_ERROR, VerifyResult
 from haloforge.engine.sync_check import ExactReport
+from haloforge.jobs.ending import format_ending
+from haloforge.progress.terminal import render
 from haloforge.run.folders.run import CycleEntry, Evaluation, RunFolder, StageSeconds, SyncRecord
 from haloforge.run.loop.stopping import is_finished
 from haloforge.run.reports import report
@@ -158,9 +161,7 @@ def test_right_answers_that_were_cut_off_are_counted_and_named_with_the_key(tmp_
     assert entry["left_out"] == {"right_but_cut_off": 30, "cut_off": 10}
     told = "30 right, but cut off before the answer ended: raise generation.max_new_tokens (1024)"
     assert told in caplog.text
-    said = "\n".join(
-        line for line in report.format_ending(run.folder.statistics, run.folder.path) if isinstance(line, str)
-    )
+    said = render(*report.format_details(run.folder.statistics), *format_ending(run.folder, Launch()))
     assert "not trained on: 40 of 40 samples\n  30 right, but cut off" in said
     assert "the model was not changed" in said
     for word in ("best cycle", "final_model", "more cycles", "--output"):

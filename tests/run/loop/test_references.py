@@ -7,8 +7,7 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.records import Sample
-from haloforge.run.reports.report import format_ending
-from tests.support.fake_runs import Following, make_small, play, read_updates, results
+from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results
 from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier, prompt, read_adapter
 
 TASKS = {str(number): replace(prompt(str(number)), reference=f"reference {number}") for number in range(400)}
@@ -66,7 +65,7 @@ def test_validation_decides_how_long_references_are_learned_and_which_stage_is_d
     statistics = play(make(tmp_path, skills))
     assert list_kinds(statistics) == kinds
     assert statistics["best_cycle"] in (best if isinstance(best, range) else [best])
-    said = "the model was trained on the tasks' references" in str(format_ending(statistics, tmp_path))
+    said = "the model was trained on the tasks' references" in read_ending(tmp_path)
     assert said == ("kept" in kinds)
 
 

@@ -16,9 +16,9 @@ from haloforge.progress.listeners import ProgressFile, closing_progress
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.training_prompts import shuffle_ids
-from haloforge.run.reports.report import format_ending
+from haloforge.run.reports.report import format_details
 from haloforge.run.reports.status import read_status
-from tests.support.fake_runs import Following, make_small, play, results
+from tests.support.fake_runs import Following, make_small, play, read_ending, results
 from tests.support.fakes import prompt, read_adapter
 
 HOUR = 3600
@@ -57,7 +57,7 @@ def test_two_nights_end_on_time_and_in_the_adapter_of_one_long_run(tmp_path, nig
     assert 7 * HOUR < night.now <= 8 * HOUR
     assert statistics["best_cycle"] == 1
     assert read_adapter(path / "final_model") == run.trainer.history == run.generator.from_adapter["1/eval/h0/0"]
-    assert "cycle 1 is not complete" in str(format_ending(statistics, path))
+    assert "cycle 1 is not complete" in str(format_details(statistics))
 
     entry = play(night.make(path, hours=9, overlaps=overlaps))["cycles"][1]
     assert entry["complete"]
@@ -101,9 +101,9 @@ def test_a_night_that_spoils_the_model_leaves_the_one_of_the_night_before(tmp_pa
     second = night.make(tmp_path, held_out=8)
     second.generator.answer = lambda request, _: "good" if request.for_training else "bad"
     night.now += 1
-    statistics = play(second)
+    play(second)
     assert read_adapter(tmp_path / "final_model") == first.trainer.history != second.trainer.history
-    assert f"best cycle: 1 after update {len(first.trainer.updates)}," in str(format_ending(statistics, tmp_path))
+    assert f"best cycle: 1 after update {len(first.trainer.updates)}" in read_ending(tmp_path)
 
 
 def test_a_run_in_the_middle_of_a_cycle_is_not_finished_and_has_no_control_yet(tmp_path, night):
@@ -176,7 +176,7 @@ def test_an_evaluation_that_takes_far_longer_ends_on_time_and_favours_no_short_a
     assert set(counted) == set(asked[: len(counted)])
     assert sum(1 for _ in RowFile(tmp_path / "cycle_1_eval_samples.jsonl").read()) > len(counted)
     assert statistics["best_cycle"] == 0, "the part that was measured shows no gain"
-    assert f"lack {60 - len(counted)} held-out prompts" in str(format_ending(statistics, tmp_path))
+    assert f"lack {60 - len(counted)} held-out prompts" in str(format_details(statistics))
 
 
 @pytest.mark.parametrize("slow", ["0/eval/", "1/1", "1/eval/"])

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 from rich.cells import cell_len
 
@@ -31,7 +29,7 @@ def make_statistics(sets):
 
 
 def print_tables(statistics, capsys):
-    show(*(part for part in report.format_ending(statistics, Path("run")) if not isinstance(part, str)))
+    show(*(part for part in report.format_details(statistics) if not isinstance(part, str)))
     return capsys.readouterr().out
 
 

@@ -47,7 +47,9 @@ def test_status_of_a_run_that_could_train_on_nothing_says_why_and_gives_no_comma
     found = status.read_status(tmp_path / "run")
     assert found.headline.startswith("stopped in cycle 3 while in “evaluate” (nothing was kept in cycles 1 and 2; ")
     shown = CliRunner().invoke(app, ["status", str(tmp_path / "run")])
-    assert "not trained on: 80 of 80 samples\n  80 wrong output\nthe model was not changed" in shown.output
+    assert "not trained on: 80 of 80 samples\n  80 wrong output\n" in shown.output
+    assert "likely cause: of the samples, 80 wrong output. Change" in shown.output
+    assert "the model was not changed" in shown.output
     for word in ("same command", "continue", "best cycle", "tensorboard"):
         assert word not in shown.output
 
@@ -175,17 +177,3 @@ def test_an_actor_says_first_what_it_is_doing_then_its_figures():
     }
     assert report.format_status(said) == "train · cycle 3, updates 2, last (step 4, train_loss 0.1235)"
     assert report.format_status({"doing": "idle", "gpus": [{"busy": 0.5}]}) == "idle, gpus (busy 0.5)"
-
-
-def test_the_commands_at_the_end_are_the_ones_that_go_on(tmp_path, monkeypatch):
-    begun(tmp_path / "run", cycles=2)
-    statistics = status.read_status(tmp_path / "run").statistics
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("sys.argv", ["/venv/bin/haloforge"])
-    lines = [line for line in report.format_ending(statistics, tmp_path / "run") if isinstance(line, str)]
-    assert "two more cycles: haloforge raft train --output run --cycles 4" in lines
-    (tmp_path / "elsewhere").mkdir()
-    monkeypatch.chdir(tmp_path / "elsewhere")
-    monkeypatch.setattr("sys.argv", ["/checkout/haloforge/raft.py"])
-    lines = [line for line in report.format_ending(statistics, tmp_path / "run") if isinstance(line, str)]
-    assert f"two more cycles: python -m haloforge.raft --output {tmp_path}/run --cycles 4" in lines

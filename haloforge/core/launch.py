@@ -1,0 +1,53 @@
+"""How a command was started, and command lines for its user that work in the same way: a job's are jobs again."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import shutil
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from haloforge.core import paths
+
+
+@dataclass(frozen=True)
+class Launch:
+    folder: str = "."
+    """The folder in which relative inputs lie. Of an uploaded one, only cluster/submit.sh tells the path."""
+    head: str | None = None
+    """The address of the Ray head, if the command is a submitted job."""
+    is_uploaded: bool = False
+
+    def format_job(self, *entrypoint: str | Path) -> str:
+        upload = ("--working-dir", self.folder) if self.is_uploaded else ()
+        submit = format_command("ray", "job", "submit", "--address", str(self.head), *upload, "--", *entrypoint)
+        return f"RAY_AUTH_MODE=token {submit}" if os.environ.get("RAY_AUTH_MODE", "token") == "token" else submit
+
+    def format_raft(self, *options: str | Path) -> str:
+        """Format the command that starts RAFT as this launch did. Paths among the options must be absolute."""
+        if self.head:
+            return self.format_job("python", "-m", "haloforge.raft", *map(str, options))
+        if Path(self.folder).is_dir() and not Path.cwd().samefile(self.folder):
+            command = shlex.join([sys.executable, "-m", "haloforge.raft", *map(str, options)])
+            return f"cd {shlex.quote(self.folder)} && {command}"
+        return format_command("haloforge", "raft", "train", *options)
+
+
+def read_launch() -> Launch:
+    """Describe how this process was started."""
+    if not paths.is_in_job():
+        return Launch(str(Path.cwd()))
+    if not paths.is_temporary(Path.cwd()):
+        return Launch(str(Path.cwd()), os.environ.get("RAY_ADDRESS"))
+    metadata = json.loads(os.environ["RAY_JOB_CONFIG_JSON_ENV_VAR"]).get("metadata") or {}
+    return Launch(metadata.get("submitted_from", "."), os.environ.get("RAY_ADDRESS"), is_uploaded=True)
+
+
+def format_command(program: str, *arguments: str | Path) -> str:
+    """Format a line for the user's shell. A program of this environment that is not on the PATH gets its path."""
+    ours = Path(sys.executable).with_name(program)
+    words = (ours if ours.exists() and not shutil.which(program) else program, *arguments)
+    return shlex.join(paths.format_path(word) if isinstance(word, Path) else word for word in words)

@@ -1,0 +1,79 @@
+"""The last lines of a run and of `haloforge status`: whether the model is better, where it is, and what to type."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+from haloforge.core.launch import Launch, format_command
+from haloforge.page import findings
+from haloforge.page.samples import SampleIndex
+from haloforge.page.summary import judge_run, list_criteria
+from haloforge.run.folders.run import TRAINING_FILES, RunFolder, Statistics
+from haloforge.run.reports import advice, report
+from haloforge.run.reports.model_card import format_serve_command, name_model
+
+
+def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> list[str]:
+    """List at most twelve lines. `state` is running, finished or stopped, and decides which commands are suggested."""
+    statistics, samples = run.statistics, SampleIndex(run.path)
+    samples.all_have_checks = list_criteria(statistics) == {"passed"}
+    samples.tasks.read_excerpts(run.path)
+    samples.look_for_changes()
+    finding = judge_run(statistics, samples)
+    lines = [f"{finding.word}: {finding.reason}"]
+    if state != "running" and (cause := _explain(run, finding, samples)):
+        lines.append(f"likely cause: {cause}")
+    if machines := _count_verdicts(run):
+        lines.append(
+            "training samples verified: " + ", ".join(f"{count} by {node}" for node, count in machines.most_common())
+        )
+    lines += _describe_model(statistics, run.path / "final_model")
+    if state == "stopped" and not report.has_given_up(statistics):
+        lines.append(f"continue: {launch.format_raft('--output', run.path)}")
+    elif state == "finished" and statistics["best_cycle"] is not None:
+        cycles = str(statistics["cycles"][-1]["cycle"] + 2)
+        lines.append(f"two more cycles: {launch.format_raft('--output', run.path, '--cycles', cycles)}")
+    lines.append(f"curves and answers: {format_command('haloforge', 'ui', run.path)}")
+    return [*lines, f"tables and timings: {format_command('haloforge', 'status', run.path)}"]
+
+
+def _explain(run: RunFolder, finding: findings.Finding, samples: SampleIndex) -> str | None:
+    """Say why the run shows no gain; None if it does, or has not come so far."""
+    tried = report.list_trained(run.statistics)
+    if tried and not any(tried):
+        return advice.explain_no_training(run.statistics)
+    if tried and finding.word in (findings.TOO_FEW, findings.NOT_MEASURED):
+        tasks = samples.tasks.rows
+        if (held_out := sum(task.held_out for task in tasks)) < advice.FEW_HELD_OUT:
+            return f"{advice.explain_few_held_out(held_out, len(tasks))} (in a new run)"
+    if finding.word in (findings.WORSE, findings.NO_CHANGE):
+        return advice.explain_no_gain(run.statistics, finding.word == findings.WORSE)
+    return None
+
+
+def _count_verdicts(run: RunFolder) -> Counter[str]:
+    """Count the verdicts on training samples by node. The statistics lack those of a cycle that is not complete."""
+    counted = {entry["cycle"]: entry["verified_by"] for entry in run.statistics["cycles"] if "verified_by" in entry}
+    rows = run.rows(max(counted, default=0) + 1, TRAINING_FILES[1]).read()
+    latest = Counter(row["metadata"]["node"] for row in rows if "node" in row["metadata"] and not row.get("cached"))
+    return sum(map(Counter, counted.values()), latest)
+
+
+def _describe_model(statistics: Statistics, model: Path) -> Iterator[str]:
+    tried, best = report.list_trained(statistics), statistics["best_cycle"]
+    if best is not None and any(tried):
+        within = f" after update {update}" if (update := statistics["run"].get("best_update")) else ""
+        is_adapter = (model / "adapter_config.json").exists()
+        adapter = f", a LoRA adapter of {name_model(Path(statistics['run']['base']))}" if is_adapter else ""
+        yield f"model: {model} (best cycle: {best or '0, the start point'}{within}{adapter})"
+        yield report.describe_references(statistics)
+        proofs = (entry["swap"]["proof"] or {} for entry in statistics["cycles"] if "swap" in entry)
+        if not (is_adapter and any(proof.get("decided_by", "").startswith("merged") for proof in proofs)):
+            yield f"use: {format_serve_command(model)}"  # else vLLM serves only its export
+        yield f"export: {format_command('haloforge', 'export', model.parent)}"
+    elif any(tried):
+        yield f"the model was not changed so far: {report.describe_references(statistics)}"
+    elif tried:
+        yield "the model was not changed, because no sample could be trained on"

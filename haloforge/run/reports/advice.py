@@ -1,0 +1,72 @@
+"""Why a run may gain nothing, or cannot show a gain, and what to try. Each rule is a rule of thumb."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from haloforge.core.records import NO_CODE
+from haloforge.run.folders.run import Statistics
+from haloforge.run.reports import skip_reasons
+
+MIN_WON = 6
+"""McNemar's test calls no fewer won tasks a gain, even if none is lost."""
+FEW_HELD_OUT = 60
+"""With fewer held-out tasks, no gain of ten points is significant."""
+ENOUGH_HELD_OUT = 100
+"""So many tasks show a gain of ten points, also as 15 won and 5 lost."""
+FEW_STEPS = 50
+
+
+def explain_few_held_out(held_out: int, tasks: int) -> str:
+    """Say what so few held-out tasks can show, and how to get enough. `tasks` counts those for training too."""
+    shown = f"only a gain of {MIN_WON / held_out * 100:.0f} points or more" if held_out >= MIN_WON else "no gain"
+    remedy = f"name a file of them with --set evaluation.prompts=FILE, or bring {4 * ENOUGH_HELD_OUT} tasks"
+    if tasks >= 4 * ENOUGH_HELD_OUT:
+        remedy = f"--set evaluation.holdout={-(-100 * ENOUGH_HELD_OUT // tasks) / 100:g} holds out so many"
+    return (
+        f"{held_out} held-out task{'s' * (held_out != 1)} can show {shown}; about {ENOUGH_HELD_OUT} would show one of "
+        f"10 points: {remedy}"
+    )
+
+
+def list_obstacles(outcomes: Mapping[str, int], cut_off: float, no_code: float) -> Iterator[str]:
+    """Yield what keeps a cycle's samples from teaching, each with its remedy.
+
+    Args:
+        outcomes: the numbers of prompts that are solved `always`, `sometimes` and `never`.
+        cut_off, no_code: the shares of samples that reached the limit of tokens, and that have no program.
+    """
+    prompts = sum(outcomes.values())
+    if cut_off > 0.1:
+        yield f"{cut_off:.0%} of the answers are cut off: raise --max-new-tokens"
+    if no_code > 0.1:
+        yield f"{no_code:.0%} of the answers have no program: say in the prompts that you want one"
+    if outcomes["always"] > 0.7 * prompts:
+        yield "most tasks are too easy to teach anything: add harder ones"
+    elif outcomes["never"] > 0.9 * prompts:
+        yield "hardly any task is ever solved: give the tasks a `reference` to learn first, or begin with easier tasks"
+    elif outcomes["never"] > 0.6 * prompts:
+        yield "many tasks are never solved: more --samples find more to learn from"
+
+
+def explain_no_gain(statistics: Statistics, is_worse: bool) -> str:
+    """Name the likeliest cause, and one thing to try, for a run whose held-out tasks were enough to show a gain."""
+    settings = statistics["run"].get("identity", {})
+    if is_worse and (rate := settings.get("training", {}).get("learning_rate")):
+        return f"the steps are too large: try --learning-rate {rate / 3:.1g}"
+    sampled = [entry for entry in statistics["cycles"] if entry.get("outcomes") and entry.get("samples")]
+    for last in sampled[-1:]:
+        cut_off, no_code = last["finish_reasons"].get("length", 0), last["statuses"].get(NO_CODE, 0)
+        for obstacle in list_obstacles(last["outcomes"], cut_off / last["samples"], no_code / last["samples"]):
+            return obstacle
+    if (steps := sum(entry.get("optimizer_steps", 0) for entry in statistics["cycles"])) < FEW_STEPS:
+        return f"{steps} optimizer steps hardly change a model: try more --cycles"
+    if any("references" in entry for entry in statistics["cycles"]):
+        return "what these tasks teach does not carry over: try more tasks that are like the held-out ones"
+    return "the model's own answers teach it nothing new: give the tasks a `reference` to learn first"
+
+
+def explain_no_training(statistics: Statistics) -> str:
+    """Name the commonest reason why no sample was trained on, and what to try."""
+    reasons = skip_reasons.format_skip_reasons(statistics["cycles"], statistics["run"].get("identity", {}))
+    return ". ".join([*(f"of the samples, {reason}" for reason in reasons[:1]), skip_reasons.suggest_changes(None)])

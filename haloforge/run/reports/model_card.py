@@ -1,0 +1,63 @@
+"""Makes a trained model an ordinary Hugging Face model: its card, and for an adapter its base's id and tokenizer."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+from haloforge.core.files import write_text
+from haloforge.core.launch import format_command
+from haloforge.engine.settings import VLLM_RANKS
+from haloforge.model import hub
+from haloforge.model.checkpoint import read_json_object
+from haloforge.run.folders.run import Statistics
+from haloforge.run.reports.report import describe_references, markdown
+from haloforge.trainer.merging import list_tokenizer_files
+
+
+def make_portable(model: Path, base: Path, name: str, statistics: Statistics | None = None) -> None:
+    """Let a model's folder load by itself on another machine. `statistics` are those of its run; None for an SFT."""
+    if config := read_json_object(model / "adapter_config.json"):
+        for file in list_tokenizer_files(base):
+            shutil.copyfile(file, model / file.name)
+        if hub_id := hub.find_hub_id(base):
+            config |= {"base_model_name_or_path": hub_id, "revision": base.name}
+            write_text(model / "adapter_config.json", json.dumps(config, indent=2) + "\n")
+    write_card(model, base, name, statistics)
+
+
+def write_card(model: Path, base: Path, name: str, statistics: Statistics | None) -> None:
+    """Write the model's README.md. `base` is the folder of the model that it was trained from."""
+    hub_id = hub.find_hub_id(base)
+    revision = f" (revision {base.name})" if hub_id else ""
+    lines = [
+        "---",
+        f"library_name: {'peft' if (model / 'adapter_config.json').exists() else 'transformers'}",
+        "pipeline_tag: text-generation",
+        "tags: [code, haloforge]",
+        *([f"base_model: {hub_id}"] if hub_id else []),
+        f"---\n\n# {name}\n",
+        f"{hub_id or base.name}{revision}, trained with [haloforge](https://github.com/haloforge/haloforge).",
+    ]
+    if statistics:
+        how = f"This is cycle {statistics['best_cycle']} of a RAFT run; {describe_references(statistics)}."
+        lines += [how, "", markdown(statistics, only_held_out=True)]
+    write_text(model / "README.md", "\n".join(lines) + "\n")
+
+
+def name_model(folder: Path) -> str:
+    """Return a model's hub id, or else its path."""
+    return hub.find_hub_id(folder) or str(folder)
+
+
+def format_serve_command(model: Path) -> str:
+    """Format the command with which vLLM serves a full model, or an adapter under the name `trained`."""
+    if not (config := read_json_object(model / "adapter_config.json")):
+        return format_command("vllm", "serve", model)
+    rank = next((allowed for allowed in VLLM_RANKS if allowed >= config.get("r", 0)), VLLM_RANKS[-1])
+    return format_command(
+        *("vllm", "serve", str(config.get("base_model_name_or_path"))),
+        *(("--revision", config["revision"]) if config.get("revision") else ()),
+        *("--enable-lora", "--max-lora-rank", str(rank), "--lora-modules", f"trained={model}"),
+    )

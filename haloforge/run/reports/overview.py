@@ -1,0 +1,101 @@
+"""How far a whole run is, as a share and as one line that stays at the top of a job's log."""
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from statistics import fmean
+
+from haloforge.config.deadline import Deadline
+from haloforge.core.paths import is_in_job
+from haloforge.progress.listeners import FILE_EVERY_S, format_title
+from haloforge.progress.stages import ProgressListener, Stage
+from haloforge.progress.terminal import escape_control_characters
+from haloforge.run.folders.run import RunFolder, get_whole_figures
+from haloforge.run.reports.report import name_moment
+
+LINE_BYTES = 160
+
+
+class Overview(ProgressListener):
+    """Follows the stages of a run, and passes its share and its line to `publish` every few seconds."""
+
+    def __init__(
+        self, folder: RunFolder, samples: int, deadline: Deadline | None, publish: Callable[[float, str], None]
+    ) -> None:
+        """Args: samples: the number of samples in a cycle."""
+        self._folder, self._samples, self._deadline, self._publish = folder, samples, deadline, publish
+        self._allowed_s = deadline.seconds_left if deadline else 0.0
+        self._stages: dict[str, Stage] = {}
+        """The latest stage of each name."""
+        self._stage: Stage | None = None
+        self._cycles_done = self._published = 0.0
+
+    def begin(self, stage: Stage) -> None:
+        self._stage = self._stages[stage.name] = stage
+
+    def tick(self) -> None:
+        if (stage := self._stage) is None or time.monotonic() - self._published < FILE_EVERY_S:
+            return
+        self._published = time.monotonic()
+        sampled = stage.done / stage.total if stage.updates and stage.total else 0.0
+        self._cycles_done = max(self._cycles_done, (stage.cycle or 0) - 1 + sampled)
+        share = self._cycles_done / (stage.cycles or 1)
+        if self._deadline and self._allowed_s > 0:
+            share = max(share, 1 - self._deadline.seconds_left / self._allowed_s)
+        title = format_title(stage.record()) + (f", update {stage.update}/{stage.updates}" if stage.updates else "")
+        self._publish(share, " · ".join([title, self._format_time_left(stage), format_rates(self._folder)]))
+
+    def _format_time_left(self, stage: Stage) -> str:
+        limits = [self._estimate_seconds_left(stage), self._deadline and max(0.0, self._deadline.seconds_left)]
+        if (seconds := min((limit for limit in limits if limit is not None), default=None)) is None:
+            return "time left not known yet"
+        hours, minutes = divmod(max(1, round(seconds / 60)), 60)
+        return f"about {f'{hours} h ' if hours else ''}{minutes} min left"
+
+    def _estimate_seconds_left(self, stage: Stage) -> float | None:
+        """Expect the coming cycles at the pace of the latest, or before the first at that of the evaluation."""
+        rates = {name: one.rate for name, one in self._stages.items() if one.rate and one.eta_s is not None}
+        rate = next((rates[name] for name in ("learn", "generate & verify", "evaluate") if name in rates), None)
+        if rate is None or stage.cycles is None or stage.cycle is None:
+            return None
+        closing = rates.keys() & {"train", "validate", "evaluate"}
+        closing_s = sum((self._stages[name].total or 0) / rates[name] for name in closing)
+        stage_s = ((stage.total or 0) - stage.done) / rate if stage.eta_s is None else stage.eta_s
+        later_s = (stage.cycles - stage.cycle) * (self._samples / rate + closing_s)
+        return stage_s + (closing_s if stage.updates else 0.0) + later_s
+
+
+def format_rates(folder: RunFolder) -> str:
+    """Format the greedy rates on all held-out tasks: the latest, and that of the start."""
+    rates = []
+    for entry in folder.statistics["cycles"]:
+        if sets := [one for one in get_whole_figures(entry).values() if "greedy" in one]:
+            rate = fmean((one["greedy"] for one in sets), [one["prompts"] for one in sets])
+            rates.append(f"{rate:.0%} {name_moment(entry)}")
+    return f"held-out tasks solved: {', '.join(rates[1:][-1:] + rates[:1]) or 'not measured'}"
+
+
+class PinnedLine:
+    """A line that is rewritten in its place in a job's log. Ray's dashboard opens a log at its beginning."""
+
+    def __init__(self) -> None:
+        """Print the line, if this is a job whose standard output is its log."""
+        self._offset: int | None = None
+        if is_in_job() and stat.S_ISREG(os.fstat(1).st_mode):
+            os.write(1, self._fit("starting; Ray's dashboard shows this line up to date") + b"\n")
+            self._offset = os.lseek(1, 0, os.SEEK_CUR) - LINE_BYTES - 1
+
+    def write(self, text: str) -> None:
+        if self._offset is not None:  # opened anew, because standard output can only append
+            with suppress(OSError), open("/proc/self/fd/1", "r+b") as log:
+                log.seek(self._offset)
+                log.write(self._fit(text))
+
+    @staticmethod
+    def _fit(text: str) -> bytes:
+        line = escape_control_characters(f"{time.strftime('%H:%M:%S')} progress: {text}").encode()
+        return line[:LINE_BYTES].decode(errors="ignore").encode().ljust(LINE_BYTES)

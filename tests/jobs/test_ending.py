@@ -1,0 +1,109 @@
+"""What a run says before it starts and when it ends, and that its commands go on with it."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import sys
+
+import pytest
+
+from haloforge.commands import raft as command
+from haloforge.config import RaftConfig
+from haloforge.core.errors import BadInput
+from haloforge.core.launch import Launch, read_launch
+from haloforge.core.records import Task
+from haloforge.jobs.preparation.raft import PreparedRun
+from haloforge.jobs.preparation.tasks import find_task_file
+from haloforge.jobs.preparation.warnings import check_prospects
+from haloforge.run.reports import advice
+from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
+from tests.support.fake_runs import read_ending
+from tests.support.page_runs import play_run
+
+JOB = Launch("/my tasks", "10.0.0.1:6379", is_uploaded=True)
+
+
+@pytest.mark.parametrize(
+    ("run", "first", "cause"),
+    [
+        ({"solved": ((), range(12))}, "Better: 100% of 12 held-out tasks", None),
+        ({"solved": ((), range(5))}, "Too few tasks to tell: ", "12 held-out tasks can show only a gain of 50 points"),
+        ({"solved": ((), ()), "held_out": 60}, "No clear change: ", "most tasks are too easy"),
+        ({"solved": ((), ()), "held_out": 0}, "Not measured: ", "0 held-out tasks can show no gain; about 100"),
+    ],
+)
+def test_a_run_ends_with_its_sentence_and_the_cause_of_no_gain(tmp_path, run, first, cause):
+    lines = read_ending(play_run(tmp_path / "run", **run)).splitlines()
+    assert lines[0].startswith(first)
+    assert lines[1].startswith(f"likely cause: {cause}") if cause else "likely cause" not in lines[1]
+    assert len(lines) <= 12
+    named = {line.partition(":")[0] for line in lines}
+    assert named >= {"model", "the run trained on no references", "use", "export", "two more cycles"}
+
+
+def test_a_worse_model_gets_a_lower_rate():
+    statistics = {"run": {"identity": {"training": {"learning_rate": 3e-4}}}, "cycles": []}
+    assert advice.explain_no_gain(statistics, is_worse=True).endswith("--learning-rate 0.0001")
+
+
+def test_the_numbers_of_held_out_tasks_that_are_named_do_what_is_said():
+    assert mcnemar(advice.MIN_WON, 0) < CHANCE_LEVEL <= mcnemar(advice.MIN_WON - 1, 0)
+    assert mcnemar(15, 5) < CHANCE_LEVEL
+    share = float(advice.explain_few_held_out(20, 419).partition("holdout=")[2].split()[0])
+    assert int(share * 419) == advice.ENOUGH_HELD_OUT
+
+
+def test_the_command_that_continues_is_a_job_only_after_a_job(tmp_path, monkeypatch):
+    folder = play_run(tmp_path / "a run", solved=((), range(12)))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", os.path.dirname(sys.executable))
+    monkeypatch.setenv("RAY_AUTH_MODE", "token")
+    assert "two more cycles: haloforge raft train --output 'a run' --cycles 3\n" in read_ending(folder)
+    assert (
+        "continue: RAY_AUTH_MODE=token ray job submit --address 10.0.0.1:6379 --working-dir '/my tasks' -- "
+        f"python -m haloforge.raft --output '{folder}'\n"
+    ) in read_ending(folder, JOB, "stopped")
+    assert f"continue: cd '{folder}' && " in read_ending(folder, Launch(str(folder)), "stopped")
+    monkeypatch.setenv("PATH", "")
+    assert os.access(shlex.split(read_ending(folder).splitlines()[-1].partition(": ")[2])[0], os.X_OK)
+
+
+def test_a_job_knows_where_it_was_submitted_and_how_to_send_a_missing_file(tmp_path, monkeypatch):
+    monkeypatch.setenv("RAY_ADDRESS", JOB.head)
+    uploaded = {"runtime_env": {"working_dir": "gcs://x.zip"}, "metadata": {"submitted_from": JOB.folder}}
+    monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", json.dumps(uploaded))
+    assert read_launch() == JOB
+    monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", "{}")
+    monkeypatch.setattr(sys, "orig_argv", ["python", "-m", "haloforge.raft", "--tasks", "my tasks"])
+    with pytest.raises(BadInput, match=r"--working-dir \. -- python -m haloforge.raft --tasks 'my tasks'$"):
+        find_task_file("my tasks", "prompts")
+
+
+def check(tmp_path, *tasks, held_out=100, **verifier):
+    measured = {"heldout": {str(n): Task(str(n), "") for n in range(held_out)}}
+    prepared = PreparedRun(tmp_path, {task.id: task for task in tasks}, measured, None, None)
+    check_prospects(RaftConfig.model_validate({"verifier": verifier}), prepared)
+
+
+def test_tasks_that_can_teach_or_show_nothing_are_named_before_the_start(tmp_path, caplog):
+    parsed, built = Task("p", "Add.", "python"), Task("c", "Add.", "c")
+    with pytest.raises(BadInput, match="1 of 1 tasks, such as 'p', can never be trained on: they have no tests"):
+        check(tmp_path, parsed)
+    check(tmp_path, parsed, run_after_compile=True)
+    check(tmp_path, built)
+    assert not caplog.text
+    check(tmp_path, parsed, built, held_out=1)
+    assert "1 of 2 tasks, such as 'p'" in caplog.text
+    assert "1 held-out task can show no gain; about 100 would" in caplog.text
+
+
+@pytest.mark.parametrize("flag", ["--lr", "--learning-rate"])
+def test_learning_rate_and_answer_length_are_flags(flag, monkeypatch):
+    from typer.testing import CliRunner
+
+    seen = []
+    monkeypatch.setattr(command.raft, "dry_run", lambda resolved, fresh: seen.append(resolved.config))
+    CliRunner().invoke(command.app, ["--model=m", flag, "3e-5", "--max-new-tokens=77", "--dry-run"])
+    assert (seen[0].training.learning_rate, seen[0].generation.max_new_tokens) == (3e-5, 77)

@@ -14,9 +14,9 @@ from haloforge.commands.options import Debug, SkipBad
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES, BadInput
 from haloforge.core.records import Task
-from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
-from haloforge.progress.stages import ListenerGroup, Stage
-from haloforge.progress.terminal import cancel_on_sigterm, exit_on_error, show
+from haloforge.progress.listeners import show_progress
+from haloforge.progress.stages import Stage
+from haloforge.progress.terminal import exit_on_error, show
 
 if TYPE_CHECKING:
     from haloforge.data.audit import AuditFinding
@@ -227,7 +227,6 @@ def audit_with_progress(prompts: list[Task], judge: Judge, changes: int) -> list
     if not with_reference:
         raise BadInput('no prompt has a right answer to try its tests with: add "reference" (docs/reference/tasks.md)')
     judge.check(with_reference)
-    listeners = ListenerGroup(*make_terminal_listeners(False))
     stage = Stage("try the tests", unit="prompts", total=len(prompts))
 
     def count(finding: AuditFinding) -> None:
@@ -235,9 +234,8 @@ def audit_with_progress(prompts: list[Task], judge: Judge, changes: int) -> list
         stage.solved += bool(finding.reference and finding.reference.success)
 
     async def run() -> list[AuditFinding]:
-        with closing_progress(listeners), cancel_on_sigterm(), listeners.during(stage):
-            async with ticking(listeners):
-                return await asyncio.to_thread(audit, prompts, judge, changes, count)
+        async with show_progress(stage=stage):
+            return await asyncio.to_thread(audit, prompts, judge, changes, count)
 
     return asyncio.run(run())
 

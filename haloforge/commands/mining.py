@@ -16,9 +16,9 @@ from haloforge.core import paths
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.core.records import PROMPT_TOKENS, REFERENCE_CPU_S
-from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
+from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import ListenerGroup
-from haloforge.progress.terminal import cancel_on_sigterm, exit_on_error, show
+from haloforge.progress.terminal import exit_on_error, show
 
 Python = Annotated[
     str | None, typer.Option(help="Python or environment of the project (its .venv, else the active one)")
@@ -63,12 +63,12 @@ def mine(
         options = Options(python, test_command, parse_variables(env or ()), test_seconds, prompt_tokens, named)
         workers = max_workers or min(8, count_cpus())
         work = partial(mine_project, path, file, options, limit, workers, kinds=parse_kinds(kinds), is_easy=easy)
-        show(*asyncio.run(_show_progress(work)))
+        show(*asyncio.run(_work_in_thread(work)))
 
 
-async def _show_progress(work: Callable[[ListenerGroup], list[str]]) -> list[str]:
+async def _work_in_thread(work: Callable[[ListenerGroup], list[str]]) -> list[str]:
     """The work runs in a daemon thread, so that Ctrl-C waits for no test and no compiler."""
-    listeners, result = ListenerGroup(*make_terminal_listeners(False)), Future[list[str]]()
+    result = Future[list[str]]()
 
     def run() -> None:
         result.set_running_or_notify_cancel()
@@ -77,7 +77,6 @@ async def _show_progress(work: Callable[[ListenerGroup], list[str]]) -> list[str
         except BaseException as e:  # whoever waits raises it
             result.set_exception(e)
 
-    with closing_progress(listeners), cancel_on_sigterm():
-        async with ticking(listeners):
-            threading.Thread(target=run, daemon=True).start()
-            return await asyncio.wrap_future(result)
+    async with show_progress() as listeners:
+        threading.Thread(target=run, daemon=True).start()
+        return await asyncio.wrap_future(result)

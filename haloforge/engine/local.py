@@ -12,13 +12,13 @@ from haloforge.hardware.formats import STRIX_HALO_ATTENTION, choose_engine_dtype
 from haloforge.hardware.sizing import measure_hardware
 
 
-def make_local_engine(settings: EngineSettings) -> VllmEngine:
+def make_local_engine(settings: EngineSettings, in_float32: bool = False) -> VllmEngine:
     """Create an engine for a full model with settings that suit this machine, and set the device's environment."""
     device = measure_hardware().device
     os.environ.update(device.variables)
     fitted = replace(
         settings,
-        dtype=choose_engine_dtype("auto", device),
+        dtype="float32" if in_float32 else choose_engine_dtype("auto", device),
         threads=count_cpus(),
         lora=False,
         attention_backend=STRIX_HALO_ATTENTION if device.is_strix_halo else None,

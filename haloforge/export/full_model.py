@@ -17,26 +17,30 @@ from haloforge.trainer.merging import merge_adapter, write_stop_tokens
 
 log = logging.getLogger("haloforge")
 
+MAX_ROUNDING_LOSS = 0.05
+"""Rounding may take this share of the update unremarked (docs/results/serving.md#exported-models)."""
+
 
 def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) -> Path:
     """Write the full model; an adapter is merged into its base in float32 first.
 
-    Args: dtype: number format of the weights; unset: the base's.
+    Args: dtype: number format of the weights; unset: the base's, or float32 if that would lose much of the update.
 
     Raises RunStopped where there is no room for it.
     """
     base = Path(source.start.base_dir)
-    config = read_json_object(base / "config.json")
-    dtype = dtype or str(config.get("dtype") or config.get("torch_dtype") or "bfloat16")
-    if dtype not in BYTES_PER_WEIGHT:
-        raise BadInput(f"the weights cannot be written as {dtype}: use --dtype {', '.join(BYTES_PER_WEIGHT)}")
-    require_room(out, count_parameters(base) * BYTES_PER_WEIGHT[dtype])
-    if source.start.adapter_dir:
-        lost = merge_adapter(
-            str(base), Path(source.start.adapter_dir), out, dtype, source.config.model.trust_remote_code
-        )
-        if lost > 0.05:
-            log.warning("%.0f%% of what was trained is lost by rounding to %s: see --dtype float32", 100 * lost, dtype)
+    chosen = dtype or read_dtype(base)
+    if chosen not in BYTES_PER_WEIGHT:
+        raise BadInput(f"the weights cannot be written as {chosen}: use --dtype {', '.join(BYTES_PER_WEIGHT)}")
+    require_room(out, count_parameters(base) * BYTES_PER_WEIGHT[chosen])
+    if adapter := source.start.adapter_dir:
+        lost = merge_adapter(str(base), Path(adapter), out, chosen, source.config.model.trust_remote_code)
+        if lost > MAX_ROUNDING_LOSS:
+            rounding = f"the update is so small that rounding to {chosen} loses {lost:.0%} of it"
+            if dtype is None and measure_free_disk(out) > 1.05 * count_parameters(base) * BYTES_PER_WEIGHT["float32"]:
+                log.info("%s: writing float32 instead, which vLLM keeps with `--dtype float32`", rounding)
+                return write_full_model(source, out, "float32")
+            log.warning("%s; the adapter keeps all of it, and so does --format merged --dtype float32", rounding)
     else:
         shutil.copytree(base, out, ignore=shutil.ignore_patterns(".*", "update_report.json"), dirs_exist_ok=True)
     model, system_prompt = source.config.model, source.config.generation.system_prompt
@@ -44,6 +48,11 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
     fix_prompt(out, model.chat_template_kwargs, system_prompt, model.trust_remote_code)
     write_card(out, base, source.name, source.run.statistics if source.run else None)
     return out
+
+
+def read_dtype(model: Path) -> str:
+    config = read_json_object(model / "config.json")
+    return str(config.get("dtype") or config.get("torch_dtype") or "bfloat16")
 
 
 def require_room(out: Path, size: int) -> None:

@@ -15,6 +15,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import MissingTool, RunStopped
 from haloforge.core.records import Sample, SampleRequest, Task, VerifiedSample
 from haloforge.export import llama_cpp
+from haloforge.export.full_model import read_dtype
 from haloforge.export.source import ExportSource
 from haloforge.judge.tasks.answers import RowAnswer
 from haloforge.judge.tasks.messages import format_messages
@@ -146,8 +147,10 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
         max_pixels=config.model.max_pixels,
     )
 
+    is_widened = read_dtype(folder) == "float32" != read_dtype(Path(source.start.base_dir))
+
     async def draw() -> Answers:
-        engine = make_local_engine(settings)
+        engine = make_local_engine(settings, is_widened)
         await engine.start()
         try:
             samples = await asyncio.gather(*map(engine.sample, _requests(source)))

@@ -10,13 +10,14 @@ import socket
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import find_first_error
 from haloforge.core.files import write_text
-from haloforge.progress.stages import ProgressListener, Stage
+from haloforge.progress.stages import ListenerGroup, ProgressListener, Stage
+from haloforge.progress.terminal import PlainFormatter, cancel_on_sigterm, summarise_error
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -247,11 +248,18 @@ def closing_progress(progress: ProgressListener) -> Iterator[ProgressListener]:
     try:
         yield progress
     except BaseException as e:
-        from haloforge.progress.terminal import summarise_error
-
         progress.close(summarise_error(find_first_error(e)))
         raise
     progress.close("finished")
+
+
+@asynccontextmanager
+async def show_progress(quiet: bool = False, stage: Stage | None = None) -> AsyncIterator[ListenerGroup]:
+    """Show stages in the terminal while the block runs, and let SIGTERM cancel it. `stage` lasts as long as it does."""
+    progress = ListenerGroup(*make_terminal_listeners(quiet))
+    with closing_progress(progress), cancel_on_sigterm(), progress.during(stage) if stage else nullcontext():
+        async with ticking(progress):
+            yield progress
 
 
 class _LogFile(logging.FileHandler):
@@ -264,8 +272,6 @@ class _LogFile(logging.FileHandler):
 @contextmanager
 def log_to_file(file: Path) -> Iterator[None]:
     """Append everything that the block logs to a file, DEBUG included, and the error that ended it."""
-    from haloforge.progress.terminal import PlainFormatter
-
     handler = _LogFile(file, encoding="utf-8")
     handler.setFormatter(PlainFormatter("%(asctime)s %(levelname)s %(message)s"))
     log.addHandler(handler)

@@ -10,12 +10,13 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.export import job, loading
-from haloforge.export.full_model import write_full_model
+from haloforge.export.full_model import read_dtype, write_full_model
 from haloforge.export.judging import cut_at_stop
 from haloforge.export.modelfile import build_modelfile, convert_template
 from haloforge.export.source import ExportSource
 from haloforge.model.checkpoint import StartPoint, is_model, resolve_start_point
 from haloforge.model.rendering import load_tokenizer
+from haloforge.model.weight_files import change_config
 from haloforge.run.reports.model_card import format_serve_command, make_portable
 from tests.support.hub import COMMIT, hub
 from tests.support.published_layouts import build_published_model
@@ -155,6 +156,20 @@ def test_the_licence_of_a_model_from_the_hub_is_fetched_without_changing_its_fol
     monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
     job.export_model("owner/model", "merged", str(tmp_path / "offline"), check=False)
     assert "the licence of owner/model could not be fetched" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("lost", "asked", "written"), [(0.01, None, "bfloat16"), (0.5, None, "float32"), (0.5, "bfloat16", "bfloat16")]
+)
+def test_an_update_that_rounding_would_lose_is_written_in_float32(tmp_path, monkeypatch, caplog, lost, asked, written):
+    model = build_model(tmp_path / "model", "llama")
+    build_adapter(model, tmp_path / "adapter")
+    change_config(model / "config.json", {"dtype": "bfloat16"})
+    monkeypatch.setattr("haloforge.trainer.merging._RoundingLoss.share", lost)
+    source = ExportSource(StartPoint(str(model), str(tmp_path / "adapter")), "mine")
+    out = write_full_model(source, tmp_path / "out", asked)
+    assert read_dtype(out) == written
+    assert ("the adapter keeps all of it" in caplog.text) == bool(asked)
 
 
 def test_an_adapter_of_a_model_from_the_hub_names_it_and_loads_without_our_cache(tmp_path, monkeypatch):

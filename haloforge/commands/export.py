@@ -23,9 +23,7 @@ def export(
     ] = None,
     hours: Annotated[float | None, typer.Option(help="smallest: try no further one after so many hours")] = None,
     output: Annotated[str | None, typer.Option(help="folder to write (exports/NAME-FORMAT)")] = None,
-    dtype: Annotated[
-        str | None, typer.Option(help="dtype of merged weights (the base's, unless it loses the update)")
-    ] = None,
+    dtype: Annotated[str | None, typer.Option(help="dtype of merged weights (the base's, or float32)")] = None,
     prompts: Annotated[str | None, typer.Option(help="tasks to measure it with (the run's held-out ones)")] = None,
     config: Annotated[str | None, typer.Option(help="how a model that is no run is asked, as for `raft train`")] = None,
     tasks: Annotated[int, typer.Option(min=1, help="measure with at most so many tasks")] = 100,

@@ -165,7 +165,8 @@ def test_an_update_that_rounding_would_lose_is_written_in_float32(tmp_path, monk
     model = build_model(tmp_path / "model", "llama")
     build_adapter(model, tmp_path / "adapter")
     change_config(model / "config.json", {"dtype": "bfloat16"})
-    monkeypatch.setattr("haloforge.trainer.merging._RoundingLoss.share", lost)
+    share = property(lambda loss: lost * (loss.dtype != "float32"))
+    monkeypatch.setattr("haloforge.trainer.merging._RoundingLoss.share", share)
     source = ExportSource(StartPoint(str(model), str(tmp_path / "adapter")), "mine")
     out = write_full_model(source, tmp_path / "out", asked)
     assert read_dtype(out) == written

@@ -12,7 +12,7 @@ from haloforge.core.errors import BadInput
 from haloforge.judge.verifiers import VERIFIERS
 
 MAX_TEXT_BYTES = 2**20
-"""This limit holds for code, for tests, and for a prompt."""
+"""The size limit of code, of tests, and of a prompt."""
 INPUT_KEYS = ("model.name", "sft_checkpoint", "prompts", "evaluation.prompts", "generation.few_shot", "raft.control_of")
 USER_KEYS = (
     *("allow_weak", "cluster.address", "hardware.env", "verifier.args", "verifier.mounts", "verifier.stages"),
@@ -25,7 +25,7 @@ ALLOWED_VALUES = {
     "model.attn_implementation": _ATTENTIONS,
     "hardware.attn_implementation": _ATTENTIONS,
 }
-"""Settings that do so with any other value."""
+"""The safe values of settings that reach outside the sandbox with any other."""
 
 
 def resolve_inside(name: str | Path) -> Path:
@@ -51,7 +51,7 @@ def require_size(what: str, size: int) -> None:
 
 
 def resolve_run_folder(name: str) -> Path:
-    """As `resolve_inside`, also for what is in it. `final_model` may be a link to the start point, and is not read."""
+    """Apply `resolve_inside` to a folder and its entries, but for `final_model`, which may link to the start point."""
     folder = resolve_inside(name)
     for entry in folder.glob("*"):
         if entry.is_symlink() and entry.name != "final_model":

@@ -170,7 +170,7 @@ def build_server(fixed: Mapping[str, Task], collection: Path | None, timeout_s: 
 
 
 def _add_tool(server: MCPServer, name: str, tool: Callable[..., Awaitable[Reply]], read_only: bool = True) -> None:
-    """Its reply is one line of JSON; the SDK's structured form would send each twice."""
+    """Add a tool whose reply is one line of JSON; the SDK's structured form would send each reply twice."""
 
     @wraps(tool)
     async def answer(**arguments: Any) -> str:

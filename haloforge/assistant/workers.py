@@ -27,7 +27,7 @@ Reply = dict[str, Any]
 
 
 def build_module_command(module: str) -> list[str]:
-    """With -P, so that no file of the working directory is imported in place of a module."""
+    """Return the command that runs a module, with -P so that no file of the working directory is imported for it."""
     return [sys.executable, "-P", "-m", module]
 
 

@@ -18,7 +18,7 @@ from haloforge.page.curves import compute_wilson_interval
 from haloforge.page.document import STATIC
 
 SHOWN_TASKS = 200
-"""Of the tasks that differ, so many come with their prompts and answers."""
+"""How many of the tasks that differ are shown with their prompts and answers."""
 SHOWN_CHARACTERS = 4000
 SERIES = 5
 """Colours that the style sheet has."""

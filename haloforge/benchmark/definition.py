@@ -31,7 +31,7 @@ class Benchmark:
     """Tasks, how often each is answered, and how."""
 
     config: RaftConfig
-    """Its blocks generation, verifier, limits, verifiers, placement and cluster count, and its seed."""
+    """Only the seed and the blocks generation, verifier, limits, verifiers, placement and cluster are read."""
     name: str
     """The name of a public set, or of the tasks' file."""
     tasks: dict[str, Task]
@@ -96,7 +96,7 @@ class Measurement:
     trained_on: Sequence[str] = ()
     """Ids of tasks."""
     costs: Mapping[str, Cost] = field(default_factory=dict)
-    """By the id of a sample."""
+    """Id of a sample → what it cost."""
     unanswered: Mapping[str, str] = field(default_factory=dict)
     """Id of a sample → why the server gave no answer."""
 

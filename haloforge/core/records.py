@@ -71,15 +71,16 @@ LEAST_CPU_S = 0.01
 """A shorter limit is a mistake: it would end programs that do nothing."""
 
 
-_HALF_CHARACTER = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
+HALF_CHARACTER = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
+"""Matches a lone surrogate, except U+DC80 to U+DCFF, which tests use for bytes that are not valid text."""
 
 
 def _mend(record: object, *names: str) -> None:
-    """Replace lone surrogates, which no file can hold. U+DC80 to U+DCFF stay, as they stand for bytes."""
+    """Replace lone surrogates, which no file can hold."""
     for name in names:
         text = getattr(record, name)
         if not text.isascii():
-            object.__setattr__(record, name, _HALF_CHARACTER.sub("\ufffd", text))
+            object.__setattr__(record, name, HALF_CHARACTER.sub("\ufffd", text))
 
 
 @dataclass(frozen=True, slots=True)
@@ -517,4 +518,4 @@ class TrainingExample:
     weight: float = 1.0
     """The factor on this example's loss. Below 0, the model learns to make the completion less likely."""
     logprobs: tuple[float | None, ...] = ()
-    """Those of the sample. With them, `weight` is an advantage (haloforge/trainer/loss.py)."""
+    """The sample's log-probabilities. With them, `weight` is an advantage (haloforge/trainer/loss.py)."""

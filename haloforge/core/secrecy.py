@@ -27,7 +27,7 @@ _KEY_NAME = re.compile(
     r"._keys?(?:_|$)|^_key_|(?:access|auth|licen[cs]e|signing|encryption)key|_(?:authorization|bearer|jwt)(?:_|$)"
     r"|_(?:auth|cookies?|session_?id|(?:access|auth|backup|recovery|reset|verification)_codes?)$"
 )
-"""These two are for the name of a column, setting or variable, in snake case. The second also fits short labels."""
+"""_LIKELY_NAME and _KEY_NAME match a column, setting or variable in snake case. The latter also fits short labels."""
 _FORMS = re.compile(
     r"\b(?:hf_|sk-|[sr]k_(?:live|test)_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abprs]-|gsk_|xai-|npm_|pypi-|AIza)"
     r"(?=[\w-]{0,99}(?:\d|[A-Za-z]{11}))[\w-]{8,}|\bA[KS]IA[A-Z\d]{16}\b|\beyJ[\w-]{6,}\.[\w-]+\.[\w-]*"
@@ -42,7 +42,7 @@ _ASSIGNED = re.compile(
     r"""(?:["']? ?[:=] ?(?P<quote>["'])|=|: (?=\S{0,99}\d)(?=\S{8})))"""
     r"""(?(quote)[^"'\n]+(?=(?P=quote))|[^\s&;"']+)"""
 )
-"""Such a name with its value: `name=value`, `name: "value"`, or `name: value` if that is no word."""
+"""A secret's name with its value: `name=value`, `name: "value"`, or `name: value` if that is no word."""
 _IN_A_CALL = re.compile(r"(?:\(|, )[\w.]*$")
 _RANDOM = re.compile(r"(?<![\w+])(?:[\da-fA-F]{32,}|(?=(?:[A-Za-z+]*+\d+[A-Za-z+]){2})[A-Za-z\d+]{20,})[\w+/=-]*")
 _noted: set[str] = set()

@@ -27,7 +27,7 @@ SHA256 = {
 }
 SPLITS = ("train", "dev", "test", "examples")
 SET_ASIDE = 100
-"""So many of the published training questions join the 48 of the dev split."""
+"""How many of the published training questions join the 48 of the dev split."""
 EXAMPLES = ("geoquery/10/17", "geoquery/169/0", "geoquery/15/10")
 """The few-shot examples: a lookup, a nested query and a superlative. They use the columns `traverse` and `border`,
 whose meaning a small model does not guess. No held-out question has one of their queries."""

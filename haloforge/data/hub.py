@@ -12,7 +12,7 @@ import shlex
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -53,12 +53,7 @@ def fetch_files(source: HubSource) -> Iterator[Path]:
             "changed? Download it and use --input"
         )
     for number, name in enumerate(names, start=1):
-        yield _fetch_file(source, name, f"{number} of {len(names)}")
-
-
-def fetch_file(source: HubSource, name: str) -> Path:
-    """Fetch one file of the source's repository. Raises the same errors as `fetch_files`."""
-    return _fetch_file(replace(source, files=(name,)), name, "1 of 1")
+        yield fetch_file(source, name, f"{number} of {len(names)}")
 
 
 def _list_files(source: HubSource) -> list[str]:
@@ -87,7 +82,8 @@ def _list_cached_files(source: HubSource) -> list[str]:
     return [file.relative_to(folder).as_posix() for file in Path(folder).rglob("*") if file.is_file()]
 
 
-def _fetch_file(source: HubSource, name: str, which: str) -> Path:
+def fetch_file(source: HubSource, name: str, which: str = "1 of 1") -> Path:
+    """Fetch one file of the source's repository. Raises the same errors as `fetch_files`."""
     from huggingface_hub import hf_hub_download, try_to_load_from_cache
 
     kept = try_to_load_from_cache(source.repo, name, repo_type="dataset", revision=source.revision)

@@ -105,7 +105,13 @@ def prepare_data(
     left_out = LeftOutRows()
     about = _describe_set(name, data, split)
     tests = FurtherTests(rows, split, input, all_tests and format == "prompts")
-    made = _make_rows(data, rows, split, input, output, left_out, format, about, template, system_prompt, tests)
+
+    def make_row(row: Row, folder: Path) -> Row:
+        if format == "prompts":
+            return _make_prompt_row(tests.add_tests(row), data, about, system_prompt, folder, output)
+        return _make_sft_row(row, data, about, template, system_prompt)
+
+    made = _make_rows(_read_usable_rows(rows, split, input, left_out), make_row, left_out)
     count = 0
     output.parent.mkdir(parents=True, exist_ok=True)
     with replace_file(output) as file:
@@ -145,7 +151,7 @@ class FurtherTests:
 
     def _file(self, name: str) -> Path:
         if self._input is None:
-            return fetch_file(self._rows.source(self._split), name)
+            return fetch_file(replace(self._rows.source(self._split), files=(name,)), name)
         given = paths.find_input(self._input, "input")
         folder = given if given.is_dir() else given.parent
         file = next((above / name for above in (folder, folder.parent) if (above / name).is_file()), None)
@@ -233,41 +239,29 @@ def _find_split(rows: SetRows, row: Row, file: Path) -> str | None:
 
 
 def _make_rows(
-    data: DataSet,
-    rows: SetRows,
-    split: str,
-    input: str | None,
-    output: Path,
-    left_out: LeftOutRows,
-    format: Format,
-    about: Row,
-    template: str,
-    system_prompt: str | None,
-    tests: FurtherTests,
+    usable: Iterable[tuple[str, Path, Row]], make_row: Callable[[Row, Path], Row], left_out: LeftOutRows
 ) -> Iterator[Row]:
+    """Yield each row that can be made, once: a row for SFT is known by its text, and a task by its id."""
     seen: set[str] = set()
-    for place, folder, changed in _read_usable_rows(rows, split, input, left_out):
+    for place, folder, row in usable:
         try:
-            if format == "prompts":
-                changed = tests.add_tests(changed)
-                if data.has_images:
-                    changed, folder = rebase_paths(changed, folder, output), output.parent
-                task = _make_task(changed, data, about, system_prompt, folder)
-                made = format_prompt_row(task)
-                for image in made.get("images", ()):
-                    image["path"] = os.path.relpath(image["path"], output.parent)
-                name = task.id
-            else:
-                made = _make_sft_row(changed, data, about, template, system_prompt)
-                name = made["text"]
+            made = make_row(row, folder)
+            if (name := made.get("text") or made["id"]) in seen:
+                raise BadInput("there already")
         except BadInput as e:
             left_out.add(str(e), place)
             continue
-        if name in seen:
-            left_out.add("there already", place)
-            continue
         seen.add(name)
         yield made
+
+
+def _make_prompt_row(row: Row, data: DataSet, about: Row, system_prompt: str | None, folder: Path, output: Path) -> Row:
+    if data.has_images:
+        row, folder = rebase_paths(row, folder, output), output.parent
+    made = format_prompt_row(_make_task(row, data, about, system_prompt, folder))
+    for image in made.get("images", ()):
+        image["path"] = os.path.relpath(image["path"], output.parent)
+    return made
 
 
 def _read_rows(rows: SetRows, split: str, input: str | None) -> Iterator[tuple[str, Path, Row]]:

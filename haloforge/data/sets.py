@@ -7,7 +7,7 @@ task with tests is decided by its profile (haloforge/judge/profiles.py).
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 
 from haloforge.data import geoquery, structured_regex
@@ -20,14 +20,6 @@ from haloforge.judge.tasks.shapes.common import add_starter
 from haloforge.judge.tasks.shapes.functions import find_mbpp_head, find_mbpp_split
 
 
-def return_row(row: Row) -> Row | None:
-    return row
-
-
-def return_none(row: Row) -> str | None:
-    return None
-
-
 @dataclass(frozen=True, slots=True)
 class SetRows:
     """Rows of one kind in a set."""
@@ -36,11 +28,11 @@ class SetRows:
     revision: str
     splits: Mapping[str, tuple[str, ...]]
     """Name of each split → patterns of its files."""
-    convert_row: Callable[[Row], Row | None] = return_row
+    convert_row: Callable[[Row], Row | None] = lambda row: row
     """Applies the set's own changes to a row, or returns None to leave it out."""
-    further_tests: Callable[[Row], str | None] = return_none
+    further_tests: Callable[[Row], str | None] = lambda row: None
     """Returns the file with the tests that a row lacks, keyed by `problem_id`, or None if it has all."""
-    find_split: Callable[[Row], str | None] = return_none
+    find_split: Callable[[Row], str | None] = lambda row: None
     """Returns the split of a row from a file that mixes splits, or None if the file decides."""
     read_split: Callable[[str, Path | None], list[Row]] | None = None
     """For a set that is not on the hub: returns the rows of a split, from the folder of --input if there is one."""
@@ -67,10 +59,10 @@ class DataSet:
     """Whether its questions are about images."""
     splits_without_answers: tuple[str, ...] = ()
     """Further splits, whose right answers are not public."""
-    splits: tuple[str, ...] = field(init=False)
 
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "splits", tuple(self.tasks.splits))
+    @property
+    def splits(self) -> tuple[str, ...]:
+        return tuple(self.tasks.splits)
 
 
 # ---- what is peculiar to a set ---------------------------------------------------------------------------

@@ -47,7 +47,7 @@ class DemoFolder(ABC):
 
     @property
     def untrained(self) -> Path:
-        """The same model before its training: what a run is checked with."""
+        """The folder of the base before its training, which a run is checked with."""
         return self.folder / "random"
 
     @property

@@ -9,9 +9,8 @@ from __future__ import annotations
 import hashlib
 import random
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from itertools import product
 from string import Template
 from typing import Any
 
@@ -38,7 +37,7 @@ class Language:
     shows: str
     """The prompt's verb for giving the result: print or return."""
     bodies: Mapping[str, tuple[str, ...]]
-    """By kind, the same solution in several forms, the commonest first."""
+    """Kind → its solution in several forms, the commonest first."""
     styles: tuple[str, ...]
     """What `whole` varies, the commonest first."""
     whole: Callable[[TaskKind, str, str], str]
@@ -73,11 +72,6 @@ class Language:
         """Return the text of one form of the solution, right or with the majority's mistake."""
         text = _FORK.sub(r"\2" if mistake else r"\1", self.bodies[kind.name][body])
         return Template(self.whole(kind, text, self.styles[style])).substitute(NAMES[names], A=a, B=b)
-
-    def programs(self, kind: TaskKind, a: int, b: int, mistake: bool = False) -> Iterator[str]:
-        """Yield every form of the solution."""
-        for form in product(range(len(self.bodies[kind.name])), range(len(NAMES)), range(len(self.styles))):
-            yield self.program(kind, a, b, *form, mistake=mistake)
 
     def task(self, kind: TaskKind, rng: random.Random, a: int, b: int) -> Task:
         """Return the task with these two numbers; its id is a digest of its text."""

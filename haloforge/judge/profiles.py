@@ -85,7 +85,7 @@ class Profile:
     solutions: str = ""
     """The field with answers to learn from or to audit tests with. Some are wrong, so they decide no verdict."""
     is_checked: bool = False
-    """Its solutions are right after all: Python's tests take one that passes them for the reference."""
+    """Whether the set's solutions are right, so that Python's tests take one that passes them for the reference."""
     reference: str = ""
     """The field with a correct solution."""
     id: tuple[str, ...] = ()

@@ -31,7 +31,7 @@ _SETTINGS = {
     "learning_rate": "training.learning_rate",
     "batch_size": "training.batch_size",
 }
-"""The same for keys of the SFT config."""
+"""Names that LlamaHome's documents give to keys of the SFT config."""
 
 
 def allow_await(method: Callable[..., Any]) -> Callable[..., Any]:

@@ -85,7 +85,7 @@ class Teacher:
         self._backend, self._judge, self._spent = backend, judge, spent
         self._rows, self._rejected = RowFile(output), RowFile(output.with_name(f"{output.stem}.rejected.jsonl"))
         self.kept, self.failed = 0, Counter[str]()
-        """This call's new rows, and why tasks got none."""
+        """The number of new rows, and the reasons why tasks got none."""
         self._has_thoughts = False
 
     async def answer(self, tasks: Sequence[Task], at_once: int, quiet: bool = False) -> None:

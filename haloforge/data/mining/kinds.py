@@ -109,7 +109,7 @@ class Round:
 ROUNDS = (Round(1, only_hard=True), Round(1), Round(3, only_hard=True), Round(is_weighted=True), Round())
 """With a limit, mining takes these in order. Without one, it takes only the last."""
 EASY_ROUND, LAST_ROUND = 3, 4
-"""`--easy` begins with the former."""
+"""Indices of ROUNDS: the round that `--easy` begins with, and the last."""
 
 
 def list_candidates(

@@ -41,7 +41,7 @@ class Function:
     name: str
     """The name, qualified by its classes or type: `Lexer.wrap`."""
     first: int
-    """Its first line; in Python that of its first decorator."""
+    """The function's first line; in Python that of its first decorator."""
     body: tuple[int, int]
     """First and last line, without the docstring."""
     scopes: tuple[str, ...]

@@ -310,12 +310,9 @@ class Trials:
             return self._suite.run_trial(tests, self._make_edit(function, mutant), limit, names)
         if not isinstance(self._suite, CompiledSuite):
             return self._suite.run(tests, self._make_edit(function, mutant), limit)
-        number = self._switches.numbers.get((function, mutant)) if self._switches else None
-        return (
-            self._suite.run_built(tests, limit, {WRONG_VARIABLE: str(number)})[0]
-            if number
-            else SuiteRun(r.COMPILE_ERROR)
-        )
+        if self._switches and (number := self._switches.numbers.get((function, mutant))):
+            return self._suite.run_built(tests, limit, {WRONG_VARIABLE: str(number)})[0]
+        return SuiteRun(r.COMPILE_ERROR)
 
     def _build(self, suite: CompiledSuite, candidates: dict[Function, list[Candidate]]) -> str:
         """Build the candidates' mutants, all at once. Return why the build failed, or ""."""

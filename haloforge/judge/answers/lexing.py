@@ -314,3 +314,12 @@ def shift_code(code: str, indent: str, language: str) -> str:
 
 
 _compile_short = lru_cache(32)(_compile)
+
+
+def replace_spans(text: str, edits: Iterable[tuple[int, int, str]]) -> str:
+    """Return `text` with each (start, end, new text) applied. Insertions at one place keep their order."""
+    pieces, at = [], 0
+    for start, end, new in sorted(edits, key=lambda edit: edit[:2]):
+        pieces += [text[at:start], new]
+        at = end
+    return "".join([*pieces, text[at:]])

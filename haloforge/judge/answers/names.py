@@ -75,7 +75,7 @@ class Piece:
     """A part of a program, with its names."""
 
     headers: tuple[Declared, ...]
-    """Its imports, and what else stands before all code."""
+    """The piece's imports, and what else stands before all code."""
     body: str
     """The code without its headers."""
     defines: frozenset[str]

@@ -173,7 +173,7 @@ class KnownLanguage:
     mining: Mining | None = None
 
     folder: str = ""
-    """Its package; set when the record is found."""
+    """The language's package; set when the record is found."""
 
     def load(self, name: str) -> Any:
         """Import and return the object that the record names as "module:name"."""

@@ -28,7 +28,7 @@ TASK_KEYS = ("task_id", "prompt_id", "id")
 ANSWER_FIELDS = ("completion", "code", "solution")
 """The first of these is judged: the model's own text before what somebody made of it, or a data set's solution."""
 _OTHER_FIELDS = ("response", "reply", "generation", "generated_code", "prediction", "model_output", "completions")
-"""Other tools keep answers in these."""
+"""The fields in which other tools keep answers."""
 
 
 @dataclass(frozen=True, slots=True)

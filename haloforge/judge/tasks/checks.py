@@ -204,7 +204,7 @@ def _parse_project(row: Row) -> dict[str, Any]:
         path = PurePosixPath(name)
         if path.is_absolute() or ".." in path.parts or not path.parts or "\0" in name:
             raise BadInput(f"files: {shorten(name)} is outside of the project; expected a relative path")
-    return {"files": {name: text for name, text in files.items()}, "code_path": code_path, "cmd": cmd}
+    return {"files": dict(files), "code_path": code_path, "cmd": cmd}
 
 
 def parse_checker(row: Row) -> Checker | None:

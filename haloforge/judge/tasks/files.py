@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.long_numbers import MAX_NUMBER_DIGITS, read_literal, read_number, to_json
+from haloforge.core.records import HALF_CHARACTER
 from haloforge.core.secrecy import hide_secrets
 from haloforge.core.texts import (
     check_unpacked_size,
@@ -47,8 +48,6 @@ PROGRESS_EVERY_S = 5.0
 _TOO_DEEP = f"lists and objects are nested more than {MAX_ROW_NESTING} levels deep"
 _NEXT_VALUE = re.compile(r"[^\s,\ufeff]")
 _NAMES = re.compile(r".*\.(?:jsonl?|ndjson|csv|tsv|parquet)(?:\.(?:gz|zst|bz2|xz))?", re.I)
-_HALF_CHARACTER = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
-"""Matches a lone surrogate, except U+DC80 to U+DCFF, which tests use for bytes that are not valid text."""
 
 
 def read_rows(path: Path, what: str, on_bad: OnBad | None = None) -> Iterator[PlacedRow]:
@@ -235,7 +234,7 @@ def _whole_characters(value: Any, source: str) -> Any:
 
     def mended(value: Any) -> Any:
         if isinstance(value, str):
-            return _HALF_CHARACTER.sub("\ufffd", value)
+            return HALF_CHARACTER.sub("\ufffd", value)
         if isinstance(value, list):
             return [mended(one) for one in value]
         return {mended(k): mended(v) for k, v in value.items()} if isinstance(value, dict) else value

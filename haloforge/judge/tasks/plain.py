@@ -12,7 +12,7 @@ from haloforge.judge.answers.turns import choose_final_turn, opens_thought, remo
 
 _INPUTS = ("input", "inputs", "base_input", "plus_input")
 _OUTPUTS = ("output", "outputs", "expected_output", "expected_outputs")
-"""These fields hold the arguments and results of calls, where null is a real value."""
+"""The fields that hold the arguments and results of calls, where null is a real value."""
 
 
 def make_plain_row(row: Mapping[str, Any]) -> dict[str, Any]:

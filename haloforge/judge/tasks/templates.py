@@ -25,7 +25,7 @@ _HEADS = (
 )
 """Patterns for the start of a turn, one for each family of templates."""
 _HEAD_OF_FALCON = r"(?:\A|\n\n)(User|Assistant): ?"
-"""These are plain words, so they count only in a text that ends by asking for the assistant's turn."""
+"""Falcon's turns begin with plain words, which count only in a text that ends by asking for the assistant's turn."""
 _ROLES = {
     "model": "assistant", "inst": "user", "/inst": "assistant", "instruction": "user", "response": "assistant",
     "developer": "system",

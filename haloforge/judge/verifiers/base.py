@@ -15,7 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import cache
 from typing import Any, Self
@@ -310,6 +310,22 @@ def _inspect_parameters(verify: Callable[..., Any]) -> tuple[bool, bool]:
     positional = [p for p in given if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
     takes_task = len(positional) > 1 or any(p.kind == p.VAR_POSITIONAL for p in given)
     return takes_task, any(p.name == "as_it_stands" or p.kind == p.VAR_KEYWORD for p in given)
+
+
+def take_idle_sandbox(idle: list[tuple[sandbox.Sandbox, Any]], kind: object) -> sandbox.Sandbox | None:
+    """Pop the last of the (sandbox, kind) pairs. One of another kind is closed, so no more stay than work at once."""
+    with suppress(IndexError):
+        opened, its_kind = idle.pop()
+        if its_kind == kind and opened.lives:
+            return opened
+        opened.close()
+    return None
+
+
+def close_idle_sandboxes(idle: list[tuple[sandbox.Sandbox, Any]]) -> None:
+    with suppress(IndexError):
+        while True:
+            idle.pop()[0].close()
 
 
 def format_reasons(reasons: Mapping[str, str]) -> str:

@@ -20,7 +20,6 @@ import inspect
 import os
 import sys
 import sysconfig
-import tempfile
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
@@ -29,6 +28,7 @@ from typing import Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.files import make_folder
 from haloforge.judge.verifiers.base import Verifier
 
 MAX_CODE_BYTES = 4 << 20
@@ -235,17 +235,9 @@ def install_code(code: Mapping[str, CustomCode]) -> None:
 
 
 def _write(folder: Path, files: Mapping[str, str]) -> None:
-    if folder.is_dir():
-        return
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=folder.parent, prefix=".part-", ignore_cleanup_errors=True) as part:
-        whole = Path(part) / "whole"
-        for name, text in files.items():
-            assert ".." not in PurePosixPath(name).parts
-            (whole / name).parent.mkdir(parents=True, exist_ok=True)
-            (whole / name).write_text(text, encoding="utf-8")
-        try:
-            whole.rename(folder)
-        except OSError:
-            if not folder.is_dir():  # another process was quicker
-                raise
+    if not folder.is_dir():
+        with make_folder(folder, shared=True) as aside:
+            for name, text in files.items():
+                assert ".." not in PurePosixPath(name).parts
+                (aside / name).parent.mkdir(parents=True, exist_ok=True)
+                (aside / name).write_text(text, encoding="utf-8")

@@ -18,7 +18,7 @@ _WORD = (1 << 64) - 1
 
 
 class UnsupportedTests(Exception):
-    """These tests are of a form that no harness can call; the text says which."""
+    """A task's tests have a form that no harness can call; the message says which."""
 
 
 @dataclass(frozen=True, slots=True)

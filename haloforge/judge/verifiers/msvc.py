@@ -130,14 +130,10 @@ class RemoteMSVCVerifier(Verifier):
         if task.has_checks and not self.run_programs:
             user = self.machine.user or "the user"
             return f"test cases: it only compiles, unless verifier.args has run: true (as {user} there)"
-        reasons = (compare.explain_unusable(case.expected_stdout, self._rule(task)) for case in task.cases)
+        reasons = (compare.explain_unusable(case.expected_stdout, compare.find_rule(task)) for case in task.cases)
         return next((f"test cases whose {reason}" for reason in reasons if reason), "") or (
-            "a regular expression to compare with" if task.cases and self._rule(task).kind == "regex" else ""
+            "a regular expression to compare with" if task.cases and compare.find_rule(task).kind == "regex" else ""
         )
-
-    @staticmethod
-    def _rule(task: Task) -> compare.CompareRule:
-        return compare.find_rule(task)
 
     def required_tools(self, language: str) -> tuple[str, ...]:
         if language != "any" and parse_language(language) not in LANGUAGES:
@@ -199,9 +195,7 @@ class RemoteMSVCVerifier(Verifier):
                 trial.end(r.COMPILE_ERROR, f"the compiler took more than {self.timeout:g} s")
                 trial.metadata["ended_by"] = "wall_limit"
             elif result.code != 0 and not errors:
-                raise SshFault(
-                    f"cl does not work on {self.machine.host}: {result.message or f'exit code {result.code}'}; {_SETUP}"
-                )
+                raise self._blame_setup(result)
             elif result.code != 0:
                 trial.end(r.COMPILE_ERROR, "does not compile")
                 trial.error = make_printable("\n".join(errors))
@@ -235,7 +229,7 @@ class RemoteMSVCVerifier(Verifier):
 
     def _run_case(self, trial: _Trial, case: Case) -> tuple[str, str]:
         status, details, stdout = self._run(trial, case.stdin.encode("utf-8", "surrogateescape"))
-        return (status, details) if status else compare_output(case, stdout, self._rule(trial.task))
+        return (status, details) if status else compare_output(case, stdout, compare.find_rule(trial.task))
 
     def _run(self, trial: _Trial, stdin: bytes) -> tuple[str, str, bytes]:
         """Run the program remotely. Return its failure status ("" on success), details and stdout."""
@@ -268,10 +262,14 @@ class RemoteMSVCVerifier(Verifier):
         if result.timed_out:
             raise SshFault(f"cl on {self.machine.host} took more than {self.timeout:g} s for the smallest program")
         if result.code:
-            raise SshFault(
-                f"cl does not work on {self.machine.host}: {result.message or f'exit code {result.code}'}; {_SETUP}"
-            )
+            raise self._blame_setup(result)
         self._good_at = time.monotonic()
+
+    def _blame_setup(self, result: CommandResult) -> SshFault:
+        return SshFault(
+            f"cl does not work on {self.machine.host}: {result.message or f'exit code {result.code}'}; make cl work in "
+            "a plain ssh session there, or give verifier.args.setup (docs/reference/languages.md#msvc-over-ssh)"
+        )
 
     def _cl(self, folder: str, source: str, linked: bool, *flags: str) -> CommandResult:
         kind = ["/Zs"] if self.check_only else [f"/Fo{folder}/main.obj"]
@@ -284,19 +282,10 @@ class RemoteMSVCVerifier(Verifier):
     @staticmethod
     def _lines(result: CommandResult, folder: str) -> list[tuple[str, str, str]]:
         """Return (line, kind, code) for each diagnostic of cl and link, without our folder's name."""
-        text = (
-            (result.stdout + result.stderr)
-            .decode("utf-8", "replace")
-            .replace(f"{folder}/", "")
-            .replace(f"{folder}\\", "")
-        )
+        output = (result.stdout + result.stderr).decode("utf-8", "replace")
+        text = output.replace(f"{folder}/", "").replace(f"{folder}\\", "")
         found = ((line.strip(), _DIAGNOSTIC.search(line)) for line in text.replace(folder, "main").splitlines())
         return [(line, match["kind"], match["code"]) for line, match in found if match]
 
     def cleanup(self) -> None:
         self.machine.close()
-
-
-_SETUP = (
-    "make cl work in a plain ssh session there, or give verifier.args.setup (docs/reference/languages.md#msvc-over-ssh)"
-)

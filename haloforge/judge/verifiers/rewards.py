@@ -19,22 +19,13 @@ class RewardLevel(float, Enum):
     CORRECT_OUTPUT = 1.0
 
 
-_LEVELS: dict[str, RewardLevel | None] = {
-    r.PASSED: RewardLevel.CORRECT_OUTPUT,
-    r.COMPILED: RewardLevel.COMPILE_CLEAN,
-    r.WRONG_ANSWER: RewardLevel.RUNS_NO_CRASH,
-    r.TESTS_FAILED: RewardLevel.COMPILE_CLEAN,
-    r.RUNTIME_ERROR: RewardLevel.COMPILE_CLEAN,
-    r.TIMEOUT: RewardLevel.COMPILE_CLEAN,
-    r.MEMORY_LIMIT: RewardLevel.COMPILE_CLEAN,
-    r.OUTPUT_LIMIT: RewardLevel.COMPILE_CLEAN,
-    r.COMPILE_ERROR: RewardLevel.FAILURE,
-    r.NO_CODE: RewardLevel.FAILURE,
-    r.VIOLATION: RewardLevel.FAILURE,
-    r.UNKNOWN: None,
-    r.INFRA_ERROR: None,
+GCC: dict[str, float | None] = {
+    **dict.fromkeys(r.BUILT, RewardLevel.COMPILE_CLEAN.value),
+    r.PASSED: RewardLevel.CORRECT_OUTPUT.value,
+    r.WRONG_ANSWER: RewardLevel.RUNS_NO_CRASH.value,
+    **dict.fromkeys((r.COMPILE_ERROR, r.NO_CODE, r.VIOLATION), RewardLevel.FAILURE.value),
+    **dict.fromkeys(r.UNDECIDED),
 }
-GCC: dict[str, float | None] = {status: None if level is None else level.value for status, level in _LEVELS.items()}
 """Status → reward for compiled languages, with or without checks."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -79,57 +79,44 @@ def require_known_verdicts(languages: Iterable[str], allow_weak: bool = False) -
     """Judge a right and a wrong program in each language whose tools are here. Raises MissingTool if it fails."""
     verifier = get_verifier("execution", max_workers=1, allow_weak=allow_weak)
     assert isinstance(verifier, ProgramVerifier)
-    for language in sorted({*languages} & verifier.rows.keys() & TEST_PROGRAMS.keys()):
-        row = verifier.rows[language]
-        if all(map(has_tool, row.tools)):
-            works, details = _test_language(verifier, language, row.here().run is not None)
-            if works is False:
-                raise MissingTool(
-                    f"a right and a wrong program in {language} came out as {details}; `haloforge verifiers list` "
-                    "there shows more"
-                )
+    for language in sorted({*languages} & verifier.rows.keys()):
+        works, details = _test_language(verifier, language)
+        if works is False:
+            raise MissingTool(
+                f"a right and a wrong program in {language} came out as {details}; `haloforge verifiers list` "
+                "there shows more"
+            )
 
 
-def _test_verifier(name: str) -> Iterator[SelfTestResult]:
+def _test_verifier(name: str) -> list[SelfTestResult]:
     try:
         verifier = get_verifier(name)
     except BadInput as e:
-        yield SelfTestResult(name, "", {}, None, f"not tried: {e}")
-        return
-    if isinstance(verifier, PowerShellVerifier):
-        yield _test_powershell(verifier)
-        return
-    if isinstance(verifier, PythonTests):
-        yield _test_python(verifier)
-        return
-    if isinstance(verifier, MathVerifier):
-        yield _test_math(verifier)
-        return
-    if isinstance(verifier, SqlVerifier):
-        yield _test_sql(verifier)
-        return
-    if isinstance(verifier, VisionVerifier):
-        task = Task("self-test", "", solution=Solution(("8",), shows=("4",)))
-        read_by: dict[str, str | None] = {"rapidocr": None, **(find_reader() or {})}
-        yield SelfTestResult(name, "any", read_by, *_judge_both(verifier, "4*FACTOR=8", task, (PASSED, TESTS_FAILED)))
-        return
-    if not isinstance(verifier, ProgramVerifier):
-        yield SelfTestResult(name, "", {}, None, "not tried: it needs arguments")
-        return
-    for language, row in verifier.rows.items():
-        known = read_versions(row.tools)
-        tools = {tool: known.get(tool) for tool in row.tools}
-        absent = [tool for tool in row.tools if not has_tool(tool)]
-        if absent:
-            yield SelfTestResult(
-                name, language, tools, None, f"not tried: {', '.join(absent)} absent; {suggest_installation(*absent)}"
-            )
-        elif language not in TEST_PROGRAMS:
-            yield SelfTestResult(
-                name, language, tools, None, "not tried: haloforge has no test program in this language"
-            )
-        else:
-            yield SelfTestResult(name, language, tools, *_test_language(verifier, language, row.here().run is not None))
+        return [SelfTestResult(name, "", {}, None, f"not tried: {e}")]
+    match verifier:
+        case PowerShellVerifier():
+            return [_test_powershell(verifier)]
+        case PythonTests():
+            return [_test_python(verifier)]
+        case MathVerifier():
+            return [_test_math(verifier)]
+        case SqlVerifier():
+            return [_test_sql(verifier)]
+        case VisionVerifier():
+            task = Task("self-test", "", solution=Solution(("8",), shows=("4",)))
+            read_by: dict[str, str | None] = {"rapidocr": None, **(find_reader() or {})}
+            found = _judge_both(verifier, "4*FACTOR=8", task, (PASSED, TESTS_FAILED))
+            return [SelfTestResult(name, "any", read_by, *found)]
+        case ProgramVerifier():
+            return [
+                SelfTestResult(name, language, _read_tools(row.tools), *_test_language(verifier, language))
+                for language, row in verifier.rows.items()
+            ]
+    return [SelfTestResult(name, "", {}, None, "not tried: it needs arguments")]
+
+
+def _read_tools(tools: Sequence[str]) -> dict[str, str | None]:
+    return {**dict.fromkeys(tools), **read_versions(tools)}
 
 
 def _test_powershell(verifier: PowerShellVerifier) -> SelfTestResult:
@@ -181,8 +168,13 @@ def _test_python(verifier: PythonTests) -> SelfTestResult:
     )
 
 
-def _test_language(verifier: ProgramVerifier, language: str, runs: bool) -> tuple[bool | None, str]:
-    program = TEST_PROGRAMS[language]
+def _test_language(verifier: ProgramVerifier, language: str) -> tuple[bool | None, str]:
+    row = verifier.rows[language]
+    if absent := [tool for tool in row.tools if not has_tool(tool)]:
+        return None, f"not tried: {', '.join(absent)} absent; {suggest_installation(*absent)}"
+    if language not in TEST_PROGRAMS:
+        return None, "not tried: haloforge has no test program in this language"
+    program, runs = TEST_PROGRAMS[language], row.here().run is not None
     task = Task("self-test", "", language, cases=_CASES if runs else ())
     if verifier.cases(task) is None:
         return None, "not tried: this machine can build such programs but not run them"

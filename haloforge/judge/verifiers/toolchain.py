@@ -30,7 +30,6 @@ from haloforge.judge.sandbox.copies import SHARED_CACHE, find_closed_folder, mak
 from haloforge.judge.sandbox.zygotes import find_interpreter
 
 _VISIBLE = re.compile(r"/(?:usr|s?bin)(?:/|$)")
-_VERSION_FLAGS = {name: tool.version_flag for name, (_, tool) in TOOLS.items()}
 _KNOWN = {name: tool for name, (_, tool) in TOOLS.items()} | {
     "ssh": KnownTool("ssh", "openssh-client", "openssh-clients")
 }
@@ -49,12 +48,6 @@ class Tool:
 def is_visible(path: str) -> bool:
     """Whether every sandbox sees that file or folder."""
     return all(_VISIBLE.match(each) for each in (os.path.normpath(path), os.path.realpath(path)))
-
-
-def list_usual_folders(tool: str) -> Iterator[str]:
-    """Yield the folders where installers put a tool that may be missing on PATH, for example in a job or a service."""
-    find = load_tool_function(tool, "usual_folders")
-    return find() if find else iter(())
 
 
 @cache
@@ -154,7 +147,8 @@ def _list_candidates(tool: str) -> Iterator[Tool]:
     if tool == "python":  # the one that sandboxes hold, wherever it lies
         yield Tool(find_interpreter()[0])
         return
-    for folder in chain(os.environ.get("PATH", os.defpath).split(os.pathsep), list_usual_folders(tool)):
+    list_usual = load_tool_function(tool, "usual_folders")  # PATH may lack them in a job or a service
+    for folder in chain(os.environ.get("PATH", os.defpath).split(os.pathsep), list_usual() if list_usual else ()):
         path = shutil.which(tool, path=folder)
         if path and (found := locate_tool(tool, path)):
             yield found
@@ -205,10 +199,11 @@ def find_sandbox_cache() -> Path:
 @cache
 def read_version(path: str) -> str:
     """Return the first line of the tool's version output."""
-    if read := load_tool_function(os.path.basename(path), "version_reader"):
+    name = os.path.basename(path)
+    if read := load_tool_function(name, "version_reader"):
         with contextlib.suppress(OSError, ValueError, KeyError):
             return read(path)
-    flag = _VERSION_FLAGS.get(os.path.basename(path), "--version")
+    flag = _KNOWN.get(name, KnownTool(name)).version_flag
     result = subprocess.run([path, flag], capture_output=True, text=True, check=False)
     return (result.stdout or result.stderr).strip().partition("\n")[0]
 

@@ -22,6 +22,7 @@ from haloforge.judge.answers.lexing import (
     find_scope_name,
     has_other_definition,
     mask_literals,
+    replace_spans,
     shift_code,
     walk_declarations,
 )
@@ -220,18 +221,16 @@ def add_needed(code: str, prompt: str, name: str, tests: str, language: str) -> 
     own = [one for scope, at in scopes for one in (*scope[:at], *scope[at + 1 :])]
     used = list_uses(answer) | (list_uses(of_tests) - list_names(of_tests))
     needed = choose_needed([one for scope in given for one in scope], used, own, name, "main", "Main")
-    additions: list[tuple[int, str]] = []
+    additions = []
     for depth, declared in enumerate(given if answer else ()):
         scope, last = scopes[depth and max(0, depth + len(scopes) - len(given))]
         at = next((at for at in range(last) if scope[at].names), last)  # behind the answer's includes and the like
         for one in declared:
             if one in needed:
                 indent = scope[at].text.removesuffix(scope[at].text.lstrip())
-                additions.append((scope[at].start, f"{shift_code(one.text, indent, language)}\n"))
+                additions.append((scope[at].start, scope[at].start, f"{shift_code(one.text, indent, language)}\n"))
             at = max([at, *(place + 1 for place in range(last) if _is_version(one, scope[place]))])
-    for start, text in reversed(sorted(additions, key=lambda addition: addition[0])):
-        code = code[:start] + text + code[start:]
-    return code
+    return replace_spans(code, additions)
 
 
 def choose_needed(offered: Sequence[Declared], used: set[str], own: Sequence[Declared], *kept: str) -> list[Declared]:

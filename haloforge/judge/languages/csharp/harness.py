@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 
 from haloforge.judge.answers.assemble import Program
-from haloforge.judge.answers.lexing import count_open_braces, mask_literals
+from haloforge.judge.answers.lexing import count_open_braces, mask_literals, replace_spans
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
 MAIN_PATTERN = re.compile(r"\bstatic\b[^;{}()=]{0,200}?\b(Main)\s*\(")
@@ -51,8 +51,7 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     spots = [(*found.span(), "Assert") for found in _ASSERT.finditer(mask)]
     # With a number that an answer which finds the method by reflection does not have.
     spots += [(*found.span(), f"Exit({secret.failure_key}UL, ") for found in _EXIT.finditer(mask)]
-    for at, to, ours in sorted(spots, reverse=True):
-        tests = f"{tests[:at]}global::{secret.name}.{ours}{tests[to:]}"
+    tests = replace_spans(tests, ((at, to, f"global::{secret.name}.{ours}") for at, to, ours in spots))
     # Tests may begin with the end of the answer's last method.
     inside = re.match(r"\s*\}", mask) if count_open_braces(mask) < -1 else None
     head = inside.end() if inside else 0

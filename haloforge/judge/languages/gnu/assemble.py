@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from haloforge.judge.answers.assemble.parts import Assembly, Parts
-from haloforge.judge.answers.lexing import mask_literals
+from haloforge.judge.answers.lexing import mask_literals, replace_spans
 from haloforge.judge.answers.names import remove_spans
 
 _VOID_MAIN = re.compile(r"\bvoid\s+main\s*\(([^()]{0,200})\)")
@@ -33,7 +33,5 @@ def wrap_void_main(code: str) -> str:
     if found is None:
         return code
     arguments = "count, words" if "," in found[1] else ""
-    renamed = code
-    for name in reversed([*re.finditer(r"\bmain\b", mask)]):
-        renamed = f"{renamed[: name.start()]}void_{renamed[name.start() :]}"
+    renamed = replace_spans(code, ((*name.span(), "void_main") for name in re.finditer(r"\bmain\b", mask)))
     return f"{renamed}\nint main(int count, char **words) {{ void_main({arguments}); return 0; }}\n"

@@ -17,6 +17,7 @@ from haloforge.judge.answers.lexing import (
     find_function_name,
     find_identifiers,
     mask_literals,
+    replace_spans,
 )
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
@@ -199,10 +200,8 @@ def _rename_main(tests: str, name: str) -> tuple[str, str]:
 def _replace_exits(tests: str, name: str) -> str:
     """Route the tests' exit calls through the harness, so that exit(0) proves as much as a return from main."""
     mask = mask_literals(tests, "cpp")
-    for found in reversed(list(_EXIT.finditer(mask))):
-        if not mask[: found.start()].rstrip().endswith("void"):  # skip declarations
-            tests = tests[: found.start()] + f"{name}_exit" + tests[found.end() :]
-    return tests
+    calls = (one for one in _EXIT.finditer(mask) if not mask[: one.start()].rstrip().endswith("void"))  # no prototypes
+    return replace_spans(tests, ((*call.span(), f"{name}_exit") for call in calls))
 
 
 # Through syscall(), because an answer may well have a function called read or write.

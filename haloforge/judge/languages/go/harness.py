@@ -19,11 +19,11 @@ from haloforge.judge.answers.lexing import (
     find_function_name,
     find_identifiers,
     mask_literals,
+    replace_spans,
 )
 from haloforge.judge.languages.go.compiler import LINK_CONFIG, find_toolchain
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
-_TEST = re.compile(r"Test(?![a-z])\w*$")
 _TEST_ARGUMENT = re.compile(r"\(\s*\w*\s*\*\s*testing\s*\.\s*([TMF])\s*,?\s*\)")
 ONLY_STANDARD = "write the tests without it, or make tasks of a project that has it: haloforge data mine"
 _IMPORT = re.compile(r"[\"`]([^\"`\n]+)[\"`]")
@@ -205,11 +205,8 @@ def rename_identifiers(code: str, names: Mapping[str, str]) -> str:
     """Rename identifiers in `code`, leaving comments and literals alone."""
     if not names:
         return code
-    pieces, at = [], 0
-    for found in re.finditer(rf"(?<![\w.])(?:{'|'.join(map(re.escape, names))})\b", mask_literals(code, "go")):
-        pieces += [code[at : found.start()], names[found[0]]]
-        at = found.end()
-    return "".join([*pieces, code[at:]])
+    uses = re.finditer(rf"(?<![\w.])(?:{'|'.join(map(re.escape, names))})\b", mask_literals(code, "go"))
+    return replace_spans(code, ((*use.span(), names[use[0]]) for use in uses))
 
 
 def build_guard(package: str, used: Iterable[str], taken: Iterable[str], secret: HarnessSecret) -> str:

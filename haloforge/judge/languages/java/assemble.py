@@ -6,14 +6,10 @@ Its classes that the tests have too, such as a `Main` with an example, go.
 
 from __future__ import annotations
 
-import re
-
 from haloforge.judge.answers.assemble.parts import Assembly, Parts
 from haloforge.judge.answers.lexing import count_open_braces
 from haloforge.judge.answers.names import remove_spans
-from haloforge.judge.languages.java.source import list_classes, list_needed_imports, split_imports
-
-_OF_THE_JDK = re.compile(r"import\s+(?:static\s+)?javax?\.")
+from haloforge.judge.languages.java.source import JDK_IMPORT, list_classes, list_needed_imports, split_imports
 
 
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
@@ -30,7 +26,7 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
         code = task.add_needed(remove_spans(code, task.find_mains(code)) if closes else code)
         if count_open_braces(task.mask(code)) <= 0:
             code = task.leave_open(code, 1) if closes else _drop_classes(code, tests)
-        kept = [line for line in (*wanted, *imports) if _OF_THE_JDK.match(line) or line not in wanted]
+        kept = [line for line in (*wanted, *imports) if JDK_IMPORT.match(line) or line not in wanted]
         kept += list_needed_imports(wanted, code)
         code = "".join(f"{line}\n" for line in dict.fromkeys(kept)) + code.strip("\n") + "\n"
     return Parts(code, tests, ("main",) if tests else ())

@@ -11,9 +11,10 @@ from functools import cache
 from pathlib import Path
 
 from haloforge.judge.answers.assemble import Program
-from haloforge.judge.answers.lexing import count_open_braces, find_identifiers, mask_literals
+from haloforge.judge.answers.lexing import count_open_braces, find_identifiers, mask_literals, replace_spans
 from haloforge.judge.languages.java.dependencies import find_library, list_junit_classes, list_packages
 from haloforge.judge.languages.java.source import (
+    JDK_IMPORT,
     TUPLES,
     find_main_class,
     fit_any_file,
@@ -77,9 +78,9 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
         files = {"Answer.java": " ".join([*own_imports, *imports, whole])}
         classes = [name for name, _ in list_classes(whole)][-1:]
     else:
-        files = {
+        files = {  # Tests need the prompt's imports of the JDK; others could shadow a class.
             "Answer.java": fit_any_file(code),
-            "Tests.java": " ".join([*imports, *filter(_is_of_the_jdk, own_imports), fit_any_file(tests)]),
+            "Tests.java": " ".join([*imports, *filter(JDK_IMPORT.match, own_imports), fit_any_file(tests)]),
         }
         classes = [name for name, _ in list_classes(tests)] if uses_junit else [find_main_class(program.tests)]
     used = find_identifiers(mask)
@@ -105,24 +106,17 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     return HarnessProgram({**files, f"{secret.name}.java": text}, f"{secret.name}.java", 1, idle_tests=idle)
 
 
-def _is_of_the_jdk(line: str) -> bool:
-    """Return whether `line` imports from the JDK. Tests need the prompt's imports; others could shadow a class."""
-    return bool(re.match(r"import (?:static )?javax?\.", line))
-
-
 def _write_list(names: list[str]) -> str:
     return f"java.util.Arrays.<String>asList({', '.join(map(json.dumps, names))})"
 
 
 def _guard_equals(code: str, secret: HarnessSecret) -> str:
     """Make each `equals` of the answer ask the harness to confirm a yes. Line numbers are kept."""
-    name = secret.name
-    for found in reversed(list(_EQUALS.finditer(mask_literals(code, "java")))):
+    name, edits = secret.name, []
+    for found in _EQUALS.finditer(mask_literals(code, "java")):
         body = f"return {name}equals({found[1]}) && p{name}.{name}.confirm(this, {found[1]});"
-        code = (
-            f"{code[: found.end()]} {body} }} private boolean {name}equals(Object {found[1]}) {{{code[found.end() :]}"
-        )
-    return code
+        edits.append((found.end(), found.end(), f" {body} }} private boolean {name}equals(Object {found[1]}) {{"))
+    return replace_spans(code, edits)
 
 
 def _guard_tests(tests: str, mask: str, secret: HarnessSecret) -> str:
@@ -134,9 +128,7 @@ def _guard_tests(tests: str, mask: str, secret: HarnessSecret) -> str:
         changes.append((*found.span(), "{ if (!("))
         changes += [(colon, colon + 1, throws)] if colon else []
         changes.append((end, end + 1, "); }" if colon else f'{throws}"an assertion failed"); }}'))
-    for start, end, text in sorted(changes, reverse=True):
-        tests = tests[:start] + text + tests[end:]
-    return tests
+    return replace_spans(tests, changes)
 
 
 def _find_end(mask: str, start: int) -> tuple[int, int]:

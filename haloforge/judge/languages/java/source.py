@@ -10,11 +10,13 @@ from haloforge.judge.answers.lexing import (
     find_identifiers,
     find_scope_name,
     mask_literals,
+    replace_spans,
 )
 from haloforge.judge.answers.names import remove_spans
 
 TUPLES = "org.javatuples"
 """MultiPL-E's prompts import all of this package, whether or not they need it."""
+JDK_IMPORT = re.compile(r"import (?:static )?javax?\.")
 _TUPLE_CLASSES = {"Unit", "Pair", "Triplet", "Quartet", "Quintet", "Sextet", "Septet", "Octet", "Ennead", "Decade"}
 _HEADER = re.compile(r"(?:^|(?<=;))[ \t]{0,20}((import|package)\s[\w\s.*]{1,300};)", re.M)
 _MAIN = re.compile(r"\bvoid\s+main\s*\(")
@@ -49,15 +51,13 @@ def find_main_class(code: str) -> str:
 
 def fit_any_file(code: str) -> str:
     """Remove `package` and each top-level `public`, which would dictate the file's name. Line numbers are kept."""
-    mask, pieces, at = mask_literals(code, "java"), [], 0
+    mask, edits = mask_literals(code, "java"), []
     for item in find_declarations(mask, "java"):
         if re.match(r"package\s", item.head):
-            pieces += [code[at : item.start], "\n" * code.count("\n", item.start, item.end)]
-            at = item.end
+            edits.append((item.start, item.end, "\n" * code.count("\n", item.start, item.end)))
         elif item.brace >= 0 and (public := re.compile(r"\bpublic\b").search(mask, item.start, item.brace)):
-            pieces.append(code[at : public.start()])
-            at = public.end()
-    return "".join([*pieces, code[at:]])
+            edits.append((*public.span(), ""))
+    return replace_spans(code, edits)
 
 
 def list_needed_imports(imports: list[str], code: str) -> list[str]:
@@ -67,6 +67,6 @@ def list_needed_imports(imports: list[str], code: str) -> list[str]:
     return [
         line
         for line in imports
-        if not re.match(r"import (?:static )?javax?\.", line)
+        if not JDK_IMPORT.match(line)
         and used & (_TUPLE_CLASSES if line == f"import {TUPLES}.*;" else {line.rstrip("; ").rpartition(".")[2]})
     ]

@@ -57,7 +57,7 @@ _LONG_NAMES = {"-r": "--require", "-C": "--conditions"}
 log = logging.getLogger("haloforge")
 
 HAS_SPEC = "HALOFORGE_MOCHA_SPEC"
-"""This variable is set if mocha's config may name test files, which mocha adds to those of its command."""
+"""The variable that is set if mocha's config may name test files, which mocha adds to those of its command."""
 _ENTRIES = {
     VITEST: ("vitest/vitest.mjs",),
     JEST: ("jest/bin/jest.js",),

@@ -70,7 +70,14 @@ from haloforge.judge.languages.python.wire import parse_short_int
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.sandbox import MIB, Flavour, Limits
 from haloforge.judge.verifiers import rewards
-from haloforge.judge.verifiers.base import Verifier, format_reasons, make_printable, refuse_answers
+from haloforge.judge.verifiers.base import (
+    Verifier,
+    close_idle_sandboxes,
+    format_reasons,
+    make_printable,
+    refuse_answers,
+    take_idle_sandbox,
+)
 from haloforge.judge.verifiers.limits import check_reference, compute_reference_limit, compute_wall_limit_s
 from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT, ProjectVerifier
 from haloforge.judge.verifiers.reference_runs import run_reference_once
@@ -124,7 +131,7 @@ class PythonTests(Verifier):
         self.reference_multiple, self.reference_floor_s = reference_multiple, reference_floor_s
         self._kept: list[tuple[sandbox.Sandbox, Any]] = []
         """Empty sandboxes for tests, each with its level, mounts and flavour; the last one is used first."""
-        weakref.finalize(self, _close, self._kept)
+        weakref.finalize(self, close_idle_sandboxes, self._kept)
         self._projects = ProjectVerifier(self)
         self._held = False
         """Whether `prepare` has seen that sandboxes can import the packages."""
@@ -165,9 +172,6 @@ class PythonTests(Verifier):
             metadata["not_split"] = mode.why_not
         return self._result(run, program, mode, metadata)
 
-    def reward(self, kind: str, status: str, passed: int, total: int) -> float | None:
-        return rewards.pytest(status, passed, total) if kind == PYTEST else rewards.tests(status, passed, total)
-
     def _result(
         self,
         run: SuiteRun,
@@ -180,10 +184,10 @@ class PythonTests(Verifier):
         total = max(passed, run.ran)
         if mode and suite and run.status != r.PASSED:
             total = max(total, mode.min_checks, suite.sites, passed + 1)
-        kind = suite.kind if suite else ""
+        reward = rewards.pytest if suite and suite.kind == PYTEST else rewards.tests
         return VerifyResult(
             success=run.status == r.PASSED,
-            reward=self.reward(kind, run.status, passed, total),
+            reward=reward(run.status, passed, total),
             details=make_printable(run.details, 300),
             error=make_printable(run.error) if run.error else None,
             metadata=metadata or {"language": "python"},
@@ -328,7 +332,7 @@ class PythonTests(Verifier):
         }  # fmt: skip
 
     def cleanup(self) -> None:
-        _close(self._kept)
+        close_idle_sandboxes(self._kept)
         self._projects.close()
         super().cleanup()
 
@@ -362,7 +366,7 @@ class PythonTests(Verifier):
         """Yield a sandbox for the tests of `task`. If no answer's code can run in it and it ends up empty, it serves
         the next tests."""
         kind = (self.level, self.shown(), flavour)
-        opened = self._kept_sandbox(kind)
+        opened = take_idle_sandbox(self._kept, kind)
         if opened is None:
             opened = sandbox.box({}, level=self.level, mounts=self.shown(), flavour=flavour).__enter__()
         try:
@@ -374,17 +378,6 @@ class PythonTests(Verifier):
             self._kept.append((opened, kind))
         else:
             opened.close()
-
-    def _kept_sandbox(self, kind: Any) -> sandbox.Sandbox | None:
-        """Return the last kept sandbox. One of another kind is closed, so no more are kept than work at once."""
-        try:
-            opened, kept = self._kept.pop()
-        except IndexError:
-            return None
-        if kept == kind and opened.lives:
-            return opened
-        opened.close()
-        return None
 
     def _split(
         self, code: str, task: Task, mode: JudgingMode, cpu_s: float, changing: Sequence[str] | None = None
@@ -444,12 +437,6 @@ class PythonTests(Verifier):
     def _limits(self, cpu_s: float, task: Task) -> Limits:
         memory_mb = task.memory_mb or self.memory_mb
         return Limits(cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s), memory_bytes=memory_mb * MIB)
-
-
-def _close(kept: list[tuple[sandbox.Sandbox, Any]]) -> None:
-    while kept:
-        opened, _ = kept.pop()
-        opened.close()
 
 
 def _check_entry_point(task: Task, tests: str, reference: str | None) -> None:

@@ -22,6 +22,7 @@ from haloforge.judge.answers.lexing import (
     find_declarations,
     find_function_name,
     mask_literals,
+    replace_spans,
 )
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
@@ -179,12 +180,12 @@ def instrument_tests(
             "some tests cannot be called by name: a macro makes them, or they are marked with another #[…test]"
         )
     edits.append((len(tests), len(tests), "\n" + _table(calls or "0", secret)))
-    return DrivableTests(_edited(tests, edits if follow else [*edits, *_by_path(mask, secret)]), total)
+    return DrivableTests(replace_spans(tests, edits if follow else [*edits, *_by_path(mask, secret)]), total)
 
 
 def qualify_std(tests: str, secret: HarnessSecret) -> str:
     """Rewrite the tests to reach the standard library through the harness's secret name for it."""
-    return _edited(tests, list(_by_path(mask_literals(tests, "rust"), secret, exits=False)))
+    return replace_spans(tests, _by_path(mask_literals(tests, "rust"), secret, exits=False))
 
 
 def is_condition_met(cfg: str, cfgs: frozenset[str]) -> bool:
@@ -289,7 +290,7 @@ def _main_renamed(tests: str, secret: HarnessSecret) -> str:
         raise UnsupportedTests(f"the tests have {len(mains)} functions called main; expected one")
     edits = [(*_main_name(mains[0]), f"{secret.name}_main"), *_by_path(mask, secret)]
     call = f"crate::{secret.name}::passes({secret.name}_main, {_panics(None, secret)})"
-    return _edited(tests, edits) + "\n" + _table(call, secret)
+    return replace_spans(tests, edits) + "\n" + _table(call, secret)
 
 
 def _main_name(item: Declaration) -> tuple[int, int]:
@@ -303,7 +304,7 @@ def _without_main(code: str, secret: HarnessSecret) -> str:
     for item in find_declarations(mask_literals(code, "rust"), "rust"):
         if find_function_name(item, "rust") == "main":
             edits += [(item.start, item.start, "#[allow(dead_code)] "), (*_main_name(item), f"{secret.name}_unused")]
-    return _edited(code, edits)
+    return replace_spans(code, edits)
 
 
 def _head_and_rest(code: str) -> tuple[str, str]:
@@ -315,14 +316,6 @@ def _head_and_rest(code: str) -> tuple[str, str]:
     head = re.sub(r"^([ \t]*)(//|/\*)!", r"\1\2 ", code[:end], flags=re.M)
     head = re.sub(r"\b(?:deny|forbid|warn)(?=\s*\()", "allow", head)
     return head, code[end:]
-
-
-def _edited(text: str, edits: list[tuple[int, int, str]]) -> str:
-    pieces, at = [], 0
-    for start, end, new in sorted(edits, key=lambda edit: (edit[0], edit[1])):
-        pieces += [text[at:start], new]
-        at = end
-    return "".join([*pieces, text[at:]])
 
 
 _WITH_WORDS = """

@@ -40,7 +40,7 @@ class Rule:
     order: bool = False
     column_order: bool = True
     is_official: bool = False
-    """It is a public set's: numbers must be exactly equal, ties keep their order, and no changed copies are used."""
+    """Whether the rule is a public set's: numbers must be equal, ties keep their order, and no copies are used."""
     time_limit_s: float | None = None
 
 

@@ -9,7 +9,7 @@ import time
 import weakref
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
@@ -26,7 +26,14 @@ from haloforge.judge.languages.sql.copies import RENAMED, SAMPLE, THINNED
 from haloforge.judge.languages.sql.extract import extract_query
 from haloforge.judge.sandbox import MIB, WALL_LIMIT, Limits, Sandbox
 from haloforge.judge.verifiers import rewards
-from haloforge.judge.verifiers.base import Verifier, classify_ending, format_reasons, make_printable
+from haloforge.judge.verifiers.base import (
+    Verifier,
+    classify_ending,
+    close_idle_sandboxes,
+    format_reasons,
+    make_printable,
+    take_idle_sandbox,
+)
 from haloforge.judge.verifiers.limits import (
     check_reference,
     compute_reference_limit,
@@ -107,9 +114,9 @@ class SqlVerifier(Verifier):
         check_reference(reference_multiple, reference_floor_s)
         self.copies, self.reference_multiple, self.reference_floor_s = copies, reference_multiple, reference_floor_s
         self._remember_checks = lru_cache(REMEMBERED_TASKS)(self._make_checks)
-        self._idle: list[tuple[Path, Sandbox]] = []
+        self._idle: list[tuple[Sandbox, Path]] = []
         """Open sandboxes, each with the folder of snapshots that it sees."""
-        weakref.finalize(self, _close_sandboxes, self._idle)
+        weakref.finalize(self, close_idle_sandboxes, self._idle)
 
     def check(self, prompts: Sequence[Task]) -> None:
         if lacking := {prompt.id: 'has no "database"' for prompt in prompts if not prompt.database}:
@@ -129,7 +136,7 @@ class SqlVerifier(Verifier):
         tasks = [prompt for prompt in prompts if prompt.database]
         with ThreadPoolExecutor(self.max_workers) as pool:
             reasons = list(pool.map(explain, tasks))
-        _close_sandboxes(self._idle)
+        close_idle_sandboxes(self._idle)
         return {task.id: why for task, why in zip(tasks, reasons, strict=True) if why}
 
     def drop_unusable(self, prompts: Sequence[Task], source: object) -> list[Task]:
@@ -142,7 +149,7 @@ class SqlVerifier(Verifier):
         return [prompt for prompt in prompts if prompt.id not in unusable]
 
     def cleanup(self) -> None:
-        _close_sandboxes(self._idle)
+        close_idle_sandboxes(self._idle)
         super().cleanup()
 
     def judge(self, answer: Answer) -> VerifyResult:
@@ -279,28 +286,14 @@ class SqlVerifier(Verifier):
     def _borrow_sandbox(self, store: Path) -> Iterator[Sandbox]:
         """Each query has a process of its own, so a sandbox serves again if its last run left no trace."""
         with self.turns, ExitStack() as stack:
-            opened = self._take_idle_sandbox(store)
+            opened = take_idle_sandbox(self._idle, store)
             if opened is None:
                 opened = sandbox.box({}, level=self.level, mounts=[str(store)], flavour=databases.FLAVOUR).__enter__()
             stack.callback(opened.close)
             yield opened
             if opened.empty:
                 stack.pop_all()
-                self._idle.append((store, opened))
-
-    def _take_idle_sandbox(self, store: Path) -> Sandbox | None:
-        with suppress(IndexError):
-            seen, opened = self._idle.pop()
-            if seen == store and opened.lives:
-                return opened
-            opened.close()
-        return None
-
-
-def _close_sandboxes(idle: list[tuple[Path, Sandbox]]) -> None:
-    with suppress(IndexError):
-        while True:
-            idle.pop()[1].close()
+                self._idle.append((opened, store))
 
 
 def _rewrite(query: str, compare: str | None, snapshot: Path) -> str:

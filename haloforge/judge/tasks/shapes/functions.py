@@ -88,14 +88,13 @@ def human_eval_x(row: Row) -> Row:
     if language not in _X_FIELDS:
         raise BadInput(f"task_id is {row['task_id']!r}; from HumanEval-X only {', '.join(_X_FIELDS)} are supported")
     kind, tests = _X_FIELDS[language]["tests_kind"], row["test"]
-    prompt = row["prompt"]
     if kind == "go_test":
         tests = adapt_go_test((row.get("test_setup") or "package main\n") + "\n" + tests)
     if language == "cpp":
         tests = tests if re.search(r"#\s*undef\s+NDEBUG", tests) else "#undef NDEBUG\n#include <assert.h>\n" + tests
     return {
         **drop_fields("test", "test_setup", "example_test", "import", "declaration"),
-        "prompt": prompt,
+        "prompt": row["prompt"],
         "tests": tests,
         **_X_FIELDS[language],
         "language": language,

@@ -13,7 +13,6 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
-from functools import partial
 
 from haloforge.core.errors import SandboxFault
 from haloforge.core.records import Task
@@ -61,15 +60,13 @@ class BuildResult:
     @property
     def error(self) -> str:
         """The output of the failed command."""
-        return (
-            make_printable(self.failed_run.stderr) or make_printable(self.failed_run.stdout) if self.failed_run else ""
-        )
+        failed = self.failed_run
+        return make_printable(failed.stderr) or make_printable(failed.stdout) if failed else ""
 
     @property
     def blames_the_toolchain(self) -> bool:
-        killed = (
-            self.failed_run is not None and self.failed_run.signal == signal.SIGKILL and not self.failed_run.ended_by
-        )
+        failed = self.failed_run
+        killed = failed is not None and failed.signal == signal.SIGKILL and not failed.ended_by
         return killed or bool(_BLAMES_THE_TOOLCHAIN.search(self.error))
 
 
@@ -88,10 +85,8 @@ class Builder:
         self._warn, self._allow_weak = warn, allow_weak
         self._lock = threading.Lock()
         self._compile_servers: dict[object, CompileServerPool] = {}
-        self._flags: dict[tuple[str, str], str] = {}
-        """(language, cflags) → what is wrong with them."""
-        self._probes: dict[tuple[str, str, tuple[str, ...]], bool] = {}
-        """(language, program, cflags) → whether it builds."""
+        self._probes: dict[tuple[str, str, str], str] = {}
+        """(language, program, cflags) → why it does not build, or ""."""
 
     @contextmanager
     def build(
@@ -122,14 +117,11 @@ class Builder:
             yield opened, built
 
     def _command(self, opened: Sandbox, argv: Sequence[str], preamble: Preamble | None, built: BuildResult) -> Outcome:
-        run = (
-            partial(self.headers.run, opened, resolve_command(argv), preamble)
-            if preamble
-            else partial(run_in_sandbox, opened, argv)
-        )
-
         def attempt() -> Outcome:
-            done = run()
+            if preamble:
+                done = self.headers.run(opened, resolve_command(argv), preamble)
+            else:
+                done = run_in_sandbox(opened, argv)
             built.cpu_s += done.cpu_s
             return done
 
@@ -155,31 +147,26 @@ class Builder:
         """Return the compiler's message if the smallest program does not build with a task's `cflags`; else ""."""
         if not cflags or not language.smallest or not all(map(has_tool, language.tools)):
             return ""
-        key = (language.name, cflags)
-        if key not in self._flags:
-            message = try_smallest_program(language, open_sandbox, self.limits, tuple(shlex.split(cflags)))
-            if message:
-                check_toolchain(language, open_sandbox, self.limits)  # which may be at fault instead
-            self._flags[key] = message
-        return self._flags[key]
+        return self._probe(open_sandbox, language, language.smallest, cflags)
 
     def explain_lacking(self, open_sandbox: OpenSandbox, language: Language, task: Task) -> str:
         """Describe the first dependency of the task's tests that is missing here, with a remedy; else return ""."""
         if not task.tests or not all(map(has_tool, language.tools)):
             return ""
-        cflags = tuple(shlex.split(task.cflags or ""))
         for needed in language.list_dependencies(task):
-            key = (language.name, needed.probe, cflags)
-            if needed.probe and key not in self._probes:
-                message = try_smallest_program(
-                    replace(language, smallest=needed.probe), open_sandbox, self.limits, cflags
-                )
-                if message:
-                    check_toolchain(language, open_sandbox, self.limits)  # which may be at fault instead
-                self._probes[key] = not message
-            if not needed.probe or not self._probes[key]:
+            if not needed.probe or self._probe(open_sandbox, language, needed.probe, task.cflags or ""):
                 return f"tests that need {needed.name}, which is lacking here; {needed.remedy}"
         return ""
+
+    def _probe(self, open_sandbox: OpenSandbox, language: Language, program: str, cflags: str) -> str:
+        """Return the compiler's message if the program does not build with these flags; else "". It is built once."""
+        key = (language.name, program, cflags)
+        if key not in self._probes:
+            probing = replace(language, smallest=program)
+            if message := try_smallest_program(probing, open_sandbox, self.limits, tuple(shlex.split(cflags))):
+                check_toolchain(language, open_sandbox, self.limits)  # which may be at fault instead
+            self._probes[key] = message
+        return self._probes[key]
 
     def close(self) -> None:
         """Stop the compile servers; the next build starts them again."""

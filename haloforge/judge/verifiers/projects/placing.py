@@ -29,7 +29,7 @@ from haloforge.judge.verifiers.projects.helpers import IMPORTS, choose_helpers, 
 from haloforge.judge.verifiers.projects.suites.base import Edit
 
 MOST_HEADS, MOST_BRACES, MOST_HEAD_CHARACTERS = 16, 6, 2000
-"""These limit what is parsed of an answer, because tree-sitter can be slow to recover from errors."""
+"""Limits on what is parsed of an answer, because tree-sitter can be slow to recover from errors."""
 if TYPE_CHECKING:
     from tree_sitter import Node
 

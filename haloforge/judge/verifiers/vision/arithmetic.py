@@ -114,7 +114,7 @@ class _Side:
     operands: tuple[Operand, ...]
     """The numbers in the calculation; empty if the side is a single number."""
     rounding: Fraction
-    """By how much it may differ from the true value, because its numbers were rounded."""
+    """How far the side may be from the true value, because its numbers were rounded."""
 
     @staticmethod
     def read(text: str) -> _Side | None:

@@ -58,7 +58,7 @@ _SETTINGS_FILE = re.compile(r"(?:\w+/)*(?:test\w*/(?:\w+/)?settings|test_?settin
 class Interpreter:
     path: Path
     prefixes: list[Path]
-    """Its environment, and the installations that this was made of."""
+    """The interpreter's environment, and the installations that the environment was made of."""
     is_ours: bool
     """Whether this is haloforge's own Python, used because no other was found."""
 

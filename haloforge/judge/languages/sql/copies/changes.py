@@ -17,7 +17,7 @@ _Entry = tuple[Table, Row]
 _DATE = re.compile(r"(?:19|20)[0-9]{2}-[01][0-9](?:-[0-3][0-9]|$)")
 TEXTS, NUMBERS, DATES = "texts", "numbers", "dates"
 PARTS = 3
-"""So many copies each lack another part of the rows."""
+"""The number of copies that each lack another part of the rows."""
 MAX_REFUSALS = 30
 """A table loses no further rows once so many would have taken too much with them."""
 

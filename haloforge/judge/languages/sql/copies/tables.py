@@ -36,7 +36,7 @@ class Table:
     fixed_columns: set[int] = field(default_factory=set)
     """Numbers in these columns are never swapped: they identify rows, or add up to others."""
     is_lookup: bool = False
-    """Its rows give codes their meaning, as in a table of statuses or countries."""
+    """Whether the table's rows give codes their meaning, as in a table of statuses or countries."""
 
     @property
     def has_rowid(self) -> bool:

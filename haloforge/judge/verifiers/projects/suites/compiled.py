@@ -41,7 +41,7 @@ from haloforge.judge.verifiers.projects.workspace_server import HOME, Files, Rep
 LIST_S = 60.0
 MOST_CANARY_TRIES, MOST_KEPT_BUILDS = 20, 4
 MOST_TESTS_TOGETHER = 500
-"""Their names must fit into one argument of a command."""
+"""The most tests that run in one process, because their names must fit into one argument of a command."""
 CANARY_VARIABLE = "HALOFORGE_RUN"
 READS_TESTS = "reads the tests' source files"
 BUILD_MULTIPLE, LEAST_BUILD_S = 3.0, 30.0

@@ -32,7 +32,7 @@ TEST_FILES = frozenset(SETTINGS["test_files"])
 PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
 MOST_MESSAGE_CHARACTERS = 400
 _EVENTS_BEYOND_THE_FORK = ("os.kill", "os.killpg", "os.system", "subprocess.Popen", "socket.connect")
-"""By these, a runner's last hooks could shut down a server that the next job needs."""
+"""Audit events by which a runner's last hooks could shut down a server that the next job needs."""
 _PR_SET_DUMPABLE = 4
 _exit, _write, _dumps = os._exit, os.write, json.dumps  # tests may replace the public names
 _events = -1

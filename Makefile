@@ -6,7 +6,7 @@ PYTEST := $(RUN) -m pytest $(WORKERS)
 QUICK_TESTS := test_layers.py core config/test_config.py judge/answers judge/tasks/test_compare.py judge/tasks/test_prompts.py \
 	engine/test_seeds.py engine/test_sync_check.py run/loop run/rollout benchmark/test_comparing.py
 DEMO_REAL = $(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED))
-.PHONY: help demo demo-control demo-python demo-forging demo-real demo-sql demo-project demo-vision demo-vision-control test-quick test test-data test-all test-long test-newer-python lint docs reference bench bench-verify bench-forging conformance agreement hostile chaos setup
+.PHONY: help demo demo-control demo-python demo-forging demo-real demo-sql demo-project demo-vision demo-vision-control test-quick test test-judge test-data test-all test-long test-newer-python lint docs reference bench bench-verify bench-forging conformance agreement hostile chaos setup
 
 demo: setup            ## build a tiny base model, then improve it by RAFT with gcc and tests
 	$(RUN) -m haloforge.raft --ui
@@ -55,6 +55,10 @@ test-quick: setup      ## a first answer within two minutes: ruff, and tests of 
 test: setup            ## the tests that a change must pass; skips languages without a compiler
 	-@toolbox/install-tools.sh --languages
 	$(PYTEST) -m "not long" $(PYTEST_ARGS)
+
+test-judge:            ## the tests of haloforge/judge, in a small environment without torch, vLLM and Ray
+	-@toolbox/install-tools.sh --languages
+	@PYTHON="$(PYTHON)" toolbox/test-judge.sh $(WORKERS) $(PYTEST_ARGS)
 
 test-data:             ## download the public datasets for HALOFORGE_TEST_DATA into build/test-data; takes INTO=FOLDER
 	$(or $(PYTHON),$(wildcard $(RUN)),python3) -m tests.public_data "$(or $(INTO),build/test-data)"

@@ -1,4 +1,7 @@
-"""Each room imports only from those below it, and heavy packages stay out of what must be quick."""
+"""Each room (package) imports only from those below it, within its group or in a lower one.
+
+The judge is a library with entry points, and heavy packages stay out of what must be quick.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ import sys
 
 import pytest
 
-from tests.support.layers import HEAVY, MODULES, ROOMS
+from tests.support.layers import GROUPS, HEAVY, MODULES, ROOMS
 from tests.support.paths import ROOT
 
 PARTS = {
@@ -22,7 +25,9 @@ PARTS = {
 }
 """The order inside the two largest rooms."""
 LIGHT_ROOMS = {"moved", "config", "processes", "progress", "hardware", "page", "jobs", "api", "commands", "raft", "sft"}
-"""They import none of HEAVY, not even inside a function."""
+"""The rooms that import none of HEAVY, not even inside a function."""
+MAX_SOURCE_LINES = 82_000
+"""The cap on haloforge/ and actors/. To raise it is a decision: first remove what a change replaces."""
 
 
 def room(name):
@@ -63,7 +68,7 @@ def test_the_code_of_a_language_can_be_imported_first(module):
 
 
 def test_each_room_has_its_place_in_the_order():
-    assert {room(name) for name in MODULES} - {""} == set(ROOMS) - {"rewards"} | ({"rewards"} & set(map(room, MODULES)))
+    assert {room(name) for name in MODULES} - {""} == set(ROOMS)
 
 
 def test_a_room_imports_only_from_rooms_below_it():
@@ -74,6 +79,34 @@ def test_a_room_imports_only_from_rooms_below_it():
         if room(name) and room(target) and ROOMS.index(room(target)) > ROOMS.index(room(name))
     ]
     assert wrong == []
+
+
+def list_imports_of(rooms):
+    return {target for name, tree in MODULES.items() if room(name) in rooms for target in imports(tree)}
+
+
+def test_the_judge_and_the_rewards_need_only_the_core():
+    assert set(map(room, list_imports_of(["judge"]))) == {"", "core", "judge"}
+    assert set(map(room, list_imports_of(GROUPS["judge"]))) == {"", "core", *GROUPS["judge"]}
+
+
+def test_other_groups_import_exactly_the_entry_points_that_the_judges_page_names():
+    def list_named(text):
+        rows = re.findall(r"^\| [^|]+ \| (`.*) \|$", text, re.M)
+        return {f"haloforge.judge.{name}" for row in rows for name in re.findall(r"`([\w.]+)`", row)}
+
+    def list_used(rooms):
+        return {target for target in list_imports_of(rooms) if room(target) == "judge"}
+
+    chapter = (ROOT / "haloforge/judge/README.md").read_text().partition("\n## Entry points\n")[2]
+    for_all, for_data = map(list_named, chapter.split("\n### "))
+    assert list_used({"", *ROOMS} - {*GROUPS["judge"], "data"}) == for_all
+    assert list_used(["data"]) - for_all == for_data
+
+
+def test_the_source_stays_under_its_cap():
+    files = {file.resolve() for folder in ("haloforge", "actors") for file in (ROOT / folder).rglob("*.py")}
+    assert sum(file.read_bytes().count(b"\n") for file in files) <= MAX_SOURCE_LINES
 
 
 @pytest.mark.parametrize("whole", PARTS)

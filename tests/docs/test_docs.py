@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.support.layers import ROOMS
+from tests.support.layers import GROUPS
 from tests.support.markdown import BLOCK
 from tests.support.paths import ROOT
 
@@ -105,10 +105,10 @@ def test_the_site_builds_without_a_warning_and_can_be_searched(tmp_path):
     assert [term for term in ("rejection sampling", "reward hacking", "few-shot", "ray job") if term not in index] == []
 
 
-def test_the_map_of_the_code_has_each_package_in_the_order_of_imports():
+def test_the_map_of_the_code_has_each_group_and_package_in_the_order_of_imports():
     chapter = (ROOT / "docs/ARCHITECTURE.md").read_text().partition("\n## The packages\n")[2].partition("\n## ")[0]
-    rows = re.findall(r"^\| `(\w+)/` \|", chapter, re.M)
-    assert rows == [name for name in ROOMS if not (ROOT / f"haloforge/{name}.py").exists()]
+    rows = re.findall(r"^\| (?:\*\*(\w+)\*\* )?\| `(\w+)/` \|", chapter, re.M)
+    assert rows == [(group * (name == names[0]), name) for group, names in GROUPS.items() for name in names]
 
 
 def anchors(page: Path) -> set[str]:

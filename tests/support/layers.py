@@ -6,13 +6,17 @@ import ast
 
 from tests.support.paths import ROOT
 
-ROOMS = (
-    *("moved", "core", "judge", "rewards", "config", "processes", "progress", "model", "hardware", "engine"),
-    "trainer",
-    *("data", "demo", "run", "page", "actors", "jobs", "benchmark", "export", "readiness", "registry", "assistant"),
-    *("improve", "api", "commands", "raft", "sft", "__main__"),
-)
-"""From the ground up: docs/ARCHITECTURE.md says what is in each."""
+GROUPS = {
+    "base": ("core", "config", "processes", "progress"),
+    "judge": ("judge", "rewards"),
+    "models": ("model", "hardware", "engine", "trainer"),
+    "data": ("data", "demo"),
+    "training": ("run", "actors", "jobs"),
+    "tools": ("page", "benchmark", "export", "readiness", "registry", "assistant", "improve", "api"),
+    "commands": ("commands",),
+}
+"""From the ground up: docs/ARCHITECTURE.md says what is in each package."""
+ROOMS = ("moved", *(name for group in GROUPS.values() for name in group), "raft", "sft", "__main__")
 HEAVY = {"torch", "vllm", "ray", "transformers", "peft", "trl", "datasets", "tokenizers", "safetensors", "numpy"}
 
 

@@ -46,6 +46,7 @@ TEMPLATES = {
 
 @pytest.mark.parametrize("family", read_families())
 def test_every_template_in_the_registry_is_unwrapped(family):
+    pytest.importorskip("trl")
     rng, jinja = random.Random(family), SandboxedEnvironment(trim_blocks=True, lstrip_blocks=True)
     jinja.globals.update(bos_token="<s>", eos_token="</s>", strftime_now=str, add_generation_prompt=True)
     for name in TEMPLATES[family]:

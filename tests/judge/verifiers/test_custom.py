@@ -12,9 +12,6 @@ from pathlib import Path
 import pytest
 
 from haloforge import config as schema
-from haloforge.actors.cluster import connect
-from haloforge.actors.pool import VerifierPool
-from haloforge.actors.survey import survey_cluster
 from haloforge.commands.config import check_verifier
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, MissingTool
@@ -162,6 +159,11 @@ def test_what_arrived_is_what_is_imported_also_after_a_change(place, home):
 @pytest.mark.parametrize("form", [pytest.param("checks/short.py:Short", marks=pytest.mark.long), "package.short:Short"])
 def test_a_class_judges_on_a_node_that_has_nothing_of_it(place, form):
     """The node is this machine, after the files are gone from it."""
+    pytest.importorskip("ray")
+    from haloforge.actors.cluster import connect
+    from haloforge.actors.pool import VerifierPool
+    from haloforge.actors.survey import survey_cluster
+
     shutil.copytree("checks", "package")
     (place / "package/__init__.py").write_text("")
     (place / "package/short.py").write_text(SHORT.replace("import words", "from package import words"))

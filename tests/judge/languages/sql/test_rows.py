@@ -139,6 +139,7 @@ def test_fine_tuning_asks_as_raft_does(shop):
 
 
 def test_a_run_names_tasks_that_an_empty_result_would_pass_and_does_not_train_on_them(shop, caplog):
+    pytest.importorskip("torch")
     build_model(shop.parent / "model")
     rows = [ROW | {"id": "fine"}, ROW | {"id": "empty", "prompt": "Who is 99?", "reference": f"{ROW['reference']}99"}]
     (shop.parent / "tasks.json").write_text(json.dumps(rows))

@@ -281,7 +281,7 @@ def test_without_a_program_that_reads_perception_is_not_checked(picture, monkeyp
 @pytest.fixture(scope="module")
 def detector(tmp_path_factory):
     """A tiny YOLOS that sees a dog in every picture, and nothing else."""
-    import torch
+    torch = pytest.importorskip("torch")
     from transformers import YolosConfig, YolosForObjectDetection
     from transformers.models.yolos.image_processing_pil_yolos import YolosImageProcessorPil
 

@@ -29,7 +29,7 @@ def wait_for_cycle(run: Path, cycle: int) -> None:
 def take_dashboard(browser: Any, run: Path) -> None:
     command, variables = [str(Path(sys.executable).with_name("ray")), "get-auth-token"], {"RAY_AUTH_MODE": "token"}
     token = subprocess.check_output(command, env=os.environ | variables, text=True).strip()
-    page = browser.new_page(viewport={"width": WIDTH, "height": 900})
+    page = browser.new_page(viewport={"width": WIDTH, "height": 1020})
     page.goto(f"{read_json_object(run / 'progress.json')['dashboard']}/#/jobs/demo")
     page.locator("input[type=password]").fill(token)
     page.keyboard.press("Enter")

@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import AsyncExitStack, closing
+from contextlib import closing
 from typing import Any
 
 from haloforge.benchmark import figures
@@ -25,9 +25,8 @@ from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.judge import Judge
 from haloforge.judge.judging import verify_answers
 from haloforge.judge.tasks.answers import RowAnswer
-from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
-from haloforge.progress.stages import ListenerGroup, Stage
-from haloforge.progress.terminal import cancel_on_sigterm
+from haloforge.progress.listeners import show_progress
+from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
 from haloforge.run.verifier_settings import build_verifier_arguments
 
@@ -143,14 +142,8 @@ def judge_texts(config: RaftConfig, answers: Sequence[Answer], quiet: bool = Fal
 async def _verdicts(config: RaftConfig, answers: Sequence[Answer], quiet: bool) -> list[VerifyResult]:
     judge = Judge(config.verifier.type, build_verifier_arguments(config), config.verifiers.cache)
     results: dict[str, VerifyResult] = {}
-    listeners = ListenerGroup(*make_terminal_listeners(quiet))
     stage = Stage("verify", unit="answers", total=len(answers))
-    async with AsyncExitStack() as until_end:
-        until_end.enter_context(cancel_on_sigterm())
-        until_end.enter_context(closing(judge))
-        cache = until_end.enter_context(closing(judge.open_cache()))
-        until_end.enter_context(closing_progress(listeners))
-        until_end.enter_context(listeners.during(stage))
-        await until_end.enter_async_context(ticking(listeners))
-        await verify_answers(answers, judge, cache, stage, lambda answer, result: results.update({answer.id: result}))
+    with closing(judge), closing(judge.open_cache()) as cache:
+        async with show_progress(quiet, stage):
+            await verify_answers(answers, judge, cache, stage, lambda one, result: results.update({one.id: result}))
     return [results[answer.id] for answer in answers]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from contextlib import chdir
+from contextlib import chdir, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -60,14 +60,16 @@ def find_source(name: str, prompts: str | None, most: int, config: RaftConfig | 
 
     Raises BadInput where there is no such model or file.
     """
-    folder = find_model(name)
-    if (run := folder.parent if folder.name == "final_model" else folder).joinpath(STATISTICS_FILE).is_file():
-        return _decide_form(_read_run(run, prompts, most))
-    start = resolve_start_point(folder)
+    folder = Path(name)
+    with suppress(BadInput):  # it may be a hub id
+        folder = paths.find_input(name, "model")
+    if (folder / STATISTICS_FILE).is_file():
+        return _decide_form(_read_run(folder, prompts, most))
+    start = resolve_start_point(find_model(name))
     config = config or RaftConfig()
     tasks = _take_first(read_tasks(prompts, untested=config.verifier.untested), most) if prompts else {}
     config = fit_to_context(config, start.base_dir) if tasks else config
-    return _decide_form(ExportSource(start, Path(name).name or "model", config, tasks))
+    return _decide_form(ExportSource(start, folder.name or "model", config, tasks))
 
 
 def _decide_form(source: ExportSource) -> ExportSource:

@@ -50,7 +50,7 @@ class Overview(ProgressListener):
         self._publish(share, " · ".join([title, self._format_time_left(stage), format_rates(self._folder)]))
 
     def _format_time_left(self, stage: Stage) -> str:
-        limits = [self._estimate_seconds_left(stage), self._deadline and max(0.0, self._deadline.seconds_left)]
+        limits = [self._estimate_seconds_left(stage), self._deadline.seconds_left if self._deadline else None]
         if (seconds := min((limit for limit in limits if limit is not None), default=None)) is None:
             return "time left not known yet"
         hours, minutes = divmod(max(1, round(seconds / 60)), 60)

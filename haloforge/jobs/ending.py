@@ -74,6 +74,6 @@ def _describe_model(statistics: Statistics, model: Path) -> Iterator[str]:
             yield f"use: {format_serve_command(model)}"  # else vLLM serves only its export
         yield f"export: {format_command('haloforge', 'export', model.parent)}"
     elif any(tried):
-        yield f"the model was not changed so far: {report.describe_references(statistics)}"
+        yield f"there is no final_model yet; {report.describe_references(statistics)}"
     elif tried:
         yield "the model was not changed, because no sample could be trained on"

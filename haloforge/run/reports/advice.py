@@ -69,4 +69,6 @@ def explain_no_gain(statistics: Statistics, is_worse: bool) -> str:
 def explain_no_training(statistics: Statistics) -> str:
     """Name the commonest reason why no sample was trained on, and what to try."""
     reasons = skip_reasons.format_skip_reasons(statistics["cycles"], statistics["run"].get("identity", {}))
-    return ". ".join([*(f"of the samples, {reason}" for reason in reasons[:1]), skip_reasons.suggest_changes(None)])
+    commonest = next(iter(reasons), "none")
+    remedy = "" if ": " in commonest else ": give the tasks a `reference` to learn first, or begin with easier ones"
+    return f"of the samples, {commonest}{remedy}; then start again with --fresh"

@@ -48,7 +48,7 @@ def test_status_of_a_run_that_could_train_on_nothing_says_why_and_gives_no_comma
     assert found.headline.startswith("stopped in cycle 3 while in “evaluate” (nothing was kept in cycles 1 and 2; ")
     shown = CliRunner().invoke(app, ["status", str(tmp_path / "run")])
     assert "not trained on: 80 of 80 samples\n  80 wrong output\n" in shown.output
-    assert "likely cause: of the samples, 80 wrong output. Change" in shown.output
+    assert "likely cause: of the samples, 80 wrong output: give the tasks a `reference`" in shown.output
     assert "the model was not changed" in shown.output
     for word in ("same command", "continue", "best cycle", "tensorboard"):
         assert word not in shown.output

@@ -10,6 +10,7 @@ import hashlib
 import logging
 import os
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -25,9 +26,9 @@ CLOCK_TICK_S = 2.0
 """The coarsest clock of a file system. A file that is younger could change again and keep its status."""
 
 
-def fingerprint(folder: str | Path) -> str:
+def fingerprint(folder: str | Path, counts: Callable[[Path], bool] = Path.is_file) -> str:
     """Hash the names and bytes of the files at the top of a folder, wherever it lies."""
-    files = sorted(filter(Path.is_file, Path(folder).iterdir()))
+    files = sorted(filter(counts, Path(folder).iterdir()))
     with ThreadPoolExecutor(4) as pool:
         digests = dict(zip((file.name for file in files), pool.map(_digest_file, files), strict=True))
     return hashlib.sha256(ascii(digests).encode()).hexdigest()[:32]

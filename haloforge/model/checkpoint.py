@@ -72,8 +72,10 @@ class StartPoint:
         return " ".join(map(fingerprint, self._folders()))
 
     def renew_digest(self, stored: dict[str, Any], key: str = "start_digest") -> None:
-        """If a stored identity has an earlier release's digest of this start point, put today's in its place."""
-        if stored.get(key) == " ".join(map(fingerprint_by_sizes, self._folders())):
+        """If a stored identity has an earlier digest of this very start point, put today's in its place."""
+        if stored.get(key) == " ".join(fingerprint(folder, hub.is_fetched_by_us) for folder in self._folders()):
+            stored[key] = self.digest
+        elif stored.get(key) == " ".join(map(fingerprint_by_sizes, self._folders())):
             log.warning(
                 "this output was begun by a release that knew weights only by their size: if those of %s are not the "
                 "ones that it began with, begin anew",

@@ -79,6 +79,16 @@ def fetch_weights(folder: Path) -> None:
     _fetch(name, folder.name, weights=True)
 
 
+def is_fetched_by_us(file: Path) -> bool:
+    """Whether the file is not one that only other programs add to a model in the cache, as vLLM adds its README."""
+    is_needed = _is_small_file(file.name) or file.suffix in (".safetensors", ".bin")
+    return file.is_file() and (is_needed or not find_hub_id(file.parent))
+
+
+def _is_small_file(name: str) -> bool:
+    return name.endswith(_SMALL_FILE_ENDINGS) and not _TRAINING_RECORDS.fullmatch(name)
+
+
 def _fetch(name: str, revision: str | None, weights: bool) -> Path:
     from huggingface_hub import HfApi, constants, hf_hub_download, try_to_load_from_cache
 
@@ -99,13 +109,7 @@ def _fetch(name: str, revision: str | None, weights: bool) -> Path:
                 f"{name} on the hub is no model that transformers loads: it has no config.json with weights as "
                 "safetensors; formats for other programs (GGUF, MLX, ONNX) cannot be trained"
             )
-        wanted = (
-            heavy
-            if weights
-            else [
-                path for path in sizes if path.endswith(_SMALL_FILE_ENDINGS) and not _TRAINING_RECORDS.fullmatch(path)
-            ]
-        )
+        wanted = heavy if weights else [*filter(_is_small_file, sizes)]
         missing = [p for p in wanted if not isinstance(try_to_load_from_cache(name, p, revision=revision), str)]
         needed = sum(sizes[path] for path in missing)
         cache = Path(constants.HF_HUB_CACHE)

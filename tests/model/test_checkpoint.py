@@ -377,3 +377,14 @@ def test_an_adapter_that_was_saved_from_a_wrapped_model_is_told_so(tmp_path, wra
     shaped(folder / "adapter_model.safetensors", {f"{wrapper}.base_model.model.layers.0.q_proj.lora_A.weight": [2, 64]})
     with pytest.raises(BadInput, match=f"have '{wrapper}' in them"):
         resolve_start_point(folder)
+
+
+def test_a_run_goes_on_after_another_program_has_added_to_its_base_in_the_hubs_cache(tmp_path):
+    (base := tmp_path / "models--owner--model/snapshots/abc").mkdir(parents=True)
+    (base / "config.json").write_text("{}")
+    start = StartPoint(str(base))
+    begun = start.digest
+    for added, is_same in (("README.md", True), ("model.safetensors", False)):
+        (base / added).write_text("x")
+        start.renew_digest(stored := {"start_digest": begun})
+        assert (stored["start_digest"] == start.digest) == is_same

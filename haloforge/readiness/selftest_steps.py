@@ -190,7 +190,8 @@ def make_control_folder(folder: Path) -> Path:
     from haloforge.run.folders.run import RunFolder
 
     folder.mkdir()
-    RunFolder(folder).write_rows(1, "kept", [{}] * (PROMPT_COUNT * SMALL_RUN_SETTINGS["raft"]["samples_per_prompt"]))
+    kept = PROMPT_COUNT * SMALL_RUN_SETTINGS["raft"]["samples_per_prompt"]
+    RunFolder(folder).rows(1, "kept").path.write_text("{}\n" * kept)
     return folder
 
 

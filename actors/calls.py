@@ -8,7 +8,7 @@ import logging
 import os
 import re
 import socket
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
@@ -25,9 +25,12 @@ log = logging.getLogger("haloforge")
 LOST_WORKER_ERRORS = (
     *(exceptions.RayActorError, exceptions.ActorUnschedulableError, exceptions.TaskUnschedulableError),
     *(exceptions.WorkerCrashedError, exceptions.NodeDiedError, exceptions.ObjectLostError, exceptions.OutOfMemoryError),
+    exceptions.GetTimeoutError,
 )
-"""Ray raises these when a process or a node is gone."""
+"""Ray raises these when a process or a node is gone, or does not answer."""
 FULL_STORE_ERRORS = (exceptions.ObjectStoreFullError, exceptions.OutOfDiskError)
+DEVICE_ERROR = re.compile(r"AcceleratorError|\b(CUDA|HIP|NCCL|cuDNN) error|BLAS_STATUS_|Triton Error|by GPU node")
+"""Matches the errors of a GPU or its driver. The process cannot go on after one, but a new process often can."""
 
 
 async def await_result(call: Any, actor: str) -> Any:
@@ -35,7 +38,7 @@ async def await_result(call: Any, actor: str) -> Any:
 
     Raises:
         HaloforgeError: the one that the actor raised.
-        ProcessLost: the actor died.
+        ProcessLost: the actor died, or its GPU failed.
         RunStopped: the actor raised any other exception.
     """
     try:
@@ -44,22 +47,11 @@ async def await_result(call: Any, actor: str) -> Any:
         log.debug("%s failed:\n%s", actor, e)
         if isinstance(e.cause, FULL_STORE_ERRORS):
             raise e.cause from None
-        kind = type(e.cause) if isinstance(e.cause, HaloforgeError) else RunStopped
-        what = str(e.cause) if kind is not RunStopped or isinstance(e.cause, RunStopped) else repr(e.cause)
-        raise kind(f"{actor}{_node(e)}: {what}") from None
+        error = e.cause if isinstance(e.cause, HaloforgeError) else RunStopped(repr(e.cause))
+        kind = ProcessLost if type(error) is RunStopped and DEVICE_ERROR.search(str(error)) else type(error)
+        raise kind(f"{actor}{_node(e)}: {error}") from None
     except LOST_WORKER_ERRORS as e:
         raise ProcessLost(f"{actor} died: {' '.join(str(e).split())}") from None
-
-
-async def call_ranks(ranks: Mapping[str, Any], method: str, call: str, *arguments: Any) -> Any:
-    """Call a method on every rank and return the first rank's result. Errors are those of `await_result`.
-
-    Args:
-        ranks: the actor handles, by name.
-        call: the name of the call in Ray's dashboard.
-    """
-    calls = {name: getattr(actor, method).options(name=call).remote(*arguments) for name, actor in ranks.items()}
-    return (await asyncio.gather(*(await_result(one, name) for name, one in calls.items())))[0]
 
 
 @contextmanager

@@ -23,7 +23,7 @@ import ray
 
 import haloforge
 from haloforge.actors import ray_internals
-from haloforge.actors.calls import translate_ray_errors
+from haloforge.actors.calls import await_result, translate_ray_errors
 from haloforge.actors.working_dir import check_size
 from haloforge.config import ClusterBlock
 from haloforge.core import paths
@@ -401,9 +401,7 @@ def get_node_gpus(node: Node) -> tuple[Gpu, ...]:
                 "wait for its end, or set placement: cpu"
             )
         return ()
-    gpus = ray.get(
-        ray.remote(devices.detect_gpus).options(num_cpus=0, name="look for GPUs", **pin_to_node(node)).remote()
-    )
+    gpus = ray.get(submit_to_node(node, "look for GPUs", devices.detect_gpus), timeout=START_TIMEOUT_S)
     if node.taken_gpus:  # Ray does not say which are taken, so assume those with the least free memory
         log.warning("%d GPUs of node %s are taken by other work in this Ray cluster", node.taken_gpus, node.ip)
         gpus = tuple(sorted(gpus, key=lambda gpu: gpu.free_bytes, reverse=True))
@@ -420,8 +418,16 @@ def detect_node_device(cluster: Cluster, node: Node, use_gpu: bool) -> Device:
     """Return the device on which a generator or trainer on this node would compute."""
     if node is cluster.here:
         return formats.detect_device(use_gpu)
-    detect = ray.remote(formats.detect_device).options(num_cpus=0, name="look at the device", **pin_to_node(node))
-    return ray.get(detect.remote(use_gpu))
+    return ray.get(submit_to_node(node, "look at the device", formats.detect_device, use_gpu), timeout=START_TIMEOUT_S)
+
+
+def submit_to_node(node: Node, name: str, function: Any, *arguments: Any, **options: Any) -> Any:
+    """Submit a function as a task on this node. `name` is that in Ray's dashboard, and `options` are Ray's."""
+    return ray.remote(function).options(num_cpus=0, name=name, **pin_to_node(node), **options).remote(*arguments)
+
+
+async def run_on_node(node: Node, name: str, function: Any, *arguments: Any, **options: Any) -> Any:
+    return await await_result(submit_to_node(node, name, function, *arguments, **options), f"{name} at {node.ip}")
 
 
 def is_alive(node: Node) -> bool:

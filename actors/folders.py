@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from haloforge.actors.calls import await_result
 from haloforge.core.files import replace_folder
 from haloforge.processes import leash
 
@@ -91,24 +90,3 @@ class FolderReceiver:
     def finish_folder(self) -> str:
         assert self._incoming is not None
         return str(self._incoming.finish())
-
-
-async def send_folder(folder: Path, actor: Any, actor_name: str, name: str) -> str:
-    """Send a folder to a `FolderReceiver` actor under the given name, and return its path there."""
-    call = f"send {name}"
-    await await_result(actor.expect_folder.options(name=call).remote(name), actor_name)
-    return await push_files(
-        folder,
-        list_files(folder),
-        lambda chunk: await_result(actor.receive.options(name=call).remote(chunk), actor_name),
-        lambda: await_result(actor.finish_folder.options(name=call).remote(), actor_name),
-    )
-
-
-async def push_files(
-    folder: Path, names: Iterable[str], send: Callable[[FileChunk], Any], finish: Callable[[], Any]
-) -> Any:
-    """Pass the named files to `send` chunk by chunk, and return what `finish` gives."""
-    for chunk in read_files(folder, names):
-        await send(chunk)
-    return await finish()

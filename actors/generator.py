@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import shutil
 import tempfile
@@ -17,7 +18,7 @@ from haloforge.actors import ray_internals
 from haloforge.actors.batching import BatchedSampling, RequestBatcher
 from haloforge.actors.calls import await_result, describe_gpus, describe_process, format_call_name
 from haloforge.actors.cluster import check_code
-from haloforge.actors.folders import FileChunk, IncomingFolder, list_files, push_files
+from haloforge.actors.folders import FileChunk, IncomingFolder, list_files, read_files
 from haloforge.core.records import PAUSED, Sample, SampleRequest, TrainingExample
 from haloforge.engine.engine import VllmEngine
 from haloforge.engine.launch import SOCKET_NAME_LENGTH
@@ -27,6 +28,8 @@ from haloforge.processes import leash, sockets
 from haloforge.processes.tuning import KEPT_MEMORY
 from haloforge.run.rollout.metrics import BusyClock
 from haloforge.trainer.model_trainer import TRAINING_STATE
+
+log = logging.getLogger("haloforge")
 
 
 class GeneratorActor(BatchedSampling):
@@ -59,7 +62,7 @@ class GeneratorActor(BatchedSampling):
         if self._activity == "start engine":  # a kept engine runs already
             await self._engine.start()
         self._activity = "idle"
-        return describe_process()
+        return describe_process({"notices": self._engine.notices})
 
     async def reset(self) -> None:
         """Serve the base model again and count from zero, for the next step of a longer command."""
@@ -207,9 +210,15 @@ class RayGenerator:
         self._batcher = RequestBatcher(self._actor, self.name)
         self._cycle = self._adapter_id = 0
 
+    async def _call(self, method: str, call: str, *arguments: Any) -> Any:
+        """Call a method of the actor. `call` is the name in Ray's dashboard."""
+        return await await_result(getattr(self._actor, method).options(name=call).remote(*arguments), self.name)
+
     async def start(self) -> dict[str, Any]:
-        description = await await_result(self._actor.start.options(name="start engine").remote(), self.name)
+        description = await self._call("start", "start engine")
         check_code(self.name, description)
+        for notice in description["notices"]:
+            log.warning("%s", notice)
         return description
 
     async def sample(self, request: SampleRequest) -> Sample:
@@ -217,53 +226,40 @@ class RayGenerator:
         return await self._batcher.sample(replace(request, adapter_id=self._adapter_id))
 
     async def score(self, sequences: Sequence[TrainingExample]) -> list[tuple[float, ...]]:
-        return await await_result(
-            self._actor.score.options(name=f"score · cycle {self._cycle}").remote(sequences), self.name
-        )
+        return await self._call("score", f"score · cycle {self._cycle}", sequences)
 
     async def load_adapter(self, folder: Path, cycle: int) -> None:
         self._cycle = cycle
         call = f"send adapter · cycle {cycle}"
         files = [name for name in list_files(folder) if Path(name).parts[0] not in TRAINING_STATE]
-        size = sum((folder / name).stat().st_size for name in files)
-        await await_result(self._actor.expect_adapter.options(name=call).remote(folder.name, size), self.name)
-        self._adapter_id = await push_files(
-            folder,
-            files,
-            lambda chunk: await_result(self._actor.receive.options(name=call).remote(chunk), self.name),
-            lambda: await_result(
-                self._actor.load_adapter.options(name=f"weight sync · cycle {cycle}").remote(cycle), self.name
-            ),
-        )
+        await self._call("expect_adapter", call, folder.name, sum((folder / name).stat().st_size for name in files))
+        for chunk in read_files(folder, files):
+            await self._call("receive", call, chunk)
+        self._adapter_id = await self._call("load_adapter", f"weight sync · cycle {cycle}", cycle)
 
     async def inspect_adapter(self) -> Any:
-        return await await_result(
-            self._actor.inspect_adapter.options(name=f"sync check · cycle {self._cycle}").remote(), self.name
-        )
+        return await self._call("inspect_adapter", f"sync check · cycle {self._cycle}")
 
     async def drop_previous(self) -> None:
-        await await_result(
-            self._actor.drop_previous.options(name=f"drop adapter · cycle {self._cycle}").remote(), self.name
-        )
+        await self._call("drop_previous", f"drop adapter · cycle {self._cycle}")
 
     async def unload_adapter(self) -> None:
         self._adapter_id = 0
-        await await_result(self._actor.unload_adapter.options(name="unload adapter").remote(), self.name)
+        await self._call("unload_adapter", "unload adapter")
 
     async def sleep(self) -> None:
         if self._sleep_mode != "no":
-            await await_result(self._actor.sleep.options(name="sleep").remote(), self.name)
+            await self._call("sleep", "sleep")
 
     async def wake(self) -> None:
         if self._sleep_mode != "no":
-            await await_result(self._actor.wake.options(name="wake").remote(), self.name)
+            await self._call("wake", "wake")
 
     async def status(self) -> dict[str, Any]:
-        return await await_result(self._actor.status.options(name="status").remote(), self.name)
+        return await self._call("status", "status")
 
     async def close(self) -> None:
-        method = self._actor.reset if self._is_kept else self._actor.close
-        await await_result(method.options(name="close").remote(), self.name)
+        await self._call("reset" if self._is_kept else "close", "close")
 
     def kill(self) -> None:
         ray.kill(self._actor)

@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager
 
 from haloforge.actors.calls import run_in_background
 from haloforge.actors.cluster import Cluster, Node, list_nodes
-from haloforge.actors.images import send_images
 from haloforge.actors.pool import VerifierPool
 from haloforge.actors.survey import survey_node, warn_of_other_tools
+from haloforge.actors.task_data import send_images
 from haloforge.core.errors import HaloforgeError
 from haloforge.core.records import Task
 

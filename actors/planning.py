@@ -10,8 +10,8 @@ from typing import Any
 
 from haloforge.actors.cluster import Cluster, Node, detect_node_device, get_node_gpus
 from haloforge.actors.cpu_plan import MIN_THREADED_WIDTH, CpuPlan, plan_cpus
-from haloforge.actors.images import send_images
 from haloforge.actors.survey import SurveyedNode, check_packages, survey_cluster
+from haloforge.actors.task_data import send_images
 from haloforge.config import RaftConfig
 from haloforge.config.idle import ON_A_CPU, warn_of_idle_settings
 from haloforge.core.errors import BadInput

@@ -20,8 +20,7 @@ from ray.exceptions import RayError
 
 from haloforge.actors.calls import format_call_name
 from haloforge.actors.cluster import Node, is_alive
-from haloforge.actors.databases import send_database
-from haloforge.actors.projects import send_project
+from haloforge.actors.task_data import send_database, send_project
 from haloforge.actors.verifier import RayVerifier
 from haloforge.core.errors import HaloforgeError, MissingTool, ProcessLost
 from haloforge.core.records import INFRA_ERROR, Answer, Database, Sample, Task, VerifyResult

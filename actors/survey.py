@@ -10,11 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import ray
 from ray.exceptions import RayError
 
 from haloforge.actors.calls import describe_process
-from haloforge.actors.cluster import Cluster, Node, check_code, pin_to_node
+from haloforge.actors.cluster import Cluster, Node, check_code, submit_to_node
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.hardware.builds import read_package_builds
@@ -137,8 +136,7 @@ async def _call(
 
     A HaloforgeError from `function` is raised here, except a MissingTool if `allow_missing_tool` is set.
     """
-    options = {**pin_to_node(node), "name": f"survey {node.ip}", "num_cpus": 0, "max_retries": 0}
-    call = ray.remote(function).options(**options).remote(*arguments)
+    call = submit_to_node(node, f"survey {node.ip}", function, *arguments, max_retries=0)
     try:
         return await asyncio.wait_for(call, timeout_s)
     except TimeoutError:

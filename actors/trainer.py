@@ -1,4 +1,4 @@
-"""The trainer: Ray actors that keep the model in memory between updates, and the driver's handle to them."""
+"""The trainer: a Ray actor for each rank, which runs RAFT's updates or an SFT, and the driver's handles to them."""
 
 from __future__ import annotations
 
@@ -8,41 +8,50 @@ import json
 import logging
 import os
 import shutil
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import ray
 
-from haloforge.actors.calls import STATUS_GROUP, await_result, call_ranks, describe_gpus, describe_process
+from haloforge.actors.calls import STATUS_GROUP, await_result, describe_gpus, describe_process
 from haloforge.actors.cluster import check_code
-from haloforge.actors.folders import FileChunk, FolderReceiver, read_folder, receive_folder, send_folder
-from haloforge.actors.sft import build_environment
+from haloforge.actors.folders import FileChunk, FolderReceiver, read_folder, receive_folder
 from haloforge.core.errors import RunStopped
+from haloforge.core.files import stop_on_write_error
+from haloforge.core.fingerprints import has_fingerprint
 from haloforge.core.records import TrainingExample
-from haloforge.processes.tuning import limit_pinned_rounding, pause_collector
+from haloforge.processes.tuning import (
+    KEPT_MEMORY,
+    THREAD_WAITING,
+    limit_pinned_rounding,
+    pause_collector,
+    preload_jemalloc,
+)
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.trainer import offload
+from haloforge.trainer.checkpoints import CheckpointState
 from haloforge.trainer.loading import list_missing_kernels
 from haloforge.trainer.memory import TrainingOutOfMemory
 from haloforge.trainer.model_trainer import LogRow, ModelTrainer
 from haloforge.trainer.plan import CyclePart, UpdatePlan, fit_groups, plan_part, plan_steps
 from haloforge.trainer.scoring import TokenScores
 from haloforge.trainer.settings import TrainerSettings
+from haloforge.trainer.sft import SftJob, SftReport, run_sft
 
 log = logging.getLogger("haloforge")
 
 NAME = "trainer-0"
 LOG_INTERVAL_S = 1.0
 
-T = TypeVar("T")
 AdapterChoice = Literal["current", "served", "previous", "none"]
 
 
 class TrainerActor(FolderReceiver):
-    """Owns one rank's ModelTrainer. The driver decides what it trains on."""
+    """Owns one rank's model, which RAFT keeps in memory between updates. The driver decides what it trains on."""
 
     def __init__(self, settings: TrainerSettings, rank: int = 0) -> None:
         super().__init__("haloforge-trainer-")
@@ -52,6 +61,11 @@ class TrainerActor(FolderReceiver):
         self._updates = 0
         self._activity = "idle"
         self._log: list[LogRow] = []
+        self._waiting: list[Path] = []
+        self._sent: list[Path] = []
+        self._changed = threading.Condition()
+        self._checkpoints: CheckpointState | None = None
+        self._ended = False
 
     def __repr__(self) -> str:
         return f"trainer-{self._rank}"
@@ -59,15 +73,17 @@ class TrainerActor(FolderReceiver):
     def describe(self) -> dict[str, Any]:
         return describe_process({"scratch": str(self._scratch)})
 
+    def import_libraries(self) -> list[str]:
+        """Import what a training needs, while the engine starts, and return warnings of missing kernels."""
+        with pause_collector():
+            importlib.import_module("haloforge.trainer.fitting")
+        return list_missing_kernels(self._settings)
+
     def start(self) -> list[str]:
         """Load the model and return warnings. Ray would wrap an error in the constructor, so loading happens here."""
-        with pause_collector():
-            importlib.import_module(
-                "haloforge.trainer.fitting"
-            )  # import it while the engine starts, to save time later
         self._trainer = ModelTrainer(self._settings)
         self._host_weights = offload.HostWeights()
-        return [*self._trainer.notices, *list_missing_kernels(self._settings)]
+        return self._trainer.notices
 
     def count_base_bytes(self) -> tuple[int, int]:
         from haloforge.trainer.sharding import count_held_bytes
@@ -119,6 +135,51 @@ class TrainerActor(FolderReceiver):
             "give the trainer more memory (placement.trainer_memory_gib)",
         )
 
+    def has_folder(self, folder: str, digest: str) -> bool:
+        """Whether this node sees the same model or adapter folder under the same path."""
+        return has_fingerprint(folder, digest)
+
+    def train(self, job: SftJob, folder: str, resume: str | None, best: str | None) -> SftReport:
+        """Run a whole SFT. All ranks write to `folder`, the first rank's scratch folder."""
+        try:
+            offer = None if self._rank else self._offer_checkpoint
+            self._activity = "sft"
+            return run_sft(
+                job, folder, self._log.append, resume=resume, best=best, on_checkpoint=offer, on_start=self._on_start
+            )
+        finally:
+            with self._changed:
+                self._ended = True
+                self._changed.notify_all()
+
+    def _on_start(self, checkpoints: CheckpointState) -> None:
+        self._checkpoints = checkpoints
+
+    def _offer_checkpoint(self, checkpoint: Path) -> None:
+        """Pause while two checkpoints wait for the driver, so that a slow network cannot fill this node's disk."""
+        with self._changed:
+            self._waiting.append(checkpoint)
+            self._changed.notify_all()
+            self._changed.wait_for(lambda: len(self._waiting) < 2)
+
+    def progress(self, start: int, wait_s: float) -> tuple[list[LogRow], list[str]]:
+        """Return the log rows from `start` on and the unfetched checkpoints, waiting up to `wait_s` for one."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._waiting or self._ended, wait_s)
+            waiting = list(map(str, self._waiting))
+        return self._log[start:], waiting  # read last, so that it includes the rows of those checkpoints
+
+    def delete_sent(self, checkpoint: str) -> None:
+        """Delete the checkpoints that the driver has fetched, except the best, which may be needed at the end."""
+        best = self._checkpoints.best if self._checkpoints else None
+        with self._changed:
+            self._waiting.remove(Path(checkpoint))
+            self._changed.notify_all()
+        self._sent.append(Path(checkpoint))
+        for folder in [path for path in self._sent if path != best]:
+            self._sent.remove(folder)
+            shutil.rmtree(folder, ignore_errors=True)
+
     def read_folder(self, folder: str) -> Iterator[FileChunk]:
         yield from read_folder(Path(folder))
 
@@ -148,31 +209,73 @@ class TrainerActor(FolderReceiver):
         shutil.rmtree(self._scratch, ignore_errors=True)
 
 
-async def _follow_training(training: Awaitable[T], actor: Any, name: str, on_log: Callable[[LogRow], None]) -> T:
-    """Await a training call, and pass every log row to `on_log` before returning its result."""
-    task = asyncio.ensure_future(training)
-    seen = 0
-    try:
-        while True:
-            done, _ = await asyncio.wait([task], timeout=LOG_INTERVAL_S)
-            for row in await await_result(actor.log.options(name="read log").remote(seen), name):
-                seen += 1
-                on_log(row)
-            if done:
-                return task.result()
-    finally:
-        task.cancel()
+def build_variables(settings: TrainerSettings) -> dict[str, str]:
+    """Return the default environment of a trainer's actor."""
+    threads = {"OMP_NUM_THREADS": str(settings.threads)} if settings.threads else {}
+    return THREAD_WAITING | KEPT_MEMORY | threads | ({} if settings.on_gpu else preload_jemalloc())
+
+
+class TrainerRanks:
+    """The driver's handle to the actors of all ranks, which share a node.
+
+    They reserve no CPUs, because they run while the generator is idle.
+
+    Args:
+        place: Ray's options for the node and GPUs.
+        env: environment variables that must be set before torch is imported.
+    """
+
+    def __init__(self, settings: TrainerSettings, place: dict[str, Any], env: Mapping[str, str], ranks: int) -> None:
+        options = {**place, "num_cpus": 0, "runtime_env": {"env_vars": {**build_variables(settings), **env}}}
+        actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(TrainerActor)
+        self.actors = [actor_class.options(**options, name=f"trainer-{n}").remote(settings, n) for n in range(ranks)]
+
+    async def call(self, method: str, call: str, *arguments: Any, rank: int = 0) -> Any:
+        """Call a method of one rank. `call` is the name in Ray's dashboard. Errors are those of `await_result`."""
+        result = getattr(self.actors[rank], method).options(name=call).remote(*arguments)
+        return await await_result(result, f"trainer-{rank}")
+
+    async def call_all(self, method: str, call: str, *arguments: Any) -> Any:
+        """Call every rank and return the first rank's result."""
+        ranks = range(len(self.actors))
+        try:
+            return (await asyncio.gather(*(self.call(method, call, *arguments, rank=rank) for rank in ranks)))[0]
+        except RunStopped:
+            for rank in ranks:  # if one rank died, report that and not the others' errors
+                await self.call("log", "read log", 0, rank=rank)
+            raise
+
+    async def start(self) -> dict[str, Any]:
+        """Join the ranks, and return the first one's description."""
+        description = await self.call_all("describe", "start trainer")
+        check_code(NAME, description)
+        if len(self.actors) > 1:
+            await self.call_all("join", "join ranks", len(self.actors), f"{description['scratch']}/ranks")
+        for notice in await self.call_all("import_libraries", "import libraries"):
+            log.warning("%s", notice)
+        return description
+
+    async def send(self, folder: Path, name: str) -> str:
+        """Send a folder, and return its path on the ranks' node."""
+        await self.call("expect_folder", f"send {name}", name)
+        for chunk in read_folder(folder):
+            await self.call("receive", f"send {name}", chunk)
+        return await self.call("finish_folder", f"send {name}")
+
+    async def fetch(self, folder: str, into: Path, call: str) -> Path:
+        chunks = self.actors[0].read_folder.options(num_returns="streaming", name=call).remote(folder)
+        with stop_on_write_error(into):
+            return await receive_folder(chunks, into)
 
 
 class RayTrainer:
     """Implements the loop's Trainer protocol with one actor per rank.
 
     All ranks hold the same adapter. The first one sends it to the driver, and also scores sequences unless the base is
-    sharded. They reserve no CPUs, because they run while the generator is idle.
+    sharded.
 
     Args:
-        place: Ray's options for the node and GPUs.
-        env: environment variables that must be set before torch is imported.
+        place, env: as for `TrainerRanks`.
         sleeps: whether it takes turns with the generator on one GPU.
         keeps_base: whether a copy of the frozen base stays in host RAM between turns.
     """
@@ -189,65 +292,35 @@ class RayTrainer:
     ) -> None:
         self._plan = plan
         self._sleeps, self._keeps_base, self._is_sharded = sleeps, keeps_base, settings.shard
-        settings = replace(settings, on_gpu=bool(place.get("num_gpus")))
-        options = {
-            **place,
-            "num_cpus": 0,
-            "runtime_env": build_environment(settings, env),
-        }
-        actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(TrainerActor)
-        names = [f"trainer-{rank}" for rank in range(ranks)]
-        self._ranks = {
-            name: actor_class.options(**options, name=name).remote(settings, n) for n, name in enumerate(names)
-        }
-        self._actor = self._ranks[NAME]
+        self._ranks = TrainerRanks(replace(settings, on_gpu=bool(place.get("num_gpus"))), place, env, ranks)
         self._cycle = 0
 
-    async def _call_all(self, method: str, call: str, *arguments: Any) -> Any:
-        """Call every rank and return the first rank's result. `call` is the name in Ray's dashboard."""
-        try:
-            return await call_ranks(self._ranks, method, call, *arguments)
-        except RunStopped:
-            for name, actor in self._ranks.items():  # if one rank died, report that and not the others' errors
-                await await_result(actor.log.options(name="read log").remote(0), name)
-            raise
-
     async def start(self) -> dict[str, Any]:
-        description = await self._call_all("describe", "start trainer")
-        check_code(NAME, description)
-        if len(self._ranks) > 1:
-            await self._call_all("join", "join ranks", len(self._ranks), f"{description['scratch']}/ranks")
-        for notice in await self._call_all("start", "load model"):
+        description = await self._ranks.start()
+        for notice in await self._ranks.call_all("start", "load model"):
             log.warning("%s", notice)
         if self._is_sharded:
-            held, whole = await self._call_all("count_base_bytes", "count the base")
+            held, whole = await self._ranks.call_all("count_base_bytes", "count the base")
             log.info("each rank holds %.0f of the base's %.0f MB", held / 1e6, whole / 1e6)
         await self.sleep()
         return description
 
     async def sleep(self) -> None:
         if self._sleeps:
-            await self._call_all("sleep", "sleep", self._keeps_base)
+            await self._ranks.call_all("sleep", "sleep", self._keeps_base)
 
     async def wake(self) -> None:
         if self._sleeps:
-            await self._call_all("wake", "wake")
+            await self._ranks.call_all("wake", "wake")
 
     async def write_random_adapter(self, into: Path) -> None:
-        folder = await await_result(
-            self._actor.write_random_adapter.options(name="make a random adapter").remote(), NAME
-        )
-        fetch = self._actor.read_folder.options(num_returns="streaming", name="fetch the random adapter")
-        await receive_folder(fetch.remote(folder), into)
+        folder = await self._ranks.call("write_random_adapter", "make a random adapter")
+        await self._ranks.fetch(folder, into, "fetch the random adapter")
 
     async def restore(self, current: Path | None, previous: Path | None) -> None:
-        remote_folders = [
-            await send_folder(folder, self._actor, NAME, name) if folder else None
-            for folder, name in ((current, "current adapter"), (previous, "previous adapter"))
-        ]
-        await self._call_all(
-            "restore", "restore adapters", *remote_folders
-        )  # they share a node, so all see these folders
+        named = ((current, "current adapter"), (previous, "previous adapter"))
+        sent = [await self._ranks.send(folder, name) if folder else None for folder, name in named]
+        await self._ranks.call_all("restore", "restore adapters", *sent)
 
     async def update(
         self,
@@ -264,19 +337,26 @@ class RayTrainer:
         plan = fit_groups(examples, plan_part(plan, part) if part else plan)
         steps = plan_steps(len(examples), plan).steps if examples else 0
         self._cycle = cycle
-        call = self._call_all("update", f"train · cycle {cycle}", examples, plan, cycle)
-        folder = await _follow_training(call, self._actor, NAME, lambda row: on_log({**row, "steps": steps}))
-        fetch = self._actor.read_folder.options(num_returns="streaming", name=f"fetch adapter · cycle {cycle}")
-        await receive_folder(fetch.remote(folder), into)
+        training = asyncio.ensure_future(
+            self._ranks.call_all("update", f"train · cycle {cycle}", examples, plan, cycle)
+        )
+        seen, has_ended = 0, False
+        try:
+            while not has_ended:
+                has_ended = bool((await asyncio.wait([training], timeout=LOG_INTERVAL_S))[0])
+                for row in await self._ranks.call("log", "read log", seen):
+                    seen += 1
+                    on_log({**row, "steps": steps})
+        finally:
+            training.cancel()
+        await self._ranks.fetch(training.result(), into, f"fetch adapter · cycle {cycle}")
 
     async def score(self, sequences: Sequence[TrainingExample], adapter: AdapterChoice) -> TokenScores:
-        name = f"score · cycle {self._cycle}"
-        if self._is_sharded:
-            return await self._call_all("score", name, sequences, adapter)
-        return await await_result(self._actor.score.options(name=name).remote(sequences, adapter), NAME)
+        call = self._ranks.call_all if self._is_sharded else self._ranks.call
+        return await call("score", f"score · cycle {self._cycle}", sequences, adapter)
 
     async def status(self) -> dict[str, Any]:
-        return await await_result(self._actor.status.options(name="status").remote(), NAME)
+        return await self._ranks.call("status", "status")
 
     async def close(self) -> None:
-        await self._call_all("close", "close")
+        await self._ranks.call_all("close", "close")

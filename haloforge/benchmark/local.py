@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import datetime
 import logging
 import time
@@ -25,6 +24,7 @@ from haloforge.hardware.packages import require_packages
 from haloforge.jobs.preparation.lengths import check_lengths, fit_to_context
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.ray_session import start_job
+from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
 from haloforge.model.foreign_adapters import require_usable_adapter
@@ -91,7 +91,8 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         settings = {key: whole[key] for key in counts} | {"ends_on_token": ends_on_token}
         folder.require_same(before, settings)
         folder.write_json(IDENTITY_FILE, settings)
-        verified, blank, timing, dtype = asyncio.run(_drive(benchmark, start, asked, first, folder, quiet))
+        attempt = partial(_drive, benchmark, start, asked, first, folder, quiet)
+        verified, blank, timing, dtype = run_with_restarts(attempt, folder.path)
     known = read_trained_texts(start)
     return benchmark, Measurement(
         verified,
@@ -116,6 +117,7 @@ async def _drive(
     first: RenderedPrompt,
     folder: OutputFolder,
     quiet: bool,
+    watch: RunWatch,
 ) -> tuple[list[VerifiedSample], list[VerifiedSample], dict[str, float], str]:
     """The verified answers, those to white images, how long it took, and the engine's number format."""
     from haloforge.actors.group import start_sampling_actors
@@ -126,13 +128,15 @@ async def _drive(
     config = benchmark.config
     blanks = blank_images(asked)
     async with (
-        start_job(folder.path.name, config.cluster, quiet, ProgressFile(folder.path)) as (cluster, progress),
+        start_job(folder.path.name, config.cluster, quiet, watch, ProgressFile(folder.path)) as (cluster, progress),
         AsyncExitStack() as until_end,
     ):
         every_prompt = [*benchmark.tasks.values(), *(prompt for prompt, _ in blanks.values())]
         share = await plan_cluster(
             cluster, config, start.base_dir, every_prompt, first.longest_tokens, first.sizes, trains=False
         )
+        if share.gpus.mode == "cpu":
+            watch.expect_slow_work()
         with progress.during(Stage("start engine and verifiers")):
             generator, judge = await until_end.enter_async_context(start_sampling_actors(cluster, start, share))
         began = time.monotonic()

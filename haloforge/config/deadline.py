@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from haloforge.core.errors import BadInput
+
+log = logging.getLogger("haloforge")
 
 
 @dataclass(frozen=True)
@@ -49,20 +52,26 @@ async def keep_deadline(deadline: Deadline | None) -> AsyncIterator[None]:
 
 
 def parse_deadline(until: str | None, hours: float | None, now: datetime | None = None) -> Deadline | None:
-    """None where neither is given. `until` means the next time that the local clock shows it. Raises BadInput."""
+    """Return the deadline, if one is given, and log it. Raises BadInput.
+
+    `until` means the next time that the local clock shows it. In a container that clock is often UTC.
+    """
     if until is not None and hours is not None:
         raise BadInput("give --until or --hours, not both")
-    if hours is not None:
-        if not 0 < hours < math.inf:
-            raise BadInput(f"--hours is {hours:g}; expected a number above 0")
-        return Deadline.after(3600 * hours)
-    if until is None:
-        return None
     now = now or datetime.now()
+    if until is not None:
+        hours = _count_hours(now, until)
+    if hours is None:
+        return None
+    if not 0 < hours < math.inf:
+        raise BadInput(f"--hours is {hours:g}; expected a number above 0")
+    log.info("deadline in %.1f hours (it is now %s)", hours, f"{now.astimezone():%H:%M %Z}")
+    return Deadline.after(3600 * hours)
+
+
+def _count_hours(now: datetime, until: str) -> float:
     for form in ("%H:%M", "%I:%M%p", "%I%p"):
-        try:
+        with suppress(ValueError):
             end = datetime.combine(now, datetime.strptime(until.replace(" ", ""), form).time())
-        except ValueError:
-            continue
-        return Deadline.after((end + timedelta(days=end <= now)).timestamp() - now.timestamp())
+            return ((end + timedelta(days=end <= now)).timestamp() - now.timestamp()) / 3600
     raise BadInput(f"--until is {until!r}; expected a time of day such as 07:00 or 7am")

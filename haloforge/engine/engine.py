@@ -9,29 +9,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import multiprocessing
+import os
 import shutil
 import sys
 import tempfile
+import threading
+import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache, partial
+from functools import lru_cache
+from multiprocessing import active_children
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
 from haloforge.core.errors import BadInput, ProcessLost, RunStopped
-from haloforge.core.records import PAUSED, ImageFile, Sample, SampleRequest, Seen, TrainingExample
+from haloforge.core.records import ImageFile, Sample, SampleRequest, Seen, TrainingExample
 from haloforge.engine import output, vllm_internals
-from haloforge.engine.launch import SOCKET_NAME_LENGTH, build_engine_arguments, set_environment
-from haloforge.engine.middles import cut_sample
-from haloforge.engine.pausing import find_pause
-from haloforge.engine.seeds import derive_seed
+from haloforge.engine.launch import SOCKET_NAME_LENGTH, START_LIMIT_VARIABLE, build_engine_arguments, set_environment
+from haloforge.engine.requests import RequestCodec
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import ExactReport
 from haloforge.judge.tasks.image_files import open_image
-from haloforge.model.infill import list_middle_ends
-from haloforge.model.vision import find_image_token_ids
 from haloforge.processes import sockets
 from haloforge.processes.tuning import pause_collector
 
@@ -40,9 +39,9 @@ log = logging.getLogger("haloforge")
 KILL_TIMEOUT_S = 30.0
 """The time to wait for a killed process to exit."""
 DEATH_CHECK_INTERVAL_S = 1.0
-REPETITION = {"min_pattern_size": 24, "max_pattern_size": 64, "min_count": 4}
-"""vLLM's rule for an answer that repeats itself. Shorter stretches count by their multiples, so it takes 96 tokens.
-Three in a row would cut a right pattern for IP addresses."""
+PING_INTERVAL_S = 60.0
+PING_TIMEOUT_S = 1200.0
+"""vLLM answers a ping between two steps. An engine that takes longer than this hangs, and is killed."""
 _T = TypeVar("_T")
 
 
@@ -81,7 +80,11 @@ class VllmEngine:
         self._in_flight: Counter[int] = Counter()  # running requests by adapter id; 0 is the base model
         self._changed = asyncio.Condition()
         self._restarting = asyncio.Lock()
+        self._pinging: asyncio.Task[None] | None = None
+        self._open_image = lru_cache(maxsize=256)(lambda image: open_image(image, settings.max_pixels))
         self.sleeping = False
+        self.notices: list[str] = []
+        """What a start had to change in the settings."""
 
     @property
     def served(self) -> ServedAdapter | None:
@@ -99,7 +102,7 @@ class VllmEngine:
 
         Raises:
             BadInput: the folder has no model or no tokenizer, or `max_model_len` exceeds the model's context.
-            RunStopped: vLLM's processes did not start.
+            RunStopped: vLLM's processes did not start. It is a ProcessLost if they hung.
         """
         if self._engine is not None:
             raise RuntimeError("this engine has been started already")
@@ -112,11 +115,11 @@ class VllmEngine:
             if s.scratch_dir
             else sockets.make_socket_folder("haloforge-engine-", SOCKET_NAME_LENGTH)
         )
-        before, is_first = set(multiprocessing.active_children()), "torch" not in sys.modules
+        before, is_first = set(active_children()), "torch" not in sys.modules
         try:
             with set_environment(self._scratch, s):
                 with pause_collector() if is_first else contextlib.nullcontext():
-                    self._load_tokenizer()
+                    self.codec = RequestCodec(s)
                     chosen, on_cpu = build_engine_arguments(s)
                     vllm_internals.import_engine()
                 try:
@@ -125,7 +128,8 @@ class VllmEngine:
                     raise BadInput(f"vLLM does not accept {s.model_dir} with these settings: {e}") from e
                 except RuntimeError as e:
                     raise RunStopped(f"vLLM did not start on {s.model_dir}: {self._explain(e)}") from e
-                self._processes = [p for p in multiprocessing.active_children() if p not in before]
+                self._processes = [p for p in active_children() if p not in before]
+                self._pinging = asyncio.create_task(self._kill_if_hung())
                 if on_cpu and chosen["enforce_eager"]:
                     await self._await_alive(self._engine.collective_rpc("haloforge_use_cpu_kernels"))
                 if s.lora:
@@ -136,41 +140,35 @@ class VllmEngine:
             self._shut_down()
             raise
 
-    def _load_tokenizer(self) -> None:
-        from haloforge.model.rendering import (
-            find_end_token_id,
-            find_stop_strings,
-            find_stop_token_ids,
-            load_tokenizer,
-            render_prompt,
-        )
-
-        s = self.settings
-        self._tokenizer: Any = load_tokenizer(s.model_dir, s.trust_remote_code, s.template)
-        self._stop_token_ids = find_stop_token_ids(self._tokenizer, s.model_dir)
-        self._stop_strings = find_stop_strings(self._tokenizer)
-        self._end = find_end_token_id(self._tokenizer)
-        self._render = lru_cache(maxsize=4096)(
-            lambda text, before, form, images: tuple(
-                render_prompt(self._tokenizer, text, s.system_prompt, before, form, images)
-            )
-        )
-        self._open_image = lru_cache(maxsize=256)(lambda image: open_image(image, s.max_pixels))
-        self._banned_tokens = {id: -100.0 for id in find_image_token_ids(s.model_dir)} if s.images else None
-
     def _launch(self, arguments: dict[str, Any], forks: bool = False) -> Any:
-        """Start vLLM, and retry with fewer concurrent requests if it reports that its cache cannot hold them."""
+        """Start vLLM. Retry without graphs if it hangs, and with fewer requests if its cache cannot hold them."""
+        limit_s = float(os.environ[START_LIMIT_VARIABLE])
+        capture = contextlib.nullcontext() if self.settings.debug else output.redirect_output(self._output)
         try:
-            with contextlib.nullcontext() if self.settings.debug else output.redirect_output(self._output):
+            with _kill_new_processes_after(limit_s), capture:
                 return vllm_internals.start_engine(arguments, forks)
+        except TimeoutError as e:
+            problem = f"vLLM did not start within {limit_s:.0f} s ({START_LIMIT_VARIABLE})"
+            if arguments["enforce_eager"]:
+                raise ProcessLost(problem) from e
+            changes: dict[str, Any] = {"enforce_eager": True}
+            self.notices.append(f"{problem}, and now runs without graphs, as with generation.enforce_eager: true")
         except (ValueError, RuntimeError) as e:
             most = output.find_request_limit(output.find_last_error(self._output) or str(e))
             if not most or most >= arguments["max_num_seqs"]:
                 raise
-        log.warning("the engine's cache has room for %d requests at once; it starts again with so many", most)
-        self.settings = replace(self.settings, max_num_seqs=most)
+            changes = {"max_num_seqs": most}
+            self.notices.append(f"the engine's cache has room for only {most} requests at once")
+        self.settings = replace(self.settings, **changes)
         self._output.unlink(missing_ok=True)
-        return self._launch(arguments | {"max_num_seqs": most})
+        return self._launch(arguments | changes)
+
+    async def _kill_if_hung(self) -> None:
+        """Kill the engine once it stops answering, so that every call that waits for it ends with ProcessLost."""
+        await asyncio.sleep(PING_INTERVAL_S)
+        while await self.healthy(PING_TIMEOUT_S):
+            await asyncio.sleep(PING_INTERVAL_S)
+        _kill_with_workers(self._processes)
 
     @property
     def _output(self) -> Path:
@@ -182,7 +180,7 @@ class VllmEngine:
         cause = output.find_last_error(self._output)
         if cause is None:
             return f"{error} (--debug shows vLLM's own log)"
-        remedy = output.suggest_setting(cause)
+        remedy = output.suggest_setting(cause, self.settings.kv_cache_memory_bytes)
         return f"{cause}; {remedy}" if remedy else f"{cause} (--debug shows vLLM's own log)"
 
     async def close(self) -> None:
@@ -191,6 +189,8 @@ class VllmEngine:
 
     def _shut_down(self) -> None:
         engine, self._engine = self._engine, None
+        if self._pinging is not None:
+            self._pinging.cancel()
         if engine is not None:
             engine.shutdown(timeout=5)
         for process in self._processes:  # the GPU's memory is free only once they have exited
@@ -246,10 +246,8 @@ class VllmEngine:
             if not output.is_out_of_memory(cause):
                 raise ProcessLost(f"the vLLM engine died: {cause}") from error
             if s.max_num_seqs == 1:
-                raise RunStopped(
-                    f"the vLLM engine died: {cause}; one request alone needs too much memory: set generation."
-                    f"max_model_len to {s.max_model_len // 2} (it is {s.max_model_len}), or choose a smaller model"
-                ) from error
+                remedy = output.suggest_setting(cause, s.kv_cache_memory_bytes)
+                raise RunStopped(f"the vLLM engine died with a single request: {cause}; {remedy}") from error
             fewer = s.max_num_seqs // 2
             log.warning(
                 "the engine ran out of memory with %d requests at once, and starts again with %d; with half the "
@@ -271,89 +269,13 @@ class VllmEngine:
             BadInput: the prompt and `max_new_tokens` do not fit `max_model_len`.
             RunStopped: the engine is dead.
         """
-        from vllm import SamplingParams
-        from vllm.sampling_params import RepetitionDetectionParams, RequestOutputKind
-
-        from haloforge.model.rendering import decode_answer, find_opened_thought, has_own_marks, normalise_thought_marks
-
-        images = request.prompt.images
-        asked, bare = request.prompt, None
-        form = replace(request.form, prefill="") if request.for_training else request.form
-        if request.for_training and asked.few_shot:
-            bare = self._render(asked.text, asked.before, form, 0)
-            asked = asked.with_few_shot
-        prompt_ids = self._render(asked.text, asked.before, form, len(images))
-        prefill_ids = self._render(asked.text, asked.before, request.form, len(images))[len(prompt_ids) :]
-        if len(prefill_ids) >= request.max_new_tokens:  # the prefill leaves no room to generate
-            return await self.sample(replace(request, form=form))
-        seen = Seen(images, prompt_ids) if images else None
-        room = self.settings.max_model_len - 1
-        if len(prompt_ids) + request.max_new_tokens > room:
-            raise BadInput(
-                f"prompt {request.prompt.id} has {len(prompt_ids)} tokens and asks for {request.max_new_tokens} new "
-                f"ones, but max_model_len {self.settings.max_model_len} has room for {room} in all: shorten the "
-                "prompt, lower max_new_tokens or raise max_model_len"
-            )
-        greedy = request.temperature == 0
-        stop = [*self._stop_strings, *self.settings.stop, *request.stop, *request.form.stop]
-        marked = has_own_marks(self._tokenizer) and not request.form.continues
-        end_ids = [*self._stop_token_ids, *(list_middle_ends(self._tokenizer) if form.infills else ())]
-        begun = request.begun[len(prefill_ids) :]
-        tokens_left = request.form.limit_tokens(request.max_new_tokens - len(prefill_ids)) - len(begun)
-        budget = min(tokens_left, request.budget or tokens_left) if not form.gap else tokens_left
-        repetition = RepetitionDetectionParams(**REPETITION) if self.settings.stop_repetition else None
-        params = SamplingParams(
-            temperature=request.temperature,
-            top_p=1.0 if greedy else request.top_p,
-            seed=None if greedy else derive_seed(request.seed, len(begun)) if begun else request.seed,
-            max_tokens=budget,
-            logprobs=0 if request.wants_logprobs else None,
-            stop_token_ids=end_ids,
-            stop=stop,
-            repetition_detection=repetition,
-            include_stop_str_in_output=request.form.keeps_stop,
-            logit_bias=self._banned_tokens,  # an image token in an answer would have no image
-            # Only a stop string needs the text token by token; otherwise it is decoded once, at the end.
-            detokenize=bool(stop),
-            skip_special_tokens=not marked,
-            output_kind=RequestOutputKind.FINAL_ONLY,
-        )
+        encoded = self.codec.encode(request)
+        params = self.codec.build_params(encoded)
         loaded = {None: self._served, 0: None} | {one.id: one for one in (self._previous, self._served) if one}
-        context = prompt_ids + prefill_ids + begun
-        output = await self._run(request.id, context, params, loaded[request.adapter_id], images)
-        if images:
-            prompt_ids = tuple(output.prompt_token_ids[: len(output.prompt_token_ids) - len(begun)])
-        completion = output.outputs[0]
-        token_ids, finish_reason = begun + tuple(completion.token_ids), completion.finish_reason
-        decode = partial(decode_answer, self._tokenizer, continues=bool(request.form.prefill) or form.continues)
-        if finish_reason == "length" and budget < tokens_left:
-            if not (repetition and vllm_internals.is_repetitive(token_ids, repetition)):
-                kept = prefill_ids + token_ids[: max(len(begun) + 1, find_pause(token_ids, stop, decode))]
-                return Sample(request.id, request.prompt.id, request.cycle, request.index, "", (), kept, PAUSED)
-            finish_reason = "repetition"
-        text = decode(begun) + completion.text if begun else completion.text
-        text = normalise_thought_marks(text) if marked else text
-        if not stop:
-            text = decode(token_ids[:-1] if token_ids and token_ids[-1] in self._stop_token_ids else token_ids)
-        elif completion.stop_reason in (*self.settings.stop, *request.stop):
-            text += "" if request.form.keeps_stop else completion.stop_reason
-            token_ids += (self._end,) if len(prefill_ids + token_ids) < request.max_new_tokens else ()
-        sample = Sample(
-            id=request.id,
-            prompt_id=request.prompt.id,
-            cycle=request.cycle,
-            index=request.index,
-            text=find_opened_thought(self._tokenizer, prompt_ids + prefill_ids) + request.form.prefill + text,
-            prompt_token_ids=prompt_ids,
-            token_ids=prefill_ids + token_ids,
-            finish_reason=finish_reason,
-            seed=request.seed,
-            temperature=request.temperature,
-            seen=seen,
-            bare_prompt_token_ids=bare,
+        output = await self._run(
+            request.id, encoded.context_ids, params, loaded[request.adapter_id], request.prompt.images
         )
-        sample = cut_sample(sample, form, self._tokenizer, end_ids) if form.gap else sample
-        return _add_logprobs(sample, completion, len(prefill_ids + begun)) if request.wants_logprobs else sample
+        return self.codec.decode(encoded, params, output)
 
     async def score(
         self, sequences: Sequence[TrainingExample], adapter: Literal["current", "none"] = "current"
@@ -377,13 +299,11 @@ class VllmEngine:
                     f"only {self.settings.max_model_len - 1} can be scored: raise it"
                 )
             self._scores += 1
-            if seen := sequence.seen:
-                asked = seen.token_ids + sequence.token_ids
-                output = await self._run(f"score-{self._scores}", asked, params, served, seen.images)
-                if tuple(output.prompt_token_ids) != ids:
-                    raise RunStopped(f"the engine tokenises the images of sample {sequence.id} differently now")
-            else:
-                output = await self._run(f"score-{self._scores}", ids, params, served)
+            seen = sequence.seen or Seen((), sequence.prompt_token_ids)
+            asked = seen.token_ids + sequence.token_ids
+            output = await self._run(f"score-{self._scores}", asked, params, served, seen.images)
+            if tuple(output.prompt_token_ids) != ids:
+                raise RunStopped(f"the engine tokenises the images of sample {sequence.id} differently now")
             start = len(sequence.prompt_token_ids)
             return tuple(output.prompt_logprobs[i][ids[i]].logprob for i in range(start, len(ids)))
 
@@ -522,11 +442,34 @@ class VllmEngine:
                     self._changed.notify_all()
 
 
-def _add_logprobs(sample: Sample, completion: Any, given: int) -> Sample:
-    """The first `given` tokens were not sampled, nor was an end token that took the place of others."""
-    drawn = dict(enumerate(completion.logprobs, given))
-    found = (drawn.get(place, {}).get(token) for place, token in enumerate(sample.token_ids))
-    return replace(sample, logprobs=tuple(None if one is None else one.logprob for one in found))
+def _kill_with_workers(processes: Iterable[Any]) -> None:
+    import psutil
+
+    for process in processes:
+        with contextlib.suppress(psutil.Error):
+            for worker in psutil.Process(process.pid).children(recursive=True) if process.is_alive() else ():
+                worker.kill()
+        process.kill()
+
+
+@contextlib.contextmanager
+def _kill_new_processes_after(seconds: float) -> Iterator[None]:
+    """Kill the processes that the block starts if it takes longer, and raise TimeoutError in place of its error."""
+    before, ends_at, ended = set(active_children()), time.monotonic() + seconds, threading.Event()
+
+    def kill() -> None:
+        while not ended.wait(max(DEATH_CHECK_INTERVAL_S, ends_at - time.monotonic())):  # some may start late
+            _kill_with_workers(set(active_children()) - before)
+
+    threading.Thread(target=kill, daemon=True).start()
+    try:
+        yield
+    except Exception as e:
+        if time.monotonic() >= ends_at:
+            raise TimeoutError from e
+        raise
+    finally:
+        ended.set()
 
 
 async def _read_last(outputs: AsyncIterator[Any]) -> Any:

@@ -23,6 +23,8 @@ from haloforge.model.shape import read_model_shape
 from haloforge.processes.tuning import THREAD_WAITING, limit_pinned_rounding
 
 WORKER_EXTENSION = "haloforge.engine.vllm_internals.served_lora.ServedLora"
+START_LIMIT_VARIABLE = "VLLM_ENGINE_READY_TIMEOUT_S"
+"""The seconds that a start may take. vLLM applies them only after the warm-up, and `VllmEngine` to all of it."""
 SOCKET_NAME_LENGTH = 1 + 36
 """The length of the name of one of vLLM's sockets, with its leading slash."""
 CPU_BLOCK_TOKENS = 32
@@ -188,7 +190,7 @@ def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
     )
     # FlashInfer's sampler compiles itself with nvcc when vLLM warms up. Seeded and greedy requests never use it.
     os.environ.setdefault("VLLM_USE_FLASHINFER_SAMPLER", "0")
-    os.environ.setdefault("VLLM_ENGINE_READY_TIMEOUT_S", "1800")  # a first start compiles kernels for minutes
+    os.environ.setdefault(START_LIMIT_VARIABLE, "1800")  # a first start compiles kernels for minutes
     if not debug:
         os.environ.setdefault("PYTHONWARNINGS", "ignore::FutureWarning")
     try:

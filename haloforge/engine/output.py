@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-_ERROR = re.compile(r"\b[\w.]*(?:Error|Exception): \S.*")
+_ERROR = re.compile(r"\b[\w.]*(?:Error|Exception): \S.*|(?:Memory access fault|HW Exception) by GPU.*")
 _ELSEWHERE = re.compile(r"(?:[Ss]ee|check) (?:the )?(?:root cause|stack trace|above)|initialization failed due to")
 """Matches errors that only point to an earlier one."""
 
@@ -56,7 +56,7 @@ def find_request_limit(error: str) -> int | None:
     return int(found[1]) if found else None
 
 
-def suggest_setting(error: str) -> str | None:
+def suggest_setting(error: str, cache_bytes: int | None = None) -> str | None:
     """Suggest a setting for an error about memory or a missing compiler, or return None for any other."""
     if "Could not find nvcc" in error:
         return "set generation.attention_backend to TRITON_ATTN, or install NVIDIA's CUDA toolkit"
@@ -65,5 +65,6 @@ def suggest_setting(error: str) -> str | None:
     if found := re.search(r"Free memory on device \S+ \(([\d.]+)/[\d.]+ GiB\)", error):
         return f"set placement.engine_memory_gib to {0.95 * float(found[1]):.1f} or less, or end what else uses the GPU"
     if is_out_of_memory(error):
-        return "set a smaller generation.max_model_len or generation.batch_size, or choose a smaller model"
+        size = f"{0.75 * cache_bytes / 2**30:.2g} or less" if cache_bytes else "less than `haloforge plan` shows"
+        return f"set generation.kv_cache_gib to {size}, or choose a smaller model"
     return None

@@ -7,11 +7,15 @@ Part (b), behaviour: the engine's log-probabilities are closer to the trainer's 
 previous one. They differ by at most the noise between the two programs, which was measured before training, or by a
 small share of the update's effect. If the update moved the log-probabilities by less than twice that noise, (b) cannot
 tell the adapters apart and (a) alone decides.
+
+Part (c), decoding: tokens that the engine samples under an adapter come with the log-probabilities that it gives them
+when it scores, which (b) has compared. On a GPU, decoding runs in captured graphs that scoring never uses.
 """
 
 from __future__ import annotations
 
 import math
+import statistics
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
@@ -28,6 +32,8 @@ SIGNAL_FACTOR = 2.0
 """Part (b) applies only if the update moved the trainer's own scores by this many times the noise."""
 RELIABLE_TOKENS = 256
 """Noise that was measured on fewer tokens may have come out too low by chance, so it is scaled up."""
+DECODING_TOLERANCE = 0.25
+"""Part (c) accepts this median difference in nats, two rounding steps of a BF16 logit between 16 and 32."""
 
 TokenLogprobs = Sequence[Sequence[float]]
 """Log-probabilities at temperature 1 for each sample and completion token."""
@@ -222,6 +228,26 @@ def check_sync(
                 f"and {UPDATE_SHARE:.0%} of the update; {figures}"
             )
     return SyncCheck(exact, tokens, rms_new, rms_old, rms_update, noise, rounding, decided_by)
+
+
+def check_decoding(adapter: str, pairs: Sequence[tuple[float, float]], noise: float) -> float:
+    """Run part (c), and return the median difference, which a single token that rounds badly does not move.
+
+    Args:
+        pairs: each token's log-probability from decoding and from scoring.
+        noise: the RMS difference between engine and trainer under this adapter.
+
+    Raises:
+        WeightSyncFailed: the two log-probabilities of the tokens differ.
+    """
+    difference = statistics.median([abs(a - b) for a, b in pairs] or [0.0])
+    if not difference <= max(DECODING_TOLERANCE, NOISE_FACTOR * noise):
+        raise WeightSyncFailed(
+            f"the sync check of {adapter} failed, part (c) decoding: the engine samples with other log-probabilities "
+            f"than it scores, by a median of {difference:.3g} over {len(pairs)} tokens: set generation.enforce_eager: "
+            "true"
+        )
+    return difference
 
 
 def _describe_differences(exact: ExactReport) -> str:

@@ -11,7 +11,7 @@ import math
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Literal
 
 from haloforge.config import PlacementBlock
 from haloforge.core.errors import BadInput
@@ -30,6 +30,7 @@ SLEEPING_RAM_SHARE = 0.8
 
 SleepMode = Literal["no", "restart", "sleep"]
 """What an engine does while the trainer needs its GPU: nothing, end and start again, or keep its weights in RAM."""
+_RESTING = {"no": "", "restart": "ended while the trainer works", "sleep": "asleep while the trainer works"}
 
 
 class NotEnoughMemory(BadInput):
@@ -70,19 +71,16 @@ class GpuPlan:
         return self.mode if self.sleep_mode == "no" else self.sleep_mode
 
     def describe(self) -> str:
-        rest = {"no": "", "restart": ", ended while the trainer works", "sleep": ", asleep while the trainer works"}
+        rest = _RESTING[self.sleep_mode]
         if self.mode == "cpu":
-            return f"cpu{rest[self.sleep_mode] and ', the engine'}{rest[self.sleep_mode].removeprefix(',')}"
+            return f"cpu, the engine {rest}" if rest else "cpu"
         gpus = f"{self.engine_gpus:g} GPUs" if self.engine_gpus > 1 else "a GPU"
-        engine = f"engine {self.engine_share or 0:.0%} of {gpus}"
         size = f" {self.kv_cache_bytes / GIB:.1f} GiB," if self.kv_cache_bytes else ""
-        kv = f" (KV cache{size} for {self.samples} whole samples)"
+        engine = f"engine {self.engine_share or 0:.0%} of {gpus} (KV cache{size} for {self.samples} whole samples)"
         if self.mode == "alone":
-            return engine + kv
+            return engine
         trainer = f"trainer {self.trainer_bytes / GIB:.1f} GiB" if self.trainer_bytes else "trainer has its own GPU"
-        return (
-            f"{self.name}: {engine}{kv}{rest[self.sleep_mode]}; {trainer}{f' ({self.reason})' if self.reason else ''}"
-        )
+        return f"{self.name}: {engine}{rest and f', {rest}'}; {trainer}{self.reason and f' ({self.reason})'}"
 
 
 def plan_gpus(
@@ -107,49 +105,62 @@ def plan_gpus(
         NotEnoughMemory: they have too little memory, with the figures.
         BadInput: there are not as many as the placement needs.
     """
-    here = len(engine_gpus)
-    there = here if trainer_gpus is None else len(trainer_gpus)
-    mode = block.mode
-    if mode == "auto":
-        both = here >= 2 if trainer_gpus is None else here and there
-        mode = "split" if both else "auto" if here and trainer_gpus is None else "cpu"
-    if mode == "cpu":
+    is_one_node = trainer_gpus is None
+    other_gpus = engine_gpus[workers:] if trainer_gpus is None else trainer_gpus
+    counts = f"{len(engine_gpus)}" if is_one_node else f"{len(engine_gpus)} and {len(other_gpus)}"
+    can_split = bool(engine_gpus and other_gpus)
+    if block.mode == "cpu" or (block.mode == "auto" and not (engine_gpus if is_one_node else can_split)):
         return GpuPlan("cpu")
-    if mode == "restart" and not here and not there:
+    if block.mode == "restart" and not engine_gpus and not other_gpus:
         return GpuPlan("cpu", sleep_mode="restart")
-    left = engine_gpus[workers:] if trainer_gpus is None else trainer_gpus
-    if workers * ranks > 1 and (mode != "split" or here < workers or len(left) < ranks):
-        have = f"{here}" if trainer_gpus is None else f"{here} and {there}"
+    splits, is_spread = block.mode == "split" or (block.mode == "auto" and can_split), workers * ranks > 1
+    if is_spread and not (splits and len(engine_gpus) >= workers and len(other_gpus) >= ranks):
         raise BadInput(
             f"generation.tensor_parallel {workers} and training.ranks {ranks} need {workers} + {ranks} GPUs of their "
-            f"own, with placement auto or split; it is {block.mode}, and the GPUs are {have}"
+            f"own, with placement auto or split; it is {block.mode}, and the GPUs are {counts}"
         )
-    if mode == "split":
-        _require_two_gpus(here, there, trainer_gpus is None)
-        its, own = (min(gpus, key=count_usable_bytes) for gpus in (engine_gpus[:workers], left[:ranks]))
-        _require_memory(need.trainer, own.total_bytes, own, "trainer" if ranks == 1 else "trainer, in each rank,")
-        alone = plan_engine_gpu(block, kv_cache_gib, its, need)
-        trainer_bytes = _to_bytes(block.trainer_memory_gib)
-        return replace(alone, mode="split", engine_gpus=workers, trainer_gpus=1, trainer_bytes=trainer_bytes)
-    if trainer_gpus is not None:
-        raise BadInput(f"placement {mode} uses one GPU, so generator and trainer run on one node: name only one node")
-    if not here:
-        otherwise = "cpu" if mode == "shared" else "restart"
+    if splits:
+        _require_two_gpus(len(engine_gpus), len(other_gpus), is_one_node)
+        try:
+            return _plan_split(block, kv_cache_gib, engine_gpus[:workers], other_gpus[:ranks], need)
+        except NotEnoughMemory:
+            first_is_larger = engine_gpus[0].total_bytes > other_gpus[0].total_bytes  # Ray gives out the first
+            if not (block.mode == "auto" and is_one_node and first_is_larger) or is_spread:
+                raise
+    if not is_one_node:
         raise BadInput(
-            f"placement {mode} needs a GPU, but Ray counts none on the generator's node: start Ray there with "
-            f"--num-gpus=1, or set placement: {otherwise}"
+            f"placement {block.mode} uses one GPU, so generator and trainer run on one node: name only one node"
         )
-    if mode != "auto":
-        return _plan_one_gpu("no" if mode == "shared" else mode, block, kv_cache_gib, engine_gpus[0], need)
+    if not engine_gpus:
+        raise BadInput(
+            f"placement {block.mode} needs a GPU, but Ray counts none on the generator's node: start Ray there with "
+            f"--num-gpus=1, or set placement: {'cpu' if block.mode == 'shared' else 'restart'}"
+        )
+    if block.mode in ("sleep", "restart"):
+        return _plan_one_gpu(block.mode, block, kv_cache_gib, engine_gpus[0], need)
+    if block.mode == "shared":
+        return _plan_one_gpu("no", block, kv_cache_gib, engine_gpus[0], need)
     return _choose_for_one_gpu(block, kv_cache_gib, engine_gpus[0], need, ram, has_small_updates)
 
 
-def _choose_for_one_gpu(
-    block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu, need: MemoryNeeds, ram: int | None, stays: bool
+def _plan_split(
+    block: PlacementBlock, kv_cache_gib: float | None, engines: Sequence[Gpu], ranks: Sequence[Gpu], need: MemoryNeeds
 ) -> GpuPlan:
-    """Share the GPU if the cache then holds enough samples, or else take turns. `stays` avoids engine restarts."""
+    """Give the engine and each of the trainer's ranks GPUs of their own. The smallest of each side decides."""
+    engine_gpu, trainer_gpu = min(engines, key=count_usable_bytes), min(ranks, key=count_usable_bytes)
+    who = "trainer" if len(ranks) == 1 else "trainer, in each rank,"
+    _require_memory(need.trainer, trainer_gpu.total_bytes, trainer_gpu, who)
+    plan, limit = plan_engine_gpu(block, kv_cache_gib, engine_gpu, need), _to_bytes(block.trainer_memory_gib)
+    return replace(plan, mode="split", engine_gpus=len(engines), trainer_gpus=1, trainer_bytes=limit or None)
+
+
+def _choose_for_one_gpu(
+    block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu, need: MemoryNeeds, ram: int | None, no_restart: bool
+) -> GpuPlan:
+    """Share the GPU if the cache then holds enough samples, or else take turns. `no_restart` prefers sleep."""
     plans: dict[SleepMode, GpuPlan] = {}
-    may_sleep = ram is None or gpu.unified or need.weights + need.base <= SLEEPING_RAM_SHARE * ram
+    sleeping_ram = (need.weights + need.base) / SLEEPING_RAM_SHARE
+    may_sleep = ram is None or gpu.unified or sleeping_ram <= ram
     modes: tuple[SleepMode, ...] = ("no", "sleep", "restart") if may_sleep else ("no", "restart")
     for sleep_mode in modes:
         with suppress(NotEnoughMemory):
@@ -160,7 +171,9 @@ def _choose_for_one_gpu(
     def rate(plan: GpuPlan) -> float:
         """Score a plan. Restarting the engine rules out small updates, which halve the samples that a run needs."""
         samples = min(plan.samples, WANTED_SAMPLES, need.requests)
-        return samples if plan.sleep_mode != "restart" else -1 if stays else samples / 2
+        if plan.sleep_mode != "restart":
+            return samples
+        return -1 if no_restart else samples / 2
 
     best = max(plans.values(), key=rate)
     if best.sleep_mode == "no":
@@ -170,7 +183,7 @@ def _choose_for_one_gpu(
     wanted, free = (need.engine + need.trainer) / GIB, count_usable_bytes(gpu) / GIB
     reason = f"by turns, because together they need {wanted:.1f} GiB, and {free:.1f} can be had"
     if not may_sleep:
-        reason += f"; to sleep they would need {(need.weights + need.base) / SLEEPING_RAM_SHARE / GIB:.0f} GiB of RAM"
+        reason += f"; to sleep they would need {sleeping_ram / GIB:.0f} GiB of RAM"
     return replace(best, reason=reason)
 
 
@@ -178,9 +191,9 @@ def plan_engine_gpu(block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu,
     """Plan an engine without a trainer. Raises NotEnoughMemory if the model does not fit."""
     _require_memory(need.engine, int(MAX_ENGINE_GPU_SHARE * gpu.total_bytes), gpu, "engine")
     engine = min(_to_bytes(block.engine_memory_gib) or _limit_engine_bytes(gpu, need), count_usable_bytes(gpu))
-    typed = _to_bytes(kv_cache_gib)
-    plan = GpuPlan("alone", engine_gpus=1, engine_share=_round_share(engine, gpu), kv_cache_bytes=typed)
-    return _count_cache(plan, typed or engine - need.engine_bytes_without_cache, gpu, need)
+    typed_cache = _to_bytes(kv_cache_gib) or None
+    plan = GpuPlan("alone", engine_gpus=1, engine_share=_round_share(engine, gpu), kv_cache_bytes=typed_cache)
+    return _count_cache(plan, typed_cache or engine - need.engine_bytes_without_cache, gpu, need)
 
 
 def _count_cache(plan: GpuPlan, cache_bytes: int, gpu: Gpu, need: MemoryNeeds) -> GpuPlan:
@@ -205,54 +218,48 @@ def _plan_one_gpu(
     sleep_mode: SleepMode, block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu, need: MemoryNeeds
 ) -> GpuPlan:
     """Plan engine and trainer on one GPU: side by side, or by turns, each with all but what the other keeps."""
-    free = count_usable_bytes(gpu)
+    free, by_turns, without_cache = count_usable_bytes(gpu), sleep_mode != "no", need.engine_bytes_without_cache
+    typed_engine, typed_trainer = _to_bytes(block.engine_memory_gib), _to_bytes(block.trainer_memory_gib)
+    typed_cache = _to_bytes(kv_cache_gib)
     # Weights that wait in RAM are still in the way where that is the GPU's memory too.
-    asleep = (ENGINE_RUNTIME_BYTES + (need.weights if gpu.unified else 0)) if sleep_mode == "sleep" else 0
-    full = _to_bytes(block.engine_memory_gib) or max(
-        need.max_engine_bytes, need.engine_bytes_without_cache + (_to_bytes(kv_cache_gib) or 0)
-    )
-    spare = min(need.welcome, max(0, free - full - need.trainer))
-    trainer = _to_bytes(block.trainer_memory_gib) or (need.trainer + spare if sleep_mode == "no" else free - asleep)
-    held = trainer if sleep_mode == "no" else TRAINER_RUNTIME_BYTES + (need.base + need.adapter if gpu.unified else 0)
-    least = need.engine_bytes_without_cache + max(_to_bytes(kv_cache_gib) or 0, need.cache)
-    engine = _to_bytes(block.engine_memory_gib) or min(free - held, max(_limit_engine_bytes(gpu, need), least))
-    kv = _to_bytes(kv_cache_gib) or engine - need.engine_bytes_without_cache
-    wanted = trainer if block.trainer_memory_gib else need.trainer
-    if engine + held > free or engine < least or wanted + asleep > free:
-        beside = f", beside {held / GIB:.1f} of the sleeping trainer" if sleep_mode != "no" else ""
-        slept = f", beside {asleep / GIB:.1f} of the sleeping engine" if asleep else ""
-        typed = f", of yours {kv_cache_gib:g}" if kv_cache_gib else ""
+    sleeping_engine = ENGINE_RUNTIME_BYTES + need.weights * gpu.unified if sleep_mode == "sleep" else 0
+    if by_turns:
+        trainer = typed_trainer or free - sleeping_engine
+        beside_engine = TRAINER_RUNTIME_BYTES + (need.base + need.adapter) * gpu.unified
+    else:
+        full_engine = typed_engine or max(need.max_engine_bytes, without_cache + typed_cache)
+        spare = max(0, free - full_engine - need.trainer)
+        beside_engine = trainer = typed_trainer or need.trainer + min(need.welcome, spare)
+    least_engine, least_trainer = without_cache + max(typed_cache, need.cache), typed_trainer or need.trainer
+    engine = typed_engine or min(free - beside_engine, max(_limit_engine_bytes(gpu, need), least_engine))
+    if not least_engine <= engine <= free - beside_engine or least_trainer + sleeping_engine > free:
+        with_trainer = f", beside {beside_engine / GIB:.1f} of the sleeping trainer" if by_turns else ""
+        with_engine = f", beside {sleeping_engine / GIB:.1f} of the sleeping engine" if sleeping_engine else ""
+        your_cache = f", of yours {kv_cache_gib:g}" if kv_cache_gib else ""
         budgets = {"engine_memory_gib": block.engine_memory_gib, "trainer_memory_gib": block.trainer_memory_gib}
         given = " and ".join(f"placement.{key} is {size:g}" for key, size in budgets.items() if size)
         raise NotEnoughMemory(
-            f"placement {'shared' if sleep_mode == 'no' else sleep_mode} does not fit {gpu.name}: "
-            "the engine needs at least "
-            f"{least / GIB:.1f} GiB (weights {need.weights / GIB:.1f}, KV cache for {need.longest_tokens} tokens "
-            f"{need.cache / GIB:.1f}{typed}){beside}, and the trainer {wanted / GIB:.1f}{slept}, but only "
-            f"{free / GIB:.1f} of {gpu.total_bytes / GIB:.1f} GiB can be had{given and f', and {given}'}"
+            f"placement {sleep_mode if by_turns else 'shared'} does not fit {gpu.name}: the engine needs at least "
+            f"{least_engine / GIB:.1f} GiB (weights {need.weights / GIB:.1f}, KV cache for {need.longest_tokens} "
+            f"tokens {need.cache / GIB:.1f}{your_cache}){with_trainer}, and the trainer {least_trainer / GIB:.1f}"
+            f"{with_engine}, but only {free / GIB:.1f} of {gpu.total_bytes / GIB:.1f} GiB can be had"
+            f"{given and f', and {given}'}"
         )
-    plan = GpuPlan(
-        "shared",
-        engine_gpus=0.5,
-        trainer_gpus=0.5,
-        engine_share=_round_share(engine, gpu),
-        kv_cache_bytes=kv,
-        trainer_bytes=trainer,
-        sleep_mode=sleep_mode,
-    )
-    return _count_cache(plan, kv, gpu, need)
+    cache, share = typed_cache or engine - without_cache, _round_share(engine, gpu)
+    plan = GpuPlan("shared", engine_gpus=0.5, trainer_gpus=0.5, engine_share=share, sleep_mode=sleep_mode)
+    return _count_cache(replace(plan, kv_cache_bytes=cache, trainer_bytes=trainer), cache, gpu, need)
 
 
-def _require_two_gpus(here: int, there: int, one_node: bool) -> None:
-    if one_node and here < 2:
-        rest = "set placement: shared" if here else "set placement: cpu, or start Ray with --num-gpus"
+def _require_two_gpus(for_engine: int, for_trainer: int, is_one_node: bool) -> None:
+    if is_one_node and not for_trainer:
+        way = "set placement: shared" if for_engine else "set placement: cpu, or start Ray with --num-gpus"
         raise BadInput(
-            f"placement split needs 1 GPU for the generator and 1 for the trainer; their node has {here}: {rest}"
+            f"placement split needs 1 GPU for the generator and 1 for the trainer; their node has {for_engine}: {way}"
         )
-    if not here or not there:
+    if not for_engine or not for_trainer:
         raise BadInput(
-            f"placement split needs a GPU on both nodes; the generator's has {here}, the trainer's {there}: choose "
-            "other nodes (placement.generator_node, placement.trainer_node), or set placement: cpu"
+            f"placement split needs a GPU on both nodes; the generator's has {for_engine}, the trainer's {for_trainer}"
+            ": choose other nodes (placement.generator_node, placement.trainer_node), or set placement: cpu"
         )
 
 
@@ -269,5 +276,6 @@ def _round_share(wanted: int, gpu: Gpu) -> float:
     return math.floor(1000 * (wanted + 1) / gpu.total_bytes) / 1000
 
 
-def _to_bytes(gib: float | None) -> Any:
-    return int(gib * GIB) if gib else None
+def _to_bytes(gib: float | None) -> int:
+    """Convert a size that the user may have set. An unset one is 0."""
+    return int((gib or 0) * GIB)

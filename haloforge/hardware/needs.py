@@ -11,7 +11,7 @@ from pathlib import Path
 from haloforge.config.blocks import ADAPTER_METHODS, Method
 from haloforge.hardware.devices import GIB
 from haloforge.model.checkpoint import count_parameters
-from haloforge.model.shape import read_model_shape
+from haloforge.model.shape import StepKind, read_model_shape
 
 ENGINE_RUNTIME_BYTES = int(1.5 * GIB)
 """Runtime context and captured graphs of an engine. They stay on the GPU while it sleeps."""
@@ -115,6 +115,12 @@ class MemoryNeeds:
         return TRAINER_RUNTIME_BYTES + self.base + self.adapter + self.activations + self.logits
 
 
+def classify_gpu_step(method: Method, bytes_per_weight: int, has_dropout: bool) -> StepKind:
+    if method != "lora" or bytes_per_weight != 2:
+        return "any"
+    return "LoRA with dropout" if has_dropout else "LoRA"
+
+
 def estimate_memory_needs(
     model_dir: str | Path,
     *,
@@ -132,6 +138,7 @@ def estimate_memory_needs(
     answer_tokens: int | None = None,
     prompts: PromptSizes = UNKNOWN_PROMPTS,
     trains_on_gpu: bool = False,
+    dropout: float = 0.0,
     workers: int = 1,
     shards: int = 1,
 ) -> MemoryNeeds:
@@ -149,7 +156,9 @@ def estimate_memory_needs(
     tokens = batch_size * max_model_len
     if not prompts.has_images:
         tokens = max(max_model_len, min(tokens, CPU_PASS_BYTES // shape.activations(1, checkpointing)))
-    activations = shape.activations(tokens, checkpointing)
+    is_traced = trains_on_gpu and not prompts.has_images
+    step = classify_gpu_step(method, trainer_bytes_per_weight, dropout > 0) if is_traced else "any"
+    activations = shape.activations(tokens, checkpointing, step)
     # Scoring comes after the step, so only what it needs beyond that counts.
     scoring = 24 * TRAINER_LOGIT_ROWS * shape.vocabulary - activations
     # Samples with images never get the tiled loss.
@@ -179,7 +188,7 @@ def estimate_memory_needs(
         adapter=24 * adapter,
         activations=activations,
         logits=max(LOGIT_BYTES * min(tokens * shape.vocabulary, dense_logits), scoring),
-        welcome=max(0, shape.activations(max(tokens, MAX_PASS_TOKENS), False) - activations),
+        welcome=max(0, shape.activations(max(tokens, MAX_PASS_TOKENS), False, step) - activations),
         sample_bytes=block * blocks // caches,
         longest_sample_bytes=block * longest_blocks // caches,
         request_bytes=block * request_blocks // caches,

@@ -155,6 +155,7 @@ class Sizing:
             answer_tokens=generation.max_new_tokens,
             prompts=self.prompts,
             trains_on_gpu=on_gpu,
+            dropout=config.lora.dropout,
             workers=workers,
             shards=config.training.ranks if config.training.shard else 1,
         )
@@ -209,7 +210,12 @@ class Sizing:
         return found
 
     def remedy(self) -> str:
-        """Suggest the first setting, or combination, with which the run fits, and the options for a large model."""
+        """Suggest the GPU, or else the first setting or combination, that makes it fit, and ways for a large model."""
+        for number, gpu in enumerate(self.engine_gpus if self.trainer_gpus is None else ()):
+            with suppress(BadInput):  # the settings ask for several GPUs
+                if replace(self, engine_gpus=[gpu]).fits():
+                    variable = "HIP_VISIBLE_DEVICES" if gpu.vendor == "amd" else "CUDA_VISIBLE_DEVICES"
+                    return f"It fits on GPU {number} ({gpu.name}) alone: name only that one in {variable}"
         values = next((values for values in self._changes() if self._change(values).fits()), None)
         if values is not None:
             words = "It fits with " + " and ".join(f"{key}: {_format_yaml_value(one)}" for key, one in values.items())
@@ -328,6 +334,7 @@ def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, r
             lora_r=config.lora.r,
             checkpointing=True,
             trains_on_gpu=gpu is not None,
+            dropout=config.lora.dropout,
             method=changed.method,
             bits=changed.qlora.bits,
             shards=changed.training.ranks if changed.training.shard else 1,

@@ -19,7 +19,7 @@ from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import paths
 from haloforge.core.files import stop_on_disk_error
 from haloforge.core.launch import format_command, read_launch
-from haloforge.jobs.restarts import RunWatch, await_unless_stalled, run_with_restarts
+from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.progress.listeners import LOG_FILE, log_to_file
 from haloforge.progress.terminal import render, show
 from haloforge.progress.time_sheet import TimeSheet
@@ -77,9 +77,9 @@ def run_job(
     config, prepared, folder = _check_inputs(resolved, fresh)
 
     async def attempt(watch: RunWatch) -> None:
-        async with set_up_run(config, prepared, folder, sheet, quiet, deadline, pinned) as run:
+        async with set_up_run(config, prepared, folder, sheet, quiet, deadline, pinned, watch) as run:
             if forecast_s is None:
-                await await_unless_stalled(run_raft(run), watch)
+                await run_raft(run)
             else:
                 with sheet.spend("evaluate"):
                     show(*(await forecast(run, forecast_s)).lines())

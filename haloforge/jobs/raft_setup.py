@@ -20,6 +20,7 @@ from haloforge.config.deadline import Deadline
 from haloforge.core.launch import read_launch
 from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.jobs.ray_session import start_job
+from haloforge.jobs.restarts import RunWatch
 from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from haloforge.progress.time_sheet import TimeSheet
@@ -44,6 +45,7 @@ async def set_up_run(
     quiet: bool,
     deadline: Deadline | None,
     pinned: PinnedLine,
+    watch: RunWatch,
 ) -> AsyncIterator[RaftRun]:
     """Place and start generator, verifiers and trainer, and yield the run that they make up."""
     sheet.book_remainder("start")
@@ -52,7 +54,7 @@ async def set_up_run(
     file.facts["launch"] = asdict(read_launch())
     listeners = (file, Curves(folder.path), *start_trackers(config, folder.path))
     async with (
-        start_job(folder.path.name, config.cluster, quiet, *listeners) as (cluster, progress),
+        start_job(folder.path.name, config.cluster, quiet, watch, *listeners) as (cluster, progress),
         AsyncExitStack() as open_until_end,
     ):
         file.facts |= {"dashboard": cluster.dashboard, "ray_address": cluster.address, "namespace": cluster.namespace}

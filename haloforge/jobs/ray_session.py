@@ -1,4 +1,4 @@
-"""The frame of every job on Ray: the connection to the cluster, the progress display, and a clean end on SIGTERM."""
+"""The frame of every job on Ray: the connection to the cluster, the progress, and an end on SIGTERM or a hang."""
 
 from __future__ import annotations
 
@@ -14,21 +14,22 @@ from haloforge.progress.terminal import cancel_on_sigterm
 if TYPE_CHECKING:
     from haloforge.actors.cluster import Cluster
     from haloforge.config.blocks import ClusterBlock
+    from haloforge.jobs.restarts import RunWatch
 
 
 @asynccontextmanager
 async def start_job(
-    name: str, settings: ClusterBlock, quiet: bool, *listeners: ProgressListener
+    name: str, settings: ClusterBlock, quiet: bool, watch: RunWatch, *listeners: ProgressListener
 ) -> AsyncIterator[tuple[Cluster, ListenerGroup]]:
     """Start or join Ray for the block. The listeners get the same progress as the terminal, and how the job ended."""
     from haloforge.actors.cluster import connect
 
-    progress = ListenerGroup(*listeners, *make_terminal_listeners(quiet))
+    progress = ListenerGroup(watch, *listeners, *make_terminal_listeners(quiet))
     with closing_progress(progress), ExitStack() as until_end:
         engine_server = [until_end.enter_context(link_to_engine_server())] if is_engine_server_offered() else []
         cluster = until_end.enter_context(connect(name, settings, *engine_server))
         until_end.enter_context(cancel_on_sigterm())  # after Ray, which sets signal handlers of its own
-        async with ticking(progress):
+        async with ticking(progress), watch.end_if_hung():
             if settings.gpus:
                 await cluster.wait_for_gpus(settings.gpus, "cluster.gpus")
             yield cluster, progress

@@ -1,4 +1,4 @@
-"""Restarts a run if one of its processes dies or hangs. The run resumes from its folder, and loses nothing.
+"""Restarts a run, an SFT or a benchmark if a process dies or hangs, or a GPU fails. Each resumes from its folder.
 
 The driver itself restarts after the loss of an engine, a trainer or a Ray worker. With `--keep-going`, a small parent
 process also restarts the driver, which dies with Ray's head.
@@ -12,19 +12,20 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-import os
 import time
-from collections.abc import Callable, Coroutine, Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from contextlib import asynccontextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from haloforge.core import errors
 from haloforge.core.errors import find_first_error
-from haloforge.processes.children import POLL_S, run_child
+from haloforge.processes.children import run_child
 from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, format_duration, log_to_file
+from haloforge.progress.stages import ProgressListener, Stage
 
 log = logging.getLogger("haloforge")
+_T = TypeVar("_T")
 
 FINAL_EXITS = (
     *(errors.EXIT_DONE, errors.EXIT_BAD_INPUT, errors.EXIT_STOPPED),
@@ -37,16 +38,20 @@ PAUSE_FACTOR = 10
 MIN_PAUSE_S = 120.0
 """A shorter pause never counts as a hang, because the machine may be busy with something else for a moment."""
 FIRST_PAUSE_S = 1800.0
-"""The minimum until a whole cycle has been seen. A first start on a GPU compiles kernels and reports nothing."""
+"""The minimum until a whole cycle has been seen."""
+SLOW_PAUSE_S = 6 * 3600.0
+"""The minimum for an SFT or a benchmark on a CPU."""
+START_PAUSE_S = 4500.0
+"""The limit for a stage that starts Ray or actors. An engine that hangs tries twice, for half an hour each."""
 PATIENCE_GROWTH = 3
-"""The limit grows by this factor after each hang, in case the work is merely slow."""
+"""The limit grows by this factor after each hang, in case the work is merely slow, until a whole cycle has passed."""
 PARENT_PATIENCE = 4
 """The parent waits this many times as long, because a driver that still responds handles a hang itself."""
 CLEANUP_S = 3.0
 """The pause before a restart, in which the last attempt's processes end and free their memory."""
 
 
-def run_with_restarts(attempt: Callable[[RunWatch], Coroutine[Any, Any, None]], folder: Path) -> None:
+def run_with_restarts(attempt: Callable[[RunWatch], Coroutine[Any, Any, _T]], folder: Path) -> _T:
     """Run `attempt`, and again whenever it raises ProcessLost. Raises RunStopped after too many failures."""
     watch, failures = RunWatch(folder), FailureCount(folder)
     while True:
@@ -55,21 +60,7 @@ def run_with_restarts(attempt: Callable[[RunWatch], Coroutine[Any, Any, None]], 
         except (errors.ProcessLost, ExceptionGroup) as e:
             if not isinstance(lost := find_first_error(e), errors.ProcessLost):
                 raise
-        watch.begin_attempt()
         failures.add(str(lost))
-
-
-async def await_unless_stalled(work: Coroutine[Any, Any, Any], watch: RunWatch) -> None:
-    """Await `work`, and raise ProcessLost if this driver's run stops making progress."""
-    working = asyncio.ensure_future(work)
-    try:
-        while not (await asyncio.wait([working], timeout=POLL_S))[0]:
-            if watch.hangs(os.getpid()):
-                raise errors.ProcessLost(watch.take_stall())
-        working.result()
-    finally:
-        working.cancel()
-        await asyncio.wait([working])
 
 
 def keep_going(build_command: Callable[[bool], Sequence[str]], folder: Path) -> int:
@@ -104,59 +95,97 @@ class FailureCount:
 
 
 def measure_results(folder: Path) -> dict[str, int]:
-    """Measure the files that grow with each sample, verdict, update and cycle, and with nothing else."""
-    sizes = dict.fromkeys((final.name for final in folder.glob("cycle_*_final")), 0)
-    for file in folder.glob("cycle_*.jsonl"):
+    """Measure what grows with each sample, verdict, update, cycle and checkpoint, and with nothing else."""
+    sizes = {found.name: 0 for pattern in ("cycle_*_final", "checkpoint-*[0-9]") for found in folder.glob(pattern)}
+    for file in (*folder.glob("cycle_*.jsonl"), *folder.glob("*samples.jsonl"), *folder.glob("*verified.jsonl")):
         with suppress(FileNotFoundError):
             sizes[file.name] = file.stat().st_size
     return sizes
 
 
-class RunWatch:
-    """Detects a hung run from its progress.json."""
+class RunWatch(ProgressListener):
+    """Detects a hung job: in its driver as a listener, and in the driver's parent from its progress.json."""
 
     def __init__(self, folder: Path, clock: Callable[[], float] = time.monotonic, patience: int = 1) -> None:
-        self._patience = patience
+        self._patience = self._usual_patience = patience
         self._file, self._clock = folder / PROGRESS_FILE, clock
         self._earlier_start = self._read().get("started_at")
+        self._longest_pause_s, self._first_pause_s = 0.0, FIRST_PAUSE_S
+        self._stall: str | None = None
+        self._timeout: asyncio.Timeout | None = None
+        self._begin_attempt()
+
+    def _begin_attempt(self) -> None:
+        self._stage: Stage | None = None
         self._position: object = None
-        self._moved_at = clock()
-        self._longest_pause_s = 0.0
+        self._moved_at, self._is_starting = self._clock(), True
         self._cycles: set[int] = set()
         """The cycles in which this attempt was seen. Once there are three, the middle one was seen whole."""
-        self._stall: str | None = None
+
+    def expect_slow_work(self) -> None:
+        """Allow for a CPU, on which an SFT's next log row or a benchmark's first answer can take hours."""
+        self._first_pause_s = SLOW_PAUSE_S
+
+    @asynccontextmanager
+    async def end_if_hung(self) -> AsyncIterator[None]:
+        """Cancel the block and raise ProcessLost if the stages that this watch listens to stop moving."""
+        self._begin_attempt()
+        try:
+            async with asyncio.timeout(None) as self._timeout:
+                yield
+        except TimeoutError:
+            if stall := self.take_stall():
+                raise errors.ProcessLost(stall) from None
+            raise
+        finally:
+            self._timeout = None
+
+    def begin(self, stage: Stage) -> None:
+        self._stage = stage
+
+    def tick(self) -> None:
+        if self._timeout and not self._stall and self._stands_still(self._stage.record() if self._stage else {}):
+            self._timeout.reschedule(0)
 
     def has_begun(self) -> bool:
         return self._read().get("started_at") not in (None, self._earlier_start)
 
     def hangs(self, pid: int) -> bool:
         """Whether that driver has stood still for too long. Before its first report it may be downloading a model."""
-        progress, now = self._read(), self._clock()
-        stage = progress.get("stage") or {}
-        position = [pid, *(stage.get(key) for key in ("name", "cycle", "done", "drawn", "loss"))]
+        progress = self._read()
+        if progress.get("pid") != pid:
+            self._begin_attempt()
+            return False
+        return self._stands_still(progress.get("stage") or {})
+
+    def _stands_still(self, stage: Mapping[str, Any]) -> bool:
+        name, now = stage.get("name", "start Ray"), self._clock()
+        position = [name, *(stage.get(key) for key in ("cycle", "done", "drawn", "loss"))]
         pause = now - self._moved_at
-        if position != self._position or progress.get("pid") != pid:
-            self._position, self._moved_at = position, now
-            self._longest_pause_s = max(self._longest_pause_s, pause)
-            if progress.get("pid") == pid and stage.get("cycle") is not None:
+        if position != self._position:
+            if not self._is_starting:  # a start says nothing about the pauses of the work
+                self._longest_pause_s = max(self._longest_pause_s, pause)
+            self._position, self._moved_at, self._is_starting = position, now, name.startswith("start ")
+            if self._is_starting:
+                self._cycles.clear()
+            elif stage.get("cycle") is not None:
                 self._cycles.add(stage["cycle"])
         elif pause > self._compute_limit():
-            self._stall = f"no progress for {format_duration(pause)} in stage {stage.get('name', 'start Ray')!r}"
+            self._stall = f"no progress for {format_duration(pause)} in stage {name!r}"
         return self._stall is not None
 
     def _compute_limit(self) -> float:
-        least = MIN_PAUSE_S if len(self._cycles) >= 3 else FIRST_PAUSE_S
-        return self._patience * max(least, PAUSE_FACTOR * self._longest_pause_s)
-
-    def begin_attempt(self) -> None:
-        """Start watching the next attempt, which may be as slow to start as the first."""
-        self._moved_at = self._clock()
-        self._cycles.clear()
+        usual_s = PAUSE_FACTOR * self._longest_pause_s
+        if self._is_starting:
+            return self._patience * START_PAUSE_S
+        if len(self._cycles) < 3:
+            return self._patience * max(self._first_pause_s, usual_s)
+        return self._usual_patience * max(MIN_PAUSE_S, usual_s)
 
     def take_stall(self) -> str | None:
         """Return and forget the description of the hang that ended the last attempt, if one did."""
         stall, self._stall = self._stall, None
-        self.begin_attempt()
+        self._begin_attempt()
         self._patience *= PATIENCE_GROWTH if stall else 1
         return stall
 

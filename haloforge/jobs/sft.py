@@ -5,10 +5,11 @@ It writes checkpoints, `final_model`, `metrics.jsonl` and `logs/` into the outpu
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -23,6 +24,7 @@ from haloforge.core.launch import format_command, read_launch
 from haloforge.hardware import devices, formats
 from haloforge.hardware.formats import Device
 from haloforge.jobs.ray_session import start_job
+from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.model.project_form import record_form, set_form
 from haloforge.progress.listeners import log_to_file
 from haloforge.progress.stages import Stage
@@ -81,7 +83,8 @@ def run_job(
         if folder.complete:
             log.info("%s is complete: nothing is left to train (--fresh starts again)", folder.path)
         else:
-            asyncio.run(_train_on_ray(config, prepared, folder, checkpoint, quiet, deadline))
+            attempt = partial(_train_on_ray, config, prepared, folder, iter([checkpoint]), quiet, deadline)
+            run_with_restarts(attempt, folder.path)
     _show_result(folder)
     return folder
 
@@ -120,9 +123,10 @@ async def _train_on_ray(
     config: SftConfig,
     prepared: PreparedSft,
     folder: SftFolder,
-    checkpoint: Path | None,
-    quiet: bool = False,
-    deadline: Deadline | None = None,
+    asked: Iterator[Path | None],
+    quiet: bool,
+    deadline: Deadline | None,
+    watch: RunWatch,
 ) -> None:
     """Start Ray, train in an actor, and write its log rows and checkpoints as they arrive. A signal ends it cleanly."""
     from haloforge.actors.cluster import detect_node_device, get_node_gpus
@@ -136,8 +140,10 @@ async def _train_on_ray(
     from haloforge.trainer.targets import resolve_targets
 
     trackers = start_trackers(config, folder.path)
-    async with start_job(folder.path.name, config.cluster, quiet, *trackers) as (cluster, progress):
+    async with start_job(folder.path.name, config.cluster, quiet, watch, *trackers) as (cluster, progress):
         place, ranks = place_training(cluster, config), config.training.ranks
+        if not place.gpus:
+            watch.expect_slow_work()
         device = detect_node_device(cluster, place.node, bool(place.gpus))
         config, place = apply_device_format(config, device), replace(place, env={**device.variables, **place.env})
         config = resolve_targets(config, prepared.start.base_dir)
@@ -149,7 +155,7 @@ async def _train_on_ray(
         threads = "1 GPU" if place.gpus else f"{place.threads} CPUs"
         each = f" for each of {ranks} ranks" if ranks > 1 else ""
         log.info("training on %s, %s%s, in %s", place.node, threads, each, trains_in)
-        point = folder.find_resume_point(checkpoint)
+        point = folder.find_resume_point(next(asked, None))  # a restart goes on from the newest checkpoint
         if point is not None:
             log.info("continuing from %s", point.checkpoint)
 

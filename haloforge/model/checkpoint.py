@@ -33,8 +33,8 @@ _CYCLE = re.compile(r"(?:\A|/)cycle_\d+/?\Z")
 def find_model(name: str, revision: str | None = None) -> Path:
     """Return the folder of a model or adapter, given a path or a hub id. A hub model's weights may still be missing.
 
-    The folder of a run or fine-tuning means its `final_model`; `cycle_N` of a run is `cycle_N_final`. Raises BadInput
-    that says where it was looked for.
+    The folder of a run or fine-tuning means its `final_model`; `cycle_N` of a run is `cycle_N_final`. A folder that
+    is gone from the hub's cache means the same commit of that model. Raises BadInput that says where it was looked for.
     """
     if _CYCLE.search(name):
         with contextlib.suppress(BadInput):
@@ -43,6 +43,8 @@ def find_model(name: str, revision: str | None = None) -> Path:
         found = paths.find_input(name, "model")
         return found / "final_model" if (found / "final_model").is_dir() else found
     except BadInput as missing:
+        if hub_id := hub.find_hub_id(Path(name)):
+            name, revision = hub_id, Path(name).name
         if not hub.is_hub_id(name):
             raise
         kept = hub.find_cached_model(name, revision)
@@ -136,7 +138,7 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
     config = read_json_object(folder / "adapter_config.json")
     recorded = str(config.get("base_model_name_or_path") or "")
     base = next((p for p in (Path(recorded), folder / recorded) if recorded and is_model(p)), None)
-    if base is None and not model and hub.is_hub_id(recorded):
+    if base is None and not model and (hub.is_hub_id(recorded) or hub.find_hub_id(Path(recorded))):
         base = find_model(recorded, config.get("revision"))
     if checkpoint and model:
         moved_here = base is None and (
@@ -148,13 +150,12 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
                 "or leave it out"
             )
         base = _require_start(Path(model))
-    if base is not None:
-        require_fit(folder, base)
     if base is None:
         raise BadInput(
             f"adapter {start} names base {recorded or 'nothing'} (adapter_config.json, base_model_name_or_path), which "
             "is not a model folder on this machine: put the base there, or write its folder into that field"
         )
+    require_fit(folder, base)
     return StartPoint(str(base), str(start))
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from math import ceil
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from haloforge.core.errors import BadInput
 from haloforge.model.checkpoint import read_text_config
@@ -15,11 +15,13 @@ from haloforge.model.checkpoint import read_text_config
 PROJECTIONS = ("q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj")
 """Last names of the linear layers in models like Llama and Qwen."""
 LAYER_ACTIVATION_BYTES = (72, 16)
-"""Bytes that a decoder layer keeps for the backward pass, per token and per unit of its hidden and inner size:
-BF16 with a float32 LoRA and dropout on all seven projections. The figures are those of a traced step
-(tests/support/traced_step.py) plus a tenth for the allocator."""
+"""Bytes that a decoder layer keeps for the backward pass, per token and per unit of its hidden and inner size. They
+allow for any architecture, for dropout, and for inputs that are kept in float32."""
 LAYER_BACKWARD_BYTES = (16, 7)
 """Additional bytes that a layer needs while its gradients are computed, in the same units."""
+StepKind = Literal["any", "LoRA", "LoRA with dropout"]
+"""A plain LoRA in BF16 on a GPU keeps about half of that, as traces show for the types in _TRACED_TYPES."""
+TRACED_MARGIN = 1.05
 BLOCK_TOKENS = 16
 """vLLM hands out its cache in blocks of so many tokens."""
 STATES_PER_SAMPLE = 2
@@ -60,6 +62,7 @@ class ModelShape:
     """Weights of the embeddings that each layer has of its own, as in the small Gemma 4 models."""
     other_weights: int = 0
     """Weights that some layers have beyond the usual ones."""
+    model_type: str = ""
 
     @property
     def weights(self) -> int:
@@ -100,12 +103,16 @@ class ModelShape:
         sides += self.mlp_matrices * (self.hidden + self.mlp_width)
         return rank * self.layers * sides
 
-    def activations(self, tokens: int, checkpointing: bool) -> int:
+    def activations(self, tokens: int, checkpointing: bool, step: StepKind = "any") -> int:
         """Return the bytes that a training step holds in its backward pass, without logits."""
         layer, more = (
             size[0] * self.hidden + size[1] * self.mlp_width * self.active_experts
             for size in (LAYER_ACTIVATION_BYTES, LAYER_BACKWARD_BYTES)
         )
+        if step != "any" and self.model_type in _TRACED_TYPES:
+            attention = (self.heads + self.kv_heads) * self.head_dim * _TRACED_TYPES[self.model_type]
+            dropout = 18 * self.hidden + 2 * self.mlp_width if step == "LoRA with dropout" else 0
+            layer, more = int(TRACED_MARGIN * (12 * self.hidden + attention + 8 * self.mlp_width + dropout)), more // 2
         kept = layer + 2 * self.hidden * self.layers if checkpointing else layer * self.layers
         return tokens * (kept + more)
 
@@ -144,6 +151,7 @@ def parse_model_shape(config: Mapping[str, Any]) -> ModelShape:
         state_layers=state_layers,
         state_bytes=state_bytes if state_layers else 0,  # a Granite without Mamba layers still names their sizes
         layer_embeddings=layers * (config.get("vocab_size") or 0) * (config.get("hidden_size_per_layer_input") or 0),
+        model_type=str(config.get("model_type")),
         other_weights=_count_gemma4_weights(config, layers, kinds["sliding_attention"]),
     )
 
@@ -184,6 +192,8 @@ def _measure_state(config: Mapping[str, Any]) -> int:
     return 0
 
 
+_TRACED_TYPES = {"llama": 4, "mistral": 4, "qwen2": 4, "qwen3": 8}
+"""Bytes that a layer keeps per unit of its queries and keys (tests/rehearsals/test_memory.py)."""
 _FULL_ATTENTION_INTERVALS = {"gemma2": 2, "gemma3": 6, "gemma3_text": 6, "gemma4": 6, "gpt_oss": 2}
 _WITHOUT_GATE = {"falcon", "gpt2", "gpt_bigcode", "gpt_neo", "gpt_neox", "gptj", "opt", "phi", "starcoder2"}
 EXPERT_COUNT_KEYS = ("num_experts", "num_local_experts", "n_routed_experts")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import secrets
+import select
 import shutil
 import socket
 import sys
@@ -24,6 +25,8 @@ from haloforge.processes import sockets
 ADDRESS_VARIABLE, KEY_VARIABLE = "HALOFORGE_KEEPER", "HALOFORGE_KEEPER_KEY"
 SOCKET_NAME = "/socket"
 DONE = "done"
+ANSWER_TIMEOUT_S = 1800.0
+"""The longest call starts Ray, which may take two tries."""
 COMMAND = (sys.executable, "-P", "-m", "haloforge.actors.engine_server")
 
 
@@ -34,12 +37,14 @@ class EngineLink:
         self._connection = connection
 
     def call(self, method: str, *arguments: Any) -> Any:
-        """Call a method of the engine server. Raises its HaloforgeError, or ProcessLost if it has died."""
+        """Call a method of the engine server. Raises its HaloforgeError, or ProcessLost if it is dead or hangs."""
         try:
             self._connection.send((method, *arguments))
+            if not self._connection.poll(ANSWER_TIMEOUT_S):
+                raise TimeoutError
             reply = self._connection.recv()
         except (EOFError, OSError) as e:
-            raise ProcessLost("the process that keeps Ray running between the steps died") from e
+            raise ProcessLost("the process that keeps Ray running between the steps died or hangs") from e
         if isinstance(reply, HaloforgeError):
             raise reply
         return reply
@@ -83,7 +88,7 @@ def link_to_engine_server() -> Iterator[EngineLink]:
         process = Popen(COMMAND, stdin=DEVNULL, stdout=PIPE, start_new_session=True)
         assert process.stdout is not None
         with process.stdout:
-            process.stdout.read()  # it closes its output once it listens
+            select.select([process.stdout], [], [], ANSWER_TIMEOUT_S)  # it closes its output once it listens
         if (connection := _connect()) is None:
             raise ProcessLost("the process that keeps Ray running between the steps did not start")
     with _hold(connection) as link:

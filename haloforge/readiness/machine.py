@@ -17,8 +17,6 @@ from haloforge.hardware import devices
 from haloforge.hardware.builds import read_torch_target
 from haloforge.hardware.devices import Gpu, detect_all_gpus, read_amd_targets, select_usable_gpus
 
-STRIX_HALO_TARGET = 110501
-"""The kernel's number of gfx1151."""
 GPU_VENDORS = {"0x10de": "nvidia", "0x1002": "amd"}
 """Makers of GPUs by their PCI number."""
 
@@ -68,7 +66,7 @@ class Machine:
 
     @property
     def is_strix_halo(self) -> bool:
-        return STRIX_HALO_TARGET in read_amd_targets(self.root)
+        return devices.STRIX_HALO_TARGET in read_amd_targets(self.root)
 
     @property
     def kernel(self) -> str:

@@ -5,27 +5,32 @@ Each part is a process of its own, so the others go on where one fails or hangs.
 
 from __future__ import annotations
 
+import getpass
 import json
 import os
+import re
 import signal
+import socket
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
+import haloforge
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.files import write_text
+from haloforge.core.secrecy import hide_secrets
 from haloforge.hardware.sizing import measure_hardware
 from haloforge.judge import sandbox
 from haloforge.processes import leash
 from haloforge.progress.terminal import show
 from haloforge.readiness import format_checks, hardware, on_device, placement_trial, software
 from haloforge.readiness.machine import Machine
-from haloforge.readiness.redacting import redact
 from haloforge.run.versions import collect_versions
 
 PUBLIC_MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
@@ -42,6 +47,8 @@ QUESTIONS = {
     "eager": "How quick is the engine without graphs?",
 }
 """The report's questions, by the name of their measurement in on_device.py."""
+_PATH = re.compile(r"(?<![\w>/.])(?:~|/(?!(?:usr|dev|sys|proc|opt/rocm)\b)(?=[\w.]))[^\s\"',:;)\\]*")
+_ADDRESS = re.compile(r"(?<![\w.+-])(?!127\.)(?:\d{1,3}\.){3}\d{1,3}(?![\w.-])")
 
 
 @dataclass(frozen=True)
@@ -154,3 +161,20 @@ def format_report(model: str, outcomes: Sequence[PartOutcome]) -> Iterator[str]:
         "answers": {one.part: one.figures for one in outcomes},
     }
     yield from ("", "## The same for programs", "", "```json", json.dumps(figures), "```")
+
+
+def redact(text: str, folders: Mapping[str, str]) -> str:
+    """Replace private data with labels. `folders` maps further paths to their labels."""
+    text = hide_secrets(text, wary=True)
+    known = {sys.base_prefix: "python", sys.prefix: "python", haloforge.__path__[0]: "haloforge", **folders}
+    for folder in sorted(known, key=len, reverse=True):
+        text = text.replace(folder, f"<{known[folder]}>") if folder.count("/") > 1 else text
+    for folder in sorted({str(Path.cwd()), str(Path.home())} - {"/"}, key=len, reverse=True):
+        text = text.replace(folder, "/private")  # it may have spaces, at which a path ends below
+    text = _ADDRESS.sub("<address>", _PATH.sub("<path>", text))
+    names = {socket.gethostname(): "<host>"}
+    with suppress(KeyError, OSError):  # a user without a name
+        names[getpass.getuser()] = "<user>"
+    for name, label in names.items():
+        text = text if name == "root" else re.sub(rf"(?<![\w<-]){re.escape(name)}(?![\w>-])", label, text)
+    return text

@@ -164,14 +164,6 @@ def draw_sample(model: str, folder: Path) -> Figures:
     return asyncio.run(draw())
 
 
-def measure_eager_engine(model: str, folder: Path) -> Figures:
-    return asyncio.run(_measure_engine(model, folder, True))
-
-
-def measure_graph_engine(model: str, folder: Path) -> Figures:
-    return asyncio.run(_measure_engine(model, folder, False))
-
-
 def _load_trainer(model: str) -> ModelTrainer:
     from haloforge.trainer.model_trainer import ModelTrainer
     from haloforge.trainer.settings import TrainerSettings
@@ -254,8 +246,8 @@ MEASUREMENTS: Mapping[str, Callable[[str, Path], Figures]] = {
     "memory": measure_memory,
     "attention": measure_attention,
     "training": measure_training,
-    "eager": measure_eager_engine,
-    "graphs": measure_graph_engine,
+    "eager": lambda model, folder: asyncio.run(_measure_engine(model, folder, eagerly=True)),
+    "graphs": lambda model, folder: asyncio.run(_measure_engine(model, folder, eagerly=False)),
     "step": take_step,
     "sample": draw_sample,
 }

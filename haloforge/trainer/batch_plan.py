@@ -115,9 +115,8 @@ def _size_passes(base: Any, settings: TrainerSettings, longest: int, tree: bool)
         with suppress(UnknownModelSize):
             reserved = OPTIMIZER_BYTES * sum(weight.numel() for weight in get_trainable(base).values())
             free = min(gather_from_ranks(measure_free_gpu_bytes(s.gpu_memory_bytes))) - reserved
-            bytes_each = 2 if s.dtype == "bfloat16" else 4
-            shape = read_model_shape(s.model_dir)
-            tokens, recomputes = plan_passes(shape, free, bytes_each, longest, s.gradient_checkpointing, tree)
+            has_dropout = any(getattr(module, "p", 0) for module in base.modules())  # a continued adapter has its own
+            tokens, recomputes = plan_passes(read_model_shape(s.model_dir), free, s, longest, tree, has_dropout)
             set_checkpointing(base, recomputes)
             may_recompute = s.gradient_checkpointing == "auto" and not recomputes
             return PassRunner(tokens, partial(set_checkpointing, base, True) if may_recompute else None, s.shard)

@@ -59,18 +59,6 @@ class ContinuedSteps(TrainerCallback):
                 self.average[name] = self.average.get(name, latest).lerp(latest, share)
 
 
-class EpochEvalCallback(TrainerCallback):
-    """Logs eval_loss after each epoch but the last, which the caller evaluates on the final weights."""
-
-    def __init__(self, evaluate: Callable[[], float], log: LogCallback) -> None:
-        self._evaluate, self._log = evaluate, log
-
-    def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        step, steps = state.global_step, self._log.steps
-        if step < steps.steps and is_due(step, None, steps):
-            self._log.emit(step, state.epoch, eval_loss=self._evaluate())
-
-
 class CheckpointCallback(TrainerCallback):
     """Evaluates, saves checkpoints and stops early, by a checkpoint schedule."""
 

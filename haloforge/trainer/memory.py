@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from math import ceil
-from typing import Any, Literal
+from typing import Any
 
 from haloforge.core.errors import RunStopped
-from haloforge.hardware.needs import LOGIT_BYTES, MAX_DENSE_LOGITS_ON_GPU, MAX_PASS_TOKENS
+from haloforge.hardware.needs import LOGIT_BYTES, MAX_DENSE_LOGITS_ON_GPU, MAX_PASS_TOKENS, classify_gpu_step
 from haloforge.model.shape import ModelShape
 from haloforge.trainer.batches import Batch, count_samples, split_batch
 from haloforge.trainer.plan import StepPlan
+from haloforge.trainer.settings import TrainerSettings
 
 MAX_PROBES = 5
 """The bisection steps in the search for a sample length that fits, which find it to within 1/32."""
@@ -25,17 +26,18 @@ TREE_MEMORY_FACTOR = 1.25
 
 
 def plan_passes(
-    shape: ModelShape, free_bytes: int, bytes_each: int, longest: int, checkpointing: bool | Literal["auto"], tree: bool
+    shape: ModelShape, free_bytes: int, settings: TrainerSettings, longest: int, tree: bool, has_dropout: bool
 ) -> tuple[int, bool]:
     """Return how many tokens a pass on a GPU may have, and whether it needs gradient checkpointing.
 
     Args:
-        bytes_each: the size of one number in the matrix products.
         longest: the length of the longest sample in tokens.
         tree: whether the tokens are the nodes of a prefix tree.
     """
     room = free_bytes - LOGIT_BYTES * min(MAX_DENSE_LOGITS_ON_GPU, MAX_PASS_TOKENS * shape.vocabulary)
-    stored, recomputed = (room // (bytes_each // 2 * shape.activations(1, way)) for way in (False, True))
+    bytes_each, checkpointing = 2 if settings.dtype == "bfloat16" else 4, settings.gradient_checkpointing
+    step = classify_gpu_step(settings.method, bytes_each, has_dropout)
+    stored, recomputed = (room // (bytes_each // 2 * shape.activations(1, way, step)) for way in (False, True))
     recomputes = stored < max(longest, MIN_PASS_TOKENS) if checkpointing == "auto" else checkpointing
     fitting = recomputed if recomputes else stored
     if tree:  # it needs room for more than one sample, and its attention does not grow with the square of the row

@@ -245,32 +245,6 @@ class ModelTrainer:
         self.save(out_dir)
         return training.report(training.setup.steps.steps, measure_change(self._model, self._previous))
 
-    def fine_tune(
-        self,
-        examples: Sequence[TrainingExample],
-        held_out: Sequence[TrainingExample],
-        plan: UpdatePlan,
-        out_dir: str | Path,
-        on_log: Callable[[LogRow], None] | None = None,
-    ) -> UpdateReport:
-        """Run a whole SFT without checkpoints, and write the result to `out_dir` atomically.
-
-        With held-out examples, `on_log` also gets a row with eval_loss after each epoch. It raises what `update` does.
-        """
-        from haloforge.trainer.callbacks import EpochEvalCallback, LogCallback
-        from haloforge.trainer.fitting import fit
-
-        with self._training(examples, plan) as training:
-            steps = training.setup.steps
-            log = LogCallback(on_log, steps)
-            evaluation = [EpochEvalCallback(lambda: self._evaluate(held_out), log)] if held_out else []
-            fit(training.setup, [*self._make_sparse_masks(), log, *evaluation])
-        held_out_loss = self._evaluate(held_out) if held_out else None
-        if held_out_loss is not None and on_log is not None:
-            on_log({"step": steps.steps, "epoch": steps.epochs, "eval_loss": held_out_loss})
-        self.save(out_dir)
-        return training.report(steps.steps, measure_change(self._model, training.weights_before), held_out_loss)
-
     def fine_tune_with_checkpoints(
         self,
         examples: Sequence[TrainingExample],

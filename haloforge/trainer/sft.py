@@ -69,7 +69,7 @@ class SftJob:
     adapter_dir: str | None = None
     """The adapter to continue. None starts a new one."""
     schedule: CheckpointSchedule | None = None
-    """When to evaluate, save and stop. None runs all steps without checkpoints, and evaluates after each epoch."""
+    """When to evaluate, save and stop. None runs all steps without checkpoints or evaluation."""
 
 
 def build_sft_job(
@@ -157,7 +157,7 @@ def run_sft(
     try:
         with stop_on_disk_error(Path(out_dir)):
             if checkpoints is None:
-                update = trainer.fine_tune(train, held_out, job.plan, out, on_log)
+                update = trainer.update(train, job.plan, out, on_log)
             else:
                 update = trainer.fine_tune_with_checkpoints(train, held_out, job.plan, out, checkpoints, on_log)
     except TrainingOutOfMemory as e:

@@ -108,9 +108,10 @@ STEP = """
 import asyncio, os, sys
 from haloforge.config import ClusterBlock
 from haloforge.jobs.ray_session import start_job
+from haloforge.jobs.restarts import RunWatch
 
 async def main():
-    async with start_job("step", ClusterBlock(), True) as (cluster, _):
+    async with start_job("step", ClusterBlock(), True, RunWatch(Path("no run"))) as (cluster, _):
         print(cluster.here.id, file=open(sys.argv[1], "a"), flush=True)
         if sys.argv[2] == "dies":
             os.kill(os.getpid(), 9)

@@ -8,6 +8,7 @@ import dataclasses
 import itertools
 import json
 import types
+from pathlib import Path
 from unittest.mock import MagicMock
 
 import pytest
@@ -21,6 +22,7 @@ from haloforge.core.errors import BadInput
 from haloforge.hardware.devices import GIB, Gpu
 from haloforge.hardware.formats import Device
 from haloforge.jobs.ray_session import start_job
+from haloforge.jobs.restarts import RunWatch
 
 
 def test_engine_and_verifiers_share_every_core_of_a_machine_without_a_gpu():
@@ -145,7 +147,7 @@ def planned(monkeypatch, tmp_path):
 
 def test_gpus_that_others_have_do_not_count_and_a_node_without_another_is_refused(monkeypatch):
     full, free = Gpu("full", "nvidia", 24 * GIB, GIB), CARD
-    monkeypatch.setattr(cluster, "ray", types.SimpleNamespace(get=lambda _: (full, free), remote=MagicMock()))
+    monkeypatch.setattr(cluster, "ray", types.SimpleNamespace(get=lambda _, timeout: (full, free), remote=MagicMock()))
     node = Node("ab" * 28, "10.0.0.1", "box", 8, 8, gpus=1, taken_gpus=1)
     assert cluster.get_node_gpus(node) == (free,)
     with pytest.raises(BadInput, match=r"every GPU of node 10\.0\.0\.1 is taken by other work.*placement: cpu"):
@@ -198,4 +200,4 @@ def test_a_run_that_asks_for_a_gpu_is_never_planned_on_cpus(planned):
 def test_a_job_on_its_own_ray_fails_at_once_without_the_gpu_that_it_asks_for(monkeypatch):
     monkeypatch.setattr(cluster, "connect", lambda *_: contextlib.nullcontext(Cluster("n", "", None, NODES)))
     with pytest.raises(BadInput, match=r"cluster\.gpus asks for 1 GPU, but Ray counts 0 free"):
-        asyncio.run(start_job("n", ClusterBlock(gpus=1), quiet=True).__aenter__())
+        asyncio.run(start_job("n", ClusterBlock(gpus=1), True, RunWatch(Path("no run"))).__aenter__())

@@ -15,7 +15,7 @@ import pytest
 from haloforge.core.errors import BadInput, RunStopped, WeightSyncFailed
 from haloforge.core.records import PAUSED, Form, SampleRequest, Task, TrainingExample, Turn
 from haloforge.engine.engine import VllmEngine
-from haloforge.engine.pausing import find_pause
+from haloforge.engine.requests import find_pause
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import check_sync, rms_difference
 from haloforge.model import rendering
@@ -174,7 +174,7 @@ def test_a_prefill_that_leaves_no_room_is_left_out(qwen):
 
 def test_samples_stop_at_the_end_token_or_at_the_length(qwen):
     samples = qwen.samples(requests(60, new=100))
-    tokenizer = qwen.engine._tokenizer
+    tokenizer = qwen.engine.codec.tokenizer
     by_reason = {reason: [s for s in samples if s.finish_reason == reason] for reason in ("stop", "length")}
     assert sum(map(len, by_reason.values())) == 60
     assert min(map(len, by_reason.values())) >= 3
@@ -188,19 +188,19 @@ def test_samples_stop_at_the_end_token_or_at_the_length(qwen):
 
 @pytest.mark.long
 def test_a_stop_string_ends_a_sample_and_is_not_in_its_text(llama, monkeypatch):
-    assert llama.engine._stop_strings == ["\n### Task"]
-    monkeypatch.setattr(llama.engine, "_stop_strings", ["e"])
+    assert llama.engine.codec.stop_strings == ["\n### Task"]
+    monkeypatch.setattr(llama.engine.codec, "stop_strings", ["e"])
     stopped = [s for s in llama.samples(requests(16, new=100)) if s.finish_reason == "stop"]
     assert len(stopped) >= 8
     for s in stopped:
         assert "e" not in s.text
-        if s.token_ids[-1] not in llama.engine._stop_token_ids:
-            assert "e" in llama.engine._tokenizer.decode(s.token_ids[-1:])
+        if s.token_ids[-1] not in llama.engine.codec.stop_token_ids:
+            assert "e" in llama.engine.codec.tokenizer.decode(s.token_ids[-1:])
 
 
 def test_an_answer_ends_with_a_text_that_the_user_chose_and_learns_to_end_there(qwen, monkeypatch):
-    monkeypatch.setattr(qwen.engine, "settings", replace(qwen.engine.settings, stop=("e",)))
-    tokenizer = qwen.engine._tokenizer
+    monkeypatch.setattr(qwen.engine.codec, "_settings", replace(qwen.engine.settings, stop=("e",)))
+    tokenizer = qwen.engine.codec.tokenizer
     stopped = [s for s in qwen.samples(requests(16, new=100)) if s.text.endswith("e")]
     assert len(stopped) >= 8
     for s in stopped:
@@ -219,9 +219,9 @@ async def sample_in_pieces(engine, request, budget):
 
 
 def test_a_greedy_answer_is_the_same_however_often_it_pauses(qwen, monkeypatch):
-    tokenizer = qwen.engine._tokenizer
+    tokenizer = qwen.engine.codec.tokenizer
     broken = {id: -100.0 for id in range(len(tokenizer)) if not tokenizer.decode([id]).isascii()}
-    monkeypatch.setattr(qwen.engine, "_banned_tokens", broken)
+    monkeypatch.setattr(qwen.engine.codec, "_banned_tokens", broken)
     plain = requests(3, temperature=0, per_prompt=1)
     whole = qwen.samples(plain)
     asked = [*plain, *(replace(one, form=Form(prefill="ab"), for_training=True) for one in plain)]
@@ -243,10 +243,10 @@ def test_a_pause_divides_neither_a_character_nor_a_stop_string():
 
 @pytest.mark.parametrize("budget", [None, 30])
 def test_an_answer_that_repeats_itself_ends_early(qwen, monkeypatch, budget):
-    monkeypatch.setattr(qwen.engine, "_banned_tokens", {40: 100.0})  # so the model says nothing else
+    monkeypatch.setattr(qwen.engine.codec, "_banned_tokens", {40: 100.0})  # so the model says nothing else
     (request,) = requests(1, temperature=0, new=150)
     for stops, ending in ((False, ("length", 150)), (True, ("repetition", 120 if budget else 96))):
-        monkeypatch.setattr(qwen.engine, "settings", replace(qwen.engine.settings, stop_repetition=stops))
+        monkeypatch.setattr(qwen.engine.codec, "_settings", replace(qwen.engine.settings, stop_repetition=stops))
         sample, _ = qwen.run(sample_in_pieces(qwen.engine, request, budget or 150))
         assert (sample.finish_reason, len(sample.token_ids)) == ending
 
@@ -260,7 +260,7 @@ def test_a_sample_carries_the_log_probabilities_that_scoring_gives_its_tokens(qw
 
 def test_a_text_to_stop_at_changes_nothing_in_an_answer_without_it(qwen, monkeypatch):
     """Also where the model has special tokens for its thoughts."""
-    tokenizer = qwen.engine._tokenizer
+    tokenizer = qwen.engine.codec.tokenizer
     monkeypatch.setattr(tokenizer, "chat_template", tokenizer.chat_template + "{# <|channel|> #}")
     monkeypatch.setitem(rendering._CHANNELS, "<|im_start|>", "<think>\n")
 
@@ -269,7 +269,7 @@ def test_a_text_to_stop_at_changes_nothing_in_an_answer_without_it(qwen, monkeyp
 
     plain = letters()
     assert sum("<think>" in answer for answer in plain) >= 3
-    monkeypatch.setattr(qwen.engine, "settings", replace(qwen.engine.settings, stop=("never generated",)))
+    monkeypatch.setattr(qwen.engine.codec, "_settings", replace(qwen.engine.settings, stop=("never generated",)))
     assert letters() == plain
 
 
@@ -283,7 +283,7 @@ def test_greedy_decoding_equals_that_of_transformers(rig, request):
     for sample in rig.samples(requests(3, temperature=0, new=30, per_prompt=1)):
         ids = torch.tensor([sample.prompt_token_ids])
         out = model.generate(
-            ids, max_new_tokens=30, do_sample=False, eos_token_id=rig.engine._stop_token_ids, pad_token_id=0
+            ids, max_new_tokens=30, do_sample=False, eos_token_id=rig.engine.codec.stop_token_ids, pad_token_id=0
         )
         assert tuple(out[0, ids.shape[1] :].tolist()) == sample.token_ids
 

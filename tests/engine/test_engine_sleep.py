@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import multiprocessing
 import os
+import time
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -44,7 +47,7 @@ class FakeVllm:
         if lora_request is not None:
             assert lora_request.lora_int_id in self.loras
         table = [None] + [{token: SimpleNamespace(logprob=-1.0)} for token in prompt["prompt_token_ids"][1:]]
-        yield SimpleNamespace(finished=True, prompt_logprobs=table)
+        yield SimpleNamespace(finished=True, prompt_token_ids=prompt["prompt_token_ids"], prompt_logprobs=table)
         self.running -= 1
 
     async def add_lora(self, request):
@@ -151,13 +154,13 @@ def test_a_request_that_comes_while_the_engine_starts_again_waits_for_it(make, m
 
 
 def test_one_request_that_is_too_much_alone_ends_the_run_with_the_key_and_a_value(make):
-    engine = make(memory=0)
+    engine = make(memory=0, kv_cache_memory_bytes=4 * 2**30)
 
     async def play():
         await engine.start()
         await engine.score(SEQUENCES)
 
-    with pytest.raises(RunStopped, match=r"out of memory\. Tried 2 GiB; .*max_model_len to 32 \(it is 64\)"):
+    with pytest.raises(RunStopped, match=r"out of memory\. Tried 2 GiB; set generation\.kv_cache_gib to 3 or less"):
         asyncio.run(play())
 
 
@@ -202,7 +205,7 @@ def test_the_last_error_of_a_process_is_quoted_and_not_the_one_that_points_to_it
             "ValueError: Free memory on device cuda:0 (20.0/23.6 GiB) on startup is less than desired …",
             "placement.engine_memory_gib to 19.0 or less",
         ),
-        ("torch.OutOfMemoryError: CUDA out of memory. Tried to allocate 2 GiB", "smaller generation.max_model_len"),
+        ("torch.OutOfMemoryError: CUDA out of memory. Tried to allocate 2 GiB", "generation.kv_cache_gib"),
         ("RuntimeError: Could not find nvcc and default cuda_home=…", "attention_backend to TRITON_ATTN"),
         ("ValueError: FalconForCausalLM does not support LoRA yet.", None),
     ],
@@ -229,11 +232,34 @@ def test_an_engine_with_too_few_blocks_for_its_states_starts_again_with_vllms_nu
         return arguments
 
     monkeypatch.setattr(vllm_internals, "start_engine", start_fake_engine)
+    monkeypatch.setenv("VLLM_ENGINE_READY_TIMEOUT_S", "600")
     engine = VllmEngine(EngineSettings("model", max_num_seqs=256))
     engine._scratch = str(tmp_path)
     assert (
         engine._launch({"max_num_seqs": 256}) == {"max_num_seqs": engine.settings.max_num_seqs} == {"max_num_seqs": 34}
     )
+
+
+@pytest.mark.parametrize("hangs_without_graphs", [False, True])
+def test_a_start_that_hangs_is_killed_and_tried_without_graphs(tmp_path, monkeypatch, hangs_without_graphs):
+    def start_fake_engine(arguments, forks):
+        if hangs_without_graphs or not arguments["enforce_eager"]:
+            warm_up = multiprocessing.get_context("fork").Process(target=time.sleep, args=(20,))
+            warm_up.start()
+            warm_up.join()
+            if warm_up.exitcode == 0:
+                pytest.fail("nothing ended the start")
+            raise RuntimeError("Engine core initialization failed. See root cause above.")
+
+    monkeypatch.setattr(vllm_internals, "start_engine", start_fake_engine)
+    monkeypatch.setattr("haloforge.engine.engine.DEATH_CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setenv("VLLM_ENGINE_READY_TIMEOUT_S", "0.1")
+    engine = VllmEngine(EngineSettings("model"))
+    engine._scratch = str(tmp_path)
+    with pytest.raises(ProcessLost, match="did not start within") if hangs_without_graphs else nullcontext():
+        engine._launch({"enforce_eager": False})
+    assert engine.settings.enforce_eager
+    assert "now runs without graphs" in engine.notices[0]
 
 
 def test_ranks_are_rounded_up_to_what_vllm_allows_and_larger_ones_refused():

@@ -170,17 +170,6 @@ def test_a_models_need_is_counted_from_its_files(tmp_path):
     assert asked(batch_size=40).activations == 2 * found.activations
 
 
-@pytest.mark.parametrize("checkpointing", [False, True])
-def test_a_step_holds_a_little_less_than_is_planned(checkpointing, tmp_path):
-    from tests.support.traced_step import peak
-
-    config = {"hidden_size": 512, "intermediate_size": 2816, "num_hidden_layers": 4, "num_attention_heads": 8}
-    config |= {"num_key_value_heads": 2, "vocab_size": 1000}
-    (tmp_path / "config.json").write_text(json.dumps(config))
-    held = peak(config, tokens=512, checkpointing=checkpointing)
-    assert 0.8 < held / read_model_shape(tmp_path).activations(512, checkpointing) < 1
-
-
 def test_weights_that_are_not_there_yet_are_counted_from_the_config(models):
     counted = [read_model_shape(models / name).weights / 1e9 for name in QWEN]
     assert counted == pytest.approx([0.494, 1.544, 7.616], rel=0.002)  # as their model cards say

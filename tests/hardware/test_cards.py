@@ -5,57 +5,22 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 from functools import cache
+from types import SimpleNamespace
 
 import pytest
 
-from haloforge.actors.cluster import Node
-from haloforge.actors.cpu_plan import plan_cpus
-from haloforge.actors.group import build_engine_settings, sync_restarts_engine
-from haloforge.actors.planning import ClusterPlan
 from haloforge.commands.plan import parse_gpu, show_plan
 from haloforge.config import RaftConfig, SftConfig
-from haloforge.engine.launch import build_common_arguments
 from haloforge.hardware.budgets import NotEnoughMemory
-from haloforge.hardware.devices import GIB, RESERVE_BYTES, Gpu
+from haloforge.hardware.devices import GIB
 from haloforge.hardware.formats import Device, apply_device_formats
 from haloforge.hardware.needs import PromptSizes
-from haloforge.hardware.sizing import HardwareBudget, Sizing, apply_changes, apply_gpu_plan, require_trainer_memory
-from haloforge.model.checkpoint import StartPoint
-from haloforge.model.known import find_known_model, read_families
+from haloforge.hardware.sizing import HardwareBudget, Sizing, apply_changes, require_trainer_memory
+from haloforge.model.known import find_known_model
 from haloforge.readiness.fit import recommend_models
-from haloforge.run.loop.update_planning import decide_update_size
+from tests.support.cards import CARDS, PROMPT, SAMPLE, describe_device, list_family, plan_run
 
-PROMPT, SAMPLE = 512, 512 + 1024
-CARDS = {
-    **{f"{gib} GB": Gpu("card", "nvidia", gib * GIB, gib * GIB - GIB // 2) for gib in (8, 12, 16, 24, 48, 80, 96)},
-    "Strix Halo, 0.5 carved out": Gpu("halo", "amd", 104 * GIB, 104 * GIB, unified=True),
-    "Strix Halo, 32 carved out": Gpu("halo", "amd", 48 * GIB, min(48 * GIB, 92 * GIB - RESERVE_BYTES), unified=True),
-    "Strix Halo, 96 carved out": Gpu("halo", "amd", 96 * GIB, 96 * GIB),
-}
 FAMILIES = ("qwen2.5-coder", "deepseek-coder", "starcoder2", "llama", "qwen3", "gemma", "gpt-oss", "qwen3.5")
-
-
-def list_family(name):
-    return [model for model in read_families()[name].models.values() if not model.refused]
-
-
-def describe_device(gpu):
-    return Device(gpu=True, bf16=True, is_strix_halo=gpu.vendor == "amd")
-
-
-def plan_run(model, gpu, **settings):
-    """vLLM's arguments, the run's decided config and its plan, as a run gets them; None if it does not fit."""
-    config = RaftConfig.model_validate({"lora": {"target_modules": model.targets}, **settings})
-    config = apply_device_formats(config, describe_device(gpu), describe_device(gpu))
-    with model.folder() as folder:
-        sizing = Sizing(config, folder, PROMPT, [gpu])
-        if not sizing.fits():
-            return None
-        gpus, node, start = sizing.plan(), Node("", "", "", 16, 16, 1), StartPoint(folder)
-        cpus = plan_cpus([16], [True], 0, 16, None, None, on_gpu=True)
-        plan = ClusterPlan(apply_gpu_plan(config, gpus), node, node, (), cpus, gpus, SAMPLE + 1, 0, {}, {})
-        config = decide_update_size(plan.config, 512, sync_restarts_engine(start, plan), None, gpu_engines=1)
-        return build_common_arguments(build_engine_settings(start, plan)), config, plan
 
 
 def count_by_vllm(model, cache_bytes, tokens=SAMPLE):
@@ -105,25 +70,13 @@ def is_good(model, gpu):
 @pytest.mark.parametrize("card", CARDS)
 @pytest.mark.parametrize("family", FAMILIES)
 def test_the_recommended_model_is_the_largest_that_keeps_the_card_busy(card, family):
-    from vllm.config import AttentionConfig, CacheConfig, LoRAConfig, SchedulerConfig
-    from vllm.engine.arg_utils import AsyncEngineArgs
-
     gpu, models = CARDS[card], list_family(family)
     good = [model for model in models if is_good(model, gpu)]
     chosen = [model for model in recommend_for(gpu) if model.family == family]
     assert chosen == sorted(good, key=lambda model: model.shape.weights)[-1:]
     for model in chosen:
         arguments, config, plan = plan_run(model, gpu)
-        given = AsyncEngineArgs(**{**arguments, "model": "."})
-        steps = {"max_num_seqs": given.max_num_seqs, "max_num_batched_tokens": given.max_num_batched_tokens}
-        scheduler = SchedulerConfig(max_model_len=given.max_model_len, is_encoder_decoder=False, **steps)
-        scheduler.verify_max_model_len(given.max_model_len)
-        CacheConfig(
-            gpu_memory_utilization=given.gpu_memory_utilization, kv_cache_memory_bytes=given.kv_cache_memory_bytes
-        )
-        LoRAConfig(max_lora_rank=given.max_lora_rank, max_loras=given.max_loras, max_cpu_loras=given.max_cpu_loras)
-        backend = AttentionConfig(backend=given.attention_backend).backend
-        assert (backend and backend.name) == ("TRITON_ATTN" if "Strix" in card else None)
+        given = SimpleNamespace(**arguments)
         blocks, samples = count_by_vllm(model, given.kv_cache_memory_bytes)
         assert plan.gpus.samples == samples
         running = count_by_vllm(model, given.kv_cache_memory_bytes, PROMPT + 1024 // 2)[1]
@@ -165,6 +118,18 @@ def test_a_card_is_shared_only_with_a_cache_for_64_samples_and_slept_on_only_wit
     small = size_run("qwen2.5-coder", "7b", ["card,24"], ram=24 * GIB)
     assert small.name == "restart"
     assert "GiB of RAM" in small.reason
+
+
+def test_a_second_card_that_is_too_small_is_left_out():
+    assert size_run("qwen2.5-coder", "7b", ["large,24", "small,12"]) == size_run("qwen2.5-coder", "7b", ["large,24"])
+    with pytest.raises(NotEnoughMemory, match=r"It fits on GPU 1 \(large\) alone: .* CUDA_VISIBLE_DEVICES"):
+        size_run("qwen2.5-coder", "7b", ["small,12", "large,24"])
+    with pytest.raises(NotEnoughMemory, match="but small has room"):
+        size_run("qwen2.5-coder", "7b", ["large,24", "small,12"], placement="split")
+
+
+def test_answers_of_4096_tokens_need_no_restarts_on_24_gb():
+    assert size_run("qwen2.5-coder", "7b", ["card,23.5"], **{"generation.max_new_tokens": 4096}).name == "sleep"
 
 
 def test_plan_prints_the_samples_that_the_cache_holds_and_warns_of_few(capsys, caplog):

@@ -7,14 +7,22 @@ import json
 import signal
 import subprocess
 import sys
+import time
+from contextlib import nullcontext
 from datetime import datetime
 
 import pytest
+from ray.exceptions import RayTaskError
 
+from haloforge.actors import cluster
+from haloforge.actors.calls import await_result
+from haloforge.config import ClusterBlock
 from haloforge.config.deadline import Deadline, parse_deadline
 from haloforge.core.errors import BadInput, ProcessLost, RunStopped
 from haloforge.jobs import restarts
+from haloforge.jobs.ray_session import start_job
 from haloforge.processes import children
+from haloforge.progress import listeners
 from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from tests.support.fake_runs import make_run, play, results
@@ -44,6 +52,16 @@ def test_a_time_of_day_is_its_next_coming(until, hours):
 def test_what_is_no_deadline_is_refused(until, hours):
     with pytest.raises(BadInput, match=r"--until|--hours"):
         parse_deadline(until, hours)
+
+
+def test_the_hours_until_the_deadline_are_said_with_the_time_zone(monkeypatch, caplog):
+    caplog.set_level("INFO", "haloforge")
+    with monkeypatch.context() as container:
+        container.setenv("TZ", "UTC0")
+        time.tzset()
+        parse_deadline("07:00", None, datetime(2027, 1, 5, 6))  # 22:00 in California
+    time.tzset()
+    assert caplog.messages == ["deadline in 1.0 hours (it is now 06:00 UTC)"]
 
 
 def test_a_run_without_time_does_nothing_and_goes_on_later(tmp_path):
@@ -103,7 +121,7 @@ def test_a_slow_run_gets_ten_times_its_longest_pause(tmp_path):
     times = iter([0, 0, 1000, 10_999, 11_001])
     watch, hung = restarts.RunWatch(tmp_path, lambda: next(times)), []
     for done in (0, 1, 1, 1):
-        (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": {"done": done}}))
+        (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": {"name": "train", "done": done}}))
         hung.append(watch.hangs(7))
     assert hung == [False, False, False, True]
 
@@ -115,15 +133,38 @@ def test_a_try_gets_half_an_hour_until_a_whole_cycle_has_shown_what_is_usual(tmp
     now = 0
     watch = restarts.RunWatch(tmp_path, lambda: now)
     for done, cycle in enumerate(cycles):
-        now = 20 * done
-        (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": {"cycle": cycle, "done": done}}))
+        now, stage = 20 * done, {"name": "train", "cycle": cycle, "done": done}
+        (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": stage}))
         assert not watch.hangs(7)
     if restarted:
-        watch.begin_attempt()
+        watch.take_stall()
+        assert not watch.hangs(7)
     now += limit - 1
     assert not watch.hangs(7)
     now += 2
     assert watch.hangs(7)
+
+
+def test_neither_a_slow_start_nor_an_earlier_hang_delays_noticing_a_hang(tmp_path):
+    now, noticed = 0, []
+    watch = restarts.RunWatch(tmp_path, lambda: now)
+
+    def report(**stage):
+        (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": stage}))
+        assert not watch.hangs(7)
+
+    for _ in range(3):
+        report(name="start engine, trainer and verifiers")
+        now += 300
+        for done in range(4):
+            report(name="train", cycle=done, done=done)
+            now += 1
+        hung_at = now
+        while not watch.hangs(7):
+            now += 30
+        noticed.append(now - hung_at)
+        watch.take_stall()
+    assert noticed == [120] * 3
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 143), (signal.SIGKILL, -9)])
@@ -136,18 +177,49 @@ def test_a_child_ends_with_its_parent(number, code):
     wait_until(lambda: not alive(child), seconds=60)
 
 
-def test_the_driver_starts_again_after_a_stall_or_a_loss_and_gives_up_at_the_third(tmp_path, monkeypatch, caplog):
-    for name in ("CLEANUP_S", "POLL_S", "FIRST_PAUSE_S", "PAUSE_FACTOR"):
+@pytest.mark.parametrize(("stage", "limit"), [("train", "FIRST_PAUSE_S"), ("start engine", "START_PAUSE_S")])
+def test_the_driver_starts_again_after_a_stall_or_a_loss_and_gives_up_at_the_third(
+    tmp_path, monkeypatch, caplog, stage, limit
+):
+    for name in ("CLEANUP_S", limit):
         monkeypatch.setattr(restarts, name, 0.01)
+    monkeypatch.setattr(listeners, "TICK_S", 0.01)
+    monkeypatch.setattr(cluster, "connect", lambda *_: nullcontext())
+    hangs = iter([True, False, False])
 
-    async def lose():
-        raise ExceptionGroup("", [ProcessLost("generator-1 died")])
+    async def attempt(watch):
+        async with start_job("run", ClusterBlock(), True, watch) as (_, progress):
+            with progress.during(Stage(stage)):
+                await asyncio.sleep(60 * next(hangs))
+                raise ExceptionGroup("", [ProcessLost("generator-1 died")])
 
-    works = iter([lambda: asyncio.sleep(600), lose, lose])
-    ProgressFile(tmp_path).begin(Stage("train"))
     with pytest.raises(RunStopped, match=r"3 times at the same work.*generator-1 died"):
-        restarts.run_with_restarts(lambda watch: restarts.await_unless_stalled(next(works)(), watch), tmp_path)
-    assert "in stage 'train'" in caplog.text
+        restarts.run_with_restarts(attempt, tmp_path)
+    assert f"in stage {stage!r}" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("error", "attempts"),
+    [
+        (RuntimeError("HIP error: unspecified launch failure"), 2),
+        (RuntimeError("CUDA error: CUBLAS_STATUS_EXECUTION_FAILED when calling `cublasGemmEx`"), 2),
+        (RunStopped("vLLM did not start on model: Memory access fault by GPU node-1 on address 0x7f"), 2),
+        (RuntimeError("mat1 and mat2 shapes cannot be multiplied"), 1),
+        (BadInput("vLLM does not accept model with these settings: CUDA error"), 1),
+    ],
+)
+def test_only_an_error_of_the_gpu_in_an_actor_starts_the_run_again(tmp_path, monkeypatch, error, attempts):
+    monkeypatch.setattr(restarts, "CLEANUP_S", 0)
+    made = []
+
+    async def call():
+        made.append(1)
+        if len(made) == 1:
+            raise RayTaskError("update", "", error)
+
+    with pytest.raises((RunStopped, BadInput)) if attempts == 1 else nullcontext():
+        restarts.run_with_restarts(lambda _: await_result(call(), "trainer-0"), tmp_path)
+    assert len(made) == attempts
 
 
 @pytest.mark.parametrize("jump", [-86_400, 86_400])

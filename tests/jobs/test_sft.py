@@ -24,7 +24,7 @@ import yaml
 
 from haloforge import config as schema
 from haloforge.config import SftConfig
-from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.errors import BadInput, ProcessLost, RunStopped
 from haloforge.core.fingerprints import fingerprint_by_sizes
 from haloforge.run.folders.output import OutputFolder
 from haloforge.trainer import checkpoints
@@ -150,6 +150,7 @@ class FakeTrainer:
         self.calls: list[SimpleNamespace] = []
         self.break_after: int | None = None
         """The step whose rows are handed out, but not its checkpoint, before the connection is lost."""
+        self.error = RunStopped("sft-0 died")
 
     async def __call__(self, cluster, place, job, into, on_log, *, resume, best, on_checkpoint):
         from haloforge.trainer.model_trainer import UpdateReport
@@ -166,7 +167,8 @@ class FakeTrainer:
             on_log({"step": step, "epoch": step / 2, "eval_loss": loss})
             on_log({"step": step, "epoch": step / 2, "train_loss": loss / 2, "learning_rate": 1e-4})
             if self.break_after == step:
-                raise RunStopped("sft-0 died")
+                self.break_after = None
+                raise self.error
             measured = [*measured, (step, loss)]
             on_checkpoint(write_checkpoint(into.parent, step, measured, Path(job.settings.model_dir)))
         write_adapter(into, 4, Path(job.settings.model_dir))
@@ -285,6 +287,16 @@ def test_the_same_command_goes_on_from_the_newest_whole_checkpoint_and_repeats_n
     assert sft(*GOOD) == 0
     assert len(trainer.calls) == 2, "a finished run trained again"
     assert "is complete" in caplog.text
+
+
+def test_a_training_that_loses_its_gpu_goes_on_from_the_newest_checkpoint(place, trainer, monkeypatch):
+    monkeypatch.setattr("haloforge.jobs.restarts.CLEANUP_S", 0)
+    trainer.break_after = 4
+    assert sft(*GOOD) == 3
+    trainer.break_after, trainer.error = 6, ProcessLost("sft-0: HIP error: unspecified launch failure")
+    assert sft("--resume", "out/checkpoint-2") == 0
+    assert [call.resume.name for call in trainer.calls[1:]] == ["checkpoint-2", "checkpoint-4"]
+    assert [row["step"] for row in metrics(place / "out")] == [0, 2, 2, 4, 4, 6, 6]
 
 
 def test_a_broken_newest_checkpoint_is_passed_over(place, trainer):

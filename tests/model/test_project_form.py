@@ -12,7 +12,7 @@ from haloforge.benchmark.comparing import list_unlike_settings
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Sample, Task, Turn
-from haloforge.engine.middles import cut_sample
+from haloforge.engine.requests import cut_sample
 from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.model.checkpoint import StartPoint

@@ -4,12 +4,12 @@ import os
 import subprocess
 import sys
 
-from haloforge.actors.sft import build_environment
+from haloforge.actors.trainer import build_variables
 from haloforge.trainer.settings import TrainerSettings
 
 
 def read_variables(on_gpu=False):
-    return build_environment(TrainerSettings("model", on_gpu=on_gpu))["env_vars"]
+    return build_variables(TrainerSettings("model", on_gpu=on_gpu))
 
 
 def test_a_trainer_on_a_cpu_starts_quietly_with_jemalloc(monkeypatch):

@@ -152,13 +152,24 @@ def test_no_profile_has_what_breaks_it():
 
 def test_a_python_of_the_operating_system_is_left_alone(tmp_path, monkeypatch):
     (tmp_path / "EXTERNALLY-MANAGED").touch()
-    paths = {"stdlib": str(tmp_path), "purelib": str(tmp_path)}
+    paths = {"stdlib": str(tmp_path), "purelib": str(tmp_path), "platlib": str(tmp_path)}
     monkeypatch.setattr(sysconfig, "get_path", paths.get)
     monkeypatch.setattr(sys, "prefix", sys.base_prefix)
     with pytest.raises(BadInput, match=r"belongs to the operating system.*python3 -m venv"):
         installing.set_up("cpu", dry_run=True)
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
     installing.refuse_managed()
+
+
+def test_packages_of_another_user_are_refused_only_if_one_must_change(monkeypatch, capsys):
+    installed = installing.read_pins("cpu")
+    monkeypatch.setattr(installing, "read_installed_packages", lambda: installed)
+    monkeypatch.setattr("os.access", lambda *_: False)
+    installing.set_up("cpu", dry_run=True)
+    assert "would install 0 of" in capsys.readouterr().out
+    del installed["ray"]
+    with pytest.raises(BadInput, match="which you may not write to"):
+        installing.set_up("cpu", dry_run=True)
 
 
 def test_rocm_asks_for_the_builds_that_no_index_here_has(monkeypatch):

@@ -68,10 +68,10 @@ class FakeGenerator:
         self.random = False
 
     async def sample(self, request: SampleRequest) -> Sample:
-        if request.id.startswith("start/"):  # only to get the prompt's tokens
-            return Sample(
-                request.id, request.prompt.id, 0, 0, "x", tuple(request.prompt.text.encode()), (120,), "length"
-            )
+        if request.id.startswith("check/"):  # for the sync check
+            prompt_ids, ids = tuple(request.prompt.text.encode()), (120,) * request.max_new_tokens
+            logprobs = (self.get_logprob(),) * len(ids)
+            return Sample(request.id, request.prompt.id, 0, 0, "x", prompt_ids, ids, "length", logprobs=logprobs)
         if self.fail_after is not None and len(self.requests) >= self.fail_after:
             raise CutOff
         self.requests.append(request)
@@ -91,8 +91,10 @@ class FakeGenerator:
         )
 
     async def score(self, sequences: Sequence[TrainingExample]) -> list[tuple[float, ...]]:
-        moved = RANDOM if self.random else 0.1 * self.served
-        return [tuple(-0.5 - moved for _ in s.token_ids) for s in sequences]
+        return [(self.get_logprob(),) * len(s.token_ids) for s in sequences]
+
+    def get_logprob(self) -> float:
+        return -0.5 - (RANDOM if self.random else 0.1 * self.served)
 
     @property
     def served(self) -> int:

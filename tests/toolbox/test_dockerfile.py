@@ -90,7 +90,9 @@ def test_vllm_is_compiled_only_when_asked(tmp_path, given, index_has_it, compile
 
 
 @pytest.mark.parametrize("engine", ["podman", "docker"])
-def test_the_documented_container_can_be_joined_and_keeps_results_and_token(engine):
+def test_the_documented_container_can_be_joined_and_keeps_results_token_models_and_time_zone(engine):
     (line,) = re.findall(rf"^{engine} run .*", PAGE.replace("\\\n", ""), re.M)
     for option in ("--network host", "-v ~/.haloforge:/root/.haloforge", "-v ~/.ray:/root/.ray"):
         assert option in line
+    assert "-v /etc/localtime:/etc/localtime:ro" in line
+    assert "-v ~/.cache:/root/.cache" in line

@@ -21,8 +21,8 @@ from haloforge.trainer.sft import SftJob, run_sft
 from haloforge.trainer.sft_rows import SftRow
 from haloforge.trainer.targets import find_linear_layers
 from tests.support.architectures import GPT_OSS, GRANITE, MODELS
+from tests.support.live_tensors import Live
 from tests.support.tiny_models import build_model
-from tests.support.traced_step import Live
 from tests.support.training import PLAN, examples, flat, settings
 
 pytestmark = pytest.mark.xdist_group("training")

@@ -77,7 +77,7 @@ def test_two_ranks_equal_one_also_with_half_of_the_base_each(tmp_path, monkeypat
         await trainer._call_all("__ray_call__", "tile", tile_the_loss)
         await trainer.update(EXAMPLES, 1e-3, 2, 2, folder, rows.append, CyclePart(2, 2))
         await trainer.update(SHARING, 1e-3, 3, 3, folder, rows.append)
-        held = [await rank.count_base_bytes.remote() for rank in trainer._ranks.values()]
+        held = [await rank.count_base_bytes.remote() for rank in trainer._ranks.actors]
         assert [part / whole for part, whole in held] == pytest.approx([0.5 if shard else 1] * ranks, abs=0.04)
         losses = [*(row["train_loss"] for row in rows), (await trainer.score(SHARING, "served")).mean_loss]
         return losses, load_file(folder / "adapter_model.safetensors")

@@ -6,6 +6,7 @@ are cut off but for their end.
 
 from __future__ import annotations
 
+import asyncio
 import heapq
 import math
 from collections.abc import Mapping
@@ -32,6 +33,8 @@ START_PROMPTS, START_CHARACTERS = 4, 200
 """An adapter that a run starts from is checked on the ends of this many prompts."""
 START_IMAGE_PROMPTS, START_IMAGE_TOKENS = 2, 8
 """With images, which can take seconds each on a CPU, short answers to fewer prompts are scored."""
+DECODED_SAMPLES, DECODED_TOKENS, DECODING_TEMPERATURE = 2, 9, 2.0
+"""Decoding is checked on unlikely tokens, because an adapter hardly moves the score of a certain one."""
 
 
 def select_sampled_tokens(folder: RunFolder, cycle: int, samples: int) -> list[TrainingExample]:
@@ -71,12 +74,32 @@ async def make_start_tokens(
     return [await _render(generator, prompt, RELIABLE_TOKENS // START_PROMPTS) for prompt in shortest]
 
 
+async def decode_and_score(engine: Generator) -> list[tuple[float, float]]:
+    """Sample a few tokens, and return each one's log-probability from decoding and from scoring.
+
+    A sample's first token is left out, because it comes from the prefill.
+    """
+    prompt = Task("decoding", "Write.")
+    requests = (
+        SampleRequest(f"check/{n}", prompt, 0, n, n, DECODING_TEMPERATURE, DECODED_TOKENS, wants_logprobs=True)
+        for n in range(DECODED_SAMPLES)
+    )
+    samples = await asyncio.gather(*map(engine.sample, requests))
+    scores = await engine.score([TrainingExample(one.id, one.prompt_token_ids, one.token_ids) for one in samples])
+    return [
+        (decoded, scored)
+        for sample, of_sample in zip(samples, scores, strict=True)
+        for decoded, scored in zip((sample.logprobs or ())[1:], of_sample[1:], strict=True)
+        if decoded is not None
+    ]
+
+
 async def _render(generator: Generator, prompt: Task, most: int) -> TrainingExample:
     """Return at most `most` tokens to score."""
     if not prompt.images:
         prompt = replace(prompt, text=prompt.text[-START_CHARACTERS:], before=())
     length = START_IMAGE_TOKENS if prompt.images else 1
-    request = SampleRequest(f"start/{prompt.id}", prompt, 0, 0, seed=0, temperature=0.0, max_new_tokens=length)
+    request = SampleRequest(f"check/{prompt.id}", prompt, 0, 0, seed=0, temperature=0.0, max_new_tokens=length)
     sample = await generator.sample(request)
     if sample.seen:  # a model never generates image placeholders, so only its answer is scored
         return make_training_example(sample)

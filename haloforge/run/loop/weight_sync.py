@@ -7,6 +7,8 @@ There are three checks, all decided in haloforge.engine.sync_check, on tokens th
 - After each cycle and on resuming, both sides also score sampled tokens. The engine must agree with the new adapter,
   not with the previous one, within the noise that was measured before the first training.
 
+The first and the last also compare the log-probabilities of a few sampled tokens with the engine's own scores of them.
+
 If generator and trainer share a GPU by turns, the trainer scores in the turn in which it trains. So the GPU changes
 hands once in each direction.
 """
@@ -26,7 +28,10 @@ from typing import Any, NamedTuple
 
 from haloforge.core.records import TrainingExample
 from haloforge.engine.sync_check import (
+    ExactReport,
+    MergedModel,
     TokenLogprobs,
+    check_decoding,
     check_first_sync,
     check_sync,
     check_tensors,
@@ -36,7 +41,13 @@ from haloforge.engine.sync_check import (
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import Generator, Scores, Trainer
-from haloforge.run.loop.sync_tokens import CONTEXT_TOKENS, NOISE_CONTEXT_KEY, make_start_tokens, select_sampled_tokens
+from haloforge.run.loop.sync_tokens import (
+    CONTEXT_TOKENS,
+    NOISE_CONTEXT_KEY,
+    decode_and_score,
+    make_start_tokens,
+    select_sampled_tokens,
+)
 from haloforge.run.loop.training_prompts import TrainingPrompts
 from haloforge.trainer.scaling import scale_adapter
 
@@ -180,7 +191,14 @@ class WeightSync:
         noise = self.folder.statistics["run"]["noise"]
         engines = await self._score_in_each_engine(scores.sequences)
         checks = [check_sync(tensors, engine, new, previous, noise, rounding) for engine in engines]
-        return max(checks, key=lambda check: check.rms_new).record()
+        return await self._add_decoding_check(tensors, max(checks, key=lambda check: check.rms_new).record())
+
+    async def _add_decoding_check(self, served: ExactReport | MergedModel, result: dict[str, Any]) -> dict[str, Any]:
+        """Check each engine's decoding, and add the largest difference to the record. A merged model needs none."""
+        if isinstance(served, MergedModel):
+            return result
+        engines = await asyncio.gather(*map(decode_and_score, self.engines))
+        return result | {"decoding": max(check_decoding(served.adapter, one, result["rms_new"]) for one in engines)}
 
     def _record_check(self, cycle: int, result: dict[str, Any], began: float, loaded: float) -> None:
         entry = self.folder.cycle(cycle)
@@ -242,6 +260,7 @@ class WeightSync:
             tensors = await self.generator.inspect_adapter()
             for engine_base, engine in zip(engine_bases, await self._score_in_each_engine(sequences), strict=True):
                 result = check_first_sync(tensors, engine_base, engine, trainer_base, trainer, _find_margin(sequences))
+            result = await self._add_decoding_check(tensors, result)
             if self.start_adapter:
                 await self.generator.drop_previous()
                 self._record_check(0, result, began, loaded)

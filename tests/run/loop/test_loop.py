@@ -216,7 +216,7 @@ def test_an_engine_that_leaves_adapters_out_is_found_before_anything_is_sampled(
 def test_the_throw_away_adapter_of_the_start_is_gone_before_the_first_sample(tmp_path):
     class Watching(FakeGenerator):
         async def sample(self, request):
-            assert not self.random
+            assert not self.random or request.id.startswith("check/")
             return await super().sample(request)
 
     trainer = FakeTrainer()

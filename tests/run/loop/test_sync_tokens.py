@@ -27,7 +27,7 @@ def run(tmp_path):
 
 
 def test_no_check_scores_a_whole_long_sample(run):
-    assert len(run.generator.scored) == 4
+    assert len(run.generator.scored) == 6
     assert max(run.generator.scored) <= 64
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from dataclasses import replace
 
 import pytest
 
@@ -22,6 +23,20 @@ def test_wrong_tensors_after_an_update_end_the_run_before_they_generate(tmp_path
     with pytest.raises(WeightSyncFailed, match="1 differing"):
         play(run)
     assert set(run.generator.from_adapter.values()) == {0}
+
+
+@pytest.mark.parametrize(("from_cycle", "samples"), [(0, 0), (3, 3 * 40)])
+def test_an_engine_that_decodes_without_its_adapter_stops_the_run(tmp_path, from_cycle, samples):
+    class DecodesWithBase(FakeGenerator):
+        async def sample(self, request):
+            sample = await super().sample(request)
+            is_broken = sample.logprobs and self.served >= from_cycle
+            return replace(sample, logprobs=(-0.5,) * len(sample.token_ids)) if is_broken else sample
+
+    run = make_run(tmp_path, DecodesWithBase(), num_cycles=4)
+    with pytest.raises(WeightSyncFailed, match=r"decoding: .* over 16 tokens: set generation\.enforce_eager"):
+        play(run)
+    assert sum("/eval/" not in request.id for request in run.generator.requests) == samples
 
 
 def test_a_cycle_whose_last_update_keeps_nothing_is_checked_with_its_own_scores(tmp_path):

@@ -1,18 +1,23 @@
-"""Sends the project behind mined tasks to the verifiers' nodes. Each node caches what it receives."""
+"""Sends the projects, databases and images of tasks to the nodes that need them. Each node caches what it receives."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import os
+import uuid
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 
 import ray
 
-from haloforge.actors.calls import await_result
-from haloforge.actors.cluster import Node, pin_to_node
+from haloforge.actors.cluster import Cluster, Node, run_on_node
+from haloforge.actors.folders import CHUNK_BYTES, read_files
+from haloforge.core.records import Database, ImageFile, Task
 from haloforge.judge import sandbox
+from haloforge.judge.languages.sql import databases
+from haloforge.judge.tasks import image_files
 from haloforge.judge.verifiers.projects.rechecking import Rechecker
 from haloforge.judge.verifiers.projects.stored import locate_project, locate_sent_project, read_project
 from haloforge.judge.verifiers.projects.suites import SuitePool
@@ -26,19 +31,17 @@ async def send_project(node: Node, path: str) -> str:
     A node that lacks the project's environment is not sent the project. Another node than the driver's must then pass
     the project's tests, as far as they pass on the driver's.
     """
-    options, name = {**pin_to_node(node), "num_cpus": 0}, f"projects@{node.ip}"
     project = read_project(path)
-    check = ray.remote(_check_node).options(**options, name="find project")
-    missing, has_project = await await_result(check.remote(path, project.list_needs()), name)
+    missing, has_project = await run_on_node(node, "find project", _check_node, path, project.list_needs())
     if missing:
         return f"it has not got {missing} of the environment of {project.name}"
     if not has_project:
         content = (locate_project(path) or Path(path)).read_bytes()
         log.info("sending the project %s (%.1f MiB) to %s", project.name, len(content) / 2**20, node)
-        await await_result(ray.remote(_store).options(**options, name="send project").remote(path, content), name)
+        await run_on_node(node, "send project", _store, path, content)
     if node.ip == ray.util.get_node_ip_address():
         return ""
-    failing = await await_result(ray.remote(_find_failing).options(**options, name="test project").remote(path), name)
+    failing = await run_on_node(node, "test project", _find_failing, path)
     here = await asyncio.to_thread(_find_failing, path, failing)
     only_there = [
         project.parts[at].tests[n] for at, numbers in enumerate(failing) for n in numbers if n not in here[at]
@@ -69,3 +72,38 @@ def _store(path: str, content: bytes) -> None:
     partial = cached.with_suffix(f".{os.getpid()}.part")
     partial.write_bytes(content)
     partial.replace(cached)
+
+
+async def send_database(node: Node, database: Database) -> None:
+    """Send the database's snapshot, unless the node has it."""
+    snapshot = databases.find_snapshot(database.path, database.digest)
+    if await run_on_node(node, "find database", databases.has_snapshot, database.digest):
+        return
+    log.info("sending the database %s (%.1f MiB) to %s", database.path, snapshot.stat().st_size / 2**20, node)
+    transfer = uuid.uuid4().hex
+    for file, piece in read_files(snapshot.parent, databases.STORED_FILES):
+        await run_on_node(node, "send database", databases.receive_piece, transfer, file, piece, max_retries=0)
+    await run_on_node(node, "keep database", databases.finish_transfer, transfer, database.digest)
+
+
+async def send_images(cluster: Cluster, nodes: Iterable[Node], prompts: Iterable[Task]) -> None:
+    """Send each node those images of the prompts that it does not have yet."""
+    images = list({image.digest: image for prompt in prompts for image in prompt.images}.values())
+    for node in {node.id: node for node in nodes if images and node.id != cluster.here.id}.values():
+        missing = [images[i] for i in await run_on_node(node, "find images", image_files.find_missing, images)]
+        if missing:
+            log.info("sending %d images to %s", len(missing), node)
+        for files in _read_in_chunks(missing):
+            await run_on_node(node, "send images", image_files.store_images, files)
+
+
+def _read_in_chunks(missing: Sequence[ImageFile]) -> Iterator[list[bytes]]:
+    """Yield the contents of the image files in lists of about CHUNK_BYTES."""
+    files: list[bytes] = []
+    for image in missing:
+        files.append(image_files.read_image(image))
+        if sum(map(len, files)) >= CHUNK_BYTES:
+            yield files
+            files = []
+    if files:
+        yield files

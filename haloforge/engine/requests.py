@@ -1,0 +1,203 @@
+"""Turns a request for a sample into vLLM's tokens and parameters, and vLLM's output into the sample."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from typing import Any
+
+from haloforge.core.errors import BadInput
+from haloforge.core.records import PAUSED, Form, Sample, SampleRequest, Seen, Turn
+from haloforge.engine import vllm_internals
+from haloforge.engine.seeds import derive_seed
+from haloforge.engine.settings import EngineSettings
+from haloforge.model import rendering
+from haloforge.model.infill import list_middle_ends
+from haloforge.model.infill_cutting import cut_middle
+from haloforge.model.vision import find_image_token_ids
+
+REPETITION = {"min_pattern_size": 24, "max_pattern_size": 64, "min_count": 4}
+"""vLLM's rule for an answer that repeats itself. Shorter stretches count by their multiples, so it takes 96 tokens.
+Three in a row would cut a right pattern for IP addresses."""
+MAX_WITHHELD_TOKENS = 8
+
+
+@dataclass(frozen=True)
+class TokenRequest:
+    """A request whose prompt has been rendered."""
+
+    request: SampleRequest
+    prompt_ids: tuple[int, ...]
+    prefill_ids: tuple[int, ...]
+    """The form's prefill, where that counts among the answer's tokens."""
+    bare_prompt_ids: tuple[int, ...] | None
+    """The prompt without its few-shot context, if it has one."""
+
+    @property
+    def begun_ids(self) -> tuple[int, ...]:
+        """The tokens that earlier requests have generated for this answer."""
+        return self.request.begun[len(self.prefill_ids) :]
+
+    @property
+    def context_ids(self) -> tuple[int, ...]:
+        return self.prompt_ids + self.prefill_ids + self.begun_ids
+
+    @property
+    def tokens_left(self) -> int:
+        return self.request.form.limit_tokens(self.request.max_new_tokens - len(self.prefill_ids)) - len(self.begun_ids)
+
+
+class RequestCodec:
+    """Holds the model's tokenizer, and the tokens and strings that end its answers."""
+
+    def __init__(self, settings: EngineSettings) -> None:
+        self._settings = s = settings
+        self.tokenizer: Any = rendering.load_tokenizer(s.model_dir, s.trust_remote_code, s.template)
+        self.stop_token_ids = rendering.find_stop_token_ids(self.tokenizer, s.model_dir)
+        self.stop_strings = rendering.find_stop_strings(self.tokenizer)
+        self._end_id = rendering.find_end_token_id(self.tokenizer)
+        self._banned_tokens = {id: -100.0 for id in find_image_token_ids(s.model_dir)} if s.images else None
+        self._render = lru_cache(maxsize=4096)(self._render_anew)
+
+    def _render_anew(self, text: str, before: tuple[Turn, ...], form: Form, images: int) -> tuple[int, ...]:
+        return tuple(rendering.render_prompt(self.tokenizer, text, self._settings.system_prompt, before, form, images))
+
+    def encode(self, request: SampleRequest) -> TokenRequest:
+        """Render the prompt. Raises BadInput if it and `max_new_tokens` do not fit `max_model_len`."""
+        task, images, bare_ids = request.prompt, len(request.prompt.images), None
+        prompt_form = replace(request.form, prefill="") if request.for_training else request.form
+        if request.for_training and task.few_shot:
+            bare_ids = self._render(task.text, task.before, prompt_form, 0)
+            task = task.with_few_shot
+        prompt_ids = self._render(task.text, task.before, prompt_form, images)
+        prefill_ids = self._render(task.text, task.before, request.form, images)[len(prompt_ids) :]
+        if len(prefill_ids) >= request.max_new_tokens:  # the prefill leaves no room to generate
+            return self.encode(replace(request, form=prompt_form))
+        room = self._settings.max_model_len - 1
+        if len(prompt_ids) + request.max_new_tokens > room:
+            raise BadInput(
+                f"prompt {request.prompt.id} has {len(prompt_ids)} tokens and asks for {request.max_new_tokens} new "
+                f"ones, but max_model_len {self._settings.max_model_len} has room for {room} in all: shorten the "
+                "prompt, lower max_new_tokens or raise max_model_len"
+            )
+        return TokenRequest(request, prompt_ids, prefill_ids, bare_ids)
+
+    def build_params(self, encoded: TokenRequest) -> Any:
+        """Return vLLM's SamplingParams."""
+        from vllm.sampling_params import RepetitionDetectionParams, RequestOutputKind, SamplingParams
+
+        request, form, left = encoded.request, encoded.request.form, encoded.tokens_left
+        is_greedy, stop = request.temperature == 0, self._list_stop_strings(request)
+        seed = derive_seed(request.seed, len(encoded.begun_ids)) if encoded.begun_ids else request.seed
+        return SamplingParams(
+            temperature=request.temperature,
+            top_p=1.0 if is_greedy else request.top_p,
+            seed=None if is_greedy else seed,
+            max_tokens=min(left, request.budget) if request.budget and not form.gap else left,
+            logprobs=0 if request.wants_logprobs else None,
+            stop_token_ids=self._list_end_ids(form),
+            stop=stop,
+            repetition_detection=RepetitionDetectionParams(**REPETITION) if self._settings.stop_repetition else None,
+            include_stop_str_in_output=form.keeps_stop,
+            logit_bias=self._banned_tokens,  # an image token in an answer would have no image
+            # Only a stop string needs the text token by token; otherwise it is decoded once, at the end.
+            detokenize=bool(stop),
+            skip_special_tokens=not self._keeps_marks(form),
+            output_kind=RequestOutputKind.FINAL_ONLY,
+        )
+
+    def decode(self, encoded: TokenRequest, params: Any, output: Any) -> Sample:
+        """Make the sample of vLLM's final output, or a paused one if the request's budget has ended it."""
+        request, form, completion = encoded.request, encoded.request.form, output.outputs[0]
+        prompt_ids, prefill_ids, begun_ids = encoded.prompt_ids, encoded.prefill_ids, encoded.begun_ids
+        token_ids, finish_reason = begun_ids + tuple(completion.token_ids), completion.finish_reason
+        stop, repetition = self._list_stop_strings(request), params.repetition_detection
+
+        def to_text(ids: Sequence[int]) -> str:
+            return rendering.decode_answer(self.tokenizer, ids, continues=bool(form.prefill) or form.continues)
+
+        if finish_reason == "length" and params.max_tokens < encoded.tokens_left:
+            if not (repetition and vllm_internals.is_repetitive(token_ids, repetition)):
+                kept = prefill_ids + token_ids[: max(len(begun_ids) + 1, find_pause(token_ids, stop, to_text))]
+                return Sample(request.id, request.prompt.id, request.cycle, request.index, "", (), kept, PAUSED)
+            finish_reason = "repetition"
+        if stop:
+            text = to_text(begun_ids) + completion.text if begun_ids else completion.text
+            text = rendering.normalise_thought_marks(text) if self._keeps_marks(form) else text
+        else:
+            text = to_text(token_ids[:-1] if token_ids and token_ids[-1] in self.stop_token_ids else token_ids)
+        if completion.stop_reason in (*self._settings.stop, *request.stop):
+            text += "" if form.keeps_stop else completion.stop_reason
+            token_ids += (self._end_id,) if len(prefill_ids + token_ids) < request.max_new_tokens else ()
+        if images := request.prompt.images:  # vLLM has replaced each image's placeholder with many tokens
+            prompt_ids = tuple(output.prompt_token_ids[: len(output.prompt_token_ids) - len(begun_ids)])
+        sample = Sample(
+            id=request.id,
+            prompt_id=request.prompt.id,
+            cycle=request.cycle,
+            index=request.index,
+            text=rendering.find_opened_thought(self.tokenizer, prompt_ids + prefill_ids) + form.prefill + text,
+            prompt_token_ids=prompt_ids,
+            token_ids=prefill_ids + token_ids,
+            finish_reason=finish_reason,
+            seed=request.seed,
+            temperature=request.temperature,
+            seen=Seen(images, encoded.prompt_ids) if images else None,
+            bare_prompt_token_ids=encoded.bare_prompt_ids,
+        )
+        sample = cut_sample(sample, form, self.tokenizer, self._list_end_ids(form)) if form.gap else sample
+        return _add_logprobs(sample, completion, len(prefill_ids + begun_ids)) if request.wants_logprobs else sample
+
+    def _list_stop_strings(self, request: SampleRequest) -> list[str]:
+        return [*self.stop_strings, *self._settings.stop, *request.stop, *request.form.stop]
+
+    def _list_end_ids(self, form: Form) -> list[int]:
+        return [*self.stop_token_ids, *(list_middle_ends(self.tokenizer) if form.infills else ())]
+
+    def _keeps_marks(self, form: Form) -> bool:
+        return rendering.has_own_marks(self.tokenizer) and not form.continues
+
+
+def _add_logprobs(sample: Sample, completion: Any, given: int) -> Sample:
+    """The first `given` tokens were not sampled, nor was an end token that took the place of others."""
+    drawn = dict(enumerate(completion.logprobs, given))
+    found = (drawn.get(place, {}).get(token) for place, token in enumerate(sample.token_ids))
+    return replace(sample, logprobs=tuple(None if one is None else one.logprob for one in found))
+
+
+def find_pause(token_ids: Sequence[int], stop: Sequence[str], decode: Callable[[Sequence[int]], str]) -> int:
+    """Return how many tokens to keep, so that neither a character nor a stop string is divided.
+
+    The engine looks for stop strings only in what one request generates.
+    """
+    beginnings = ("\ufffd", *(text[:length] for text in stop for length in range(1, len(text))))
+    counts = range(len(token_ids), max(0, len(token_ids) - MAX_WITHHELD_TOKENS), -1)
+    return next((count for count in counts if not decode(token_ids[:count]).endswith(beginnings)), len(token_ids))
+
+
+def cut_sample(sample: Sample, form: Form, tokenizer: Any, end_ids: list[int]) -> Sample:
+    """Return the sample without the tokens behind the cut, so that training never learns from unverified code.
+
+    A complete middle gets the token that ends one, if it was asked by fill-in-the-middle.
+    """
+    assert form.gap is not None
+    ids = sample.token_ids
+    ids = ids[:-1] if ids and ids[-1] in end_ids else ids
+
+    def decode(count: int) -> str:
+        text = tokenizer.decode([*sample.prompt_token_ids[-1:], *ids[:count]], clean_up_tokenization_spaces=False)
+        return str(text).replace("\r\n", "\n")
+
+    start = len(decode(0))  # without a token before them, some tokenizers drop the first space
+    middle = cut_middle(decode(len(ids))[start:], form.gap)
+    is_whole = middle.is_whole or sample.finish_reason == "stop"
+    count = bisect_left(range(len(ids)), True, key=lambda count: decode(count).startswith(middle.code, start))
+    end = list_middle_ends(tokenizer)[:1] if is_whole and form.infills else ()
+    return replace(
+        sample,
+        text=middle.format_answer(form.gap),
+        token_ids=ids[:count] + end,
+        finish_reason="stop" if is_whole else sample.finish_reason,
+    )

@@ -26,6 +26,7 @@ PARTS = {
     "sandbox": ("judge/sandbox",),
     "conformance": ("test_conformance.py",),
     "models": ("engine", "model", "trainer"),
+    "rehearsals": ("rehearsals",),
     "families": ("end_to_end/test_families.py",),
     "runs": ("end_to_end", "benchmark"),
     "chaos": ("end_to_end/test_chaos.py",),

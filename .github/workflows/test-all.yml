@@ -14,7 +14,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [commands, verifiers, sandbox, conformance, models, families, runs, chaos, hosts, docs, vision,
-               public-models, projects]
+               public-models, projects, rehearsals]
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:

@@ -1,0 +1,57 @@
+"""Makes vLLM's CPU build use its own CUDA or ROCm platform class. Only the queries of the device are fakes."""
+
+from __future__ import annotations
+
+import sys
+from types import ModuleType
+from unittest.mock import MagicMock
+
+import torch
+
+CLASSES = {"cuda": "vllm.platforms.cuda.CudaPlatform", "rocm": "vllm.platforms.rocm.RocmPlatform"}
+COMPILED_MODULES = (
+    "_C",
+    "_C_stable_libtorch",
+    "_rocm_C",
+    "_moe_C",
+    "_moe_C_stable_libtorch",
+    "vllm_flash_attn._vllm_fa2_C",
+)
+
+
+def pose_as(platform: str) -> None:
+    """Pose as an RTX 4090 or a Strix Halo. Nothing may have imported vLLM yet."""
+    sys.modules.update({f"vllm.{name}": ModuleType(name) for name in COMPILED_MODULES})
+    if platform == "rocm":
+        sys.modules["amdsmi"] = MagicMock(
+            amdsmi_get_processor_handles=lambda: [0],
+            amdsmi_get_gpu_asic_info=lambda _: {"target_graphics_version": "gfx1151", "device_id": "0x1586"},
+            amdsmi_get_gpu_memory_total=lambda *_: 2**29,  # the BIOS carve-out, as on the real machine
+        )
+    from vllm import platforms
+    from vllm.platforms.interface import DeviceCapability
+
+    platforms.resolve_current_platform_cls_qualname = lambda: CLASSES[platform]
+    platforms._current_platform = None
+    answers = {"device_count": 1, "is_cumem_allocator_available": True, "is_pin_memory_available": False}
+    if platform == "cuda":
+        answers |= {
+            "get_device_capability": DeviceCapability(8, 9),
+            "get_device_name": "NVIDIA GeForce RTX 4090",
+            "get_device_total_memory": 24 * 2**30,
+        }
+        for query in ("fp8", "block_fp8", "fp4"):
+            setattr(torch.ops._C, f"cutlass_scaled_mm_supports_{query}", lambda capability: False)
+    for query, answer in answers.items():
+        setattr(type(platforms.current_platform), query, staticmethod(lambda *_, answer=answer, **__: answer))
+    _keep_triton()
+
+
+def _keep_triton() -> None:
+    """Undo vLLM's decision to do without Triton where that finds no driver."""
+    import triton
+    from triton.language.extra import libdevice
+    from vllm import triton_utils
+
+    triton_utils.HAS_TRITON = triton_utils.importing.HAS_TRITON = True
+    triton_utils.triton, triton_utils.tl, triton_utils.tldevice = triton, triton.language, libdevice

@@ -211,7 +211,7 @@ def test_a_pipeline_that_failed_before_it_trained_anything_resumes_and_says_what
 
 @pytest.mark.parametrize(
     ("changes", "words"),
-    [({"never": 10}, "no answer passed.*sft train"), ({"never": 0, "always": 10}, "every answer passed.*harder"),
+    [({"never": 10}, "no answer passed.*larger model"), ({"never": 0, "always": 10}, "every answer passed.*harder"),
      ({"cycle_s": 9 * 3600}, "RAFT needs about 9:00:00")],
 )  # fmt: skip
 def test_a_pipeline_that_cannot_learn_ends_after_its_forecast(fake, changes, words):

@@ -68,8 +68,8 @@ class Forecast:
         return text + [f"→ {line}" for line in self.advice()]
 
     def advice(self) -> Iterator[str]:
-        outcomes = {"always": self.always, "sometimes": self.sometimes, "never": self.never}
-        yield from (obstacles := [*list_obstacles(outcomes, self.cut_off, self.no_code)])
+        outcomes = {"always": self.always, "never": self.never}
+        yield from (obstacles := [*list_obstacles(outcomes, self.tried, self.cut_off, self.no_code)])
         if not obstacles and not self.sometimes:
             yield "no task was solved only sometimes: more --samples may find some"
         elif not obstacles:

@@ -29,24 +29,23 @@ def explain_few_held_out(held_out: int, tasks: int) -> str:
     )
 
 
-def list_obstacles(outcomes: Mapping[str, int], cut_off: float, no_code: float) -> Iterator[str]:
+def list_obstacles(outcomes: Mapping[str, int], prompts: int, cut_off: float, no_code: float) -> Iterator[str]:
     """Yield what keeps a cycle's samples from teaching, each with its remedy.
 
     Args:
-        outcomes: the numbers of prompts that are solved `always`, `sometimes` and `never`.
+        outcomes: how many of the `prompts` are solved `always`, and how many `never`.
         cut_off, no_code: the shares of samples that reached the limit of tokens, and that have no program.
     """
-    prompts = sum(outcomes.values())
     if cut_off > 0.1:
-        yield f"{cut_off:.0%} of the answers are cut off: raise --max-new-tokens"
+        yield f"{cut_off:.0%} of the answers are cut off: raise --max-new-tokens (generation.max_new_tokens)"
     if no_code > 0.1:
         yield f"{no_code:.0%} of the answers have no program: say in the prompts that you want one"
     if outcomes["always"] > 0.7 * prompts:
         yield "most tasks are too easy to teach anything: add harder ones"
     elif outcomes["never"] > 0.9 * prompts:
-        yield "hardly any task is ever solved: give the tasks a `reference` to learn first, or begin with easier tasks"
+        yield "hardly any task is ever solved: try a `reference` for each task, easier tasks or a larger model"
     elif outcomes["never"] > 0.6 * prompts:
-        yield "many tasks are never solved: more --samples find more to learn from"
+        yield "many tasks are never solved: more --samples (raft.samples_per_prompt) find more to learn from"
 
 
 def explain_no_gain(statistics: Statistics, is_worse: bool) -> str:
@@ -57,7 +56,8 @@ def explain_no_gain(statistics: Statistics, is_worse: bool) -> str:
     sampled = [entry for entry in statistics["cycles"] if entry.get("outcomes") and entry.get("samples")]
     for last in sampled[-1:]:
         cut_off, no_code = last["finish_reasons"].get("length", 0), last["statuses"].get(NO_CODE, 0)
-        for obstacle in list_obstacles(last["outcomes"], cut_off / last["samples"], no_code / last["samples"]):
+        prompts = sum(last["outcomes"].values())
+        for obstacle in list_obstacles(last["outcomes"], prompts, cut_off / last["samples"], no_code / last["samples"]):
             return obstacle
     if (steps := sum(entry.get("optimizer_steps", 0) for entry in statistics["cycles"])) < FEW_STEPS:
         return f"{steps} optimizer steps hardly change a model: try more --cycles"

@@ -173,7 +173,7 @@ class PlacementBlock(Block):
     generator_node: str | None = None
     """Address or host name of the node of all engines; unset: the first is on the driver's, or on one with a GPU."""
     trainer_node: str | None = None
-    """The same for the trainer; unset: the generator's node."""
+    """The node of the trainer; unset: the generator's node."""
 
 
 class ClusterBlock(Block):
@@ -187,7 +187,7 @@ class ClusterBlock(Block):
 
 class WatchingBlock(Block):
     trackers: list[Literal["wandb", "mlflow"]] = Field(default_factory=list)
-    """They get the settings and curves too; each needs the extra of its name (docs/guides/monitoring.md#trackers)."""
+    """Where settings and curves go too; each needs the extra of its name (docs/guides/monitoring.md#trackers)."""
 
 
 class ReplayBlock(Block):

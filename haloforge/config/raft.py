@@ -54,7 +54,7 @@ class RaftBlock(Block):
     min_prompts: Positive = recipe.MIN_PROMPTS
     """Kept samples wait for later updates until they answer this many prompts, or the cycle ends."""
     max_undos: Count = recipe.MAX_UNDOS
-    """So many times, an update after which endless answers jump or passes collapse is undone, and the learning rate
+    """How often an update after which endless answers jump or passes collapse is undone, and the learning rate
     halved. After that, a collapse stops the run."""
     adaptive: bool = True
     """The run adapts its training samples to what it observes: it ends them with their code, pauses long ones, and
@@ -246,7 +246,7 @@ class RaftLoraBlock(LoraBlock):
 
 class RaftHardwareBlock(HardwareBlock):
     attn_implementation: str | None = None
-    """The same as model.attn_implementation, under the name that RAFT configs have used; wins where both are set."""
+    """Another name of model.attn_implementation, which RAFT configs have used; wins where both are set."""
 
 
 class VerifierBlock(Block):

@@ -55,7 +55,7 @@ class ImproveFolder:
         self.path = path
         self.settings, self.train, self.held_out = path / "settings.yaml", path / "train.jsonl", path / "heldout.jsonl"
         self.validation = path / "validation.jsonl"
-        """These tasks choose the model and its quantisation. Older folders lack the file."""
+        """The tasks that choose the model and its quantisation. Older folders lack the file."""
         self.run, self.export, self.teacher_answers = path / "run", path / "export", path / "teacher.jsonl"
         self.sft, self.sft_settings, self.raft_settings = path / "sft", path / "sft.yaml", path / "raft.yaml"
         """Only folders of 0.3.0 have these: fine-tuning was a step of its own, from whose model RAFT may start."""

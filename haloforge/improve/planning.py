@@ -12,11 +12,11 @@ from haloforge.progress.listeners import format_duration
 
 LEARNING_SHARE = 0.5
 HELD_OUT_SHARE, VALIDATION_SHARE = 0.25, 0.12
-"""These shares of the tasks are not trained on, at most."""
+"""The largest shares of the tasks that are not trained on."""
 SHORT_STEPS, MODEL_LOADS = 12, 2
-"""So many steps find the engine running. The trainer and the export each load the model, as the engine did."""
+"""The steps that find the engine running, and those that load the model as it did: training and export."""
 OWN_MEASUREMENTS = 8
-"""So many measurements have the user's tasks."""
+"""The number of measurements that have the user's tasks."""
 HUMANEVAL_FACTOR = 3
 """A task of HumanEval is taken to cost this many built-in ones."""
 MIN_BUSY_SHARE = 1 / 3

@@ -34,7 +34,7 @@ HELD_OUT_FUNCTIONS = 40
 MIN_TASKS = 6
 """Training and held-out tasks each need this many: winning five tasks of five may still be chance."""
 FIRST_TASKS = round(MIN_TASKS / HELD_OUT_SHARE)
-"""So many tasks are mined before the speed is measured."""
+"""The number of tasks that are mined before the speed is measured."""
 TIMED_TASKS = 8
 MINING_SHARE = 0.15
 """Mining stops after this share of the whole time, with the tasks that it has."""

@@ -39,7 +39,7 @@ class CheckpointState:
     best: Path | None = None
     """The checkpoint with the lowest eval_loss, once there is one."""
     on_checkpoint: Callable[[Path], None] | None = None
-    """It is called with each checkpoint once that is complete."""
+    """Called with each checkpoint once that is complete."""
     ends_at: float | None = None
     """The deadline, as a value of `time.monotonic`."""
 

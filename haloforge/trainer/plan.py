@@ -42,7 +42,7 @@ class UpdatePlan:
     """Whether a batch's samples are concatenated into one row without padding. auto packs on a GPU only."""
     dataloader_num_workers: int = 0
     dataloader_pin_memory: bool = True
-    """It only has an effect on a GPU."""
+    """Pinned memory has an effect on a GPU only."""
     logging_steps: int = 10
     seed: int = 0
     measured_tokens: int | None = None

@@ -61,7 +61,7 @@ _USUAL_PAIRS = (
     ("prompt", "completion"), ("prompt", "reference"), ("instruction", "output"), ("question", "answer"),
     ("question", "solution"), ("problem", "solution"), ("problem", "deepseek_solution"),
 )  # fmt: skip
-"""These question and answer fields are a pair, whatever other fields a row has."""
+"""Question and answer fields that are a pair, whatever other fields a row has."""
 _NO_QUESTION = re.compile(r"[\s.?_–—-]*|\s*(?:n/a|nan|none|null)\s*", re.I)
 """Matches the placeholders that datasets use for a question that they may not redistribute."""
 _SYSTEM = ("system", "system_prompt", "system_message", "system_instruction")
@@ -72,7 +72,7 @@ _CONTENT_FIELDS = (
     "context", "text", "tools", "functions", "images", "image", "chosen", "rejected", "history", *THOUGHT_FIELDS,
     "rationale", "explanation", "code", "starter_code", "options", "choices", "documents",
 )  # fmt: skip
-"""These fields hold parts of a conversation, so the user is warned of any that is not trained on."""
+"""Fields that hold parts of a conversation, so the user is warned of any that is not trained on."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,7 +33,7 @@ from haloforge.run.rollout.verified import is_solved
 FAILED_UPDATES = 2
 """A recheck needs at least this many updates in a row without a passing sample."""
 MISSED_PASSES = 4
-"""Those updates must be large enough that the earlier pass rate would have given this many passing samples."""
+"""The updates without a pass must be large enough that the earlier pass rate would have given this many."""
 EARLIER_PASSES = 10
 """The recheck goes back over as many updates as it takes to include this many passing samples."""
 RECHECK_FACTOR = 3

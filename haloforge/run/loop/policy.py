@@ -31,7 +31,7 @@ RECENT_PROMPTS, MIN_RIGHT_ANSWERS = 64, 16
 MIN_PROSE_SHARE = 0.1
 """Answers are ended with their first block of code once this share of all text comes behind it."""
 MAX_HARMED_SHARE = 0.02
-"""That may change the program of at most this share of the answers, and of no right one."""
+"""Ending them there may change the program of at most this share of the answers, and of no right one."""
 MIN_BUDGET, FIRST_BUDGET_SHARE, BUDGET_UPDATES = 64, 0.25, 2
 """An update gives each answer the tokens in which nine of ten recent ones ended; at first, a share of the limit."""
 LAST_BUDGETS = 3

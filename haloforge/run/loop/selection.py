@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from haloforge.config import RaftBlock, RaftConfig
-from haloforge.core.records import UNDECIDED, Task, VerifiedSample
+from haloforge.core.records import UNDECIDED, Sample, Task, VerifiedSample
 from haloforge.engine.seeds import derive_seed
 from haloforge.judge.answers.turns import remove_thoughts
 from haloforge.run.loop.update_planning import Update
@@ -89,22 +89,22 @@ def find_skip_reason(one: VerifiedSample, prompt: Task, raft: RaftBlock) -> str 
     score = score_sample(one)
     if result.status in UNDECIDED:
         return result.status
-    if one.sample.finish_reason == "repetition":
-        return skip_reasons.REPETITIVE
     if one.sample.finish_reason != "stop":
-        in_thought = "<think>" in one.sample.text and not remove_thoughts(one.sample.text).strip()
-        return (
-            skip_reasons.RIGHT_BUT_CUT_OFF
-            if right
-            else skip_reasons.CUT_OFF_IN_THOUGHT
-            if in_thought
-            else skip_reasons.CUT_OFF
-        )
+        return _explain_missing_end(one.sample, right)
     if result.metadata.get("check_only"):
         return skip_reasons.ONLY_CHECKED if result.success else result.status
     if not right and not (raft.partial_credit and score > 0):
         return result.status
     return None if score > 0 and score >= raft.reward_threshold else skip_reasons.LOW_REWARD
+
+
+def _explain_missing_end(sample: Sample, is_right: bool) -> str:
+    if sample.finish_reason == "repetition":
+        return skip_reasons.REPETITIVE
+    if is_right:
+        return skip_reasons.RIGHT_BUT_CUT_OFF
+    in_thought = "<think>" in sample.text and not remove_thoughts(sample.text).strip()
+    return skip_reasons.CUT_OFF_IN_THOUGHT if in_thought else skip_reasons.CUT_OFF
 
 
 def select_best(

@@ -101,7 +101,7 @@ class Training:
         return rate / 2 ** cycle.policy.count_undos()
 
     def _choose_replay(self, kept: int, seed: int) -> list[TrainingExample]:
-        """Their number is rounded at random, so that small updates get their share too."""
+        """Draw answers to replay. Their number is rounded at random, so that small updates get their share too."""
         chance = random.Random(seed)
         count = int(self.config.replay.ratio * kept + chance.random())
         return chance.sample(self.replay, min(count, len(self.replay)))

@@ -22,7 +22,7 @@ from haloforge.run.loop.training_prompts import TrainingPrompts
 DEFAULT_UPDATE_SIZE = 16
 """With `raft.prompts_per_update: auto`, an update has at least this many prompts."""
 MIN_FULL_UPDATES = 10
-"""It grows to the recipe's number of samples, as long as a cycle keeps this many updates."""
+"""An update grows to the recipe's number of samples, as long as a cycle keeps this many updates."""
 BATCHES_AHEAD, MIN_UPDATES = 4, 15
 """An update that is generated ahead has up to this many of the engine's batches, so that it outlasts the longest answer
 and the training before it, as long as a cycle keeps this many updates."""

@@ -102,13 +102,14 @@ class Evaluator:
     @property
     def expected_seconds(self) -> float:
         """The time that a cycle's measurement takes, judged by the latest. That of the start may have more answers."""
-        measured = [entry for entry in self.folder.statistics["cycles"] if "eval" in entry]
+        cycles = [entry for entry in self.folder.statistics["cycles"] if not is_dropped(entry)]
+        measured = [entry for entry in cycles if "eval" in entry]
         seconds = measured[-1].get("seconds", {}) if measured else {}
         held_out_s = seconds.get("evaluate", 0.0)
         if held_out_s and not measured[-1]["cycle"]:
             at_start, later = (sum(1 for _ in self._make_requests(cycle)) for cycle in (0, 1))
             held_out_s *= later / max(1, at_start)
-        validated = [entry for entry in self.folder.statistics["cycles"] if "validation" in entry]
+        validated = [entry for entry in cycles if "validation" in entry]
         return held_out_s + (validated[-1]["seconds"]["validate"] if validated and self.folder.list_validation() else 0)
 
     def list_temperatures(self, cycle: int) -> list[float]:

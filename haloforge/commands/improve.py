@@ -72,6 +72,8 @@ def improve(
         chosen_kinds = parse_kinds(kinds) if kinds else ()
         if database and path.is_dir():
             raise BadInput(f"--database is for a file of questions and queries, and {source} is a folder")
+        if teacher and overrides.get("raft.references") is False:
+            raise BadInput("a teacher's answers are trained on as references: leave out raft.references, or --teacher")
         asking = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
         show("", Pipeline(path, folder, overrides, deadline, mining, asking, shown, chosen_kinds).improve())
 

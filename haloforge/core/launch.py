@@ -22,7 +22,9 @@ class Launch:
     is_uploaded: bool = False
 
     def format_job(self, *entrypoint: str | Path) -> str:
-        upload = ("--working-dir", self.folder) if self.is_uploaded else ()
+        upload: tuple[str, ...] = ("--working-dir", self.folder) if self.is_uploaded else ()
+        if upload and self.folder != ".":  # as cluster/submit.sh does, so that the next job can name it too
+            upload += ("--metadata-json", json.dumps({"submitted_from": self.folder}))
         submit = format_command("ray", "job", "submit", "--address", str(self.head), *upload, "--", *entrypoint)
         return f"RAY_AUTH_MODE=token {submit}" if os.environ.get("RAY_AUTH_MODE", "token") == "token" else submit
 

@@ -46,7 +46,8 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
     model, system_prompt = source.config.model, source.config.generation.system_prompt
     write_stop_tokens(out, model.trust_remote_code)
     fix_prompt(out, model.chat_template_kwargs, system_prompt, model.trust_remote_code)
-    write_card(out, base, source.name, source.run.statistics if source.run else None)
+    statistics = source.run.statistics if source.run else None
+    write_card(out, Path(statistics["run"].get("base", base)) if statistics else base, source.name, statistics)
     return out
 
 

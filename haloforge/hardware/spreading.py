@@ -65,7 +65,8 @@ def _find_gpus(
     workers, places = config.generation.tensor_parallel, list[EnginePlace]()
     for n, machine in enumerate(machines):
         taken = first.engine_gpus * (n == generator) + first.trainer_gpus * config.training.ranks * (n == trainer)
-        if (count := int(len(machine.gpus) - taken) // workers) > 0:
+        may_displace = n == generator and first.mode == "shared" and len({gpu.total_bytes for gpu in machine.gpus}) > 1
+        if (count := int(len(machine.gpus) - taken) // workers) > 0 and not may_displace:
             smallest = min(machine.gpus, key=lambda gpu: gpu.free_bytes)
             with suppress(NotEnoughMemory):
                 plan = plan_engine_gpu(config.placement, config.generation.kv_cache_gib, smallest, need)

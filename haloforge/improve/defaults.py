@@ -37,6 +37,9 @@ def choose_settings(overrides: Mapping[str, Any]) -> dict[str, Any]:
         if not fitting:
             raise BadInput("no known model fits this machine's free memory: close other programs, or name a --model")
         chosen["model.name"] = fitting[0].id
+    start = overrides.get("sft_checkpoint") or overrides.get("model.name") or overrides.get("model")
+    if isinstance(start, str) and resolve_start_point(find_model(start)).adapter_dir:
+        chosen["raft.references"] = True  # the adapter has not seen these tasks
     return {**chosen, **overrides}
 
 

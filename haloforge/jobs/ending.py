@@ -9,8 +9,8 @@ from pathlib import Path
 from haloforge.core.launch import Launch, format_command
 from haloforge.page import findings
 from haloforge.page.samples import SampleIndex
-from haloforge.page.summary import judge_run, list_criteria
-from haloforge.run.folders.run import TRAINING_FILES, RunFolder, Statistics
+from haloforge.page.summary import find_judged, judge_run, list_criteria
+from haloforge.run.folders.run import TRAINING_FILES, Checkpoint, RunFolder
 from haloforge.run.reports import advice, report
 from haloforge.run.reports.model_card import format_serve_command, name_model
 
@@ -29,8 +29,10 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
         lines.append(
             "training samples verified: " + ", ".join(f"{count} by {node}" for node, count in machines.most_common())
         )
-    lines += _describe_model(statistics, run.path / "final_model")
-    if state == "stopped" and not report.has_given_up(statistics):
+    lines += _describe_model(run)
+    if report.has_given_up(statistics):
+        state = "given up"
+    if state == "stopped":
         lines.append(f"continue: {launch.format_raft('--output', run.path)}")
     elif state == "finished" and statistics["best_cycle"] is not None:
         cycles = str(statistics["cycles"][-1]["cycle"] + 2)
@@ -45,9 +47,9 @@ def _explain(run: RunFolder, finding: findings.Finding, samples: SampleIndex) ->
     if tried and not any(tried):
         return advice.explain_no_training(run.statistics)
     if tried and finding.word in (findings.TOO_FEW, findings.NOT_MEASURED):
-        tasks = samples.tasks.rows
+        tasks, has_file = samples.tasks.rows, bool((run.read_config() or {}).get("evaluation", {}).get("prompts"))
         if (held_out := sum(task.held_out for task in tasks)) < advice.FEW_HELD_OUT:
-            return f"{advice.explain_few_held_out(held_out, len(tasks))} (in a new run)"
+            return f"{advice.explain_few_held_out(held_out, len(tasks), has_file)} (in a new run)"
     if finding.word in (findings.WORSE, findings.NO_CHANGE):
         return advice.explain_no_gain(run.statistics, finding.word == findings.WORSE)
     return None
@@ -61,13 +63,17 @@ def _count_verdicts(run: RunFolder) -> Counter[str]:
     return sum(map(Counter, counted.values()), latest)
 
 
-def _describe_model(statistics: Statistics, model: Path) -> Iterator[str]:
+def _describe_model(run: RunFolder) -> Iterator[str]:
+    statistics, model = run.statistics, run.path / "final_model"
     tried, best = report.list_trained(statistics), statistics["best_cycle"]
     if best is not None and any(tried):
         within = f" after update {update}" if (update := statistics["run"].get("best_update")) else ""
         is_adapter = (model / "adapter_config.json").exists()
         adapter = f", a LoRA adapter of {name_model(Path(statistics['run']['base']))}" if is_adapter else ""
         yield f"model: {model} (best cycle: {best or '0, the start point'}{within}{adapter})"
+        if (judged := find_judged(statistics)) and best < judged["cycle"]:
+            other = run.locate(Checkpoint(judged["cycle"], judged.get("eval_update")))
+            yield f"the first line is about {other}, which was not chosen"
         yield report.describe_references(statistics)
         proofs = (entry["swap"]["proof"] or {} for entry in statistics["cycles"] if "swap" in entry)
         if not (is_adapter and any(proof.get("decided_by", "").startswith("merged") for proof in proofs)):

@@ -40,7 +40,7 @@ MIN_PAUSE_S = 120.0
 FIRST_PAUSE_S = 1800.0
 """The minimum until a whole cycle has been seen."""
 SLOW_PAUSE_S = 6 * 3600.0
-"""The minimum for an SFT or a benchmark on a CPU."""
+"""The minimum for an SFT, and for a benchmark on a CPU."""
 START_PAUSE_S = 4500.0
 """The limit for a stage that starts Ray or actors. An engine that hangs tries twice, for half an hour each."""
 PATIENCE_GROWTH = 3
@@ -123,7 +123,7 @@ class RunWatch(ProgressListener):
         """The cycles in which this attempt was seen. Once there are three, the middle one was seen whole."""
 
     def expect_slow_work(self) -> None:
-        """Allow for a CPU, on which an SFT's next log row or a benchmark's first answer can take hours."""
+        """Allow for hours without a sign of life: an SFT's evaluation, or a benchmark's first answer on a CPU."""
         self._first_pause_s = SLOW_PAUSE_S
 
     @asynccontextmanager

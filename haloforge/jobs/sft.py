@@ -142,8 +142,7 @@ async def _train_on_ray(
     trackers = start_trackers(config, folder.path)
     async with start_job(folder.path.name, config.cluster, quiet, watch, *trackers) as (cluster, progress):
         place, ranks = place_training(cluster, config), config.training.ranks
-        if not place.gpus:
-            watch.expect_slow_work()
+        watch.expect_slow_work()
         device = detect_node_device(cluster, place.node, bool(place.gpus))
         config, place = apply_device_format(config, device), replace(place, env={**device.variables, **place.env})
         config = resolve_targets(config, prepared.start.base_dir)

@@ -141,9 +141,8 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
     if base is None and not model and (hub.is_hub_id(recorded) or hub.find_hub_id(Path(recorded))):
         base = find_model(recorded, config.get("revision"))
     if checkpoint and model:
-        moved_here = base is None and (
-            Path(recorded).name in ("", Path(model).name) or recorded == hub.find_hub_id(Path(model))
-        )
+        is_that_commit = recorded == hub.find_hub_id(Path(model)) and config.get("revision") in (None, Path(model).name)
+        moved_here = base is None and (Path(recorded).name in ("", Path(model).name) or is_that_commit)
         if not moved_here and (base is None or not _is_same_folder(base, Path(model))):
             raise BadInput(
                 f"adapter {checkpoint} belongs to base {recorded}, but model is {model}: set model to that base "

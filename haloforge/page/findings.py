@@ -1,7 +1,4 @@
-"""Whether a model is better than another: their greedy answers to the same held-out tasks, pair by pair.
-
-A run is judged by the cycle that was measured last. Its best cycle was chosen by these very tasks, and would flatter.
-"""
+"""Whether a model is better than another: their greedy answers to the same held-out tasks, pair by pair."""
 
 from __future__ import annotations
 

@@ -14,21 +14,22 @@ from haloforge.page import curves
 from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.samples import SampleIndex
 from haloforge.page.tasks import name_group
-from haloforge.run.folders.run import Statistics
+from haloforge.run.folders.run import CycleEntry, Statistics
 from haloforge.run.reports.report import describe_references, name_moment
 
 
 def summarise_run(statistics: Statistics, config: dict[str, Any], samples: SampleIndex) -> dict[str, Any]:
     cycles = statistics["cycles"]
     measured = [entry["cycle"] for entry in cycles if entry.get("eval")]
-    last = max(measured, default=0)
     sets = curves.list_held_out_curves(cycles)
-    by_set = {name: judge_run(statistics, samples, name_group(name)) for name in sets if last and len(sets) > 1}
+    by_set = {
+        name: judge_run(statistics, samples, name_group(name)) for name in sets if any(measured) and len(sets) > 1
+    }
     changed = select_shown_settings(find_changed_values(RaftConfig, config))
     return {
         "about": " · ".join(filter(None, _list_facts(statistics, config))),
         "finding": asdict(judge_run(statistics, samples)),
-        "notes": [*_list_notes(statistics, last)],
+        "notes": [*_list_notes(statistics)],
         "measured": measured,
         "held_out": [{"name": name, "curves": of_set} for name, of_set in sets.items()],
         "by_set": {name: f"{found.word}: {found.reason}" for name, found in by_set.items() if found.sides},
@@ -44,11 +45,20 @@ def list_criteria(statistics: Statistics) -> set[str]:
     return {part["criterion"] for part in parts if "criterion" in part}
 
 
+def find_judged(statistics: Statistics) -> CycleEntry | None:
+    """Return the cycle that a run is judged by: `final_model` if no held-out task chose it, else the last measured."""
+    run, measured = statistics["run"], [entry for entry in statistics["cycles"] if entry["cycle"] and entry.get("eval")]
+    if run.get("validation") and not run.get("validation_is_held_out"):
+        best = statistics["best_cycle"], run.get("best_update")
+        measured += [entry for entry in measured if (entry["cycle"], entry.get("eval_update")) == best]
+    return measured[-1] if measured else None
+
+
 def judge_run(statistics: Statistics, samples: SampleIndex, group: str | None = None) -> Finding:
-    """Compare the cycle that was measured last with the start, on all held-out tasks or on those of a group."""
-    if measured := [entry for entry in statistics["cycles"] if entry["cycle"] and entry.get("eval")]:
-        last = Side(samples, measured[-1]["cycle"], name_moment(measured[-1]))
-        return compare_sides(Side(samples, 0, "at the start"), last, group)
+    """Compare the judged cycle with the start, on all held-out tasks or on those of a group."""
+    if judged := find_judged(statistics):
+        trained = Side(samples, judged["cycle"], name_moment(judged))
+        return compare_sides(Side(samples, 0, "at the start"), trained, group)
     start = next((entry for entry in statistics["cycles"] if entry.get("complete")), None)
     if start is None:
         return Finding(TOO_EARLY, "nothing has been measured yet.")
@@ -67,8 +77,12 @@ def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str 
         yield f"the control of {raft['control_of']}"
 
 
-def _list_notes(statistics: Statistics, last: int) -> Iterator[str]:
-    if last and (best := statistics["best_cycle"]) is not None and best < last:
+def _list_notes(statistics: Statistics) -> Iterator[str]:
+    if (
+        (judged := find_judged(statistics))
+        and (best := statistics["best_cycle"]) is not None
+        and best < judged["cycle"]
+    ):
         yield (
             f"final_model is {f'that of cycle {best}' if best else 'the start point'}. The best of several scores "
             "flatters, so this page judges by the last one."

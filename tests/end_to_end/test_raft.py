@@ -92,7 +92,9 @@ def curves(run: Path) -> list[dict]:
 def test_the_same_command_again_does_nothing(place, small_run):
     before = results(small_run)
     quiet = finish(command(place, "--config", "run.yaml", "--output", small_run.name, "--quiet"))
-    assert quiet.split()[:3] == ["time", "seconds", "share"], "with --quiet only warnings, errors and the tables"
+    assert quiet.startswith(("Too few tasks to tell: ", "Better: ")), (
+        "with --quiet only warnings, errors and the ending"
+    )
     output = finish(command(place, "--config", "run.yaml", "--output", small_run.name))
     assert "Cycle 1 already complete, skipping..." in output
     assert "Cycle 2 already complete, skipping..." in output

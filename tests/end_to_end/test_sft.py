@@ -65,7 +65,7 @@ def killed(place: Path, name: str, moments: Sequence[int], *more: str) -> Path:
         assert nothing_left(place)
     output = finish(sft(place, name, *more))
     assert f"continuing from {run}/checkpoint-" in output
-    assert f"next: python -m haloforge.raft --checkpoint {name}/final_model " in output
+    assert f"haloforge raft train --checkpoint {name}/final_model " in output
     return run
 
 

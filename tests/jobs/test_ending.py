@@ -62,7 +62,8 @@ def test_the_command_that_continues_is_a_job_only_after_a_job(tmp_path, monkeypa
     monkeypatch.setenv("RAY_AUTH_MODE", "token")
     assert "two more cycles: haloforge raft train --output 'a run' --cycles 3\n" in read_ending(folder)
     assert (
-        "continue: RAY_AUTH_MODE=token ray job submit --address 10.0.0.1:6379 --working-dir '/my tasks' -- "
+        "continue: RAY_AUTH_MODE=token ray job submit --address 10.0.0.1:6379 --working-dir '/my tasks' "
+        '--metadata-json \'{"submitted_from": "/my tasks"}\' -- '
         f"python -m haloforge.raft --output '{folder}'\n"
     ) in read_ending(folder, JOB, "stopped")
     assert f"continue: cd '{folder}' && " in read_ending(folder, Launch(str(folder)), "stopped")

@@ -248,7 +248,7 @@ def test_a_training_leaves_what_is_promised(place, trainer, capsys):
     assert [step for step, _ in scalars(out / "logs")["learning_rate"]] == [2, 4, 6]
     said = capsys.readouterr().out
     assert "eval_loss: 3.0000 before training → 1.0000 (step 4 of 6)" in said
-    assert "python -m haloforge.raft --checkpoint out/final_model --prompts" in said
+    assert " raft train --checkpoint out/final_model --output models/raft-sft --tasks FILE" in said
 
 
 def test_a_config_alone_is_enough_and_only_what_is_typed_beats_it(place, trainer):

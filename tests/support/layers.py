@@ -11,8 +11,8 @@ GROUPS = {
     "judge": ("judge", "rewards"),
     "models": ("model", "hardware", "engine", "trainer"),
     "data": ("data", "demo"),
-    "training": ("run", "actors", "jobs"),
-    "tools": ("page", "benchmark", "export", "readiness", "registry", "assistant", "improve", "api"),
+    "training": ("run", "page", "actors", "jobs"),
+    "tools": ("benchmark", "export", "readiness", "registry", "assistant", "improve", "api"),
     "commands": ("commands",),
 }
 """From the ground up: docs/ARCHITECTURE.md says what is in each package."""

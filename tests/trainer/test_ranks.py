@@ -74,7 +74,7 @@ def test_two_ranks_equal_one_also_with_half_of_the_base_each(tmp_path, monkeypat
         await trainer.update(EXAMPLES, 1e-3, 0, 1, folder, rows.append)
         await trainer.update(EXAMPLES, 1e-3, 1, 2, folder, rows.append, CyclePart(1, 2))
         await trainer.restore(folder, None)
-        await trainer._call_all("__ray_call__", "tile", tile_the_loss)
+        await trainer._ranks.call_all("__ray_call__", "tile", tile_the_loss)
         await trainer.update(EXAMPLES, 1e-3, 2, 2, folder, rows.append, CyclePart(2, 2))
         await trainer.update(SHARING, 1e-3, 3, 3, folder, rows.append)
         held = [await rank.count_base_bytes.remote() for rank in trainer._ranks.actors]

@@ -98,7 +98,7 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
             raise BadInput(problem)
         log.warning("%s", problem)
     if (held_out := sum(map(len, prepared.held_out.values()))) < FEW_HELD_OUT:
-        log.warning("%s", explain_few_held_out(held_out, len(prepared.every_prompt)))
+        log.warning("%s", explain_few_held_out(held_out, len(prepared.every_prompt), bool(config.evaluation.prompts)))
 
 
 def _is_only_parsed(config: RaftConfig, task: Task) -> bool:

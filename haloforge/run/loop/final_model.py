@@ -24,6 +24,8 @@ from haloforge.run.rollout.verified import solves
 
 log = logging.getLogger("haloforge")
 
+MIN_VALIDATION = 16
+
 Outcomes = Mapping[str, bool]
 """Whether the greedy answer solves a prompt, by the prompt's id."""
 
@@ -78,7 +80,7 @@ def _choose_by_validation(folder: RunFolder, checkpoints: Iterable[Checkpoint]) 
     outcomes = {one: read_validation(folder, one) for one in checkpoints}
     trained, best = [one for one in outcomes if one.cycle and outcomes[one]], Checkpoint(0)
     for _, stage in groupby(trained, key=lambda one: one.cycle in folder.reference_cycles):
-        gaining = [one for one in stage if is_improvement(outcomes[one], outcomes[best], is_new_stage=True)]
+        gaining = [one for one in stage if wins_validation(outcomes[one], outcomes[best])]
         if gaining:
             highest = max((outcomes[one] for one in gaining), key=lambda solved: sum(solved.values()))
             *_, best = (one for one in gaining if is_improvement(outcomes[one], highest, is_new_stage=False))
@@ -90,6 +92,12 @@ def is_improvement(later: Outcomes, earlier: Outcomes, is_new_stage: bool) -> bo
     won, lost = count_changes(later, earlier)
     error = math.sqrt(won + lost + 2)  # the 2 keeps a change of two prompts from counting
     return won - lost > error if is_new_stage else lost - won <= error
+
+
+def wins_validation(later: Outcomes, earlier: Outcomes) -> bool:
+    """Whether a new way of training has gained. A handful of prompts cannot show more than that it won one."""
+    won, lost = count_changes(later, earlier)
+    return won > lost if len(later) < MIN_VALIDATION else is_improvement(later, earlier, is_new_stage=True)
 
 
 def _is_clearly_better(one: Outcomes, other: Outcomes) -> bool:

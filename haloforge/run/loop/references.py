@@ -17,7 +17,13 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import Task
 from haloforge.data.overlap import assign_groups
 from haloforge.run.folders.run import Checkpoint, RunFolder
-from haloforge.run.loop.final_model import count_changes, is_improvement, read_validation
+from haloforge.run.loop.final_model import (
+    MIN_VALIDATION,
+    count_changes,
+    is_improvement,
+    read_validation,
+    wins_validation,
+)
 from haloforge.run.loop.protocols import References
 
 log = logging.getLogger("haloforge")
@@ -27,7 +33,7 @@ MIN_REFERENCES = 32
 """Fewer references than this, beside the validation prompts, could hardly show a gain."""
 VALIDATION_SET = "validation"
 """A held-out set of this name validates, so that no training prompt has to."""
-VALIDATION_SHARE, MIN_VALIDATION, MAX_VALIDATION = 0.15, 16, 128
+VALIDATION_SHARE, MAX_VALIDATION = 0.15, 128
 
 
 @dataclass(frozen=True)
@@ -113,7 +119,8 @@ class ReferenceStage:
             return
         before = Checkpoint(folder.last_trained(cycle - 1))
         ours, theirs = (read_validation(folder, one) for one in (Checkpoint(cycle), before))
-        is_kept = entry["trained"] and is_improvement(ours, theirs, is_new_stage=not before.cycle)
+        has_helped = is_improvement(ours, theirs, is_new_stage=False) if before.cycle else wins_validation(ours, theirs)
+        is_kept = entry["trained"] and has_helped
         if self.control_of:
             is_kept = self.control_of.reference_cycles[cycle] == "kept"
         entry["references"] = "kept" if is_kept else "dropped"

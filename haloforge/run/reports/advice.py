@@ -17,11 +17,13 @@ ENOUGH_HELD_OUT = 100
 FEW_STEPS = 50
 
 
-def explain_few_held_out(held_out: int, tasks: int) -> str:
+def explain_few_held_out(held_out: int, tasks: int, has_file: bool = False) -> str:
     """Say what so few held-out tasks can show, and how to get enough. `tasks` counts those for training too."""
     shown = f"only a gain of {MIN_WON / held_out * 100:.0f} points or more" if held_out >= MIN_WON else "no gain"
     remedy = f"name a file of them with --set evaluation.prompts=FILE, or bring {4 * ENOUGH_HELD_OUT} tasks"
-    if tasks >= 4 * ENOUGH_HELD_OUT:
+    if has_file:
+        remedy = "add tasks to evaluation.prompts"
+    elif tasks >= 4 * ENOUGH_HELD_OUT:
         remedy = f"--set evaluation.holdout={-(-100 * ENOUGH_HELD_OUT // tasks) / 100:g} holds out so many"
     return (
         f"{held_out} held-out task{'s' * (held_out != 1)} can show {shown}; about {ENOUGH_HELD_OUT} would show one of "

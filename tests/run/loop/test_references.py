@@ -107,6 +107,20 @@ def test_a_held_out_set_named_validation_spares_the_training_prompts_and_is_answ
     assert (len(asked), {request.prompt.text for request in asked}) == (60, {"other"})
 
 
+def test_a_handful_of_validation_prompts_keeps_what_wins_one(tmp_path):
+    run = make(tmp_path, (0.1, 0.6, 0.6))
+    run.held_out = {"validation": {id_: replace(prompt(id_), text="other") for id_ in ("0", "50", "99")}}
+    assert (list_kinds(statistics := play(run)), statistics["best_cycle"]) == (["kept", "raft"], 1)
+
+
+@pytest.mark.parametrize(("skills", "moment"), [((0.1, 0.6, 0.3), "after cycle 1"), ((0.3, 0.1, 0.3), "after cycle 2")])
+def test_the_ending_judges_the_delivered_model_or_says_that_it_does_not(tmp_path, skills, moment):
+    play(make(tmp_path, skills))
+    lines = read_ending(tmp_path).splitlines()
+    assert moment in lines[0]
+    assert (f"the first line is about {tmp_path}/cycle_2_final, which was not chosen" in lines) == ("2" in moment)
+
+
 def test_a_run_ends_well_if_raft_finds_nothing_to_add_to_the_references(tmp_path):
     run = make(tmp_path, (0.1, 0.6, 0.6, 0.6, 0.6, 0.6, 0.6))
     answer = run.generator.answer

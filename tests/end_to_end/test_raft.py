@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.whole_runs import command, finish, play_in_sittings, results, statistics
+from tests.support.whole_runs import CASES, PHRASES, PROGRAM, command, finish, play_in_sittings, results, statistics
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("runs")]  # the whole run of a push is `make demo`
 
@@ -125,3 +125,17 @@ def test_another_run_with_the_same_answers_takes_their_verdicts_from_the_cache(s
     assert all(row["cached"] for row in kept)
     fresh = [json.loads(line)["cached"] for line in (first / "cycle_1_verified.jsonl").read_text().splitlines()]
     assert not all(fresh)
+
+
+def test_an_engine_that_serves_full_models_goes_back_to_the_base_once_references_are_dropped(place):
+    """The references would teach the base always to be right, but nothing solves the validation task."""
+    task = {"language": "c", "tests": CASES, "reference": PROGRAM.format(end=";")}
+    (place / "taught.jsonl").write_text("".join(json.dumps({"prompt": text, **task}) + "\n" for text in PHRASES[:-1]))
+    (place / "dev.jsonl").write_text(
+        json.dumps({"prompt": PHRASES[-1], "language": "c", "tests": [{"input": "1\n", "output": "7\n"}]})
+    )
+    options = "--tasks=taught.jsonl", "--set=evaluation.prompts={validation: dev.jsonl}", "--set=method=full"
+    output = finish(command(place, "--config", "run.yaml", "--output", "dropped", *options))
+    _, trial, sampled = statistics(place / "dropped")["cycles"]
+    assert (trial["references"], trial["loss_after"] < trial["loss_before"] / 2) == ("dropped", True), output
+    assert 0.2 < sampled["pass_rate"] < 0.8

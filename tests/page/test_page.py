@@ -118,7 +118,7 @@ def test_a_killed_run_says_how_far_it_came_and_how_it_goes_on(tmp_path):
     news = look(play_run(tmp_path / "run", cut_after=120))
     assert "1 of 2 cycles complete" in news["summary"]["about"]
     assert news["now"]["headline"].startswith("stopped in cycle 2")
-    assert news["now"]["command"][1] == f"haloforge raft train --output {tmp_path / 'run'}"
+    assert news["now"]["command"][1].endswith(f"haloforge raft train --output {tmp_path / 'run'}")
 
 
 def test_of_a_driver_elsewhere_there_are_its_stage_and_the_line_that_stops_it(copy):

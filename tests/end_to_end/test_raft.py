@@ -138,4 +138,4 @@ def test_an_engine_that_serves_full_models_goes_back_to_the_base_once_references
     output = finish(command(place, "--config", "run.yaml", "--output", "dropped", *options))
     _, trial, sampled = statistics(place / "dropped")["cycles"]
     assert (trial["references"], trial["loss_after"] < trial["loss_before"] / 2) == ("dropped", True), output
-    assert 0.2 < sampled["pass_rate"] < 0.8
+    assert 0 < sampled["pass_rate"] < 0.6

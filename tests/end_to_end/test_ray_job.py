@@ -95,9 +95,9 @@ def test_the_commands_that_a_job_prints_work_as_printed(environment, small_base,
     (mine := tmp_path / "my tasks").mkdir()
     for name in ("prompts.jsonl", "heldout.jsonl", "run.yaml"):
         shutil.copyfile(small_base / name, mine / name)
-    monkeypatch.chdir(mine)
     raft = ("python", "-m", "haloforge.raft", f"--model={small_base}/base")
     with run_head(environment) as submit:
+        monkeypatch.chdir(mine)
         unseen = run(environment, *submit, *raft, "--tasks=prompts.jsonl", "--dry-run", code=1)
         assert "dry run: " in run(environment, "sh", "-c", find_printed(unseen, "type there:"))
         ending = run(environment, ROOT / "cluster/submit.sh", *raft, "--config=run.yaml", "--cycles=1")

@@ -128,7 +128,7 @@ def test_another_run_with_the_same_answers_takes_their_verdicts_from_the_cache(s
 
 
 def test_an_engine_that_serves_full_models_goes_back_to_the_base_once_references_are_dropped(place):
-    """The references would teach the base always to be right, but nothing solves the validation task."""
+    """The references, in their fences, change the base much, but nothing solves the validation task."""
     task = {"language": "c", "tests": CASES, "reference": PROGRAM.format(end=";")}
     (place / "taught.jsonl").write_text("".join(json.dumps({"prompt": text, **task}) + "\n" for text in PHRASES[:-1]))
     (place / "dev.jsonl").write_text(
@@ -138,4 +138,4 @@ def test_an_engine_that_serves_full_models_goes_back_to_the_base_once_references
     output = finish(command(place, "--config", "run.yaml", "--output", "dropped", *options))
     _, trial, sampled = statistics(place / "dropped")["cycles"]
     assert (trial["references"], trial["loss_after"] < trial["loss_before"] / 2) == ("dropped", True), output
-    assert 0 < sampled["pass_rate"] < 0.6
+    assert sampled["loss_before"] < 0.1, "the trainer's base finds the samples likely, so the engine has it too"

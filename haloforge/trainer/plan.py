@@ -66,11 +66,14 @@ class CyclePart:
 
     number: int
     count: int
+    min_steps: int = 0
+    """The fewest optimizer steps of the whole cycle, if that is more than the plan's."""
 
 
 def plan_part(plan: UpdatePlan, part: CyclePart) -> UpdatePlan:
     """Turn a whole cycle's plan into that of one update, with its share of the steps and a constant learning rate."""
-    min_steps, measured = ceil(plan.min_steps / part.count), plan.measured_tokens and plan.measured_tokens // part.count
+    min_steps = ceil(max(plan.min_steps, part.min_steps) / part.count)
+    measured = plan.measured_tokens and plan.measured_tokens // part.count
     even = replace(plan, scheduler="constant", warmup_ratio=0.0)
     return replace(even, number=part.number, min_steps=min_steps, measured_tokens=measured)
 

@@ -110,7 +110,8 @@ class Training:
         """Return the trainer's report, with steps numbered from the start of the cycle."""
         raft, into = self.config.raft, self.folder.update_adapter(cycle.number, update)
         earlier_steps = sum(entry["report"]["optimizer_steps"] for entry in cycle.trained)
-        part = CyclePart(len(cycle.trained) + 1, len(cycle.plan)) if raft.update_size else None
+        min_steps = recipe.MIN_REFERENCE_STEPS if cycle.is_of_references else 0
+        part = CyclePart(len(cycle.trained) + 1, len(cycle.plan), min_steps) if raft.update_size else None
         seed = derive_seed(self.config.seed, "train", cycle.number, *([update] if part else []))
         if not part:  # a whole cycle's training is long enough for a progress line of its own
             cycle.show_training_stage()

@@ -31,6 +31,8 @@ def test_verdicts_come_from_both_hosts_and_say_from_which(played):
         training = [row for row in fresh if "/eval/" not in row["id"]]
         assert sum(job.cycle["verified_by"].values()) == len(training)
         assert min(job.cycle["verified_by"].values()) > 0
+        assert all(f"{count} by {node}" in job.output for node, count in job.cycle["verified_by"].items())
+        assert set(job.json("progress.json")["machines"]) == {HEAD, SECOND}
 
 
 def test_where_the_parts_run_makes_no_difference_to_what_comes_out(played):

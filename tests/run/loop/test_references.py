@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.records import Sample
+from haloforge.trainer.plan import UpdatePlan, plan_part, plan_steps
 from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results
 from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier, prompt, read_adapter
 
@@ -119,6 +120,12 @@ def test_the_ending_judges_the_delivered_model_or_says_that_it_does_not(tmp_path
     lines = read_ending(tmp_path).splitlines()
     assert moment in lines[0]
     assert (f"the first line is about {tmp_path}/cycle_2_final, which was not chosen" in lines) == ("2" in moment)
+
+
+def test_a_few_references_get_steps_beyond_the_warm_up(tmp_path):
+    play(run := make(tmp_path, (0.1, 0.6, 0.6)))
+    steps = [plan_steps(24, plan_part(UpdatePlan(2e-4, batch_size=4), part)).steps for part in run.trainer.parts]
+    assert steps == [24] * 3 + [6] * 4
 
 
 def test_a_run_ends_well_if_raft_finds_nothing_to_add_to_the_references(tmp_path):

@@ -9,7 +9,7 @@ from pathlib import Path
 from haloforge.core.launch import Launch, format_command
 from haloforge.page import findings
 from haloforge.page.samples import SampleIndex
-from haloforge.page.summary import find_judged, judge_run, list_criteria
+from haloforge.page.summary import find_passed_over, judge_run, list_criteria
 from haloforge.run.folders.run import TRAINING_FILES, Checkpoint, RunFolder
 from haloforge.run.reports import advice, report
 from haloforge.run.reports.model_card import format_serve_command, name_model
@@ -30,11 +30,10 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
             "training samples verified: " + ", ".join(f"{count} by {node}" for node, count in machines.most_common())
         )
     lines += _describe_model(run)
-    if report.has_given_up(statistics):
-        state = "given up"
-    if state == "stopped":
+    can_go_on = not report.has_given_up(statistics)
+    if can_go_on and state == "stopped":
         lines.append(f"continue: {launch.format_raft('--output', run.path)}")
-    elif state == "finished" and statistics["best_cycle"] is not None:
+    elif can_go_on and state == "finished" and statistics["best_cycle"] is not None:
         cycles = str(statistics["cycles"][-1]["cycle"] + 2)
         lines.append(f"two more cycles: {launch.format_raft('--output', run.path, '--cycles', cycles)}")
     lines.append(f"curves and answers: {format_command('haloforge', 'ui', run.path)}")
@@ -71,7 +70,7 @@ def _describe_model(run: RunFolder) -> Iterator[str]:
         is_adapter = (model / "adapter_config.json").exists()
         adapter = f", a LoRA adapter of {name_model(Path(statistics['run']['base']))}" if is_adapter else ""
         yield f"model: {model} (best cycle: {best or '0, the start point'}{within}{adapter})"
-        if (judged := find_judged(statistics)) and best < judged["cycle"]:
+        if judged := find_passed_over(statistics):
             other = run.locate(Checkpoint(judged["cycle"], judged.get("eval_update")))
             yield f"the first line is about {other}, which was not chosen"
         yield report.describe_references(statistics)

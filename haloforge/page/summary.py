@@ -54,6 +54,12 @@ def find_judged(statistics: Statistics) -> CycleEntry | None:
     return measured[-1] if measured else None
 
 
+def find_passed_over(statistics: Statistics) -> CycleEntry | None:
+    """Return the judged cycle if `final_model` is an earlier one."""
+    judged, best = find_judged(statistics), statistics["best_cycle"]
+    return judged if judged and best is not None and best < judged["cycle"] else None
+
+
 def judge_run(statistics: Statistics, samples: SampleIndex, group: str | None = None) -> Finding:
     """Compare the judged cycle with the start, on all held-out tasks or on those of a group."""
     if judged := find_judged(statistics):
@@ -78,11 +84,8 @@ def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str 
 
 
 def _list_notes(statistics: Statistics) -> Iterator[str]:
-    if (
-        (judged := find_judged(statistics))
-        and (best := statistics["best_cycle"]) is not None
-        and best < judged["cycle"]
-    ):
+    if find_passed_over(statistics):
+        best = statistics["best_cycle"]
         yield (
             f"final_model is {f'that of cycle {best}' if best else 'the start point'}. The best of several scores "
             "flatters, so this page judges by the last one."

@@ -25,6 +25,7 @@ from haloforge.run.rollout.verified import solves
 log = logging.getLogger("haloforge")
 
 MIN_VALIDATION = 16
+"""The fewest validation prompts on which a gain must exceed its standard error."""
 
 Outcomes = Mapping[str, bool]
 """Whether the greedy answer solves a prompt, by the prompt's id."""

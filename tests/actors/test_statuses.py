@@ -26,7 +26,7 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.xdist_group("watching")
 
-SLOW = '#include <stdio.h>\nint main(void) { for (volatile long i = 0; i < 1500000000L; i++); puts("1"); }\n'
+SLOW = '#include <stdio.h>\n#include <time.h>\nint main(void) { while (clock() < CLOCKS_PER_SEC); puts("1"); }\n'
 TASK = Task("one", "print 1", "c", (Case("", "1\n"),))
 
 

@@ -205,7 +205,7 @@ def test_the_same_command_again_verifies_only_what_is_missing(place):
     [(signal.SIGKILL, -9), (signal.SIGINT, 130), pytest.param(signal.SIGTERM, 143, marks=pytest.mark.long)],
 )
 def test_a_command_that_was_ended_goes_on_where_it_stood_and_leaves_nothing_running(place, how, code):
-    slow = GOOD.replace("int n;", "int n; for (volatile long i = 0; i < 100000000; i++);")
+    slow = "#include <time.h>\n" + GOOD.replace("int n;", "int n; while (clock() < CLOCKS_PER_SEC / 8);")
     write("in.jsonl", [{"id": n, "code": f"// {n}\n{slow}", "language": "c", "tests": TESTS} for n in range(8)])
     process = start("verify", "--input", "in.jsonl", "--output", "out.jsonl")
     while process.poll() is None and lines(Path("out.jsonl")) < 2:

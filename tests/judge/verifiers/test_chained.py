@@ -197,27 +197,26 @@ def test_a_class_is_found_by_its_path_and_gets_only_what_it_takes(tmp_path, monk
     sys.modules.pop("my_checks", None)
 
 
-SLOW = '#include <stdio.h>\nint main(void) { for (volatile long i = 0; i < %dL; i++); puts("7"); return 0; }\n'
+SLOW = '#include <stdio.h>\n#include <time.h>\nint main(void) { while (clock() < CLOCKS_PER_SEC / 2); puts("7"); }\n'
 
 
 def test_a_reference_solution_sets_the_cpu_limit_where_the_task_has_none(caplog):
     gcc = GCCVerifier(max_workers=1, cpu_s=0.2, reference_multiple=4.0, reference_floor_s=5.0)
-    slow = SLOW % 800_000_000
-    assert gcc.verify(slow, SEVEN).status == "timeout"
+    assert gcc.verify(SLOW, SEVEN).status == "timeout"
     task = Task("q", "print 7", language="c", cases=SEVEN.cases, reference=RIGHT)
-    result = gcc.verify(slow, task)
+    result = gcc.verify(SLOW, task)
     assert result.status == "passed"
     limit = result.metadata["cpu_limit"]
     assert (limit["s"], limit["multiple"], limit["floor_s"]) == (5.0, 4.0, 5.0)
-    slower = Task("r", "print 7", language="c", cases=SEVEN.cases, reference=slow)
+    slower = Task("r", "print 7", language="c", cases=SEVEN.cases, reference=SLOW)
     limit = gcc.verify(RIGHT, slower).metadata["cpu_limit"]
     assert limit["s"] == max(5.0, 4 * limit["reference_s"])
     assert limit["reference_s"] > 0.2
     wrong = Task("s", "print 7", language="c", cases=SEVEN.cases, reference=WRONG)
     assert "cpu_limit" not in gcc.verify(RIGHT, wrong).metadata
     assert "reference solution does not pass (wrong_answer: " in caplog.text
-    named = Task("t", "print 7", language="c", cases=SEVEN.cases, reference=slow, time_limit_s=0.2)
-    assert gcc.verify(slow, named).status == "timeout"
+    named = Task("t", "print 7", language="c", cases=SEVEN.cases, reference=SLOW, time_limit_s=0.2)
+    assert gcc.verify(SLOW, named).status == "timeout"
 
 
 def test_what_is_only_checked_is_neither_built_nor_run():

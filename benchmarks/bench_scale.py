@@ -34,6 +34,8 @@ TEXT_BYTES, PROMPT_TOKENS, ANSWER_TOKENS = 3000, 400, 900
 
 async def generate(request: SampleRequest) -> Sample:
     """Three samples of ten are right. As from Ray, each token is an object of its own."""
+    if request.id.startswith("check/"):
+        return await FakeGenerator().sample(request)
     text = f"{'good' if request.seed % 10 < 3 else 'bad'} {request.id}".ljust(TEXT_BYTES, "x")
     asked, answer = (tuple(range(10_000, 10_000 + count)) for count in (PROMPT_TOKENS, ANSWER_TOKENS))
     return Sample(request.id, request.prompt.id, request.cycle, request.index, text, asked, answer, "stop")

@@ -35,6 +35,9 @@ class Machine(NamedTuple):
     trained_tokens_per_s: float
     shares_gpu: bool
 
+    def time_step(self, requests: int) -> float:
+        return self.step_s + self.request_s * (requests - 1)
+
 
 STRIX, CARDS = Machine(256, 1 / 14, (64 / 432 - 1 / 14) / 63, 510, True), Machine(64, 0.018, 0.00016, 2000, False)
 CASES = {
@@ -60,18 +63,25 @@ class Engine(FakeGenerator):
         self.machine, self._median, self._places = machine, median, asyncio.Semaphore(machine.batch)
         self._ends: dict[int, asyncio.Event] = {}
         self._step = self.running = 0
-        self.is_shared, self.thin_s = False, 0.0
+        self.is_shared, self.sampling_s, self.thin_s = False, 0.0, 0.0
+        self.packed_s = 0.0
+        """The GPU's time for the same work, if every batch were full and nothing ever waited."""
 
     async def decode(self) -> None:
+        machine = self.machine
         while True:
-            seconds = (self.machine.step_s + self.machine.request_s * (self.running - 1)) * (1 + self.is_shared)
-            self.thin_s += seconds * (self.running < self.machine.batch / 2)
+            seconds = machine.time_step(self.running) * (1 + self.is_shared)
+            self.sampling_s += seconds * (self.running > 0)
+            self.thin_s += seconds * (0 < self.running < machine.batch / 2)
+            self.packed_s += machine.time_step(machine.batch) * self.running / machine.batch
             await asyncio.sleep(seconds)
             self._step += 1
             if end := self._ends.pop(self._step, None):
                 end.set()
 
     async def sample(self, request: SampleRequest) -> Sample:
+        if request.id.startswith("check/"):
+            return await super().sample(request)
         task, own = random.Random(request.prompt.id), random.Random(request.seed)
         length = round(self._median * task.lognormvariate(0, 0.5) * own.lognormvariate(0, 0.35))
         limit = min(length, request.max_new_tokens)
@@ -99,6 +109,7 @@ class Trainer(FakeTrainer):
         engine.is_shared = engine.machine.shares_gpu
         for example in examples:
             seconds = (PROMPT_TOKENS + len(example.token_ids)) / engine.machine.trained_tokens_per_s
+            engine.packed_s += seconds * engine.is_shared
             await asyncio.sleep(seconds * (2 if engine.is_shared and engine.running else 1))
         engine.is_shared = False
         await asyncio.sleep(SAVE_S)
@@ -113,8 +124,14 @@ class Verifier(FakeVerifier):
         return await super().verify(sample, prompt)
 
 
-async def simulate(path: Path, machine: Machine, median: int, limit: int, count: int) -> float:
-    """Run a cycle, and return the seconds in which the engine had under half a batch."""
+class Timeline(NamedTuple):
+    seconds: float
+    packed_seconds: float
+    thin_share: float
+    """The share of the sampling time in which the engine had under half a batch."""
+
+
+async def run_cycle(path: Path, machine: Machine, median: int, limit: int, count: int) -> Engine:
     raft = {"num_cycles": 1, "samples_per_prompt": SAMPLES}
     generation = {"batch_size": machine.batch // SAMPLES, "max_new_tokens": limit}
     config = RaftConfig.model_validate({"raft": raft, "generation": generation})
@@ -125,18 +142,25 @@ async def simulate(path: Path, machine: Machine, median: int, limit: int, count:
         folder.open()
         await run_raft(RaftRun(config, folder, prompts, {}, engine, Verifier(), Trainer(engine), overlaps=True))
     decoding.cancel()
-    return engine.thin_s
+    return engine
+
+
+def simulate(machine: Machine, median: int, limit: int, count: int) -> Timeline:
+    clock = VirtualClock()
+    loop: Any = asyncio.SelectorEventLoop(clock)
+    loop.time = lambda: clock.now
+    with tempfile.TemporaryDirectory() as folder, closing(loop):
+        engine = loop.run_until_complete(run_cycle(Path(folder), machine, median, limit, count))
+    return Timeline(clock.now, engine.packed_s, engine.thin_s / engine.sampling_s)
 
 
 def main() -> None:
     print("simulated, not measured")
     for count, (name, case) in product(PROMPT_COUNTS, CASES.items()):
-        clock = VirtualClock()
-        loop: Any = asyncio.SelectorEventLoop(clock)
-        loop.time = lambda clock=clock: clock.now
-        with tempfile.TemporaryDirectory() as folder, closing(loop):
-            thin_s = loop.run_until_complete(simulate(Path(folder), *case, count))
-        print(f"{name}, {count} prompts: {clock.now / 60:.0f} minutes, {thin_s / clock.now:.0%} under half a batch")
+        seconds, packed, thin = simulate(*case, count)
+        print(
+            f"{name}, {count} prompts: {seconds / 60:.0f} minutes, {packed / 60:.0f} with full batches; {thin:.0%} thin"
+        )
 
 
 if __name__ == "__main__":

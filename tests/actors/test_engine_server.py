@@ -106,6 +106,7 @@ def test_a_kept_engine_takes_longer_prompts_as_far_as_its_cache_and_the_model_al
 
 STEP = """
 import asyncio, os, sys
+from pathlib import Path
 from haloforge.config import ClusterBlock
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch

@@ -31,18 +31,21 @@ LOST_WORKER_ERRORS = (
 FULL_STORE_ERRORS = (exceptions.ObjectStoreFullError, exceptions.OutOfDiskError)
 DEVICE_ERROR = re.compile(r"AcceleratorError|\b(CUDA|HIP|NCCL|cuDNN) error|BLAS_STATUS_|Triton Error|by GPU node")
 """Matches the errors of a GPU or its driver. The process cannot go on after one, but a new process often can."""
+CALL_TIMEOUT_S = 2 * 3600.0
+"""The limit for a call to a verifier or its node. `verify --cluster` has no watch that would notice a hang."""
 
 
-async def await_result(call: Any, actor: str) -> Any:
+async def await_result(call: Any, actor: str, timeout_s: float | None = None) -> Any:
     """Return the result of an actor's call. The remote traceback is logged at debug level.
 
     Raises:
         HaloforgeError: the one that the actor raised.
-        ProcessLost: the actor died, or its GPU failed.
+        ProcessLost: the actor died or did not answer in time, or its GPU failed.
         RunStopped: the actor raised any other exception.
     """
     try:
-        return await call
+        async with asyncio.timeout(timeout_s):
+            return await call
     except RayTaskError as e:
         log.debug("%s failed:\n%s", actor, e)
         if isinstance(e.cause, FULL_STORE_ERRORS):
@@ -52,6 +55,8 @@ async def await_result(call: Any, actor: str) -> Any:
         raise kind(f"{actor}{_node(e)}: {error}") from None
     except LOST_WORKER_ERRORS as e:
         raise ProcessLost(f"{actor} died: {' '.join(str(e).split())}") from None
+    except TimeoutError:
+        raise ProcessLost(f"{actor} did not answer within {timeout_s} s") from None
 
 
 @contextmanager

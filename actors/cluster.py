@@ -23,7 +23,7 @@ import ray
 
 import haloforge
 from haloforge.actors import ray_internals
-from haloforge.actors.calls import await_result, translate_ray_errors
+from haloforge.actors.calls import CALL_TIMEOUT_S, await_result, translate_ray_errors
 from haloforge.actors.working_dir import check_size
 from haloforge.config import ClusterBlock
 from haloforge.core import paths
@@ -34,7 +34,7 @@ from haloforge.hardware.devices import Gpu
 from haloforge.hardware.formats import Device
 from haloforge.judge.code_digest import digest_code
 from haloforge.processes import leash, sockets
-from haloforge.processes.engine_link import EngineLink
+from haloforge.processes.engine_link import ADDRESS_VARIABLE, EngineLink
 from haloforge.progress.terminal import Terminated, is_debug_on
 
 log = logging.getLogger("haloforge")
@@ -73,6 +73,8 @@ class Node:
     taken_gpus: int = 0
     gpu_readings: tuple[Gpu, ...] | None = None
     """The free GPUs before the engine server took some. None: they are read when they are needed."""
+    shows_calls: bool = True
+    """Whether Ray's dashboard lists the calls to this driver's actors and tasks on the node."""
 
     def __str__(self) -> str:
         return f"{self.ip} ({self.host})"
@@ -95,6 +97,10 @@ class Cluster:
     def here(self) -> Node:
         """The driver's node."""
         return self.nodes[0]
+
+    def adopt(self, node: Node) -> Node:
+        """Return a node that was listed later, with its calls shown or hidden as those of the driver's node are."""
+        return replace(node, shows_calls=self.here.shows_calls)
 
     def node(self, name: str | None, key: str, default: Node) -> Node:
         """Return the node with the address or host name `name`, or `default` if that is None.
@@ -122,7 +128,7 @@ class Cluster:
             if lack != told:
                 log.warning("%s: waiting for a worker, at most %.0f minutes", told := lack, GPU_TIMEOUT_S / 60)
             await asyncio.sleep(1)
-            self.nodes = await asyncio.to_thread(list_settled_nodes)
+            self.nodes = tuple(map(self.adopt, await asyncio.to_thread(list_settled_nodes)))
 
 
 @contextmanager
@@ -227,7 +233,7 @@ def _start_local(options: dict[str, Any]) -> Any:
         name = leash.make_token()
         os.environ[name] = "1"
         sessions = sockets.make_socket_folder(*sockets.RAY_SOCKET_FOLDER)
-        leash.kill_at_exit(name, folders=(sessions,))
+        leash.kill_at_exit(name, folders=(sessions,), spared=ADDRESS_VARIABLE)  # a step has Ray's log files open
         agent_ports = sockets.find_free_ports(len(ray_internals.AGENT_PORTS))
         began = time.monotonic()
         try:
@@ -427,7 +433,8 @@ def submit_to_node(node: Node, name: str, function: Any, *arguments: Any, **opti
 
 
 async def run_on_node(node: Node, name: str, function: Any, *arguments: Any, **options: Any) -> Any:
-    return await await_result(submit_to_node(node, name, function, *arguments, **options), f"{name} at {node.ip}")
+    call = submit_to_node(node, name, function, *arguments, **options)
+    return await await_result(call, f"{name} at {node.ip}", CALL_TIMEOUT_S)
 
 
 def is_alive(node: Node) -> bool:
@@ -435,15 +442,12 @@ def is_alive(node: Node) -> bool:
     return any(n["NodeID"] == node.id and n["Alive"] for n in ray.nodes())
 
 
-CALL_OPTIONS: dict[str, Any] = {}
-"""Further Ray options of every actor and task that this driver starts."""
-
-
 def pin_to_node(node: Node) -> dict[str, Any]:
     """Return the Ray options that force an actor or task onto this node."""
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    return {"scheduling_strategy": NodeAffinitySchedulingStrategy(node.id, soft=False), **CALL_OPTIONS}
+    strategy = NodeAffinitySchedulingStrategy(node.id, soft=False)
+    return {"scheduling_strategy": strategy, "enable_task_events": node.shows_calls}
 
 
 def check_code(actor: str, description: dict[str, Any]) -> None:

@@ -60,7 +60,8 @@ class EngineServer:
         """Start or join Ray at the first call. Return the cluster as it would be without the kept engine."""
         if self._cluster is None:
             self._until_end.enter_context(exit_on_error(debug, quiet=True))
-            name = Path(os.environ[engine_link.ADDRESS_VARIABLE]).parent.name.removeprefix("haloforge-")
+            address = os.environ.pop(engine_link.ADDRESS_VARIABLE)  # Ray's leash spares processes that have it
+            name = Path(address).parent.name.removeprefix("haloforge-")
             self._cluster = self._until_end.enter_context(connect(name, settings))
             return self._cluster
         return replace(self._cluster, nodes=list_settled_nodes(self._engine[0].node if self._engine else None))

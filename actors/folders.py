@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any
 
 from haloforge.core.files import replace_folder
 from haloforge.processes import leash
@@ -58,14 +57,6 @@ class IncomingFolder:
     def finish(self) -> Path:
         replace_folder(self._partial, self.target)
         return self.target
-
-
-async def receive_folder(chunks: AsyncIterator[Any], target: Path) -> Path:
-    """Receive a folder from an actor's streaming call (an iterator of object references)."""
-    incoming = IncomingFolder(target)
-    async for reference in chunks:
-        incoming.add(await reference)
-    return incoming.finish()
 
 
 class FolderReceiver:

@@ -47,7 +47,8 @@ class GeneratorActor(BatchedSampling):
         # The engine's processes stay behind when this one is killed, so something must end them.
         leash.kill_at_exit(leash_name, folders=(*map(str, self._folders), str(self._sockets)))
         os.register_at_fork(after_in_child=lambda: ray_internals.set_process_title("VLLM::EngineCore"))
-        self._engine = VllmEngine(replace(settings, scratch_dir=str(self._sockets)))
+        self._notices: list[str] = []
+        self._engine = VllmEngine(replace(settings, scratch_dir=str(self._sockets)), self._notices.append)
         self._settings = settings
         self._merged: MergedModel | None = None
         self._incoming: IncomingFolder | None = None
@@ -58,11 +59,18 @@ class GeneratorActor(BatchedSampling):
     def __repr__(self) -> str:
         return self.name
 
+    async def call(self, method: str, *arguments: Any) -> tuple[Any, list[str]]:
+        """Return a method's result and the engine's new warnings, because nobody sees an actor's own log."""
+        result = await getattr(self, method)(*arguments)
+        notices = self._notices.copy()
+        self._notices.clear()
+        return result, notices
+
     async def start(self) -> dict[str, Any]:
         if self._activity == "start engine":  # a kept engine runs already
             await self._engine.start()
         self._activity = "idle"
-        return describe_process({"notices": self._engine.notices})
+        return describe_process()
 
     async def reset(self) -> None:
         """Serve the base model again and count from zero, for the next step of a longer command."""
@@ -212,13 +220,14 @@ class RayGenerator:
 
     async def _call(self, method: str, call: str, *arguments: Any) -> Any:
         """Call a method of the actor. `call` is the name in Ray's dashboard."""
-        return await await_result(getattr(self._actor, method).options(name=call).remote(*arguments), self.name)
+        result, notices = await await_result(self._actor.call.options(name=call).remote(method, *arguments), self.name)
+        for notice in notices:
+            log.warning("%s", notice)
+        return result
 
     async def start(self) -> dict[str, Any]:
         description = await self._call("start", "start engine")
         check_code(self.name, description)
-        for notice in description["notices"]:
-            log.warning("%s", notice)
         return description
 
     async def sample(self, request: SampleRequest) -> Sample:

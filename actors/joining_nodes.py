@@ -61,7 +61,7 @@ async def admit_joining_nodes(
             for node in living.values():
                 if node.id not in known and node.free_cpus:
                     known[node.id] = node
-                    start(admit(node))
+                    start(admit(cluster.adopt(node)))
 
     async with run_in_background() as start:
         start(watch())

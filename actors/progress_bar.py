@@ -9,11 +9,12 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 
 import ray
 
 from haloforge.actors.calls import STATUS_GROUP
-from haloforge.actors.cluster import CALL_OPTIONS, Cluster, pin_to_node
+from haloforge.actors.cluster import Cluster, pin_to_node
 from haloforge.progress.terminal import is_debug_on
 
 PERCENTS = 100
@@ -43,16 +44,13 @@ def show_progress_bar(cluster: Cluster, cycles: int) -> Iterator[Callable[[float
     if is_debug_on() or cluster.engine_server:
         yield lambda share: None
         return
-    CALL_OPTIONS["enable_task_events"] = False
-    try:
-        actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(ProgressActor)
-        actor = actor_class.options(**pin_to_node(cluster.here), num_cpus=0).remote()
-        waiting = [
-            actor.wait_for.options(name=f"cycle {1 + n * cycles // PERCENTS}", enable_task_events=True).remote(n + 1)
-            for n in range(PERCENTS)
-        ]
-        yield lambda share: actor.reach.remote(min(PERCENTS - 1, int(share * PERCENTS)))
-        actor.reach.remote(PERCENTS)
-        ray.wait(waiting[-1:], timeout=5)
-    finally:
-        CALL_OPTIONS.clear()
+    cluster.nodes = tuple(replace(node, shows_calls=False) for node in cluster.nodes)
+    actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(ProgressActor)
+    actor = actor_class.options(**pin_to_node(cluster.here), num_cpus=0).remote()
+    waiting = [
+        actor.wait_for.options(name=f"cycle {1 + n * cycles // PERCENTS}", enable_task_events=True).remote(n + 1)
+        for n in range(PERCENTS)
+    ]
+    yield lambda share: actor.reach.remote(min(PERCENTS - 1, int(share * PERCENTS)))
+    actor.reach.remote(PERCENTS)
+    ray.wait(waiting[-1:], timeout=5)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
@@ -12,7 +11,7 @@ import ray
 
 from haloforge.actors.base_models import ensure_base_model
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
-from haloforge.actors.trainer import TrainerRanks
+from haloforge.actors.trainer import TrainerProgress, TrainerRanks
 from haloforge.core.errors import BadInput
 from haloforge.core.fingerprints import fingerprint
 from haloforge.hardware.devices import NO_GPU_ENVIRONMENT
@@ -20,8 +19,6 @@ from haloforge.trainer.model_trainer import LogRow
 from haloforge.trainer.sft import SftJob, SftReport
 
 log = logging.getLogger("haloforge")
-
-LOG_INTERVAL_S = 2.0
 
 
 @dataclass(frozen=True)
@@ -69,12 +66,14 @@ async def train_in_actor(
     *,
     resume: Path | None = None,
     best: Path | None = None,
-    on_checkpoint: Callable[[Path], None] | None = None,
+    on_checkpoint: Callable[[Path], None] = lambda folder: None,
+    on_work: Callable[[int], None] = lambda count: None,
 ) -> SftReport:
     """Run SFT on a node of the cluster, stream its log rows to `on_log`, and copy the model to `into`.
 
     Checkpoints are copied next to `into`, and each is passed to `on_checkpoint` after its log rows. The base model, and
-    any adapter or checkpoint to resume from, are sent to the node if it lacks them.
+    any adapter or checkpoint to resume from, are sent to the node if it lacks them. `on_work` gets a count that
+    grows for as long as the model computes.
 
     Raises:
         HaloforgeError: whatever `run_sft` raises, or ProcessLost if an actor dies.
@@ -82,7 +81,7 @@ async def train_in_actor(
     base = job.settings.model_dir
     here = await ensure_base_model(cluster, place.node, base)
     job = replace(job, settings=replace(job.settings, model_dir=here, base_name=base, on_gpu=bool(place.gpus)))
-    # One thread trains, and others serve log rows and checkpoints.
+    # One thread trains, and others send checkpoints.
     options = {**pin_to_node(place.node), "num_gpus": place.gpus, "max_concurrency": 4}
     ranks = TrainerRanks(
         job.settings, options, {**({} if place.gpus else NO_GPU_ENVIRONMENT), **place.env}, place.ranks
@@ -96,26 +95,19 @@ async def train_in_actor(
         log.info("sending %s to the trainer's node", folder)
         return await ranks.send(folder, name)
 
+    async def pass_on(progress: TrainerProgress) -> None:
+        on_work(progress.module_calls)
+        for row in progress.rows:
+            on_log(row)
+        for folder in progress.checkpoints:
+            on_checkpoint(await ranks.fetch(folder, into.parent / Path(folder).name, "fetch checkpoint"))
+            await ranks.call("delete_sent", "drop what was fetched", folder)
+
     adapter = await ensure_on_node(Path(job.adapter_dir), "adapter") if job.adapter_dir else None
     job = replace(job, adapter_dir=adapter)
     starts = [await ensure_on_node(folder, f"from/{folder.name}") if folder else None for folder in (resume, best)]
-    training = asyncio.ensure_future(ranks.call_all("train", "sft", job, description["scratch"], *starts))
-    training.add_done_callback(lambda done: done.cancelled() or done.exception())  # mark the error as retrieved
-    seen = 0
-    while True:
-        ended = training.done()
-        rows, waiting = await ranks.call("progress", "read log", seen, LOG_INTERVAL_S)
-        seen += len(rows)
-        for row in rows:
-            on_log(row)
-        for folder in waiting:
-            arrived = await ranks.fetch(folder, into.parent / Path(folder).name, "fetch checkpoint")
-            if on_checkpoint is not None:
-                on_checkpoint(arrived)
-            await ranks.call("delete_sent", "drop what was fetched", folder)
-        if ended and not waiting:
-            break
-    report: SftReport = training.result()
+    training = ranks.call_all("train", "sft", job, description["scratch"], *starts)
+    report: SftReport = await ranks.follow(training, pass_on)
     await ranks.fetch(report.model_dir, into, f"fetch {into.name}")
     await ranks.call_all("close", "close")
     for one in ranks.actors:

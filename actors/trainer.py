@@ -9,17 +9,17 @@ import logging
 import os
 import shutil
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import ray
 
 from haloforge.actors.calls import STATUS_GROUP, await_result, describe_gpus, describe_process
 from haloforge.actors.cluster import check_code
-from haloforge.actors.folders import FileChunk, FolderReceiver, read_folder, receive_folder
+from haloforge.actors.folders import FileChunk, FolderReceiver, IncomingFolder, read_folder
 from haloforge.core.errors import RunStopped
 from haloforge.core.files import stop_on_write_error
 from haloforge.core.fingerprints import has_fingerprint
@@ -50,6 +50,14 @@ LOG_INTERVAL_S = 1.0
 AdapterChoice = Literal["current", "served", "previous", "none"]
 
 
+class TrainerProgress(NamedTuple):
+    rows: list[LogRow]
+    checkpoints: list[str]
+    """The folders of an SFT's checkpoints that the driver has not fetched yet."""
+    module_calls: int
+    """A count that grows while an SFT computes, also in an evaluation and between two log rows."""
+
+
 class TrainerActor(FolderReceiver):
     """Owns one rank's model, which RAFT keeps in memory between updates. The driver decides what it trains on."""
 
@@ -63,9 +71,9 @@ class TrainerActor(FolderReceiver):
         self._log: list[LogRow] = []
         self._waiting: list[Path] = []
         self._sent: list[Path] = []
-        self._changed = threading.Condition()
+        self._room_for_checkpoint = threading.Semaphore()
         self._checkpoints: CheckpointState | None = None
-        self._ended = False
+        self._module_calls = 0
 
     def __repr__(self) -> str:
         return f"trainer-{self._rank}"
@@ -141,40 +149,30 @@ class TrainerActor(FolderReceiver):
 
     def train(self, job: SftJob, folder: str, resume: str | None, best: str | None) -> SftReport:
         """Run a whole SFT. All ranks write to `folder`, the first rank's scratch folder."""
-        try:
-            offer = None if self._rank else self._offer_checkpoint
-            self._activity = "sft"
+        from torch.nn.modules.module import register_module_forward_pre_hook
+
+        offer = None if self._rank else self._offer_checkpoint
+        with self._report_activity("sft"), register_module_forward_pre_hook(self._count_module_call):
             return run_sft(
                 job, folder, self._log.append, resume=resume, best=best, on_checkpoint=offer, on_start=self._on_start
             )
-        finally:
-            with self._changed:
-                self._ended = True
-                self._changed.notify_all()
+
+    def _count_module_call(self, *_: object) -> None:
+        self._module_calls += 1
 
     def _on_start(self, checkpoints: CheckpointState) -> None:
         self._checkpoints = checkpoints
 
     def _offer_checkpoint(self, checkpoint: Path) -> None:
         """Pause while two checkpoints wait for the driver, so that a slow network cannot fill this node's disk."""
-        with self._changed:
-            self._waiting.append(checkpoint)
-            self._changed.notify_all()
-            self._changed.wait_for(lambda: len(self._waiting) < 2)
-
-    def progress(self, start: int, wait_s: float) -> tuple[list[LogRow], list[str]]:
-        """Return the log rows from `start` on and the unfetched checkpoints, waiting up to `wait_s` for one."""
-        with self._changed:
-            self._changed.wait_for(lambda: self._waiting or self._ended, wait_s)
-            waiting = list(map(str, self._waiting))
-        return self._log[start:], waiting  # read last, so that it includes the rows of those checkpoints
+        self._waiting.append(checkpoint)
+        self._room_for_checkpoint.acquire()
 
     def delete_sent(self, checkpoint: str) -> None:
         """Delete the checkpoints that the driver has fetched, except the best, which may be needed at the end."""
         best = self._checkpoints.best if self._checkpoints else None
-        with self._changed:
-            self._waiting.remove(Path(checkpoint))
-            self._changed.notify_all()
+        self._waiting.remove(Path(checkpoint))
+        self._room_for_checkpoint.release()
         self._sent.append(Path(checkpoint))
         for folder in [path for path in self._sent if path != best]:
             self._sent.remove(folder)
@@ -196,9 +194,10 @@ class TrainerActor(FolderReceiver):
             self._activity = "idle"
 
     @ray.method(concurrency_group=STATUS_GROUP)
-    def log(self, start: int) -> list[LogRow]:
-        """Return the log rows of the running or last update, from row `start` on."""
-        return self._log[start:]
+    def read_progress(self, first_row: int) -> TrainerProgress:
+        """Describe the running or last training, with its log rows from `first_row` on."""
+        waiting = list(map(str, self._waiting))  # read first, so that the rows include those of these checkpoints
+        return TrainerProgress(self._log[first_row:], waiting, self._module_calls)
 
     @ray.method(concurrency_group=STATUS_GROUP)
     def status(self) -> dict[str, Any]:
@@ -242,8 +241,22 @@ class TrainerRanks:
             return (await asyncio.gather(*(self.call(method, call, *arguments, rank=rank) for rank in ranks)))[0]
         except RunStopped:
             for rank in ranks:  # if one rank died, report that and not the others' errors
-                await self.call("log", "read log", 0, rank=rank)
+                await self.call("read_progress", "read log", 0, rank=rank)
             raise
+
+    async def follow(self, call: Awaitable[Any], on_progress: Callable[[TrainerProgress], Awaitable[None]]) -> Any:
+        """Return the result of a call that trains. Pass on the first rank's progress meanwhile, and after its end."""
+        training, seen, has_ended = asyncio.ensure_future(call), 0, False
+        training.add_done_callback(lambda done: done.cancelled() or done.exception())  # mark the error as retrieved
+        try:
+            while not has_ended:
+                has_ended = bool((await asyncio.wait([training], timeout=LOG_INTERVAL_S))[0])
+                progress = await self.call("read_progress", "read log", seen)
+                seen += len(progress.rows)
+                await on_progress(progress)
+        finally:
+            training.cancel()
+        return training.result()
 
     async def start(self) -> dict[str, Any]:
         """Join the ranks, and return the first one's description."""
@@ -265,7 +278,10 @@ class TrainerRanks:
     async def fetch(self, folder: str, into: Path, call: str) -> Path:
         chunks = self.actors[0].read_folder.options(num_returns="streaming", name=call).remote(folder)
         with stop_on_write_error(into):
-            return await receive_folder(chunks, into)
+            incoming = IncomingFolder(into)
+            async for chunk in chunks:
+                incoming.add(await chunk)
+            return incoming.finish()
 
 
 class RayTrainer:
@@ -337,19 +353,13 @@ class RayTrainer:
         plan = fit_groups(examples, plan_part(plan, part) if part else plan)
         steps = plan_steps(len(examples), plan).steps if examples else 0
         self._cycle = cycle
-        training = asyncio.ensure_future(
-            self._ranks.call_all("update", f"train · cycle {cycle}", examples, plan, cycle)
-        )
-        seen, has_ended = 0, False
-        try:
-            while not has_ended:
-                has_ended = bool((await asyncio.wait([training], timeout=LOG_INTERVAL_S))[0])
-                for row in await self._ranks.call("log", "read log", seen):
-                    seen += 1
-                    on_log({**row, "steps": steps})
-        finally:
-            training.cancel()
-        await self._ranks.fetch(training.result(), into, f"fetch adapter · cycle {cycle}")
+
+        async def pass_on(progress: TrainerProgress) -> None:
+            for row in progress.rows:
+                on_log({**row, "steps": steps})
+
+        training = self._ranks.call_all("update", f"train · cycle {cycle}", examples, plan, cycle)
+        await self._ranks.fetch(await self._ranks.follow(training, pass_on), into, f"fetch adapter · cycle {cycle}")
 
     async def score(self, sequences: Sequence[TrainingExample], adapter: AdapterChoice) -> TokenScores:
         call = self._ranks.call_all if self._is_sharded else self._ranks.call

@@ -11,7 +11,7 @@ from typing import Any
 
 import ray
 
-from haloforge.actors.calls import STATUS_GROUP, await_result, describe_process
+from haloforge.actors.calls import CALL_TIMEOUT_S, STATUS_GROUP, await_result, describe_process
 from haloforge.actors.cluster import Node, check_code, pin_to_node
 from haloforge.core.records import Answer, VerifyResult
 from haloforge.judge.judge import Judge
@@ -88,12 +88,13 @@ class RayVerifier:
         self._actor = actor_class.options(**options).remote(kind, arguments, name, code)
 
     async def start(self) -> dict[str, Any]:
-        description = await await_result(self._actor.describe.options(name="start verifier").remote(), self.name)
+        call = self._actor.describe.options(name="start verifier").remote()
+        description = await await_result(call, self.name, CALL_TIMEOUT_S)
         check_code(self.name, description)
         return description
 
     async def verify(self, answers: Sequence[Answer], call: str) -> tuple[list[VerifyResult], float]:
-        return await await_result(self._actor.verify.options(name=call).remote(answers), self.name)
+        return await await_result(self._actor.verify.options(name=call).remote(answers), self.name, CALL_TIMEOUT_S)
 
     def kill(self) -> None:
         ray.kill(self._actor)

@@ -106,7 +106,6 @@ class Steps:
         if code in (EXIT_INTERRUPTED, EXIT_TERMINATED):
             raise SystemExit(code)
         if code:
-            # A step that has written its reason may still be killed, along with the Ray that it shared.
             error = self._fail(name, reason or (f"killed by signal {-code}" if code < 0 else f"exit code {code}"))
             if code == EXIT_BAD_INPUT:
                 error.exit_code = code

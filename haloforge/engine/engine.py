@@ -66,10 +66,12 @@ class VllmEngine:
 
     If it runs out of GPU memory, it restarts with half the concurrency and repeats the lost requests. Each sample has
     its own seed, which alone determines it on a CPU. On a GPU a sample also depends on its batch.
+
+    `warn` is told whenever the engine has had to change its settings.
     """
 
-    def __init__(self, settings: EngineSettings) -> None:
-        self.settings = settings
+    def __init__(self, settings: EngineSettings, warn: Callable[[str], None] = log.warning) -> None:
+        self.settings, self._warn = settings, warn
         self._engine: Any = None
         self._scratch: str | None = None
         self._processes: list[Any] = []
@@ -83,8 +85,6 @@ class VllmEngine:
         self._pinging: asyncio.Task[None] | None = None
         self._open_image = lru_cache(maxsize=256)(lambda image: open_image(image, settings.max_pixels))
         self.sleeping = False
-        self.notices: list[str] = []
-        """What a start had to change in the settings."""
 
     @property
     def served(self) -> ServedAdapter | None:
@@ -152,13 +152,13 @@ class VllmEngine:
             if arguments["enforce_eager"]:
                 raise ProcessLost(problem) from e
             changes: dict[str, Any] = {"enforce_eager": True}
-            self.notices.append(f"{problem}, and now runs without graphs, as with generation.enforce_eager: true")
+            self._warn(f"{problem}, and now runs without graphs, as with generation.enforce_eager: true")
         except (ValueError, RuntimeError) as e:
             most = output.find_request_limit(output.find_last_error(self._output) or str(e))
             if not most or most >= arguments["max_num_seqs"]:
                 raise
             changes = {"max_num_seqs": most}
-            self.notices.append(f"the engine's cache has room for only {most} requests at once")
+            self._warn(f"the engine's cache has room for only {most} requests at once")
         self.settings = replace(self.settings, **changes)
         self._output.unlink(missing_ok=True)
         return self._launch(arguments | changes)
@@ -249,10 +249,9 @@ class VllmEngine:
                 remedy = output.suggest_setting(cause, s.kv_cache_memory_bytes)
                 raise RunStopped(f"the vLLM engine died with a single request: {cause}; {remedy}") from error
             fewer = s.max_num_seqs // 2
-            log.warning(
-                "the engine ran out of memory with %d requests at once, and starts again with %d; with half the "
-                "generation.batch_size it begins that way (%s)",
-                *(s.max_num_seqs, fewer, cause),
+            self._warn(
+                f"the engine ran out of memory with {s.max_num_seqs} requests at once, and starts again with {fewer}; "
+                f"with half the generation.batch_size it begins that way ({cause})"
             )
             tokens = s.max_num_batched_tokens and max(s.max_num_batched_tokens // 2, fewer)
             self.settings = replace(s, max_num_seqs=fewer, max_num_batched_tokens=tokens)

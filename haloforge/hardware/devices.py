@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
@@ -108,28 +107,27 @@ _SLICE = re.compile(r"MIG (\d+g\.(\d+)gb\S*)\s+Device\s+\d+: \(UUID: (MIG-[^)]+)
 
 def list_mig_slices() -> dict[str, Gpu]:
     """Return NVIDIA's MIG slices by UUID. nvidia-smi gives a slice's size only in its name, such as 1g.10gb."""
-    tool = shutil.which("nvidia-smi")
-    text = subprocess.run([tool, "-L"], capture_output=True, text=True, timeout=30, check=False).stdout if tool else ""
     return {
         uuid: Gpu(f"MIG {name}", "nvidia", int(size) * GIB, int(size) * GIB)
-        for name, size, uuid in _SLICE.findall(text)
+        for name, size, uuid in _SLICE.findall(_run_nvidia_smi("-L"))
     }
 
 
 def query_nvidia_smi(*fields: str) -> list[list[str]]:
     """Return these fields for each GPU that this process may use. nvidia-smi numbers GPUs as CUDA does with
     CUDA_DEVICE_ORDER=PCI_BUS_ID."""
-    tool = shutil.which("nvidia-smi")
-    if tool is None:
-        return []
-    query = [tool, f"--query-gpu={','.join(('index', 'uuid', *fields))}", "--format=csv,noheader,nounits"]
-    try:
-        done = subprocess.run(query, capture_output=True, text=True, timeout=30, check=True)
-    except (OSError, subprocess.SubprocessError):
-        return []
-    rows = [[part.strip() for part in line.split(",")] for line in done.stdout.splitlines() if line.strip()]
+    table = _run_nvidia_smi(f"--query-gpu={','.join(('index', 'uuid', *fields))}", "--format=csv,noheader,nounits")
+    rows = [[part.strip() for part in line.split(",")] for line in table.splitlines() if line.strip()]
     asked = select_visible_gpus([(row[0], row[1]) for row in rows], os.environ.get("CUDA_VISIBLE_DEVICES"))
     return [rows[i][2:] for i in asked]
+
+
+def _run_nvidia_smi(*options: str) -> str:
+    """Return nvidia-smi's output, or "" if it is absent, fails or hangs."""
+    try:
+        return subprocess.run(["nvidia-smi", *options], capture_output=True, text=True, timeout=30, check=True).stdout
+    except (OSError, subprocess.SubprocessError):
+        return ""
 
 
 def select_visible_gpus(names: Sequence[tuple[str, ...]], wanted: str | None) -> list[int]:

@@ -40,7 +40,7 @@ MIN_PAUSE_S = 120.0
 FIRST_PAUSE_S = 1800.0
 """The minimum until a whole cycle has been seen."""
 SLOW_PAUSE_S = 6 * 3600.0
-"""The minimum for an SFT, and for a benchmark on a CPU."""
+"""The minimum for a benchmark on a CPU."""
 START_PAUSE_S = 4500.0
 """The limit for a stage that starts Ray or actors. An engine that hangs tries twice, for half an hour each."""
 PATIENCE_GROWTH = 3
@@ -111,6 +111,7 @@ class RunWatch(ProgressListener):
         self._file, self._clock = folder / PROGRESS_FILE, clock
         self._earlier_start = self._read().get("started_at")
         self._longest_pause_s, self._first_pause_s = 0.0, FIRST_PAUSE_S
+        self._work = 0
         self._stall: str | None = None
         self._timeout: asyncio.Timeout | None = None
         self._begin_attempt()
@@ -123,8 +124,12 @@ class RunWatch(ProgressListener):
         """The cycles in which this attempt was seen. Once there are three, the middle one was seen whole."""
 
     def expect_slow_work(self) -> None:
-        """Allow for hours without a sign of life: an SFT's evaluation, or a benchmark's first answer on a CPU."""
+        """Allow for hours without a sign of life, which a benchmark's first answer may take on a CPU."""
         self._first_pause_s = SLOW_PAUSE_S
+
+    def note_work(self, count: int) -> None:
+        """Take a count of work that the stage does not show. Each change of it is progress."""
+        self._work = count
 
     @asynccontextmanager
     async def end_if_hung(self) -> AsyncIterator[None]:
@@ -160,7 +165,7 @@ class RunWatch(ProgressListener):
 
     def _stands_still(self, stage: Mapping[str, Any]) -> bool:
         name, now = stage.get("name", "start Ray"), self._clock()
-        position = [name, *(stage.get(key) for key in ("cycle", "done", "drawn", "loss"))]
+        position = [name, self._work, *(stage.get(key) for key in ("cycle", "done", "drawn", "loss"))]
         pause = now - self._moved_at
         if position != self._position:
             if not self._is_starting:  # a start says nothing about the pauses of the work

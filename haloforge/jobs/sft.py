@@ -142,7 +142,6 @@ async def _train_on_ray(
     trackers = start_trackers(config, folder.path)
     async with start_job(folder.path.name, config.cluster, quiet, watch, *trackers) as (cluster, progress):
         place, ranks = place_training(cluster, config), config.training.ranks
-        watch.expect_slow_work()
         device = detect_node_device(cluster, place.node, bool(place.gpus))
         config, place = apply_device_format(config, device), replace(place, env={**device.variables, **place.env})
         config = resolve_targets(config, prepared.start.base_dir)
@@ -181,6 +180,7 @@ async def _train_on_ray(
                 resume=point.checkpoint if point else None,
                 best=point.best if point else None,
                 on_checkpoint=on_checkpoint,
+                on_work=watch.note_work,
             )
     record_form(folder.final_model, config.generation.project_form)
     make_portable(folder.final_model, Path(start.base_dir), folder.path.name)

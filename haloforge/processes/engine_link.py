@@ -11,11 +11,12 @@ import os
 import secrets
 import select
 import shutil
+import signal
 import socket
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from multiprocessing.connection import Client, Connection, Listener
+from multiprocessing.connection import Client, Connection, Listener, answer_challenge, deliver_challenge
 from subprocess import DEVNULL, PIPE, Popen
 from typing import Any
 
@@ -40,8 +41,7 @@ class EngineLink:
         """Call a method of the engine server. Raises its HaloforgeError, or ProcessLost if it is dead or hangs."""
         try:
             self._connection.send((method, *arguments))
-            if not self._connection.poll(ANSWER_TIMEOUT_S):
-                raise TimeoutError
+            _wait_for_server(self._connection)
             reply = self._connection.recv()
         except (EOFError, OSError) as e:
             raise ProcessLost("the process that keeps Ray running between the steps died or hangs") from e
@@ -100,14 +100,28 @@ def listen() -> Listener:
     address = os.environ[ADDRESS_VARIABLE]
     with suppress(FileNotFoundError):
         os.unlink(address)
-    return Listener(address, authkey=os.environ[KEY_VARIABLE].encode())
+    return Listener(address, backlog=socket.SOMAXCONN, authkey=os.environ[KEY_VARIABLE].encode())
 
 
 def _connect() -> Connection | None:
+    key = os.environ[KEY_VARIABLE].encode()
     try:
-        return Client(os.environ[ADDRESS_VARIABLE], authkey=os.environ[KEY_VARIABLE].encode())
+        connection = Client(os.environ[ADDRESS_VARIABLE])  # given the key, it would wait for the server without a limit
+        _wait_for_server(connection)
+        answer_challenge(connection, key)
+        deliver_challenge(connection, key)
     except (EOFError, OSError):
         return None
+    return connection
+
+
+def _wait_for_server(connection: Connection) -> None:
+    """Wait for a message. If none comes, kill the server, which frees its Ray and GPU, and raise TimeoutError."""
+    if not connection.poll(ANSWER_TIMEOUT_S):
+        with socket.socket(fileno=os.dup(connection.fileno())) as link:
+            server_pid = link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED)
+        os.kill(server_pid, signal.SIGKILL)
+        raise TimeoutError
 
 
 @contextmanager

@@ -21,8 +21,8 @@ VARIABLE_PREFIX = "HALOFORGE_LEASH_"
 
 _WATCH = r"""
 import ctypes, os, select, shutil, signal, sys, time
-owner, name, grace, folders = int(sys.argv[1]), sys.argv[2].encode(), float(sys.argv[3]), sys.argv[5:]
-at_once = sys.argv[4] == "at once"
+owner, name, grace, folders = int(sys.argv[1]), sys.argv[2].encode(), float(sys.argv[3]), sys.argv[6:]
+at_once, spared = sys.argv[4] == "at once", sys.argv[5].encode()
 began, shared = time.time(), set()
 if os.fork():  # no child of the owner: Ray's workers kill their children when they end
     os._exit(0)
@@ -35,8 +35,11 @@ def ours(pid):
         if f.read().rsplit(")", 1)[1].split()[0] == "Z":
             return False
     with open(f"/proc/{pid}/environ", "rb") as f:
-        if name in f.read():
-            return True
+        environment = f.read()
+    if name in environment:
+        return True
+    if spared and spared + b"=" in environment:
+        return False
     # A process that rewrites its title writes over its environment too: then what it has open tells.
     links = [os.readlink(f"/proc/{pid}/fd/{fd}") for fd in os.listdir(f"/proc/{pid}/fd")]
     return any(link.startswith(folder + "/") for link in links for folder in folders)
@@ -92,14 +95,14 @@ def make_token() -> str:
     return VARIABLE_PREFIX + secrets.token_hex(6)
 
 
-def kill_at_exit(name: str, *, grace_s: float = 0.5, folders: tuple[str, ...] = ()) -> None:
+def kill_at_exit(name: str, *, grace_s: float = 0.5, folders: tuple[str, ...] = (), spared: str = "") -> None:
     """Watch over this process: when it ends, kill every process with `name` in its environment.
 
     `name` comes from `make_token()` and must be in the environment that the processes are started with
     (`os.environ[name] = "1"`, or Ray's `runtime_env`). `grace_s` lets an orderly end finish first;
-    `folders` are removed afterwards.
+    `folders` are removed afterwards. A process that has the variable `spared` is not killed for using them.
     """
-    _watch(name, grace_s, "at its end", folders)
+    _watch(name, grace_s, "at its end", folders, spared)
 
 
 def kill_now(name: str, *, folders: tuple[str, ...] = ()) -> None:
@@ -107,10 +110,10 @@ def kill_now(name: str, *, folders: tuple[str, ...] = ()) -> None:
     _watch(name, 0, "at once", folders)
 
 
-def _watch(name: str, grace_s: float, when: str, folders: tuple[str, ...]) -> None:
+def _watch(name: str, grace_s: float, when: str, folders: tuple[str, ...], spared: str = "") -> None:
     environment = {k: v for k, v in os.environ.items() if not k.startswith(VARIABLE_PREFIX)}
     watcher = subprocess.Popen(
-        [sys.executable, "-I", "-S", "-c", _WATCH, str(os.getpid()), name, str(grace_s), when, *folders],
+        [sys.executable, "-I", "-S", "-c", _WATCH, str(os.getpid()), name, str(grace_s), when, spared, *folders],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,

@@ -45,6 +45,8 @@ OTHER_TRIED_VLLM = ("0.27.1",)
 """Releases besides the pinned one whose builds for CPUs have served, swapped and proved an adapter."""
 ROCM_WHEEL = "rocm723"
 """The only variant for ROCm that the pinned release of vLLM has."""
+PYTHON_TIMEOUT_S = 4500.0
+"""The limit for a check in a process of its own. An engine that hangs tries twice, for half an hour each."""
 GPU_TEST_SCRIPT = """
 import torch
 if not torch.cuda.is_available():
@@ -319,8 +321,7 @@ def check_installation(profile: str, pins: Mapping[str, str], gpu: bool) -> None
         raise BadInput(f"torch in {sys.prefix} is built for {read_torch_target() or 'nothing'}, not for {profile}")
     asked = profile != "cpu" and gpu
     done = run_python("-c", GPU_TEST_SCRIPT if asked else "import transformers")
-    if done.returncode:
-        why = (done.stderr.strip() or f"exit status {done.returncode}").splitlines()[-1]
+    if why := explain_exit(done):
         if not asked:
             raise BadInput(f"transformers cannot be imported: {why}")
         look = (
@@ -344,19 +345,16 @@ def prove_installation(profile: str) -> None:
     with TemporaryDirectory(prefix="haloforge-setup-") as folder:
         for part, name in (("trainer", "step"), ("engine", "sample")):
             done = run_python("-m", "haloforge.readiness.on_device", name, "", folder, HALOFORGE_HOME=folder)
-            if done.returncode:
+            if why := explain_exit(done):
                 log = Path(sys.prefix if os.access(sys.prefix, os.W_OK) else Path.home(), "haloforge-setup.log")
                 log.write_text(done.stderr, encoding="utf-8")
-                why = (done.stderr.strip() or f"exit status {done.returncode}").splitlines()[-1]
                 raise BadInput(f"all packages are installed, but the {part} does not work: {why}; its log is {log}")
     print_message("the trainer took a step, and the engine sampled with its adapter: ok")
 
 
 def install_gguf_tools() -> None:
     """Install llama.cpp's converter and quantiser. Training works without them, so a failure is only reported."""
-    done = run_python("-m", "haloforge.export.llama_cpp")
-    if done.returncode:
-        why = (done.stderr.strip() or f"exit status {done.returncode}").splitlines()[-1]
+    if why := explain_exit(run_python("-m", "haloforge.export.llama_cpp")):
         print_message(f"the tools for GGUF files are not installed, and an export will try again: {why}")
     else:
         print_message("llama.cpp's converter and quantiser are installed")
@@ -371,11 +369,20 @@ def compile_imports(profile: str) -> None:
 
 
 def run_python(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
-    """Run this Python in a subprocess that writes bytecode."""
+    """Run this Python in a subprocess that writes bytecode. One that hangs is killed, and has failed."""
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    return subprocess.run(
-        [sys.executable, "-P", *arguments], env=environment | variables, capture_output=True, text=True
-    )
+    command = [sys.executable, "-P", *arguments]
+    try:
+        return subprocess.run(
+            command, env=environment | variables, capture_output=True, text=True, timeout=PYTHON_TIMEOUT_S
+        )
+    except subprocess.TimeoutExpired:
+        return subprocess.CompletedProcess(command, 1, "", f"it did not end within {PYTHON_TIMEOUT_S:.0f} s")
+
+
+def explain_exit(done: subprocess.CompletedProcess[str]) -> str | None:
+    """Return a failed process's last line of errors, or None if it has succeeded."""
+    return (done.stderr.strip() or f"exit status {done.returncode}").splitlines()[-1] if done.returncode else None
 
 
 def print_message(*lines: str) -> None:

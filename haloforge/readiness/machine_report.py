@@ -36,6 +36,7 @@ from haloforge.run.versions import collect_versions
 PUBLIC_MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 PART_SHARE = 0.5
 """The share of the total time that one part may take."""
+KILL_TIMEOUT_S = 30.0
 LOG_LINES = 40
 """How many lines of a failed part's stdout, and of its stderr, the page shows."""
 QUESTIONS = {
@@ -129,10 +130,11 @@ def run_command(command: list[str], deadline: float) -> tuple[int | None, str, s
     try:
         output, errors = process.communicate(timeout=max(1.0, deadline - time.monotonic()))
         return process.returncode, output, errors
-    except subprocess.TimeoutExpired:
+    except subprocess.TimeoutExpired as late:
         os.killpg(process.pid, signal.SIGKILL)
-        output, errors = process.communicate()
-        return None, output, errors
+        with suppress(subprocess.TimeoutExpired):  # a process that is stuck in a GPU's driver cannot be killed
+            process.communicate(timeout=KILL_TIMEOUT_S)
+        return None, (late.stdout or b"").decode(errors="replace"), (late.stderr or b"").decode(errors="replace")
     except BaseException:
         os.killpg(process.pid, signal.SIGKILL)
         raise

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 import traceback
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from enum import StrEnum
 
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES, HaloforgeError, find_first_error
+from haloforge.jobs.restarts import START_PAUSE_S
 from haloforge.progress.terminal import Terminated, show
 
 SMOKE_STEPS = ("Import modules", "Sandbox", "Verify programs", "Read a config", "Start Ray")
@@ -63,6 +65,13 @@ class Steps:
         show(f"  [OK] {name} ({time.monotonic() - began:.1f}s)")
         if self.verbose:
             show(*(f"       {line}" for line in found))
+
+    @asynccontextmanager
+    async def timed_step(self, name: str) -> AsyncIterator[list[str]]:
+        """Run a step that waits for actors. It fails if it takes longer than a run may take to start."""
+        with self.step(name) as found:
+            async with asyncio.timeout(START_PAUSE_S):
+                yield found
 
     def finish(self) -> int:
         """Print the last lines; returns the exit code."""

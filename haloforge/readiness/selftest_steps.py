@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
-import sys
 from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,7 +14,7 @@ from haloforge.core.errors import MissingTool, RunStopped
 from haloforge.hardware.needs import PromptSizes
 from haloforge.judge import sandbox
 from haloforge.progress.terminal import cancel_on_sigterm
-from haloforge.readiness.installing import run_python
+from haloforge.readiness.installing import explain_exit, run_python
 from haloforge.readiness.selftest import FULL_STEPS, SMOKE_STEPS, STANDARD_STEPS, StepFailed, Steps
 
 if TYPE_CHECKING:
@@ -63,8 +61,8 @@ def take_tiled_step() -> str:
     """Train the tiny model in a process of its own, with the loss that only long answers reach in a run."""
     with TemporaryDirectory(prefix="haloforge-test-") as folder:
         done = run_python("-m", "haloforge.readiness.on_device", "step", "", folder)
-    if done.returncode:
-        raise RunStopped(done.stderr.strip().rpartition("\n")[2] or f"the trainer ended with {done.returncode}")
+    if why := explain_exit(done):
+        raise RunStopped(why)
     figures = json.loads(done.stdout.splitlines()[-1])
     return f"loss {figures['tiled loss']:.4f} in tiles, {figures['loss before']:.4f} from whole logits"
 
@@ -74,13 +72,9 @@ def import_packages() -> str:
     from haloforge.readiness import software
     from haloforge.readiness.machine import Machine
 
-    done = subprocess.run(
-        [sys.executable, "-c", f"import {', '.join(IMPORTED_PACKAGES)}"], capture_output=True, text=True
-    )
-    if done.returncode:
+    if why := explain_exit(run_python("-c", f"import {', '.join(IMPORTED_PACKAGES)}")):
         remedies = [check.remedy for check in software.check_software(Machine()) if not check.good]
-        last = done.stderr.strip().rpartition("\n")[2] or f"ended with {done.returncode}"
-        raise MissingTool(f"{last}\n→ {remedies[0] if remedies else software.BUILD_REMEDIES['cpu']}")
+        raise MissingTool(f"{why}\n→ {remedies[0] if remedies else software.BUILD_REMEDIES['cpu']}")
     return ", ".join(IMPORTED_PACKAGES)
 
 
@@ -151,7 +145,7 @@ async def run_with_model(
     start = prepared.start
     assert prepared.first_prompt is not None
     longest, sizes = prepared.first_prompt.longest_tokens, PromptSizes(PROMPT_COUNT)
-    with steps.step(STANDARD_STEPS[-2]) as found:
+    async with steps.timed_step(STANDARD_STEPS[-2]) as found:
         share = await plan_cluster(cluster, config, prepared.start.base_dir, prepared.every_prompt, longest, sizes)
         members = await until_end.enter_async_context(start_actors(cluster, start, share))
         trainer = "bfloat16" if share.config.hardware.bf16 else "float32"
@@ -170,7 +164,7 @@ async def run_with_model(
         start_adapter=Path(start.adapter_dir) if start.adapter_dir else None,
         control_of=make_control_folder(prepared.output.with_name("kept")),
     )
-    with steps.step(STANDARD_STEPS[-1]) as found:
+    async with steps.timed_step(STANDARD_STEPS[-1]) as found:
         stage, requests = run.monitor.make_stage("generate & verify", 1), run.training_prompts.make_requests(1)
         files = [run.folder.rows(1, name) for name in TRAINING_FILES]
         rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)
@@ -178,7 +172,7 @@ async def run_with_model(
         solved = sum(one.result.success for one in judged)
         found.append(f"{len(judged)} samples, {solved} right, {speed:.0f} tokens per second")
     if steps.names == FULL_STEPS:
-        with steps.step(FULL_STEPS[-2]) as found:
+        async with steps.timed_step(FULL_STEPS[-2]) as found:
             await run_raft(run)
             found += describe_proof(folder)
     return folder, speed

@@ -105,7 +105,8 @@ def test_a_kept_engine_takes_longer_prompts_as_far_as_its_cache_and_the_model_al
 
 
 STEP = """
-import asyncio, os, sys
+import asyncio, os, sys, time
+from pathlib import Path
 from pathlib import Path
 from haloforge.config import ClusterBlock
 from haloforge.jobs.ray_session import start_job
@@ -116,8 +117,14 @@ async def main():
         print(cluster.here.id, file=open(sys.argv[1], "a"), flush=True)
         if sys.argv[2] == "dies":
             os.kill(os.getpid(), 9)
+        if sys.argv[2] == "fails":
+            raise ValueError
 
-asyncio.run(main())
+try:
+    asyncio.run(main())
+except ValueError:
+    time.sleep(5)  # its Ray ends meanwhile
+    sys.exit(3)
 """
 
 
@@ -127,7 +134,7 @@ from haloforge.processes.children import run_child
 from haloforge.processes.engine_link import offer_engine_server
 
 with offer_engine_server():
-    print([run_child([sys.executable, "-c", {STEP!r}, "nodes", end]) for end in ("", "dies", "")])
+    print([run_child([sys.executable, "-c", {STEP!r}, "nodes", end]) for end in ("", "dies", "fails", "")])
 """
 
 
@@ -135,7 +142,7 @@ with offer_engine_server():
 @pytest.mark.xdist_group("runs")
 def test_steps_share_one_ray_until_one_dies_and_nothing_outlives_the_command(tmp_path):
     (tmp_path / "steps.py").write_text(COMMAND)
-    assert "[0, -9, 0]" in finish(command(tmp_path, module="steps"))
-    first, second, third = (tmp_path / "nodes").read_text().split()
-    assert first == second != third
+    assert "[0, -9, 3, 0]" in finish(command(tmp_path, module="steps"))
+    first, second, third, fourth = (tmp_path / "nodes").read_text().split()
+    assert first == second != third != fourth
     assert nothing_left(tmp_path)

@@ -107,7 +107,7 @@ def test_an_answer_that_kills_verifiers_costs_no_other_its_verdict(fake):
 @pytest.mark.parametrize(("most", "size"), [(None, 3), (2, 2)])
 def test_only_a_joining_node_that_passes_its_self_test_gets_verifiers(fake, monkeypatch, most, size):
     async def survey(node, *_, self_test):
-        return SurveyedNode(node, {"fingerprint": {"gcc": "14"}}, "wrong verdict" if self_test and node is B else "")
+        return SurveyedNode(node, {"fingerprint": {"gcc": "14"}}, "wrong verdict" if self_test and node == B else "")
 
     monkeypatch.setattr(joining_nodes, "POLL_INTERVAL_S", 0)
     monkeypatch.setattr(joining_nodes, "list_nodes", lambda: (A, B, C))

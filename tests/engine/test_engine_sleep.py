@@ -241,7 +241,7 @@ def test_an_engine_with_too_few_blocks_for_its_states_starts_again_with_vllms_nu
 
 
 @pytest.mark.parametrize("hangs_without_graphs", [False, True])
-def test_a_start_that_hangs_is_killed_and_tried_without_graphs(tmp_path, monkeypatch, hangs_without_graphs):
+def test_a_start_that_hangs_is_killed_and_tried_without_graphs(tmp_path, monkeypatch, caplog, hangs_without_graphs):
     def start_fake_engine(arguments, forks):
         if hangs_without_graphs or not arguments["enforce_eager"]:
             warm_up = multiprocessing.get_context("fork").Process(target=time.sleep, args=(20,))
@@ -259,7 +259,7 @@ def test_a_start_that_hangs_is_killed_and_tried_without_graphs(tmp_path, monkeyp
     with pytest.raises(ProcessLost, match="did not start within") if hangs_without_graphs else nullcontext():
         engine._launch({"enforce_eager": False})
     assert engine.settings.enforce_eager
-    assert "now runs without graphs" in engine.notices[0]
+    assert "now runs without graphs" in caplog.text
 
 
 def test_ranks_are_rounded_up_to_what_vllm_allows_and_larger_ones_refused():

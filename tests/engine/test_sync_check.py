@@ -9,7 +9,7 @@ import random
 import pytest
 
 from haloforge.core.errors import WeightSyncFailed
-from haloforge.engine.sync_check import ExactReport, check_first_sync, check_sync, rms_difference
+from haloforge.engine.sync_check import ExactReport, check_decoding, check_first_sync, check_sync, rms_difference
 
 GOOD = ExactReport("cycle-2-load-2", matched=28)
 RNG = random.Random(0)
@@ -143,3 +143,10 @@ def test_the_rounding_of_the_adapter_adds_to_the_noise_in_squares_and_no_more():
     assert math.isclose(check.noise, 0.05)
     with pytest.raises(WeightSyncFailed, match="behaviour"):
         check_sync(exact, engine, new, old, noise=0.03, rounding=0.01)
+
+
+def test_decoding_may_differ_by_bf16_rounding_and_in_a_few_tokens_but_not_throughout():
+    rounded = [(-9.0, -9.125)] * 13 + [(-9.0, -12.0)] * 3
+    assert check_decoding("a", rounded, noise=0.0) == 0.125
+    with pytest.raises(WeightSyncFailed, match=r"part \(c\) decoding"):
+        check_decoding("a", [(-9.0, -9.5)] * 16, noise=0.14)

@@ -252,3 +252,19 @@ with exit_on_error(), connect("full"):
     )
     assert done.returncode == 3, done.stderr
     assert "error: Ray's object store is full" in done.stderr.splitlines()[-1]
+
+
+def test_an_sft_is_hung_half_an_hour_after_its_model_has_last_computed(tmp_path):
+    now = 0
+    watch = restarts.RunWatch(tmp_path, lambda: now)
+    (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": {"name": "train", "done": 10}}))
+    for now in range(0, 8 * 3600, 60):  # an evaluation, which logs nothing
+        watch.note_work(now)
+        assert not watch.hangs(7)
+    now += 1801
+    assert watch.hangs(7)
+
+
+def test_an_actor_that_does_not_answer_in_time_is_lost():
+    with pytest.raises(ProcessLost, match="verifier-0 did not answer within"):
+        asyncio.run(await_result(asyncio.sleep(60), "verifier-0", 0.01))

@@ -152,7 +152,7 @@ class FakeTrainer:
         """The step whose rows are handed out, but not its checkpoint, before the connection is lost."""
         self.error = RunStopped("sft-0 died")
 
-    async def __call__(self, cluster, place, job, into, on_log, *, resume, best, on_checkpoint):
+    async def __call__(self, cluster, place, job, into, on_log, *, resume, best, on_checkpoint, on_work):
         from haloforge.trainer.model_trainer import UpdateReport
         from haloforge.trainer.sft import SftReport
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
@@ -12,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from haloforge.core.errors import MissingTool
-from haloforge.readiness import machine_report, selftest_steps
+from haloforge.readiness import installing, machine_report, selftest, selftest_steps
 from haloforge.readiness.selftest import FULL_STEPS, SEPARATOR_LINE, SMOKE_STEPS, StepFailed, Steps
 from tests.support.in_sandboxes import running, wait_until
 from tests.support.paths import ROOT
@@ -68,6 +69,19 @@ def test_a_package_that_cannot_be_imported_has_a_remedy(monkeypatch):
 def test_a_measurement_that_takes_too_long_is_ended_with_all_that_it_started():
     assert machine_report.run_command(["sh", "-c", "sleep 1000.25 & echo begun; wait"], 0)[:2] == (None, "begun\n")
     wait_until(lambda: not running("1000.25", "sleep", anywhere=True))  # it closes its output a moment before it ends
+
+
+def test_a_step_fails_if_its_actor_or_its_process_hangs(monkeypatch, capsys):
+    async def hang():
+        async with Steps(("Load the model",)).timed_step("Load the model"):
+            await asyncio.sleep(60)
+
+    monkeypatch.setattr(selftest, "START_PAUSE_S", 0.01)
+    with pytest.raises(StepFailed):
+        asyncio.run(hang())
+    assert "[FAIL] Load the model" in capsys.readouterr().out
+    monkeypatch.setattr(installing, "PYTHON_TIMEOUT_S", 0.01)
+    assert "did not end within" in installing.explain_exit(installing.run_python("-c", "import time; time.sleep(60)"))
 
 
 def command(*arguments, **options):

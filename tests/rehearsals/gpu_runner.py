@@ -107,7 +107,7 @@ async def rehearse(engine: our_engine.VllmEngine, model: Path) -> dict:
     sequences = [TrainingExample(str(n), tuple(range(10 + n, 18 + n)), tuple(range(50, 74))) for n in range(2)]
     noise = rms_difference(await engine.score(sequences), trainer.score(sequences, "none").logprobs)
     config = engine._engine.vllm_config
-    found = {"runner V2": config.use_v2_model_runner, "notices": engine.notices}
+    found = {"runner V2": config.use_v2_model_runner}
 
     async def check(current: Path, previous: Path | None) -> str:
         trainer.restore(current, previous)
@@ -150,10 +150,12 @@ async def main() -> None:
     our_engine.PING_INTERVAL_S = 1.0
     model = build_model(Path("model").resolve(), layers=1)
     sizes = {"max_num_seqs": 4, "max_num_batched_tokens": 48, "kv_cache_memory_bytes": 2**20}
-    engine = our_engine.VllmEngine(EngineSettings(str(model), "float16", 96, sleep_mode="sleep", **sizes))
+    notices: list[str] = []
+    settings = EngineSettings(str(model), "float16", 96, sleep_mode="sleep", **sizes)
+    engine = our_engine.VllmEngine(settings, notices.append)
     await engine.start()
     try:
-        Path("found.json").write_text(json.dumps(await rehearse(engine, model)))
+        Path("found.json").write_text(json.dumps(await rehearse(engine, model) | {"notices": notices}))
     finally:
         await engine.close()
 

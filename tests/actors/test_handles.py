@@ -1,0 +1,110 @@
+"""What the driver hears from its trainer and its generator. Threads and plain calls stand in for Ray."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from haloforge.actors import generator, sft, trainer
+from haloforge.actors.cluster import Cluster, Node, pin_to_node
+from haloforge.engine.settings import EngineSettings
+from haloforge.processes import leash
+from haloforge.trainer.plan import UpdatePlan
+from haloforge.trainer.settings import TrainerSettings
+from haloforge.trainer.sft import SftJob
+
+NODE = Node("ab" * 28, "10.0.0.1", "box", 2, 2)
+
+
+class Handle:
+    """Calls an actor's methods as Ray's handle does."""
+
+    def __init__(self, actor):
+        self.actor = actor
+
+    def __getattr__(self, name):
+        method = getattr(self.actor, name)
+
+        async def stream(*arguments):
+            for item in method(*arguments):
+                yield asyncio.sleep(0, item)
+
+        def options(num_returns=1, **_):
+            if asyncio.iscoroutinefunction(method):
+                return SimpleNamespace(remote=method)
+            return SimpleNamespace(
+                remote=stream if num_returns == "streaming" else lambda *given: asyncio.to_thread(method, *given)
+            )
+
+        return SimpleNamespace(options=options)
+
+
+@pytest.fixture(autouse=True)
+def _without_ray(monkeypatch, tmp_path):
+    def remote(actor_class=None, **_):
+        create = SimpleNamespace(remote=lambda *given: Handle(actor_class(*given)))
+        return SimpleNamespace(options=lambda **_: create) if actor_class else remote
+
+    monkeypatch.setattr("ray.remote", remote)
+    monkeypatch.setattr("ray.kill", lambda actor: None)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))  # an actor changes it for its process
+    monkeypatch.setattr(leash, "kill_at_exit", lambda *_, **__: None)
+
+
+def test_an_sfts_rows_checkpoints_and_signs_of_life_reach_the_driver_in_order(tmp_path, monkeypatch):
+    import torch
+
+    def run_sft(job, folder, on_log, on_checkpoint, **_):
+        for step in range(1, 5):
+            torch.nn.Identity()(step)
+            on_log({"step": step})
+            (checkpoint := Path(folder, f"checkpoint-{step}")).mkdir()
+            on_checkpoint(checkpoint)
+            assert sum(isinstance(one, str) for one in heard) >= step - 1, "it pauses while two checkpoints wait"
+        return SimpleNamespace(model_dir=tempfile.mkdtemp())
+
+    monkeypatch.setattr(trainer, "run_sft", run_sft)
+    monkeypatch.setattr(trainer, "LOG_INTERVAL_S", 0.01)
+    monkeypatch.setattr(trainer, "describe_process", dict)
+    monkeypatch.setattr(trainer, "check_code", lambda *_: None)
+    monkeypatch.setattr(trainer.TrainerActor, "import_libraries", lambda _: [])
+    heard, work = [], []
+    asyncio.run(
+        sft.train_in_actor(
+            Cluster("n", "", None, (NODE,)),
+            sft.TrainingPlacement(NODE),
+            SftJob(TrainerSettings("model"), [], UpdatePlan(learning_rate=1e-3)),
+            tmp_path / "out/final_model",
+            lambda row: heard.append(row["step"]),
+            on_checkpoint=lambda folder: heard.append(folder.name),
+            on_work=work.append,
+        )
+    )
+    assert len(heard) == 8
+    assert all(heard.index(step) < heard.index(f"checkpoint-{step}") for step in range(1, 5))
+    assert work[0] < work[-1] == 4
+
+
+def test_what_a_later_start_of_the_engine_had_to_change_is_logged_once(monkeypatch, caplog):
+    async def wake(engine):
+        engine._warn("it now runs without graphs")
+
+    async def play():
+        handle = generator.RayGenerator(EngineSettings("model", sleep_mode="restart"), 1, {}, {})
+        await handle.wake()
+        await handle.close()
+
+    monkeypatch.setattr(generator.VllmEngine, "wake", wake)
+    monkeypatch.setattr("os.register_at_fork", lambda **_: None)
+    asyncio.run(play())
+    assert caplog.messages == ["it now runs without graphs"]
+
+
+def test_the_calls_of_a_joining_node_are_hidden_only_in_a_cluster_that_hides_its_own():
+    clusters = (Cluster("n", "", None, (replace(NODE, shows_calls=shows),)) for shows in (False, True))
+    assert [pin_to_node(one.adopt(NODE))["enable_task_events"] for one in clusters] == [False, True]

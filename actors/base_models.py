@@ -16,7 +16,7 @@ import ray
 
 from haloforge.actors.calls import await_result
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
-from haloforge.actors.folders import FileChunk, IncomingFolder, read_files
+from haloforge.actors.folders import FolderReceiver, IncomingFolder, read_folder
 from haloforge.core import paths
 from haloforge.core.files import rename_unless_there
 from haloforge.core.fingerprints import fingerprint, has_fingerprint
@@ -25,17 +25,14 @@ from haloforge.processes import leash
 
 log = logging.getLogger("haloforge")
 
-MIB = 2**20
 
-
-class ModelStore:
+class ModelStore(FolderReceiver):
     """A short-lived actor that finds a model on its node, or receives it."""
 
     def __init__(self, digest: str) -> None:
         self._digest = digest
         self._cached = paths.locate_cached_model(digest)
         self._partial = self._cached.with_name(f".{digest}.{os.getpid()}")
-        self._incoming: IncomingFolder | None = None
 
     def find(self, folder: str) -> str | None:
         """Return the model's path on this node (the driver's path or the cache), or None if it must be sent."""
@@ -47,13 +44,8 @@ class ModelStore:
         leash.kill_at_exit(leash.make_token(), folders=parts)  # so that an interrupted transfer leaves no files
         self._incoming = IncomingFolder(self._partial)
 
-    def receive(self, chunk: FileChunk) -> None:
-        assert self._incoming is not None
-        self._incoming.add(chunk)
-
     def finish(self) -> str:
         """Move the received model into the cache. Raises OSError if it is not the one that was sent."""
-        assert self._incoming is not None
         arrived = self._incoming.finish()
         if fingerprint(arrived) != self._digest:
             shutil.rmtree(arrived)
@@ -73,9 +65,9 @@ async def ensure_base_model(cluster: Cluster, node: Node, folder: str) -> str:
         found = await await_result(store.find.options(name="find model").remote(folder), name)
         if found is None:
             sizes = {file.name: file.stat().st_size for file in Path(folder).iterdir() if file.is_file()}
-            log.info("sending model %s (%.1f MiB) to %s", folder, sum(sizes.values()) / MIB, node)
+            log.info("sending model %s (%.1f MiB) to %s", folder, sum(sizes.values()) / 2**20, node)
             await await_result(store.expect.remote(), name)
-            for chunk in read_files(Path(folder), sorted(sizes)):
+            for chunk in read_folder(Path(folder), sorted(sizes)):
                 await await_result(store.receive.options(name="send model").remote(chunk), name)
             found = await await_result(store.finish.remote(), name)
         log.info("model %s is %s on %s", folder, found, node)

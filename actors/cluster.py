@@ -20,6 +20,8 @@ from pathlib import Path
 from typing import Any
 
 import ray
+from ray.exceptions import RayError
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 import haloforge
 from haloforge.actors import ray_internals
@@ -302,8 +304,6 @@ HTTP2_SETTINGS = b"\x04"
 
 def open_head_client(address: str) -> Any:
     """Return a client of the head's control service (GCS). Raises BadInput if it refuses this machine's token."""
-    from ray.exceptions import RayError
-
     try:
         return ray_internals.make_head_client(address)
     except (RayError, RuntimeError) as e:
@@ -338,20 +338,16 @@ def _is_ours(address: str) -> bool:
 
 def check_port_free(port: int) -> None:
     """Raises BadInput where something listens on the dashboard's port already."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError as e:
-            raise BadInput(
-                f"cannot use cluster.dashboard_port {port}: {e.strerror}; choose another port, or unset it"
-            ) from e
+    try:
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError as e:
+        raise BadInput(f"cannot use cluster.dashboard_port {port}: {e.strerror}; choose another, or unset it") from e
 
 
 def _build_code_environment() -> dict[str, Any]:
     """Return the runtime environment that uploads this driver's haloforge to every node."""
     folder = Path(haloforge.__path__[0])
-    check_size([folder], excludes=CACHE_PATTERNS)
+    check_size(folder, excludes=CACHE_PATTERNS)
     return {"py_modules": [str(folder)], "excludes": CACHE_PATTERNS}
 
 
@@ -444,8 +440,6 @@ def is_alive(node: Node) -> bool:
 
 def pin_to_node(node: Node) -> dict[str, Any]:
     """Return the Ray options that force an actor or task onto this node."""
-    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-
     strategy = NodeAffinitySchedulingStrategy(node.id, soft=False)
     return {"scheduling_strategy": strategy, "enable_task_events": node.shows_calls}
 

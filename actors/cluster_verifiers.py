@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import secrets
@@ -14,12 +15,15 @@ from haloforge.actors.cluster import check_answers, connect
 from haloforge.actors.cpu_plan import spread_verifiers
 from haloforge.actors.joining_nodes import admit_joining_nodes
 from haloforge.actors.pool import VerifierPool
-from haloforge.actors.survey import run_on_each, survey_cluster
+from haloforge.actors.survey import ask_node, survey_cluster
 from haloforge.config import ClusterBlock
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.judge.verifiers.self_test import SelfTestResult, run_self_test
 
 log = logging.getLogger("haloforge")
+
+SELF_TEST_TIMEOUT_S = 600.0
+"""The self-test of all verifiers takes minutes on a slow or busy node."""
 
 
 def resolve_address(address: str) -> str:
@@ -68,7 +72,8 @@ async def start_verifiers(
 async def run_self_tests(address: str) -> list[tuple[str, str, list[SelfTestResult]]]:
     """Run the verifiers' self-test on each node, and return its name, sandbox level (or error) and results."""
     with connect(f"verifiers-{secrets.token_hex(4)}", ClusterBlock(address=resolve_address(address))) as cluster:
+        asked = (ask_node(node, run_self_test, timeout_s=SELF_TEST_TIMEOUT_S) for node in cluster.nodes)
         return [
             (str(node), *(answer if isinstance(answer, tuple) else (answer, [])))
-            for node, answer in zip(cluster.nodes, await run_on_each(cluster.nodes, run_self_test), strict=True)
+            for node, answer in zip(cluster.nodes, await asyncio.gather(*asked), strict=True)
         ]

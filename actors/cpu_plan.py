@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from haloforge.core.errors import BadInput
 
 MAX_GENERATOR_THREADS = 8
-"""By default an engine on a CPU gets at most this many threads. More would only wait for memory and for each other."""
+"""An engine on a CPU gets at most this many threads by default. More would only wait for memory and for each other."""
 
 MIN_THREADED_WIDTH = 384
 """A model with a smaller hidden size gets one thread, because waking a second takes longer than its matrix products."""

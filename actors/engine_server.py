@@ -41,7 +41,7 @@ class EngineOrder:
 
     def create_generator(self, number: int = 0, is_kept: bool = False) -> RayGenerator:
         place = {**pin_to_node(self.node), "num_cpus": self.cpus, "num_gpus": self.gpus}
-        return RayGenerator(self.settings, self.settings.threads, place, self.env, number, is_kept)
+        return RayGenerator(self.settings, place, self.env, number, is_kept)
 
     def serves(self, other: EngineOrder) -> bool:
         ours, theirs = ((one.node.id, one.cpus, one.gpus, one.env, one.weights) for one in (self, other))

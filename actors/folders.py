@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import shutil
-import tempfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from haloforge.core.files import replace_folder
-from haloforge.processes import leash
 
 CHUNK_BYTES = 64 * 2**20
 
@@ -16,19 +14,14 @@ FileChunk = tuple[str, bytes]
 """A file's path relative to its folder, and the next chunk of its content."""
 
 
-def read_folder(folder: Path) -> Iterator[FileChunk]:
-    """Yield every file of a folder in chunks of at most CHUNK_BYTES. An empty file gives one empty chunk."""
-    yield from read_files(folder, list_files(folder))
-
-
 def list_files(folder: Path) -> list[str]:
     """Return the sorted relative paths of all files under a folder."""
     return sorted(str(p.relative_to(folder)) for p in folder.rglob("*") if p.is_file())
 
 
-def read_files(folder: Path, names: Iterable[str]) -> Iterator[FileChunk]:
-    """Yield the named files of a folder in chunks, as `read_folder` does."""
-    for name in names:
+def read_folder(folder: Path, names: Iterable[str] | None = None) -> Iterator[FileChunk]:
+    """Yield the named files of a folder, or all, in chunks of at most CHUNK_BYTES. An empty file gives one chunk."""
+    for name in list_files(folder) if names is None else names:
         with (folder / name).open("rb") as stream:
             chunk = stream.read(CHUNK_BYTES)
             yield name, chunk
@@ -60,24 +53,9 @@ class IncomingFolder:
 
 
 class FolderReceiver:
-    """Base class for actors that receive folders.
+    """Base class for actors that receive folders, one at a time."""
 
-    Those folders and the process's temporary files go into a scratch folder, which is deleted however the process ends.
-    """
-
-    def __init__(self, prefix: str) -> None:
-        self._scratch = Path(tempfile.mkdtemp(prefix=prefix))
-        leash.kill_at_exit(leash.make_token(), folders=(str(self._scratch),))
-        tempfile.tempdir = str(self._scratch)
-        self._incoming: IncomingFolder | None = None
-
-    def expect_folder(self, name: str) -> None:
-        self._incoming = IncomingFolder(self._scratch / name)
+    _incoming: IncomingFolder
 
     def receive(self, chunk: FileChunk) -> None:
-        assert self._incoming is not None
         self._incoming.add(chunk)
-
-    def finish_folder(self) -> str:
-        assert self._incoming is not None
-        return str(self._incoming.finish())

@@ -18,7 +18,7 @@ from haloforge.actors import ray_internals
 from haloforge.actors.batching import BatchedSampling, RequestBatcher
 from haloforge.actors.calls import await_result, describe_gpus, describe_process, format_call_name
 from haloforge.actors.cluster import check_code
-from haloforge.actors.folders import FileChunk, IncomingFolder, list_files, read_files
+from haloforge.actors.folders import FileChunk, IncomingFolder, list_files, read_folder
 from haloforge.core.records import PAUSED, Sample, SampleRequest, TrainingExample
 from haloforge.engine.engine import VllmEngine
 from haloforge.engine.launch import SOCKET_NAME_LENGTH
@@ -38,9 +38,8 @@ class GeneratorActor(BatchedSampling):
     def __init__(self, settings: EngineSettings, leash_name: str, name: str) -> None:
         super().__init__(self._generate)
         self.name = name
-        self._folders = [
-            Path(tempfile.mkdtemp(prefix="haloforge-adapters-", dir=dir)) for dir in list_adapter_folders()
-        ]
+        parents = [*filter(os.path.isdir, ["/dev/shm"]), tempfile.gettempdir()]  # the fastest first
+        self._folders = [Path(tempfile.mkdtemp(prefix="haloforge-adapters-", dir=parent)) for parent in parents]
         self._sockets = Path(
             sockets.make_socket_folder("haloforge-generator-", len("/vllm-12345678") + SOCKET_NAME_LENGTH)
         )
@@ -51,7 +50,6 @@ class GeneratorActor(BatchedSampling):
         self._engine = VllmEngine(replace(settings, scratch_dir=str(self._sockets)), self._notices.append)
         self._settings = settings
         self._merged: MergedModel | None = None
-        self._incoming: IncomingFolder | None = None
         self._generated = self._tokens = self._running = 0
         self._clock = BusyClock()
         self._activity = "start engine"
@@ -100,12 +98,10 @@ class GeneratorActor(BatchedSampling):
         self._incoming = IncomingFolder(choose_folder_with_room(self._folders, size) / name)
 
     async def receive(self, chunk: FileChunk) -> None:
-        assert self._incoming is not None
         self._incoming.add(chunk)
 
     async def load_adapter(self, cycle: int) -> int:
         """Serve the adapter that was just received, and return its id. An engine without LoRA gets a full model."""
-        assert self._incoming is not None
         folder = self._incoming.finish()
         if self._settings.lora:
             await self._engine.load_adapter(folder, cycle)
@@ -174,11 +170,6 @@ class GeneratorActor(BatchedSampling):
             shutil.rmtree(folder, ignore_errors=True)
 
 
-def list_adapter_folders() -> list[str]:
-    """Return the folders in which adapters may be stored, fastest first."""
-    return [*(["/dev/shm"] if os.path.isdir("/dev/shm") else []), tempfile.gettempdir()]
-
-
 def choose_folder_with_room(folders: Sequence[Path], size: int) -> Path:
     """Return the first folder with room for twice `size` bytes, or else the last one."""
     return next((folder for folder in folders if shutil.disk_usage(folder).free > 2 * size), folders[-1])
@@ -196,7 +187,6 @@ class RayGenerator:
     def __init__(
         self,
         settings: EngineSettings,
-        threads: int,
         place: dict[str, Any],
         env: Mapping[str, str],
         number: int = 0,
@@ -209,7 +199,7 @@ class RayGenerator:
             **place,
             "name": self.name,
             "max_concurrency": 10_000,  # one call per prompt in flight; the driver limits their number
-            "runtime_env": {"env_vars": {"OMP_NUM_THREADS": str(threads), **KEPT_MEMORY, **env, name: "1"}},
+            "runtime_env": {"env_vars": {"OMP_NUM_THREADS": str(settings.threads), **KEPT_MEMORY, **env, name: "1"}},
         }
         if is_kept:
             self._actor: Any = ray.get_actor(self.name)
@@ -242,7 +232,7 @@ class RayGenerator:
         call = f"send adapter · cycle {cycle}"
         files = [name for name in list_files(folder) if Path(name).parts[0] not in TRAINING_STATE]
         await self._call("expect_adapter", call, folder.name, sum((folder / name).stat().st_size for name in files))
-        for chunk in read_files(folder, files):
+        for chunk in read_folder(folder, files):
             await self._call("receive", call, chunk)
         self._adapter_id = await self._call("load_adapter", f"weight sync · cycle {cycle}", cycle)
 

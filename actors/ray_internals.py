@@ -6,10 +6,20 @@ tests/actors/test_ray_internals.py checks these expectations against the install
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
+
+
+@contextmanager
+def _replace(owner: Any, name: str, value: Any) -> Iterator[None]:
+    usual = getattr(owner, name)
+    setattr(owner, name, value)
+    try:
+        yield
+    finally:
+        setattr(owner, name, usual)
 
 
 def wait_for_dashboard(seconds: float) -> None:
@@ -22,8 +32,7 @@ def wait_for_dashboard(seconds: float) -> None:
 AGENT_PORTS = ("dashboard_agent_listen_port", "metrics_agent_port", "metrics_export_port", "runtime_env_agent_port")
 
 
-@contextmanager
-def announce_agent_ports(ports: Sequence[int] = ()) -> Iterator[None]:
+def announce_agent_ports(ports: Sequence[int] = ()) -> AbstractContextManager[None]:
     """Tell the raylet of a node that starts in this block its agents' ports, instead of letting it wait for them.
 
     It aborts after waiting 15 s, which is too short on a busy machine. Ray is expected to call `Node.start_raylet`.
@@ -35,8 +44,7 @@ def announce_agent_ports(ports: Sequence[int] = ()) -> Iterator[None]:
     from ray._private import node
 
     native: Any = _raylet
-    node_class: Any = node.Node
-    start_raylet = node_class.start_raylet
+    start_raylet = node.Node.start_raylet
 
     def start_with_ports(self: Any, *arguments: Any, **options: Any) -> None:
         self._ray_params.update(**dict(zip(AGENT_PORTS, ports, strict=False)))
@@ -45,11 +53,7 @@ def announce_agent_ports(ports: Sequence[int] = ()) -> Iterator[None]:
             native.persist_port(self._session_dir, self._node_id, native.DASHBOARD_AGENT_LISTEN_PORT_NAME, port)
         start_raylet(self, *arguments, **options)
 
-    node_class.start_raylet = start_with_ports
-    try:
-        yield
-    finally:
-        node_class.start_raylet = start_raylet
+    return _replace(node.Node, "start_raylet", start_with_ports)
 
 
 DASHBOARD_WITHOUT_REPORTS = """
@@ -60,8 +64,7 @@ runpy.run_path(sys.argv.pop(1), run_name="__main__")
 """
 
 
-@contextmanager
-def prevent_usage_reports() -> Iterator[None]:
+def prevent_usage_reports() -> AbstractContextManager[None]:
     """Keep the dashboard of a head that starts in this block from contacting anybody.
 
     Even with usage statistics off, its `UsageStatsHead.run` asks three cloud metadata services, and tells Ray's makers
@@ -77,23 +80,14 @@ def prevent_usage_reports() -> Iterator[None]:
             command = [*command[:script], "-P", "-c", DASHBOARD_WITHOUT_REPORTS, *command[script:]]
         return start_process(command, process_type, *arguments, **options)
 
-    services.start_ray_process = start_without_reports
-    try:
-        yield
-    finally:
-        services.start_ray_process = start_process
+    return _replace(services, "start_ray_process", start_without_reports)
 
 
-@contextmanager
-def start_dashboard_from(port: int) -> Iterator[None]:
+def start_dashboard_from(port: int) -> AbstractContextManager[None]:
     """Make `ray.init` in this block give its dashboard the first free port from `port` on, instead of from 8265."""
     from ray._private import ray_constants
 
-    default, ray_constants.DEFAULT_DASHBOARD_PORT = ray_constants.DEFAULT_DASHBOARD_PORT, port
-    try:
-        yield
-    finally:
-        ray_constants.DEFAULT_DASHBOARD_PORT = default
+    return _replace(ray_constants, "DEFAULT_DASHBOARD_PORT", port)
 
 
 def read_free_resources() -> Mapping[str, Mapping[str, float]]:
@@ -136,12 +130,14 @@ def find_last_cluster() -> str | None:
     return find_bootstrap_address(None)
 
 
-def walk_packed_files(folder: Path, excludes: Sequence[str], visit: Callable[[Path], None]) -> None:
-    """Call `visit` with every path that Ray would upload from `folder`, using Ray's own traversal."""
+def list_packed_files(folder: Path, excludes: Sequence[str] = ()) -> dict[Path, int]:
+    """Return the size of each file that Ray would upload, honouring `.gitignore`, `.rayignore` and `excludes`."""
     from ray._private.runtime_env.packaging import _dir_travel, _get_excludes
 
     rules = [_get_excludes(folder, list(excludes))] if excludes else []
-    _dir_travel(folder.absolute(), rules, visit, include_gitignore=True)
+    paths: list[Path] = []
+    _dir_travel(folder.absolute(), rules, paths.append, include_gitignore=True)
+    return {path: path.stat().st_size for path in paths if path.is_file()}
 
 
 def read_package_limit() -> int:

@@ -22,10 +22,8 @@ from haloforge.judge.verifiers.custom import CustomCode, collect_code, install_c
 
 log = logging.getLogger("haloforge")
 
-NODE_ANSWER_TIMEOUT_S = 120.0
+NODE_TIMEOUT_S = 120.0
 """A node must answer within this many seconds, which includes unpacking the job's working directory."""
-NODE_TEST_TIMEOUT_S = 600.0
-"""The self-test of all verifiers gets longer, because it takes minutes on a slow or busy node."""
 
 
 @dataclass(frozen=True)
@@ -99,7 +97,7 @@ async def survey_node(
     self_test: bool,
 ) -> SurveyedNode:
     """Survey one node. With `self_test`, it must also give the known verdicts for a few sample programs."""
-    reply = await _call(node, inspect_node, kind, arguments, languages, code, self_test)
+    reply = await ask_node(node, inspect_node, kind, arguments, languages, code, self_test)
     found = SurveyedNode(node, {}, reply) if isinstance(reply, str) else SurveyedNode(node, reply, reply["lacks"])
     if found.description:
         check_code("a task", found.description)
@@ -116,25 +114,10 @@ def warn_of_other_tools(surveyed: SurveyedNode, usual: Mapping[str, Any] | None,
         tell("%s has other tools, so its verdicts are cached apart: %s", surveyed.node, "; ".join(differences))
 
 
-async def run_on_each(nodes: Sequence[Node], function: Callable[[], Any]) -> list[Any]:
-    """Run `function` on each node. A node that times out, fails or lacks a tool gives a string with the reason."""
-    return list(
-        await asyncio.gather(
-            *(_call(node, function, allow_missing_tool=True, timeout_s=NODE_TEST_TIMEOUT_S) for node in nodes)
-        )
-    )
+async def ask_node(node: Node, function: Callable[..., Any], *arguments: Any, timeout_s: float = NODE_TIMEOUT_S) -> Any:
+    """Run `function` on a node, and return its result, or a string with the reason if the node fails or lacks a tool.
 
-
-async def _call(
-    node: Node,
-    function: Callable[..., Any],
-    *arguments: Any,
-    allow_missing_tool: bool = False,
-    timeout_s: float = NODE_ANSWER_TIMEOUT_S,
-) -> Any:
-    """Run `function` on a node, and return its result, or a string with the reason if the node failed.
-
-    A HaloforgeError from `function` is raised here, except a MissingTool if `allow_missing_tool` is set.
+    Any other HaloforgeError from `function` is raised here.
     """
     call = submit_to_node(node, f"survey {node.ip}", function, *arguments, max_retries=0)
     try:
@@ -143,7 +126,7 @@ async def _call(
         return f"it did not answer within {timeout_s:.0f} s"
     except RayError as e:
         cause = getattr(e, "cause", None) or e
-        if isinstance(cause, MissingTool) and allow_missing_tool:
+        if isinstance(cause, MissingTool):
             return str(cause)
         if isinstance(cause, HaloforgeError):
             raise cause from None

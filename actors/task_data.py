@@ -13,7 +13,7 @@ from pathlib import Path
 import ray
 
 from haloforge.actors.cluster import Cluster, Node, run_on_node
-from haloforge.actors.folders import CHUNK_BYTES, read_files
+from haloforge.actors.folders import CHUNK_BYTES, read_folder
 from haloforge.core.records import Database, ImageFile, Task
 from haloforge.judge import sandbox
 from haloforge.judge.languages.sql import databases
@@ -81,7 +81,7 @@ async def send_database(node: Node, database: Database) -> None:
         return
     log.info("sending the database %s (%.1f MiB) to %s", database.path, snapshot.stat().st_size / 2**20, node)
     transfer = uuid.uuid4().hex
-    for file, piece in read_files(snapshot.parent, databases.STORED_FILES):
+    for file, piece in read_folder(snapshot.parent, databases.STORED_FILES):
         await run_on_node(node, "send database", databases.receive_piece, transfer, file, piece, max_retries=0)
     await run_on_node(node, "keep database", databases.finish_transfer, transfer, database.digest)
 

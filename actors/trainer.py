@@ -8,6 +8,7 @@ import json
 import logging
 import os
 import shutil
+import tempfile
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -24,6 +25,7 @@ from haloforge.core.errors import RunStopped
 from haloforge.core.files import stop_on_write_error
 from haloforge.core.fingerprints import has_fingerprint
 from haloforge.core.records import TrainingExample
+from haloforge.processes import leash
 from haloforge.processes.tuning import (
     KEPT_MEMORY,
     THREAD_WAITING,
@@ -62,7 +64,9 @@ class TrainerActor(FolderReceiver):
     """Owns one rank's model, which RAFT keeps in memory between updates. The driver decides what it trains on."""
 
     def __init__(self, settings: TrainerSettings, rank: int = 0) -> None:
-        super().__init__("haloforge-trainer-")
+        self._scratch = Path(tempfile.mkdtemp(prefix="haloforge-trainer-"))
+        leash.kill_at_exit(leash.make_token(), folders=(str(self._scratch),))  # deletes it however this process ends
+        tempfile.tempdir = str(self._scratch)
         self._settings, self._rank = settings, rank
         if settings.on_gpu:  # torch reads this when it is loaded, which has not happened yet
             os.environ.update(limit_pinned_rounding())
@@ -177,6 +181,12 @@ class TrainerActor(FolderReceiver):
         for folder in [path for path in self._sent if path != best]:
             self._sent.remove(folder)
             shutil.rmtree(folder, ignore_errors=True)
+
+    def expect_folder(self, name: str) -> None:
+        self._incoming = IncomingFolder(self._scratch / name)
+
+    def finish_folder(self) -> str:
+        return str(self._incoming.finish())
 
     def read_folder(self, folder: str) -> Iterator[FileChunk]:
         yield from read_folder(Path(folder))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from haloforge.actors import ray_internals
@@ -21,23 +21,9 @@ MAX_NAMED_FILES = 5
 """The error names this many of the largest files."""
 
 
-def list_packed_files(folder: Path, excludes: Sequence[str] = ()) -> dict[Path, int]:
-    """Return the size of each file that Ray would upload, honouring `.gitignore`, `.rayignore` and `excludes`."""
-    sizes: dict[Path, int] = {}
-
-    def note(path: Path) -> None:
-        if path.is_file():
-            sizes[path] = path.stat().st_size
-
-    ray_internals.walk_packed_files(folder, excludes, note)
-    return sizes
-
-
-def check_size(folders: Iterable[Path], excludes: Sequence[str] = ()) -> str:
+def check_size(folder: Path, excludes: Sequence[str] = ()) -> str:
     """Describe the number and size of the files to upload. Raises BadInput if they exceed Ray's limit."""
-    sizes: dict[Path, int] = {}
-    for folder in folders:
-        sizes |= list_packed_files(folder, excludes)
+    sizes = ray_internals.list_packed_files(folder, excludes)
     total = sum(sizes.values())
     size_text = f"{len(sizes)} files, {total / MIB:.1f} MiB"
     if total > (limit := ray_internals.read_package_limit()):
@@ -54,4 +40,4 @@ def check_size(folders: Iterable[Path], excludes: Sequence[str] = ()) -> str:
 
 if __name__ == "__main__":
     with exit_on_error(quiet=True):
-        print(f"to send from {sys.argv[1]}: {check_size([Path(sys.argv[1])])}")
+        print(f"to send from {sys.argv[1]}: {check_size(Path(sys.argv[1]))}")

@@ -156,7 +156,7 @@ def bench(name: str, folder: Path, settings: EngineSettings, count: int, new_tok
     }
     ours = VllmEngine(settings)
     with connect("bench-generator") as cluster, asyncio.Runner() as runner:
-        actor = RayGenerator(settings, settings.threads, pin_to_node(cluster.nodes[0]), {})
+        actor = RayGenerator(settings, pin_to_node(cluster.nodes[0]), {})
 
         async def prepare() -> None:
             await ours.start()

@@ -21,7 +21,6 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.hardware.budgets import WANTED_SAMPLES, GpuPlan, NotEnoughMemory
 from haloforge.hardware.devices import GIB, RESERVE_BYTES, Gpu
-from haloforge.hardware.formats import apply_device_formats
 from haloforge.hardware.needs import (
     ENGINE_RUNTIME_BYTES,
     TRAINER_RUNTIME_BYTES,
@@ -102,12 +101,7 @@ def describe_plan(
     model_dir, longest_prompt, sizes = _read_inputs(config)
     machine = measure_hardware(gpus, config.placement.mode)
     gpus, free = machine.gpus, machine.ram
-    sizing = Sizing(
-        apply_device_formats(config, machine.device, machine.device),
-        *(model_dir, longest_prompt, gpus),
-        ram=machine.total_ram,
-        prompts=sizes,
-    )
+    sizing = machine.size_run(config, model_dir, longest_prompt, sizes)
     warnings: list[str] = []
     facts = {
         "model": model_dir,

@@ -75,7 +75,8 @@ class VllmEngine:
         self._engine: Any = None
         self._scratch: str | None = None
         self._processes: list[Any] = []
-        self._served: ServedAdapter | None = None
+        self.served: ServedAdapter | None = None
+        """The adapter that new requests use, or None for the base model."""
         self._previous: ServedAdapter | None = None
         self._loads = 0
         self._scores = 0
@@ -87,14 +88,9 @@ class VllmEngine:
         self.sleeping = False
 
     @property
-    def served(self) -> ServedAdapter | None:
-        """The adapter that new requests use, or None for the base model."""
-        return self._served
-
-    @property
     def folders(self) -> set[Path]:
         """The folders of the model and of the loaded adapters, which a restart reads again."""
-        adapters = (Path(one.folder) for one in (self._previous, self._served) if one)
+        adapters = (Path(one.folder) for one in (self._previous, self.served) if one)
         return {Path(self.settings.model_dir).resolve(), *adapters}
 
     async def start(self) -> None:
@@ -228,7 +224,7 @@ class VllmEngine:
 
     async def _restart(self) -> None:
         await self.start()
-        for adapter in (self._previous, self._served):
+        for adapter in (self._previous, self.served):
             if adapter is not None:
                 await self._await_alive(self._engine.add_lora(adapter.request()))
 
@@ -270,7 +266,7 @@ class VllmEngine:
         """
         encoded = self.codec.encode(request)
         params = self.codec.build_params(encoded)
-        loaded = {None: self._served, 0: None} | {one.id: one for one in (self._previous, self._served) if one}
+        loaded = {None: self.served, 0: None} | {one.id: one for one in (self._previous, self.served) if one}
         output = await self._run(
             request.id, encoded.context_ids, params, loaded[request.adapter_id], request.prompt.images
         )
@@ -288,7 +284,7 @@ class VllmEngine:
         from vllm import SamplingParams
 
         params = SamplingParams(temperature=0, max_tokens=1, prompt_logprobs=0, detokenize=False)
-        served = self._served if adapter == "current" else None
+        served = self.served if adapter == "current" else None
 
         async def one(sequence: TrainingExample) -> tuple[float, ...]:
             ids = sequence.prompt_token_ids + sequence.token_ids
@@ -316,7 +312,7 @@ class VllmEngine:
         """
         await self._refuse_requests()
         self._shut_down()
-        self._served = self._previous = None
+        self.served = self._previous = None
         self.settings = replace(self.settings, model_dir=str(await asyncio.to_thread(make)))
         await self.start()
         self.sleeping = False
@@ -337,13 +333,13 @@ class VllmEngine:
             await self._await_alive(self._get_running().add_lora(new.request()))
         except Exception as e:  # vLLM's utility calls pass on any exception as a bare Exception
             raise self._make_error(f"the engine cannot load adapter {folder}: {e}") from e
-        self._previous, self._served = self._served, new
+        self._previous, self.served = self.served, new
         return new
 
     async def unload_adapter(self) -> None:
         """Serve the base model alone again, and remove the adapter once no request uses it any more."""
         await self.drop_previous()
-        self._previous, self._served = self._served, None
+        self._previous, self.served = self.served, None
         await self.drop_previous()
 
     async def drop_previous(self) -> None:
@@ -362,7 +358,7 @@ class VllmEngine:
         Raises:
             RunStopped: no adapter is served, or the comparison itself failed.
         """
-        if (served := self._served) is None:
+        if (served := self.served) is None:
             raise RunStopped("no adapter is served, so there is nothing to compare")
         arguments = (served.id, str(Path(folder or served.folder).resolve()))
         try:
@@ -421,13 +417,9 @@ class VllmEngine:
                     engine = self._get_running()
                 try:
                     outputs = engine.generate(prompt, params, id, lora_request=lora)
-                    output = await _watch_for_death(engine, _read_last(outputs))
-                    break
+                    return await _watch_for_death(engine, _read_final(outputs))
                 except vllm_internals.get_dead_engine_error() as e:
                     await self._restart_smaller(engine, e)
-        assert output is not None
-        assert output.finished
-        return output
 
     @contextlib.asynccontextmanager
     async def _count_in_flight(self, adapter_id: int) -> AsyncIterator[None]:
@@ -471,11 +463,9 @@ def _kill_new_processes_after(seconds: float) -> Iterator[None]:
         ended.set()
 
 
-async def _read_last(outputs: AsyncIterator[Any]) -> Any:
-    last = None
-    async for latest in outputs:
-        last = latest
-    return last
+async def _read_final(outputs: AsyncIterator[Any]) -> Any:
+    (final,) = [output async for output in outputs if output.finished]
+    return final
 
 
 async def _watch_for_death(engine: Any, call: Awaitable[_T]) -> _T:

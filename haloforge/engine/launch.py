@@ -58,7 +58,6 @@ def build_common_arguments(s: EngineSettings) -> dict[str, Any]:
         "dtype": s.dtype,
         "max_model_len": s.max_model_len,
         "max_num_seqs": s.max_num_seqs,
-        "seed": s.seed,
         "trust_remote_code": s.trust_remote_code,
         "enforce_eager": bool(s.enforce_eager),
         "generation_config": "vllm",  # ignores the sampling defaults in the model's folder

@@ -53,7 +53,6 @@ class EngineSettings:
     """How one engine is started. vLLM detects the device itself."""
 
     model_dir: str
-    """The folder of the base model and its tokenizer."""
     dtype: Literal["bfloat16", "float16", "float32"] = "bfloat16"
     """The dtype of the base's and the adapter's weights in the engine."""
     max_model_len: int = 2048
@@ -66,8 +65,6 @@ class EngineSettings:
     """The worker's OpenMP threads on a CPU. It has no effect on a GPU."""
     workers: int = 1
     """The tensor-parallel size. On a CPU the workers share the threads."""
-    seed: int = 0
-    """The engine's own seed. Every sample has a separate one."""
     max_lora_rank: int = 16
     """The adapters' rank. A larger value than needed costs compute."""
     lora_modules: tuple[str, ...] = PROJECTIONS
@@ -95,13 +92,10 @@ class EngineSettings:
     sleep_mode: SleepMode = "no"
     """How `VllmEngine.sleep` frees memory: not at all, by vLLM's sleep mode, or by stopping the engine."""
     trust_remote_code: bool = False
-    """Whether to run the Python code in the model's folder."""
     system_prompt: str | None = None
-    """The system prompt that precedes every prompt."""
     stop: tuple[str, ...] = ()
     """Stop strings, which remain part of the answer."""
     stop_repetition: bool = False
-    """Whether an answer that repeats itself is ended."""
     template: Mapping[str, Any] | None = None
     """The variables of the chat template (`ModelBlock.template`)."""
     scratch_dir: str | None = None

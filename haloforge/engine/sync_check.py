@@ -25,7 +25,7 @@ from haloforge.core.errors import WeightSyncFailed
 NOISE_FACTOR = 1.5
 """Part (b) accepts a difference of up to this many times the noise."""
 UPDATE_SHARE = 0.25
-"""It also accepts this share of the update's effect, because a confident model's noise comes from one or two tokens."""
+"""Part (b) also accepts this share of the update's effect: a confident model's noise comes from one or two tokens."""
 NOISE_FLOOR = 5e-5
 """The least noise that is assumed, in nats per token. Even in float32, rounding causes differences of up to 1e-5."""
 SIGNAL_FACTOR = 2.0

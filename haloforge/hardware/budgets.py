@@ -20,9 +20,8 @@ from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES
 
 MAX_ENGINE_GPU_SHARE = 0.9
 """The largest share of a GPU that an engine takes, even if it has the GPU to itself."""
-SPARE_GPU_MEMORY = (0.05, int(0.75 * GIB))
-"""Part of the free memory that is left over, and the least that is: vLLM wants its share to be free after its runtime
-has taken some."""
+SPARE_SHARE, MIN_SPARE_BYTES = 0.05, int(0.75 * GIB)
+"""The free memory that is left over, because vLLM wants its share to be free after its runtime has taken some."""
 WANTED_SAMPLES = 64
 """How many samples the KV cache should hold at once. With fewer, a GPU spends its time reading the weights."""
 SLEEPING_RAM_SHARE = 0.8
@@ -30,7 +29,7 @@ SLEEPING_RAM_SHARE = 0.8
 
 SleepMode = Literal["no", "restart", "sleep"]
 """What an engine does while the trainer needs its GPU: nothing, end and start again, or keep its weights in RAM."""
-_RESTING = {"no": "", "restart": "ended while the trainer works", "sleep": "asleep while the trainer works"}
+_RESTING = {"restart": "ended while the trainer works", "sleep": "asleep while the trainer works"}
 
 
 class NotEnoughMemory(BadInput):
@@ -53,7 +52,6 @@ class GpuPlan:
     trainer_bytes: int | None = None
     """Memory limit of the trainer; None: no limit."""
     sleep_mode: SleepMode = "no"
-    """What the engine does while the trainer works."""
     reason: str = ""
     """Why `placement: auto` chose it, where that is not plain."""
     samples: int = 0
@@ -71,16 +69,17 @@ class GpuPlan:
         return self.mode if self.sleep_mode == "no" else self.sleep_mode
 
     def describe(self) -> str:
-        rest = _RESTING[self.sleep_mode]
+        resting = _RESTING.get(self.sleep_mode)
         if self.mode == "cpu":
-            return f"cpu, the engine {rest}" if rest else "cpu"
+            return f"cpu, the engine {resting}" if resting else "cpu"
         gpus = f"{self.engine_gpus:g} GPUs" if self.engine_gpus > 1 else "a GPU"
         size = f" {self.kv_cache_bytes / GIB:.1f} GiB," if self.kv_cache_bytes else ""
         engine = f"engine {self.engine_share or 0:.0%} of {gpus} (KV cache{size} for {self.samples} whole samples)"
         if self.mode == "alone":
             return engine
         trainer = f"trainer {self.trainer_bytes / GIB:.1f} GiB" if self.trainer_bytes else "trainer has its own GPU"
-        return f"{self.name}: {engine}{rest and f', {rest}'}; {trainer}{self.reason and f' ({self.reason})'}"
+        engine += f", {resting}" if resting else ""
+        return f"{self.name}: {engine}; {trainer}" + (f" ({self.reason})" if self.reason else "")
 
 
 def plan_gpus(
@@ -105,16 +104,18 @@ def plan_gpus(
         NotEnoughMemory: they have too little memory, with the figures.
         BadInput: there are not as many as the placement needs.
     """
-    is_one_node = trainer_gpus is None
+    is_one_node, is_auto = trainer_gpus is None, block.mode == "auto"
     other_gpus = engine_gpus[workers:] if trainer_gpus is None else trainer_gpus
-    counts = f"{len(engine_gpus)}" if is_one_node else f"{len(engine_gpus)} and {len(other_gpus)}"
     can_split = bool(engine_gpus and other_gpus)
-    if block.mode == "cpu" or (block.mode == "auto" and not (engine_gpus if is_one_node else can_split)):
+    both_have_a_gpu = can_split or (is_one_node and bool(engine_gpus))
+    if block.mode == "cpu" or (is_auto and not both_have_a_gpu):
         return GpuPlan("cpu")
     if block.mode == "restart" and not engine_gpus and not other_gpus:
         return GpuPlan("cpu", sleep_mode="restart")
-    splits, is_spread = block.mode == "split" or (block.mode == "auto" and can_split), workers * ranks > 1
-    if is_spread and not (splits and len(engine_gpus) >= workers and len(other_gpus) >= ranks):
+    splits, is_spread = block.mode == "split" or (is_auto and can_split), workers * ranks > 1
+    can_spread = splits and len(engine_gpus) >= workers and len(other_gpus) >= ranks
+    if is_spread and not can_spread:
+        counts = f"{len(engine_gpus)}" if is_one_node else f"{len(engine_gpus)} and {len(other_gpus)}"
         raise BadInput(
             f"generation.tensor_parallel {workers} and training.ranks {ranks} need {workers} + {ranks} GPUs of their "
             f"own, with placement auto or split; it is {block.mode}, and the GPUs are {counts}"
@@ -125,7 +126,8 @@ def plan_gpus(
             return _plan_split(block, kv_cache_gib, engine_gpus[:workers], other_gpus[:ranks], need)
         except NotEnoughMemory:
             first_is_larger = engine_gpus[0].total_bytes > other_gpus[0].total_bytes  # Ray gives out the first
-            if not (block.mode == "auto" and is_one_node and first_is_larger) or is_spread:
+            may_use_first_alone = is_auto and is_one_node and first_is_larger and not is_spread
+            if not may_use_first_alone:
                 raise
     if not is_one_node:
         raise BadInput(
@@ -197,15 +199,14 @@ def plan_engine_gpu(block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu,
 
 
 def _count_cache(plan: GpuPlan, cache_bytes: int, gpu: Gpu, need: MemoryNeeds) -> GpuPlan:
-    most = max(1, cache_bytes // need.state_block_bytes) if need.state_block_bytes else None
+    most_requests = max(1, cache_bytes // need.state_block_bytes) if need.state_block_bytes else None
     samples, requests = max(0, need.count_samples(cache_bytes)), cache_bytes // (need.request_bytes or need.cache)
-    return replace(plan, samples=samples, requests=requests, most_requests=most, unified=gpu.unified)
+    return replace(plan, samples=samples, requests=requests, most_requests=most_requests, unified=gpu.unified)
 
 
 def count_usable_bytes(gpu: Gpu) -> int:
     """Return the GPU's free bytes, less a margin."""
-    share, least = SPARE_GPU_MEMORY
-    return max(0, gpu.free_bytes - max(int(share * gpu.free_bytes), least))
+    return max(0, gpu.free_bytes - max(int(SPARE_SHARE * gpu.free_bytes), MIN_SPARE_BYTES))
 
 
 def _limit_engine_bytes(gpu: Gpu, need: MemoryNeeds) -> int:
@@ -222,28 +223,30 @@ def _plan_one_gpu(
     typed_engine, typed_trainer = _to_bytes(block.engine_memory_gib), _to_bytes(block.trainer_memory_gib)
     typed_cache = _to_bytes(kv_cache_gib)
     # Weights that wait in RAM are still in the way where that is the GPU's memory too.
-    sleeping_engine = ENGINE_RUNTIME_BYTES + need.weights * gpu.unified if sleep_mode == "sleep" else 0
+    engine_weights, trainer_weights = (need.weights, need.base + need.adapter) if gpu.unified else (0, 0)
+    beside_trainer = ENGINE_RUNTIME_BYTES + engine_weights if sleep_mode == "sleep" else 0
     if by_turns:
-        trainer = typed_trainer or free - sleeping_engine
-        beside_engine = TRAINER_RUNTIME_BYTES + (need.base + need.adapter) * gpu.unified
+        trainer = typed_trainer or free - beside_trainer
+        beside_engine = TRAINER_RUNTIME_BYTES + trainer_weights
     else:
         full_engine = typed_engine or max(need.max_engine_bytes, without_cache + typed_cache)
         spare = max(0, free - full_engine - need.trainer)
         beside_engine = trainer = typed_trainer or need.trainer + min(need.welcome, spare)
     least_engine, least_trainer = without_cache + max(typed_cache, need.cache), typed_trainer or need.trainer
     engine = typed_engine or min(free - beside_engine, max(_limit_engine_bytes(gpu, need), least_engine))
-    if not least_engine <= engine <= free - beside_engine or least_trainer + sleeping_engine > free:
+    engine_fits, trainer_fits = least_engine <= engine <= free - beside_engine, least_trainer <= free - beside_trainer
+    if not (engine_fits and trainer_fits):
         with_trainer = f", beside {beside_engine / GIB:.1f} of the sleeping trainer" if by_turns else ""
-        with_engine = f", beside {sleeping_engine / GIB:.1f} of the sleeping engine" if sleeping_engine else ""
+        with_engine = f", beside {beside_trainer / GIB:.1f} of the sleeping engine" if beside_trainer else ""
         your_cache = f", of yours {kv_cache_gib:g}" if kv_cache_gib else ""
         budgets = {"engine_memory_gib": block.engine_memory_gib, "trainer_memory_gib": block.trainer_memory_gib}
-        given = " and ".join(f"placement.{key} is {size:g}" for key, size in budgets.items() if size)
+        typed = " and ".join(f"placement.{key} is {size:g}" for key, size in budgets.items() if size)
         raise NotEnoughMemory(
             f"placement {sleep_mode if by_turns else 'shared'} does not fit {gpu.name}: the engine needs at least "
             f"{least_engine / GIB:.1f} GiB (weights {need.weights / GIB:.1f}, KV cache for {need.longest_tokens} "
             f"tokens {need.cache / GIB:.1f}{your_cache}){with_trainer}, and the trainer {least_trainer / GIB:.1f}"
             f"{with_engine}, but only {free / GIB:.1f} of {gpu.total_bytes / GIB:.1f} GiB can be had"
-            f"{given and f', and {given}'}"
+            + (f", and {typed}" if typed else "")
         )
     cache, share = typed_cache or engine - without_cache, _round_share(engine, gpu)
     plan = GpuPlan("shared", engine_gpus=0.5, trainer_gpus=0.5, engine_share=share, sleep_mode=sleep_mode)

@@ -29,8 +29,8 @@ RESERVE_BYTES = 8 * GIB
 """Memory left to compilers, the driver and the system on a machine whose GPU shares its memory."""
 NO_GPU_ENVIRONMENT = {"CUDA_VISIBLE_DEVICES": "-1", "HIP_VISIBLE_DEVICES": "-1"}
 """Environment in which torch and vLLM see no GPU. Empty values would hide nothing on AMD."""
-VENDORS = {"cuda": "nvidia", "rocm": "amd"}
-"""The GPU vendor for each build of torch."""
+BUILD_BY_VENDOR = {"nvidia": "cuda", "amd": "rocm"}
+"""The build of torch, which is also the profile of `haloforge setup`, for each vendor's GPUs."""
 AMD_TARGET_NAMES = {STRIX_HALO_TARGET: "gfx1151 (Strix Halo)"}
 CGROUP_MEMORY_NAMES = (
     ("memory.max", "memory.current", ""),
@@ -77,8 +77,8 @@ def choose_vendor(present: Collection[str], target: str | None) -> str | None:
     A torch computes on those of one vendor. Until one for GPUs is installed, NVIDIA's count: beside them, AMD's is
     most often the small one inside of a Ryzen.
     """
-    wanted = VENDORS.get(target or "")
-    return wanted if wanted in present else next((vendor for vendor in VENDORS.values() if vendor in present), None)
+    vendors = [vendor for vendor in BUILD_BY_VENDOR if vendor in present]
+    return min(vendors, key=lambda vendor: BUILD_BY_VENDOR[vendor] != target, default=None)
 
 
 def detect_nvidia_gpus(root: Path) -> list[Gpu]:
@@ -130,7 +130,7 @@ def _run_nvidia_smi(*options: str) -> str:
         return ""
 
 
-def select_visible_gpus(names: Sequence[tuple[str, ...]], wanted: str | None) -> list[int]:
+def select_visible_gpus(names: Sequence[tuple[str, str]], wanted: str | None) -> list[int]:
     """Return the indexes of the GPUs that a value of CUDA_VISIBLE_DEVICES or the like names, in order; all for None.
 
     As the drivers read it, the list ends at the first entry that is no GPU, such as -1.
@@ -141,20 +141,13 @@ def select_visible_gpus(names: Sequence[tuple[str, ...]], wanted: str | None) ->
     if wanted is None:
         return list(range(len(names)))
     found: list[int] = []
-    for entry in wanted.split(","):
-        entry = entry.strip()
-        place = next(
-            (i for i, (number, *ids) in enumerate(names) if entry == number or (entry and _matches_uuid(ids, entry))),
-            None,
-        )
-        if place is None:
+    for entry in map(str.strip, wanted.split(",")):
+        is_uuid = entry.startswith("GPU-")
+        fits = [i for i, (index, uuid) in enumerate(names) if entry == index or (is_uuid and uuid.startswith(entry))]
+        if not fits:
             break
-        found.append(place)
+        found.append(fits[0])
     return found
-
-
-def _matches_uuid(ids: Sequence[str], entry: str) -> bool:
-    return entry.startswith("GPU-") and any(one.startswith(entry) for one in ids)
 
 
 def read_amd_targets(root: Path) -> list[int]:
@@ -237,16 +230,18 @@ def read_meminfo(root: Path, what: str) -> int:
     return 0
 
 
-def _read_properties(file: Path) -> dict[str, int]:
+def read_kernel_file(file: Path | str) -> str:
+    """Return the text of a file in /proc or /sys, or "" if it is missing or unreadable."""
     try:
-        rows = [line.split() for line in file.read_text().splitlines()]
+        return Path(file).read_text(errors="replace").strip("\0\n ")
     except OSError:
-        return {}
+        return ""
+
+
+def _read_properties(file: Path) -> dict[str, int]:
+    rows = map(str.split, read_kernel_file(file).splitlines())
     return {row[0]: int(row[1]) for row in rows if len(row) == 2 and row[1].isdigit()}
 
 
 def _read_number(file: Path) -> int:
-    try:
-        return int(file.read_text())
-    except (OSError, ValueError):
-        return 0
+    return int(text) if (text := read_kernel_file(file)).isdigit() else 0

@@ -15,7 +15,7 @@ from typing import Any, Literal
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
-from haloforge.hardware import builds
+from haloforge.hardware import builds, devices
 from haloforge.hardware.devices import STRIX_HALO_TARGET, choose_vendor, query_nvidia_smi, read_amd_targets
 
 Dtype = Literal["bfloat16", "float16", "float32"]
@@ -63,11 +63,7 @@ def detect_device(use_gpu: bool, root: Path = Path("/")) -> Device:
 
 
 def cpu_has_bf16(root: Path = Path("/")) -> bool:
-    try:
-        text = (root / "proc/cpuinfo").read_text()
-    except OSError:
-        return False
-    flags = re.search(r"^(?:flags|Features)\s*:(.*)$", text, re.M)
+    flags = re.search(r"^(?:flags|Features)\s*:(.*)$", devices.read_kernel_file(root / "proc/cpuinfo"), re.M)
     return bool(flags and BF16_CPU_FLAGS & set(flags[1].split()))
 
 

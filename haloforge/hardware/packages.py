@@ -14,10 +14,8 @@ from pathlib import Path
 
 import haloforge
 from haloforge.core.errors import MissingTool
-from haloforge.hardware.devices import detect_gpus
+from haloforge.hardware.devices import BUILD_BY_VENDOR, detect_gpus
 
-BUILD_BY_VENDOR = {"nvidia": "cuda", "amd": "rocm"}
-"""Vendor of a GPU → the profile of `haloforge setup` for it."""
 ALONE = {
     "ray": 'pip install "haloforge[cluster]"',
     "huggingface_hub": "pip install huggingface_hub",
@@ -90,11 +88,6 @@ def normalise_name(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
-def ray_requirement() -> str:
-    """Return the pip requirement for the pinned Ray."""
-    return f"ray[default]=={read_pins('cpu')['ray']}"
-
-
 def explain_import_error(error: ModuleNotFoundError) -> Exception:
     """Return an error with advice if `haloforge setup` installs the missing module, else `error` itself."""
     module = (error.name or "").partition(".")[0]
@@ -104,5 +97,5 @@ def explain_import_error(error: ModuleNotFoundError) -> Exception:
     return missing_packages([module])
 
 
-if __name__ == "__main__":
-    print(ray_requirement())
+if __name__ == "__main__":  # cluster/join.sh installs this Ray
+    print(f"ray[default]=={read_pins('cpu')['ray']}")

@@ -62,6 +62,13 @@ class HardwareBudget:
     total_ram: int | None = None
     """Total RAM in bytes; None for another machine, where it is unknown."""
 
+    def size_run(
+        self, config: RaftConfig, model_dir: str, prompt_tokens: int, prompts: PromptSizes = UNKNOWN_PROMPTS
+    ) -> Sizing:
+        """Size a run on this machine alone, in the number formats of its device."""
+        config = formats.apply_device_formats(config, self.device, self.device)
+        return Sizing(config, model_dir, prompt_tokens, self.gpus, ram=self.total_ram, prompts=prompts)
+
 
 def measure_hardware(gpus: Sequence[Gpu] | None = None, mode: str = "auto") -> HardwareBudget:
     """Return the budget of this machine, or of one with these GPUs. `mode` is the placement mode."""
@@ -83,21 +90,15 @@ def measure_hardware(gpus: Sequence[Gpu] | None = None, mode: str = "auto") -> H
     )
 
 
-def compute_sequence_limit(config: RaftConfig, model_dir: str, prompt: int) -> int:
-    """Return the engine's maximum sequence length in tokens, including one position for scoring.
-
-    Args: prompt: tokens of the longest prompt.
-    """
-    wanted = prompt + config.generation.max_new_tokens + 1
+def compute_sequence_limit(config: RaftConfig, model_dir: str, longest_prompt: int) -> int:
+    """Return the engine's maximum sequence length in tokens, including one position for scoring."""
+    wanted = longest_prompt + config.generation.max_new_tokens + 1
     return config.generation.max_model_len or min(wanted, read_context_length(model_dir) or wanted)
 
 
-def compute_step_tokens(config: RaftConfig, length: int, on_gpu: bool) -> int:
-    """Return the number of tokens in one step of the engine. vLLM takes no fewer than there are requests.
-
-    Args: length: tokens of the longest sequence.
-    """
-    usual = max(STEP_TOKENS, config.in_flight) if on_gpu else max(length, 4096)
+def compute_step_tokens(config: RaftConfig, max_model_len: int, on_gpu: bool) -> int:
+    """Return the number of tokens in one step of the engine. vLLM takes no fewer than there are requests."""
+    usual = max(STEP_TOKENS, config.in_flight) if on_gpu else max(max_model_len, 4096)
     return config.generation.max_num_batched_tokens or usual
 
 
@@ -118,7 +119,6 @@ class Sizing:
     prompt: int
     """Tokens of the longest prompt."""
     engine_gpus: Sequence[Gpu]
-    """The GPUs of the generator's node."""
     trainer_gpus: Sequence[Gpu] | None = None
     """The GPUs of the trainer's node, if that is another node."""
     trains: bool = True
@@ -384,4 +384,4 @@ def apply_changes(config: _Config, values: Mapping[str, Any]) -> _Config:
 
 
 def _format_yaml_value(value: Any) -> str:
-    return "null" if value is None else "true" if value is True else str(value)
+    return "null" if value is None else str(value).lower()

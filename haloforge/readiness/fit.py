@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import get_args
 
 from haloforge.config import RaftConfig
@@ -11,13 +11,14 @@ from haloforge.config.blocks import ADAPTER_METHODS, Method
 from haloforge.engine.settings import serves_adapters
 from haloforge.hardware.budgets import WANTED_SAMPLES
 from haloforge.hardware.devices import GIB, Gpu
-from haloforge.hardware.formats import Device, apply_device_formats
+from haloforge.hardware.formats import Device
 from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, HardwareBudget, Sizing
 from haloforge.model.known import KnownModel
 
 LARGEST_GPU = Gpu("the largest GPU", "", 288 * GIB, 288 * GIB)
 """haloforge's engine uses one GPU. None has more memory than AMD's MI355X."""
 MODERN_GPU = Device(gpu=True, bf16=True)
+LARGEST_MACHINE = HardwareBudget([LARGEST_GPU], MODERN_GPU, ram=0)
 MAX_CPU_WEIGHTS = 0.65e9
 """The most parameters with which a run on a CPU takes hours and not days."""
 MODEL_USES = {"raft": "improve it with RAFT", "sft": "fine-tune it with LoRA", "sample": "measure it and draw samples"}
@@ -40,10 +41,9 @@ def assess_model(model: KnownModel, machine: HardwareBudget) -> ModelFit | None:
     if not model.config:
         return None
     with model.folder() as folder:
-        least = _make_sizing(folder).least_gpu
-        here = _make_sizing(folder, machine.gpus, machine.device, ram=machine.total_ram)
+        least, here = _make_sizing(folder).least_gpu, _make_sizing(folder, machine)
         if machine.gpus:
-            alone = _make_sizing(folder, machine.gpus, machine.device, trains=False)
+            alone = replace(here, trains=False)
             largest = max(gpu.free_bytes for gpu in machine.gpus)
             fits = {"raft": here.fits(), "sft": here.need.trainer <= largest, "sample": alone.fits()}
             quick = fits | {"raft": _is_quick(here) and serves_adapters("lora", folder), "sample": _is_quick(alone)}
@@ -64,17 +64,9 @@ def _is_passable(sizing: Sizing) -> bool:
     return sizing.fits() and sizing.plan().samples >= WANTED_SAMPLES // 2
 
 
-def _make_sizing(
-    folder: str,
-    gpus: Sequence[Gpu] = (LARGEST_GPU,),
-    device: Device = MODERN_GPU,
-    method: Method = "lora",
-    trains: bool = True,
-    ram: int | None = None,
-) -> Sizing:
+def _make_sizing(folder: str, machine: HardwareBudget = LARGEST_MACHINE, method: Method = "lora") -> Sizing:
     """Size a run with the default settings."""
-    config = apply_device_formats(RaftConfig(method=method), device, device)
-    return Sizing(config, folder, ASSUMED_PROMPT_TOKENS, tuple(gpus), trains=trains, ram=ram)
+    return machine.size_run(RaftConfig(method=method), folder, ASSUMED_PROMPT_TOKENS)
 
 
 def estimate_gpu_by_method(model: KnownModel) -> dict[Method, int | None]:
@@ -94,7 +86,7 @@ def explain_unusable(model: KnownModel) -> str | None:
         return model.refused
     if model.config:
         with model.folder() as folder:
-            run = _make_sizing(folder, trains=False)
+            run = replace(_make_sizing(folder), trains=False)
             if not run.fits():
                 return (
                     f"it needs several GPUs ({run.need.engine / GIB:.0f} GiB for the engine alone), and haloforge's "

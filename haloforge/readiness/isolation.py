@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import platform
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from collections.abc import Iterator
 
+from haloforge.hardware.devices import read_kernel_file
 from haloforge.judge import sandbox
 
 _EVERYWHERE = (
@@ -28,6 +28,16 @@ NOT_HELD = {
     ),
     sandbox.RLIMITS: ("all but CPU time, memory, output and the network: samples can read and write host files",),
 }
+USER_NAMESPACE_SWITCHES = {
+    "/proc/sys/user/max_user_namespaces": ("0", "sysctl user.max_user_namespaces=15000"),
+    "/proc/sys/kernel/unprivileged_userns_clone": ("0", "sysctl kernel.unprivileged_userns_clone=1"),
+    "/proc/sys/kernel/apparmor_restrict_unprivileged_userns": (
+        "1",
+        "AppArmor restricts user namespaces: sysctl kernel.apparmor_restrict_unprivileged_userns=0, "
+        "or a profile with `userns,` for this Python",
+    ),
+}
+"""The value with which each of these files refuses user namespaces, and the remedy."""
 
 
 def list_missing_for_ns() -> list[str]:
@@ -38,13 +48,11 @@ def list_missing_for_ns() -> list[str]:
 
 
 def list_missing_for_landlock() -> list[str]:
-    missing = []
-    abi = landlock_abi()
-    if abi == 0:
-        missing.append("Landlock: off in this kernel (boot with lsm=landlock,…) or refused by the container's seccomp")
-    elif abi < 6:
-        missing.append(f"Landlock ABI 6: this kernel has {abi}; Linux 6.12 has it")
-    return missing
+    from haloforge.judge.sandbox import kernel
+
+    if (abi := kernel.landlock_abi()) == 0:
+        return ["Landlock: off in this kernel (boot with lsm=landlock,…) or refused by the container's seccomp"]
+    return [f"Landlock ABI 6: this kernel has {abi}; Linux 6.12 has it"] if abi < 6 else []
 
 
 def _needs_admin() -> Iterator[str]:
@@ -56,20 +64,9 @@ def _needs_admin() -> Iterator[str]:
 
 
 def _needs_user_namespaces() -> Iterator[str]:
-    tests: tuple[tuple[str, Callable[[str], bool], str], ...] = (
-        ("/proc/sys/user/max_user_namespaces", lambda v: v == "0", "sysctl user.max_user_namespaces=15000"),
-        ("/proc/sys/kernel/unprivileged_userns_clone", lambda v: v == "0", "sysctl kernel.unprivileged_userns_clone=1"),
-        (
-            "/proc/sys/kernel/apparmor_restrict_unprivileged_userns",
-            lambda v: v == "1",
-            "AppArmor restricts user namespaces: sysctl kernel.apparmor_restrict_unprivileged_userns=0, "
-            "or a profile with `userns,` for this Python",
-        ),
-    )
-    for path, refuses, remedy in tests:
-        value = _read(path)
-        if value is not None and refuses(value):
-            yield f"user namespaces: {path} is {value}; {remedy}"
+    for path, (refusing, remedy) in USER_NAMESPACE_SWITCHES.items():
+        if read_kernel_file(path) == refusing:
+            yield f"user namespaces: {path} is {refusing}; {remedy}"
     if not os.path.exists("/proc/self/ns/user"):
         yield "user namespaces: this kernel was built without them (CONFIG_USER_NS)"
 
@@ -87,7 +84,7 @@ def _needs_everywhere() -> Iterator[str]:
             "ordinary user cannot mount a new one: start the container with --security-opt systempaths=unconfined, in "
             "Kubernetes procMount: Unmasked"
         )
-    if (profile := _read("/proc/self/attr/current")) and profile not in ("unconfined", "kernel"):
+    if (profile := read_kernel_file("/proc/self/attr/current")) not in ("", "unconfined", "kernel"):
         yield f"a security profile is active ({profile}); if it denies mounts, use --security-opt apparmor=unconfined"
     if _release() < (5, 12):
         yield f"Linux 5.12 or newer (for mount_setattr): this is {platform.release()}"
@@ -95,14 +92,8 @@ def _needs_everywhere() -> Iterator[str]:
 
 def list_masked_proc() -> list[str]:
     """Return the mount points that mask parts of /proc."""
-    return [point for line in (_read("/proc/self/mountinfo") or "").splitlines()
-            if (point := line.split()[4]).startswith("/proc/")]  # fmt: skip
-
-
-def landlock_abi() -> int:
-    from haloforge.judge.sandbox import kernel
-
-    return kernel.landlock_abi()
+    points = (line.split()[4] for line in read_kernel_file("/proc/self/mountinfo").splitlines())
+    return [point for point in points if point.startswith("/proc/")]
 
 
 def _release() -> tuple[int, int]:
@@ -111,12 +102,5 @@ def _release() -> tuple[int, int]:
 
 
 def _status(field: str) -> str | None:
-    lines = (_read("/proc/self/status") or "").splitlines()
+    lines = read_kernel_file("/proc/self/status").splitlines()
     return next((line.split(":", 1)[1].strip() for line in lines if line.startswith(f"{field}:")), None)
-
-
-def _read(path: str) -> str | None:
-    try:
-        return Path(path).read_text(errors="replace").strip("\0\n ")
-    except OSError:
-        return None

@@ -32,10 +32,7 @@ class Machine:
 
     def text(self, path: str | Path) -> str:
         """Read a file below the root, or return "" if it is missing or unreadable."""
-        try:
-            return (self.root / path).read_text(errors="replace").strip("\0\n ")
-        except OSError:
-            return ""
+        return devices.read_kernel_file(self.root / path)
 
     def number(self, path: str | Path) -> int | None:
         text = self.text(path)

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import SampleRequest, Task, TrainingExample
+from haloforge.engine.sync_check import check_tensors, rms_difference
 from haloforge.hardware import builds, devices, formats
 from haloforge.processes import leash
 from haloforge.readiness.machine import Machine
@@ -82,21 +83,23 @@ def measure_attention(model: str, folder: Path) -> Figures:
             torch.cuda.synchronize()
         return 1000 * (time.monotonic() - began)
 
+    def time_quickest() -> float:
+        once()  # the first pass compiles
+        return round(min(once() for _ in range(3)), 2)
+
     kinds = {
-        "flash": [SDPBackend.FLASH_ATTENTION],
-        "memory-efficient": [SDPBackend.EFFICIENT_ATTENTION],
-        "math": [SDPBackend.MATH],
+        "flash": SDPBackend.FLASH_ATTENTION,
+        "memory-efficient": SDPBackend.EFFICIENT_ATTENTION,
+        "math": SDPBackend.MATH,
     }
     figures: Figures = {}
-    for name, backends in kinds.items():
+    for name, backend in kinds.items():
         try:
-            with sdpa_kernel(backends):
-                once()
-                figures[f"{name}, ms"] = round(min(once() for _ in range(3)), 2)
+            with sdpa_kernel(backend):
+                figures[f"{name}, ms"] = time_quickest()
         except RuntimeError as e:
             figures[name] = f"does not work: {str(e).partition('. ')[0]}"
-    once()
-    return {**figures, "torch's own choice, ms": round(min(once() for _ in range(3)), 2)}
+    return {**figures, "torch's own choice, ms": time_quickest()}
 
 
 def make_examples(model: str) -> list[TrainingExample]:
@@ -146,22 +149,17 @@ def take_step(model: str, folder: Path) -> Figures:
     return {"tiled loss": tiled, "loss before": report.loss_before, "loss after": report.loss_after}
 
 
-def draw_sample(model: str, folder: Path) -> Figures:
+async def draw_sample(model: str, folder: Path) -> Figures:
     """Generate one sample with the adapter of `take_step`, from an engine started as in a run."""
-    from haloforge.engine.sync_check import check_tensors
-
-    async def draw() -> Figures:
-        engine = _make_engine(model, folder, None)
-        try:
-            await engine.start()
-            await engine.load_adapter(folder / "adapter", 1)
-            check_tensors(await engine.inspect_adapter())
-            request = SampleRequest("0", Task("0", TEST_PROMPT), 0, 0, seed=0, temperature=1.0, max_new_tokens=8)
-            return {"tokens": len((await engine.sample(request)).token_ids)}
-        finally:
-            await engine.close()
-
-    return asyncio.run(draw())
+    engine = _make_engine(model, folder, None)
+    try:
+        await engine.start()
+        await engine.load_adapter(folder / "adapter", 1)
+        check_tensors(await engine.inspect_adapter())
+        request = SampleRequest("0", Task("0", TEST_PROMPT), 0, 0, seed=0, temperature=1.0, max_new_tokens=8)
+        return {"tokens": len((await engine.sample(request)).token_ids)}
+    finally:
+        await engine.close()
 
 
 def _load_trainer(model: str) -> ModelTrainer:
@@ -204,8 +202,6 @@ def _make_engine(model: str, folder: Path, eagerly: bool | None) -> VllmEngine:
 
 async def _measure_engine(model: str, folder: Path, eagerly: bool) -> Figures:
     """Measure tokens per second without and with a LoRA, and how far the engine's scores are from the trainer's."""
-    from haloforge.engine.sync_check import rms_difference
-
     gpu, engine, began = _find_gpu(), _make_engine(model, folder, eagerly), time.monotonic()
     settings = engine.settings
     try:
@@ -249,7 +245,7 @@ MEASUREMENTS: Mapping[str, Callable[[str, Path], Figures]] = {
     "eager": lambda model, folder: asyncio.run(_measure_engine(model, folder, eagerly=True)),
     "graphs": lambda model, folder: asyncio.run(_measure_engine(model, folder, eagerly=False)),
     "step": take_step,
-    "sample": draw_sample,
+    "sample": lambda model, folder: asyncio.run(draw_sample(model, folder)),
 }
 
 

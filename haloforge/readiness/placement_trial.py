@@ -80,21 +80,12 @@ def count_planned_bytes(sizing: Sizing) -> int:
 async def try_placement(config: RaftConfig, steps: Steps) -> dict[str, Any]:
     """Run one cycle, and return its speed and memory use. Raises StepFailed."""
     from haloforge.actors.cluster import connect
-    from haloforge.hardware.formats import apply_device_formats
 
     prepared, machine = selftest_steps.prepare_small_run(config), measure_hardware()
     assert prepared.first_prompt is not None
-    sized = apply_device_formats(config, machine.device, machine.device)
+    sizing = machine.size_run(config, prepared.start.base_dir, prepared.first_prompt.longest_tokens)
     try:
-        planned = count_planned_bytes(
-            Sizing(
-                sized,
-                prepared.start.base_dir,
-                prepared.first_prompt.longest_tokens,
-                machine.gpus,
-                ram=machine.total_ram,
-            )
-        )
+        planned = count_planned_bytes(sizing)
     except BadInput as e:
         return {"not tried": str(e)}
     async with AsyncExitStack() as until_end:

@@ -18,7 +18,6 @@ from haloforge.readiness.machine import Machine
 MIN_DISK_BYTES = 2 * GIB
 MIN_SHARED_MEMORY_BYTES = 1 * GIB
 """Docker gives 64 MB unless it is told otherwise."""
-SHORTER_TMPDIR_REMEDY = "export TMPDIR=<a shorter path>, because /tmp cannot be written"
 
 
 def check_places(machine: Machine, ask_hub: bool = False) -> Iterator[Check]:
@@ -70,24 +69,22 @@ def check_temporary_folder(folder: Path) -> Check:
     found = f"{folder}, {shutil.disk_usage(folder).free / GIB:.1f} GiB free"
     if len(os.fsencode(folder)) <= sockets.count_free_characters(*sockets.RAY_SOCKET_FOLDER):
         return Check("TMPDIR", found)
-    good = os.access("/tmp", os.W_OK)
-    return Check(
-        "TMPDIR", f"{found}; too long for sockets, which are made in /tmp", good, "" if good else SHORTER_TMPDIR_REMEDY
-    )
+    found += "; too long for sockets, which are made in /tmp"
+    if os.access("/tmp", os.W_OK):
+        return Check("TMPDIR", found)
+    return Check("TMPDIR", found, False, "export TMPDIR=<a shorter path>, because /tmp cannot be written")
 
 
 def check_ports(machine: Machine, dashboard: int) -> Check:
     """Check the dashboard's port, the only fixed one. If it is taken, Ray chooses the next."""
     if address := machine.environ.get("RAY_ADDRESS"):
         return Check("ray", f"RAY_ADDRESS is set, so runs join the cluster at {address}")
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", dashboard))
-        except PermissionError as e:
-            return Check("ports", f"cannot listen on this machine: {e.strerror}", False, "allow local sockets")
-        except OSError:
-            return Check("ports", f"{dashboard} is taken: the next run's dashboard gets the next free port")
+    try:
+        socket.create_server(("127.0.0.1", dashboard)).close()
+    except PermissionError as e:
+        return Check("ports", f"cannot listen on this machine: {e.strerror}", False, "allow local sockets")
+    except OSError:
+        return Check("ports", f"{dashboard} is taken: the next run's dashboard gets the next free port")
     return Check("ports", f"{dashboard} is free for the dashboard")
 
 

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from importlib import metadata
 
 from haloforge.core.errors import MissingTool
-from haloforge.hardware.packages import BUILD_BY_VENDOR, require_kernel_compiler, require_libnuma
+from haloforge.hardware.devices import BUILD_BY_VENDOR
+from haloforge.hardware.packages import require_kernel_compiler, require_libnuma
 from haloforge.readiness import Check
 from haloforge.readiness.machine import Machine
 
@@ -45,35 +46,23 @@ def check_packages(machine: Machine, wanted: str) -> Check:
     """Check that all required packages are installed, in the versions that haloforge needs."""
     absent = [name for name in REQUIRED_PACKAGES if machine.version(name) is None]
     if absent:
-        return Check(
-            "packages",
-            f"{', '.join(absent)} absent: this machine can verify answers, but not sample or train",
-            False,
-            BUILD_REMEDIES[wanted],
-        )
-    unfit = [f"{name} {have} (wanted {want})" for name, have, want in _find_version_mismatches(machine)]
-    if unfit:
-        return Check(
-            "packages", f"other versions than haloforge needs: {', '.join(unfit)}", False, BUILD_REMEDIES[wanted]
-        )
+        found = f"{', '.join(absent)} absent: this machine can verify answers, but not sample or train"
+        return Check("packages", found, False, BUILD_REMEDIES[wanted])
+    if unfit := ", ".join(_describe_wrong_versions(machine)):
+        return Check("packages", f"other versions than haloforge needs: {unfit}", False, BUILD_REMEDIES[wanted])
     return Check("packages", ", ".join(f"{name} {machine.version(name)}" for name in REQUIRED_PACKAGES[1:]))
 
 
-def _find_version_mismatches(machine: Machine) -> Iterator[tuple[str, str, str]]:
-    """Yield (package, installed, wanted) for each mismatch with haloforge's own metadata, if that is installed."""
+def _describe_wrong_versions(machine: Machine) -> Iterator[str]:
+    """Describe each package whose version haloforge's own metadata rules out, if that is installed."""
     from packaging.requirements import Requirement
 
     ours = next(iter(metadata.distributions(name="haloforge", path=list(machine.packages))), None)
-    for text in (ours and ours.requires) or ():
-        requirement = Requirement(text)
-        if (
-            requirement.name in REQUIRED_PACKAGES
-            and requirement.marker
-            and requirement.marker.evaluate({"extra": "rocm"})
-        ):
-            have = machine.version(requirement.name)
-            if have and not requirement.specifier.contains(have, prereleases=True):
-                yield requirement.name, have, str(requirement.specifier)
+    for wanted in map(Requirement, (ours and ours.requires) or ()):
+        is_required = wanted.name in REQUIRED_PACKAGES and wanted.marker and wanted.marker.evaluate({"extra": "rocm"})
+        have = machine.version(wanted.name) if is_required else None
+        if have and not wanted.specifier.contains(have, prereleases=True):
+            yield f"{wanted.name} {have} (wanted {wanted.specifier})"
 
 
 def check_torch(machine: Machine, wanted: str) -> Check:

@@ -6,8 +6,8 @@ import hashlib
 import importlib.util
 import io
 import re
-from collections.abc import Iterator, Sequence
-from contextlib import redirect_stderr
+from collections.abc import Iterator
+from contextlib import redirect_stderr, suppress
 from pathlib import Path
 
 from haloforge.core.errors import BadInput, RunStopped
@@ -186,18 +186,11 @@ def remove_model(name: str, version: str | None = None) -> int:
     if version is None and Path(name).expanduser().is_dir():
         raise BadInput(f"{name} is a folder, and haloforge removes only what it has fetched: delete it yourself")
     id_ = _id_of(name, version)
-    try:
+    with suppress(CacheNotFound):
         cache = scan_cache_dir()
-    except CacheNotFound:
-        cache = None
-    repositories: Sequence[str] = [
-        revision.commit_hash
-        for repo in (cache.repos if cache else ())
-        if repo.repo_type == "model" and repo.repo_id == id_
-        for revision in repo.revisions
-    ]
-    if cache is None or not repositories:
-        raise BadInput(f"{id_} is not on this machine")
-    strategy = cache.delete_revisions(*repositories)
-    strategy.execute()
-    return int(strategy.expected_freed_size)
+        repositories = (repo for repo in cache.repos if repo.repo_type == "model" and repo.repo_id == id_)
+        if commits := [revision.commit_hash for repo in repositories for revision in repo.revisions]:
+            strategy = cache.delete_revisions(*commits)
+            strategy.execute()
+            return int(strategy.expected_freed_size)
+    raise BadInput(f"{id_} is not on this machine")

@@ -19,7 +19,8 @@ from haloforge.actors import cluster, working_dir
 from haloforge.actors.base_models import ModelStore
 from haloforge.actors.cluster import check_answers, check_port_free, connect
 from haloforge.actors.folders import read_folder
-from haloforge.actors.working_dir import check_size, list_packed_files
+from haloforge.actors.ray_internals import list_packed_files
+from haloforge.actors.working_dir import check_size
 from haloforge.config import ClusterBlock, RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.fingerprints import fingerprint, fingerprint_by_sizes
@@ -149,8 +150,8 @@ def test_too_large_a_working_directory_is_refused_with_the_largest_files(tmp_pat
     (tmp_path / "weights.bin").write_bytes(bytes(4 * working_dir.MIB))
     (tmp_path / "small.py").write_text("")
     with pytest.raises(BadInput, match=r"at most 3 MiB.*\n  4\.0 MiB  .*weights\.bin"):
-        check_size([tmp_path])
-    assert check_size([tmp_path], excludes=["*.bin"]) == "1 files, 0.0 MiB"
+        check_size(tmp_path)
+    assert check_size(tmp_path, excludes=["*.bin"]) == "1 files, 0.0 MiB"
 
 
 def model(folder: Path) -> Path:

@@ -51,6 +51,7 @@ def _without_ray(monkeypatch, tmp_path):
         return SimpleNamespace(options=lambda **_: create) if actor_class else remote
 
     monkeypatch.setattr("ray.remote", remote)
+    monkeypatch.setattr("os.register_at_fork", lambda **_: None)
     monkeypatch.setattr("ray.kill", lambda actor: None)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))  # an actor changes it for its process
     monkeypatch.setattr(leash, "kill_at_exit", lambda *_, **__: None)
@@ -95,14 +96,31 @@ def test_what_a_later_start_of_the_engine_had_to_change_is_logged_once(monkeypat
         engine._warn("it now runs without graphs")
 
     async def play():
-        handle = generator.RayGenerator(EngineSettings("model", sleep_mode="restart"), 1, {}, {})
+        handle = generator.RayGenerator(EngineSettings("model", sleep_mode="restart"), {}, {})
         await handle.wake()
         await handle.close()
 
     monkeypatch.setattr(generator.VllmEngine, "wake", wake)
-    monkeypatch.setattr("os.register_at_fork", lambda **_: None)
     asyncio.run(play())
     assert caplog.messages == ["it now runs without graphs"]
+
+
+def test_an_adapter_reaches_the_engine_without_the_optimizers_state(tmp_path, monkeypatch):
+    async def load_adapter(engine, folder, cycle):
+        arrived.update({file.name: file.read_text() for file in folder.iterdir()})
+
+    async def play():
+        handle = generator.RayGenerator(EngineSettings("model"), {}, {})
+        await handle.load_adapter(adapter, 1)
+        await handle.close()
+
+    arrived = {}
+    (adapter := tmp_path / "adapter").mkdir()
+    for name in ("weights", "optimizer.pt"):
+        (adapter / name).write_text("new")
+    monkeypatch.setattr(generator.VllmEngine, "load_adapter", load_adapter)
+    asyncio.run(play())
+    assert arrived == {"weights": "new"}
 
 
 def test_the_calls_of_a_joining_node_are_hidden_only_in_a_cluster_that_hides_its_own():

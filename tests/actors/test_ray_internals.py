@@ -42,9 +42,8 @@ def test_what_is_packed_follows_the_ignore_files_and_has_a_limit(tmp_path):
         (tmp_path / name).write_text("x")
     (tmp_path / ".gitignore").write_text("*.log\n")
     (tmp_path / ".rayignore").write_text("*.bin\n")
-    found = []
-    ray_internals.walk_packed_files(tmp_path, ["*.pyc"], found.append)
-    assert {path.name for path in found if path.is_file()} == {"kept.py", ".gitignore", ".rayignore"}
+    found = ray_internals.list_packed_files(tmp_path, ["*.pyc"])
+    assert {path.name for path in found} == {"kept.py", ".gitignore", ".rayignore"}
     assert ray_internals.read_package_limit() > 2**20
 
 

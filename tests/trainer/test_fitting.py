@@ -252,7 +252,7 @@ def test_a_sample_too_long_for_the_memory_stops_the_run_with_a_setting_that_fits
     from haloforge.actors.trainer import TrainerActor
 
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))  # an actor changes it for its process
-    monkeypatch.setattr("haloforge.actors.folders.leash.kill_at_exit", lambda *_, **__: None)  # the folder is pytest's
+    monkeypatch.setattr("haloforge.actors.trainer.leash.kill_at_exit", lambda *_, **__: None)  # the folder is pytest's
     actor = TrainerActor(settings(base))
     actor._trainer = ModelTrainer(settings(base))
     before = adapter_tensors(actor._trainer)

@@ -74,7 +74,7 @@ def play(tmp_path, engine, settings, watch=lambda generator: None, cycles=1):
     async def play_here(cluster):
         place = pin_to_node(cluster.here)
         trainer = RayTrainer(settings, UpdatePlan(learning_rate=1e-2), place, {}, sleeps=engine.sleep_mode != "no")
-        generator = RayGenerator(engine, 1, place, {})
+        generator = RayGenerator(engine, place, {})
         await trainer.start()
         await generator.start()
         watch(generator)

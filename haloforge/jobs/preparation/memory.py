@@ -12,7 +12,7 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.hardware import devices, formats
 from haloforge.hardware.budgets import NotEnoughMemory
 from haloforge.hardware.packages import require_kernel_compiler
-from haloforge.hardware.sizing import Sizing, measure_alone, require_trainer_memory
+from haloforge.hardware.sizing import measure_alone, require_trainer_memory
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.model.shape import UnknownModelSize
 from haloforge.processes import engine_link
@@ -22,11 +22,8 @@ def require_raft_memory(config: RaftConfig, model_dir: str, first: RenderedPromp
     """Raise NotEnoughMemory, or MissingTool if a GPU's kernels cannot be compiled here."""
     engine_link.release_engine(only_gpu=True)
     if machine := measure_alone(config):
-        sized = formats.apply_device_formats(config, machine.device, machine.device)
         with suppress(UnknownModelSize):
-            Sizing(
-                sized, model_dir, first.longest_tokens, machine.gpus, ram=machine.total_ram, prompts=first.sizes
-            ).plan_and_warn()
+            machine.size_run(config, model_dir, first.longest_tokens, first.sizes).plan_and_warn()
         if machine.gpus:
             require_kernel_compiler()
 

@@ -63,7 +63,7 @@ def test_the_doctor_names_the_level_and_what_is_missing(refused, code, said):
 
 def test_the_doctor_reads_masked_parts_of_proc(monkeypatch):
     lines = "20 1 0:5 / /proc rw - proc proc rw\n21 20 0:6 / /proc/kcore rw - tmpfs tmpfs rw\n"
-    monkeypatch.setattr(isolation, "_read", {"/proc/self/mountinfo": lines}.get)
+    monkeypatch.setattr(isolation, "read_kernel_file", lambda path: lines if "mountinfo" in path else "")
     assert isolation.list_masked_proc() == ["/proc/kcore"]
     assert "systempaths=unconfined" in " ".join(isolation.list_missing_for_ns())
 

@@ -18,6 +18,8 @@ from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.hardware.builds import read_package_builds
 from haloforge.hardware.devices import read_memory_bytes
+from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from haloforge.judge.verifiers.custom import CustomCode, collect_code, install_code
 
 log = logging.getLogger("haloforge")
@@ -109,9 +111,15 @@ async def survey_node(
 def warn_of_other_tools(surveyed: SurveyedNode, usual: Mapping[str, Any] | None, languages: Sequence[str]) -> None:
     """Warn if the node's tools differ from `usual`, the fingerprint of the first node that can verify."""
     if usual and surveyed.fingerprint and (differences := list_differences(usual, surveyed.fingerprint)):
-        is_relevant = "powershell" in languages or not all(one.startswith("powershell") for one in differences)
-        tell = log.warning if is_relevant else log.debug
+        tell = log.warning if any(_concerns_run(one, languages) for one in differences) else log.debug
         tell("%s has other tools, so its verdicts are cached apart: %s", surveyed.node, "; ".join(differences))
+
+
+def _concerns_run(difference: str, languages: Sequence[str]) -> bool:
+    """Whether a line of `list_differences` is about more than a language, or its tool, that the run does not use."""
+    part, _, tool = difference.partition(":")[0].partition(".")
+    users = {name for name, row in EVERY_LANGUAGE.items() if tool in row.tools} if part == "tools" else {part}
+    return not users & LANGUAGES.keys() or not users.isdisjoint(languages)
 
 
 async def ask_node(node: Node, function: Callable[..., Any], *arguments: Any, timeout_s: float = NODE_TIMEOUT_S) -> Any:

@@ -36,15 +36,16 @@ warn_of_unseen_gpu
 start_ray --head --node-ip-address="$address" --port="$port" --dashboard-host=0.0.0.0 --dashboard-port="$dashboard" \
   --labels="haloforge=$(haloforge_version)" "${node_options[@]}" "$@"
 echo "http://$address:$dashboard" >"$state/dashboard"
+scripts=$(printf %q "$(dirname "$0")")
 cat <<TEXT
 The head runs on $address.
   token:      $token_file (whoever has it can run code here; keep it to yourself)
   join:       on the second machine, in a checkout of the same version:
                 mkdir -p ~/.ray && scp $address:${token_file#"$HOME"/} ~/.ray/auth_token
                 cluster/join.sh $address:$port
-  submit:     ${0%/*}/submit.sh python -m haloforge.raft
+  submit:     $scripts/submit.sh python -m haloforge.raft
                 (the demo; for your own add --model MODEL --tasks FILE)
   look:       http://$address:$dashboard  (the browser asks for the token, once)
   results:    ${HALOFORGE_HOME:-$HOME/.haloforge} on this machine
-  stop:       ${0%/*}/stop.sh
+  stop:       $scripts/stop.sh
 TEXT

@@ -7,10 +7,13 @@ import os
 import shlex
 import shutil
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from haloforge.core import paths
+from haloforge.core.errors import BadInput
 
 
 @dataclass(frozen=True)
@@ -48,8 +51,24 @@ def read_launch() -> Launch:
     return Launch(metadata.get("submitted_from", "."), os.environ.get("RAY_ADDRESS"), is_uploaded=True)
 
 
+@contextmanager
+def suggest_upload(name: str) -> Iterator[None]:
+    """If the block does not find the file `name` in a job without a folder, add the command that sends one along."""
+    try:
+        yield
+    except BadInput as missing:
+        if not (launch := read_launch()).head or launch.is_uploaded or Path(name).expanduser().is_absolute():
+            raise
+        again = Launch(".", launch.head, is_uploaded=True).format_job("python", *sys.orig_argv[1:])
+        raise BadInput(f"{missing}. To send your folder along with the job, type there:\n  {again}") from None
+
+
 def format_command(program: str, *arguments: str | Path) -> str:
-    """Format a line for the user's shell. A program of this environment that is not on the PATH gets its path."""
-    ours = Path(sys.executable).with_name(program)
-    words = (ours if ours.exists() and not shutil.which(program) else program, *arguments)
+    """Format a line for the user's shell. A program of this environment gets its path, unless the PATH leads to it.
+
+    A job's PATH is that of the head, which says nothing about the user's.
+    """
+    ours, found = Path(sys.executable).with_name(program), None if paths.is_in_job() else shutil.which(program)
+    needs_path = ours.exists() and not (found and ours.samefile(found))
+    words = (ours if needs_path else program, *arguments)
     return shlex.join(paths.format_path(word) if isinstance(word, Path) else word for word in words)

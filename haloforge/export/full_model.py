@@ -47,7 +47,8 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
     write_stop_tokens(out, model.trust_remote_code)
     fix_prompt(out, model.chat_template_kwargs, system_prompt, model.trust_remote_code)
     statistics = source.run.statistics if source.run else None
-    write_card(out, Path(statistics["run"].get("base", base)) if statistics else base, source.name, statistics)
+    if adapter or statistics or not (out / "README.md").exists():  # a full model's own card knows its base
+        write_card(out, Path(statistics["run"].get("base", base)) if statistics else base, source.name, statistics)
     return out
 
 

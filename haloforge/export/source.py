@@ -94,8 +94,11 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     if not most:
         return source
     started_in = Path(read_status(folder, count_rows=False).launch.folder)
-    with chdir(started_in if started_in.is_dir() else "."):
-        held_out = read_all_tasks(config, run.statistics["run"].get("identity") or {}).held_out
+    try:
+        with chdir(started_in if started_in.is_dir() else "."):
+            held_out = read_all_tasks(config, run.statistics["run"].get("identity") or {}).held_out
+    except BadInput as e:
+        raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
     if not held_out:
         return source
     tasks = _take_first(next(iter(held_out.values())), most)

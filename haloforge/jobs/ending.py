@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from haloforge.core.launch import Launch, format_command
 from haloforge.page import findings
@@ -33,9 +34,11 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
     can_go_on = not report.has_given_up(statistics)
     if can_go_on and state == "stopped":
         lines.append(f"continue: {launch.format_raft('--output', run.path)}")
-    elif can_go_on and state == "finished" and statistics["best_cycle"] is not None:
-        cycles = str(statistics["cycles"][-1]["cycle"] + 2)
-        lines.append(f"two more cycles: {launch.format_raft('--output', run.path, '--cycles', cycles)}")
+    elif can_go_on and state == "finished" and any(report.list_trained(statistics)):
+        options = ["--cycles", str(statistics["cycles"][-1]["cycle"] + 2)]
+        if _read_block(run, "early_stopping").get("enabled"):  # it would end the run again at once
+            options += ["--set", "early_stopping.enabled=false"]
+        lines.append(f"two more cycles: {launch.format_raft('--output', run.path, *options)}")
     lines.append(f"curves and answers: {format_command('haloforge', 'ui', run.path)}")
     return [*lines, f"tables and timings: {format_command('haloforge', 'status', run.path)}"]
 
@@ -46,12 +49,18 @@ def _explain(run: RunFolder, finding: findings.Finding, samples: SampleIndex) ->
     if tried and not any(tried):
         return advice.explain_no_training(run.statistics)
     if tried and finding.word in (findings.TOO_FEW, findings.NOT_MEASURED):
-        tasks, has_file = samples.tasks.rows, bool((run.read_config() or {}).get("evaluation", {}).get("prompts"))
+        tasks, has_file = samples.tasks.rows, bool(_read_block(run, "evaluation").get("prompts"))
         if (held_out := sum(task.held_out for task in tasks)) < advice.FEW_HELD_OUT:
             return f"{advice.explain_few_held_out(held_out, len(tasks), has_file)} (in a new run)"
     if finding.word in (findings.WORSE, findings.NO_CHANGE):
-        return advice.explain_no_gain(run.statistics, finding.word == findings.WORSE)
+        return advice.explain_no_gain(run, finding.word == findings.WORSE)
+    if "dropped" in run.reference_cycles.values() and run.statistics["best_cycle"] is None:
+        return "the references did not help on the validation prompts, and RAFT has not trained yet: let the run go on"
     return None
+
+
+def _read_block(run: RunFolder, name: str) -> dict[str, Any]:
+    return dict((run.read_config() or {}).get(name, {}))
 
 
 def _count_verdicts(run: RunFolder) -> Counter[str]:
@@ -66,10 +75,9 @@ def _describe_model(run: RunFolder) -> Iterator[str]:
     statistics, model = run.statistics, run.path / "final_model"
     tried, best = report.list_trained(statistics), statistics["best_cycle"]
     if best is not None and any(tried):
-        within = f" after update {update}" if (update := statistics["run"].get("best_update")) else ""
         is_adapter = (model / "adapter_config.json").exists()
         adapter = f", a LoRA adapter of {name_model(Path(statistics['run']['base']))}" if is_adapter else ""
-        yield f"model: {model} (best cycle: {best or '0, the start point'}{within}{adapter})"
+        yield f"model: {model} (best cycle: {report.name_best(statistics) if best else '0, the start point'}{adapter})"
         if judged := find_passed_over(statistics):
             other = run.locate(Checkpoint(judged["cycle"], judged.get("eval_update")))
             yield f"the first line is about {other}, which was not chosen"

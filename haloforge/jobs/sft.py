@@ -262,6 +262,7 @@ def _show_result(folder: SftFolder) -> None:
     options = "--checkpoint", folder.final_model, "--output", "models/raft-sft", "--tasks", "FILE"
     show(
         f"model: {folder.final_model}",
+        f"export: {format_command('haloforge', 'export', folder.path)}",
         f"metrics: {folder.path / 'metrics.jsonl'}; {format_command('tensorboard', '--logdir', folder.path / 'logs')}",
         f"next, with your task file as FILE: {read_launch().format_raft(*options)}",
     )

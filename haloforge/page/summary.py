@@ -15,7 +15,7 @@ from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, comp
 from haloforge.page.samples import SampleIndex
 from haloforge.page.tasks import name_group
 from haloforge.run.folders.run import CycleEntry, Statistics
-from haloforge.run.reports.report import describe_references, name_moment
+from haloforge.run.reports.report import describe_references, name_best, name_moment
 
 
 def summarise_run(statistics: Statistics, config: dict[str, Any], samples: SampleIndex) -> dict[str, Any]:
@@ -57,7 +57,10 @@ def find_judged(statistics: Statistics) -> CycleEntry | None:
 def find_passed_over(statistics: Statistics) -> CycleEntry | None:
     """Return the judged cycle if `final_model` is an earlier one."""
     judged, best = find_judged(statistics), statistics["best_cycle"]
-    return judged if judged and best is not None and best < judged["cycle"] else None
+    if not judged or best is None:
+        return None
+    is_earlier_update = statistics["run"].get("best_update") not in (None, judged.get("eval_update"))
+    return judged if best < judged["cycle"] or (best == judged["cycle"] and is_earlier_update) else None
 
 
 def judge_run(statistics: Statistics, samples: SampleIndex, group: str | None = None) -> Finding:
@@ -85,11 +88,8 @@ def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str 
 
 def _list_notes(statistics: Statistics) -> Iterator[str]:
     if find_passed_over(statistics):
-        best = statistics["best_cycle"]
-        yield (
-            f"final_model is {f'that of cycle {best}' if best else 'the start point'}. The best of several scores "
-            "flatters, so this page judges by the last one."
-        )
+        best = f"that of cycle {name_best(statistics)}" if statistics["best_cycle"] else "the start point"
+        yield f"final_model is {best}. The best of several scores flatters, so this page judges by the last one."
     if any("references" in entry for entry in statistics["cycles"]) and statistics["best_cycle"] is not None:
         yield f"{describe_references(statistics).capitalize()}."
     if list_criteria(statistics) - {"passed"}:

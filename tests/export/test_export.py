@@ -17,6 +17,7 @@ from haloforge.export.source import ExportSource
 from haloforge.model.checkpoint import StartPoint, is_model, resolve_start_point
 from haloforge.model.rendering import load_tokenizer
 from haloforge.model.weight_files import change_config
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.model_card import format_serve_command, make_portable
 from tests.support.hub import COMMIT, hub
 from tests.support.published_layouts import build_published_model
@@ -104,7 +105,18 @@ def test_an_adapter_becomes_a_full_model_with_tokenizer_and_card(tmp_path, monke
     assert is_model(written)
     assert load_tokenizer(written).chat_template == load_tokenizer(model).chat_template
     assert json.loads((written / "config.json").read_text())["dtype"] == "float32"
-    assert "# adapter" in (written / "README.md").read_text()
+    assert "# adapter" in (card := (written / "README.md").read_text())
+    again, _ = job.export_model("out", "merged", "again", check=False)
+    assert (again / "README.md").read_text() == card, "a full model's card names its base, and its folder does not"
+
+
+def test_a_run_whose_tasks_are_gone_says_how_to_export_it(tmp_path):
+    (run := RunFolder(tmp_path)).statistics["best_cycle"] = 1
+    run.save()
+    run.write_config({"prompts": "gone.jsonl"})
+    build_model(tmp_path / "final_model", "llama")
+    with pytest.raises(BadInput, match=r"'gone.jsonl' not found.*--prompts, or add --no-check"):
+        job.export_model(str(tmp_path), "merged")
 
 
 @pytest.mark.parametrize("has_adapter", [True, False])

@@ -10,13 +10,19 @@ import sys
 import pytest
 
 from haloforge.commands import raft as command
-from haloforge.config import RaftConfig
+from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.launch import Launch, read_launch
+from haloforge.core.files import format_json_line
+from haloforge.core.launch import Launch, format_command, read_launch
 from haloforge.core.records import Task
+from haloforge.jobs.ending import format_ending
 from haloforge.jobs.preparation.raft import PreparedRun
+from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.jobs.preparation.tasks import find_task_file
 from haloforge.jobs.preparation.warnings import check_prospects
+from haloforge.page.summary import find_passed_over
+from haloforge.run.folders.output import resolve_config
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports import advice
 from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
 from tests.support.fake_runs import read_ending
@@ -43,9 +49,63 @@ def test_a_run_ends_with_its_sentence_and_the_cause_of_no_gain(tmp_path, run, fi
     assert named >= {"model", "the run trained on no references", "use", "export", "two more cycles"}
 
 
-def test_a_worse_model_gets_a_lower_rate():
-    statistics = {"run": {"identity": {"training": {"learning_rate": 3e-4}}}, "cycles": []}
-    assert advice.explain_no_gain(statistics, is_worse=True).endswith("--learning-rate 0.0001")
+def write_run(path, *cycles, updates=(), **identity):
+    """A run folder with these entries after cycle 0's, of which the last has these updates."""
+    run = RunFolder(path)
+    run.statistics |= {"run": {"identity": identity}, "cycles": [{"cycle": 0, "complete": True, "eval": {"a": {}}}]}
+    run.statistics["cycles"] += [{"cycle": number, **entry} for number, entry in enumerate(cycles, 1)]
+    (path / f"cycle_{len(cycles)}_updates.jsonl").write_text("".join(map(format_json_line, updates)))
+    return run
+
+
+DROPPED = {"references": "dropped", "trained": True, "optimizer_steps": 99, "complete": True}
+
+
+def test_a_worse_model_gets_a_lower_rate_unless_it_is_a_control(tmp_path):
+    run = write_run(tmp_path, training={"learning_rate": 3e-4})
+    assert "--learning-rate 0.0001 " in advice.explain_no_gain(run, is_worse=True)
+    run = write_run(tmp_path, training={"learning_rate": 3e-4}, raft={"selection": "uniform"})
+    assert advice.explain_no_gain(run, is_worse=True).startswith("this is a control")
+
+
+@pytest.mark.parametrize(
+    ("solved", "left_out", "cause"),
+    [
+        ({"a": 2}, {}, "6 optimizer steps hardly"),
+        ({}, {}, "hardly any task is ever solved"),
+        ({"a": 2}, {"cut_off": 1, "right_but_cut_off": 1}, "25% of the answers are cut off"),
+    ],
+)
+def test_a_cycle_that_the_deadline_ended_is_explained_by_its_updates(tmp_path, solved, left_out, cause):
+    update = {"prompts": {"a": 4, "b": 4}, "solved": solved, "left_out": left_out, "report": {"optimizer_steps": 3}}
+    run = write_run(tmp_path, DROPPED, {"eval_update": 2}, updates=[update] * 2)
+    assert advice.explain_no_gain(run, is_worse=False).startswith(cause)
+
+
+def test_a_run_that_ends_after_dropping_its_references_says_so_and_can_go_on(tmp_path):
+    run = write_run(tmp_path, DROPPED)
+    run.write_config({"early_stopping": {"enabled": True}})
+    _, cause, _, more, *_ = format_ending(run, Launch())
+    assert cause.startswith("likely cause: the references did not help")
+    assert more.endswith("--cycles 3 --set early_stopping.enabled=false")
+
+
+@pytest.mark.parametrize(("best", "judged", "is_other"), [(1, None, True), (1, 2, True), (2, 2, False)])
+def test_a_model_from_earlier_in_the_judged_cycle_is_not_the_judged_one(tmp_path, best, judged, is_other):
+    statistics = write_run(tmp_path, {"eval": {"a": {}}, "eval_update": judged}).statistics
+    assert bool(find_passed_over(statistics | {"best_cycle": 1, "run": {"best_update": best}})) == is_other
+
+
+def test_a_program_gets_its_path_unless_the_users_shell_finds_the_same(tmp_path, monkeypatch):
+    ours = os.path.dirname(sys.executable)
+    (tmp_path / "haloforge").touch(0o755)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{ours}")
+    assert shlex.split(format_command("haloforge")) == [f"{ours}/haloforge"]
+    monkeypatch.setenv("PATH", ours)
+    assert format_command("haloforge") == "haloforge"
+    monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", "{}")
+    assert shlex.split(format_command("haloforge")) == [f"{ours}/haloforge"]
 
 
 def test_the_numbers_of_held_out_tasks_that_are_named_do_what_is_said():
@@ -80,6 +140,10 @@ def test_a_job_knows_where_it_was_submitted_and_how_to_send_a_missing_file(tmp_p
     monkeypatch.setattr(sys, "orig_argv", ["python", "-m", "haloforge.raft", "--tasks", "my tasks"])
     with pytest.raises(BadInput, match=r"--working-dir \. -- python -m haloforge.raft --tasks 'my tasks'$"):
         find_task_file("my tasks", "prompts")
+    with pytest.raises(BadInput, match=r"(?s)config 'my.yaml' not found.*--working-dir"):
+        resolve_config(RaftConfig, "my.yaml", {})
+    with pytest.raises(BadInput, match=r"(?s)training data 'my rows' not found.*--working-dir"):
+        prepare_sft(SftConfig.model_validate({"data": {"train_file": "my rows"}}))
 
 
 def check(tmp_path, *tasks, held_out=100, **verifier):
@@ -92,12 +156,35 @@ def test_tasks_that_can_teach_or_show_nothing_are_named_before_the_start(tmp_pat
     parsed, built = Task("p", "Add.", "python"), Task("c", "Add.", "c")
     with pytest.raises(BadInput, match="1 of 1 tasks, such as 'p', can never be trained on: they have no tests"):
         check(tmp_path, parsed)
+    for task, verifier in ((parsed, {"args": {"cpu_s": 2}}), (Task("s", "Add.", "powershell"), {"type": "powershell"})):
+        with pytest.raises(BadInput, match="can never be trained on"):
+            check(tmp_path, task, **verifier)
     check(tmp_path, parsed, run_after_compile=True)
+    check(tmp_path, parsed, type="execution", args={"test_cases": [{"input": "", "output": "1"}]})
     check(tmp_path, built)
     assert not caplog.text
     check(tmp_path, parsed, built, held_out=1)
     assert "1 of 2 tasks, such as 'p'" in caplog.text
     assert "1 held-out task can show no gain; about 100 would" in caplog.text
+    check(tmp_path, built, check_only=True)
+    assert "with verifier.check_only no sample is trained on" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("other", "is_warned"),
+    [
+        ({"powershell": {"tree-sitter": "1"}, "tools": {"rustc": "2", "g++": "2"}}, False),
+        ({"tools": {"python3": "2"}}, True),
+        ({"python": {"pytest": "2"}}, True),
+        ({"machine": "aarch64"}, True),
+    ],
+)
+def test_another_machine_is_warned_of_only_for_the_tools_of_the_runs_languages(caplog, other, is_warned):
+    from haloforge.actors.survey import SurveyedNode, warn_of_other_tools
+
+    usual = {"machine": "x86_64", "tools": {}, "python": {}, "powershell": {}}
+    warn_of_other_tools(SurveyedNode("box", {"fingerprint": usual | other}, ""), usual, ["python"])
+    assert ("WARNING" in caplog.text) == is_warned
 
 
 @pytest.mark.parametrize("flag", ["--lr", "--learning-rate"])

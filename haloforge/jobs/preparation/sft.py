@@ -12,6 +12,7 @@ from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.launch import suggest_upload
 from haloforge.core.records import ProjectForm
 from haloforge.demo.builtin import DEMO_LANGUAGES, ensure_practice
 from haloforge.hardware.packages import require_packages
@@ -61,7 +62,8 @@ def prepare_sft(config: SftConfig) -> PreparedSft:
             f"{config.training.epochs}, method {config.method}"
         )
     data = config.data
-    file = paths.find_input(config.data.train_file, "training data")
+    with suggest_upload(config.data.train_file):
+        file = paths.find_input(config.data.train_file, "training data")
     rows = read_sft_rows(file, data.train_on, config.train_on_evaluation_data)
     start = find_sft_start(config.model.name or DEFAULT_MODEL)
     require_method(config, start)

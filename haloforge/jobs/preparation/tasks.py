@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import random
-import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -12,7 +11,7 @@ from typing import Any, NamedTuple
 from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.launch import Launch, read_launch
+from haloforge.core.launch import suggest_upload
 from haloforge.core.records import Task
 from haloforge.data.overlap import assign_groups
 from haloforge.demo.folder import DemoFolder
@@ -63,13 +62,8 @@ def find_task_file(name: str, what: str, demo: DemoFolder | None = None) -> Path
         from haloforge.demo.builtin import find_builtin_file
 
         return find_builtin_file(name, what, demo)
-    try:
+    with suggest_upload(name):
         return paths.find_input(name, what)
-    except BadInput as missing:
-        if not (launch := read_launch()).head or launch.is_uploaded or Path(name).expanduser().is_absolute():
-            raise
-        again = Launch(".", launch.head, is_uploaded=True).format_job("python", *sys.orig_argv[1:])
-        raise BadInput(f"{missing}. To send your folder along with the job, type there:\n  {again}") from None
 
 
 class Tasks(NamedTuple):

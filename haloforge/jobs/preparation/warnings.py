@@ -16,6 +16,7 @@ from haloforge.jobs.preparation.tasks import HELD_OUT_SHARE
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.verifiers import kind_of
 from haloforge.judge.verifiers.arguments import list_parameters
+from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.run.reports.advice import FEW_HELD_OUT, explain_few_held_out
 from haloforge.run.verifier_settings import build_verifier_arguments
@@ -97,17 +98,20 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
         if len(untrainable) == len(prepared.prompts):
             raise BadInput(problem)
         log.warning("%s", problem)
+    if build_verifier_arguments(config)["check_only"]:
+        log.warning("with verifier.check_only no sample is trained on, so this run cannot change the model")
     if (held_out := sum(map(len, prepared.held_out.values()))) < FEW_HELD_OUT:
         log.warning("%s", explain_few_held_out(held_out, len(prepared.every_prompt), bool(config.evaluation.prompts)))
 
 
 def _is_only_parsed(config: RaftConfig, task: Task) -> bool:
-    """A verifier's own arguments may bring test cases, so nothing is said of a verifier that has some."""
-    verifier = kind_of(config.verifier.type)
-    if task.has_checks or config.verifier.args or not issubclass(verifier, ProgramVerifier):
+    verifier, arguments = kind_of(config.verifier.type), build_verifier_arguments(config)
+    if task.has_checks or arguments.get("test_cases") or is_custom(config.verifier.type):
         return False
-    parsed = {name for name, row in verifier.rows.items() if row.only_parsed and not config.verifier.run_after_compile}
-    return {*languages_of([task])} <= {*parsed, "powershell"}
+    if not issubclass(verifier, ProgramVerifier):
+        return config.verifier.type == "powershell"
+    parsed = {name for name, row in verifier.rows.items() if row.only_parsed and not arguments["run_after_compile"]}
+    return {*languages_of([task])} <= {*parsed, "powershell"}  # it has no row, because it is never built
 
 
 def warn_of_missing_hints(config: RaftConfig, prepared: PreparedRun) -> None:

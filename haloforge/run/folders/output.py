@@ -25,6 +25,7 @@ from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import files, paths
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
+from haloforge.core.launch import suggest_upload
 from haloforge.core.sealing import seal_secrets
 
 CONFIG_FILE = "resolved_config.yaml"
@@ -153,7 +154,9 @@ def resolve_config(
 
     In a new folder, LlamaHome's environment variables count where nothing else names a value.
     """
-    layers = [schema.read_layer(schema.find_config(config_name))] if config_name else []
+    with suggest_upload(config_name or ""):
+        file = schema.find_config(config_name) if config_name else None
+    layers = [schema.read_layer(file)] if file else []
     layers.append(ConfigLayer(typed_in, typed))
     around = read_environment(schema.list_keys(kind), os.environ)
     if any(layer.values.get("sft_checkpoint") for layer in layers):

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 
 from haloforge.core.records import NO_CODE
-from haloforge.run.folders.run import Statistics
+from haloforge.run.folders.run import RunFolder, Statistics, UpdateEntry, is_dropped
 from haloforge.run.reports import skip_reasons
 
 MIN_WON = 6
@@ -50,22 +51,38 @@ def list_obstacles(outcomes: Mapping[str, int], prompts: int, cut_off: float, no
         yield "many tasks are never solved: more --samples (raft.samples_per_prompt) find more to learn from"
 
 
-def explain_no_gain(statistics: Statistics, is_worse: bool) -> str:
+def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     """Name the likeliest cause, and one thing to try, for a run whose held-out tasks were enough to show a gain."""
-    settings = statistics["run"].get("identity", {})
+    settings, cycles = run.statistics["run"].get("identity", {}), run.statistics["cycles"]
+    if settings.get("raft", {}).get("selection") == "uniform":
+        return "this is a control, which trains on samples whatever their verdicts: compare it with its run"
     if is_worse and (rate := settings.get("training", {}).get("learning_rate")):
-        return f"the steps are too large: try --learning-rate {rate / 3:.1g}"
-    sampled = [entry for entry in statistics["cycles"] if entry.get("outcomes") and entry.get("samples")]
-    for last in sampled[-1:]:
-        cut_off, no_code = last["finish_reasons"].get("length", 0), last["statuses"].get(NO_CODE, 0)
-        prompts = sum(last["outcomes"].values())
-        for obstacle in list_obstacles(last["outcomes"], prompts, cut_off / last["samples"], no_code / last["samples"]):
-            return obstacle
-    if (steps := sum(entry.get("optimizer_steps", 0) for entry in statistics["cycles"])) < FEW_STEPS:
-        return f"{steps} optimizer steps hardly change a model: try more --cycles"
-    if any("references" in entry for entry in statistics["cycles"]):
+        return f"the steps are too large: try --learning-rate {rate / 3:.1g} (in a new run)"
+    last_sampled = run.list_sampled_cycles(before=cycles[-1]["cycle"] + 1)[-1:]
+    if obstacle := _find_obstacle(run.read_updates(last_sampled)):
+        return f"{obstacle} (in a new run)"
+    steps = sum(entry.get("optimizer_steps", 0) for entry in cycles if not is_dropped(entry))
+    open_updates = run.read_updates(entry["cycle"] for entry in cycles if "trained" not in entry)
+    steps += sum(update["report"].get("optimizer_steps", 0) for update in open_updates)
+    if steps < FEW_STEPS:
+        return f"{steps} optimizer steps hardly change a model: let the run go on"
+    if run.reference_cycles:
         return "what these tasks teach does not carry over: try more tasks that are like the held-out ones"
     return "the model's own answers teach it nothing new: give the tasks a `reference` to learn first"
+
+
+def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:
+    """Return a cycle's first obstacle. Its updates tell it also where a deadline has ended the cycle."""
+    asked, solved, left_out = Counter[str](), Counter[str](), Counter[str]()
+    for update in updates:
+        asked.update(update["prompts"])
+        solved.update(update["solved"])
+        left_out.update(update["left_out"])
+    if not (samples := asked.total()):
+        return None
+    outcomes = {"always": sum(solved[id_] >= asked[id_] for id_ in asked), "never": len(asked.keys() - solved.keys())}
+    cut_off = sum(left_out[reason] for reason in skip_reasons.AT_TOKEN_LIMIT)
+    return next(list_obstacles(outcomes, len(asked), cut_off / samples, left_out[NO_CODE] / samples), None)
 
 
 def explain_no_training(statistics: Statistics) -> str:

@@ -12,7 +12,7 @@ from haloforge.engine.settings import VLLM_RANKS
 from haloforge.model import hub
 from haloforge.model.checkpoint import read_json_object
 from haloforge.run.folders.run import Statistics
-from haloforge.run.reports.report import describe_references, markdown
+from haloforge.run.reports.report import describe_references, markdown, name_best
 from haloforge.trainer.merging import list_tokenizer_files
 
 
@@ -41,7 +41,7 @@ def write_card(model: Path, base: Path, name: str, statistics: Statistics | None
         f"{hub_id or base.name}{revision}, trained with [haloforge](https://github.com/haloforge/haloforge).",
     ]
     if statistics:
-        how = f"This is cycle {statistics['best_cycle']} of a RAFT run; {describe_references(statistics)}."
+        how = f"This is cycle {name_best(statistics)} of a RAFT run; {describe_references(statistics)}."
         lines += [how, "", markdown(statistics, only_held_out=True)]
     write_text(model / "README.md", "\n".join(lines) + "\n")
 

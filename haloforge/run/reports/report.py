@@ -178,6 +178,12 @@ def name_moment(entry: CycleEntry) -> str:
     return f"{'in' if 'eval_update' in entry else 'after'} cycle {entry['cycle']}" if entry["cycle"] else "at the start"
 
 
+def name_best(statistics: Statistics) -> str:
+    """Say which cycle `final_model` is from, and which update if that is not the cycle's end."""
+    update = statistics["run"].get("best_update")
+    return f"{statistics['best_cycle']}{f' after update {update}' if update else ''}"
+
+
 def describe_references(statistics: Statistics) -> str:
     """Say whether `final_model` was trained on references."""
     tried = [entry for entry in statistics["cycles"] if "references" in entry]

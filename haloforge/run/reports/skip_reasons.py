@@ -6,6 +6,7 @@ run/loop/selection.py decides the reason: the status of a verdict that solves no
 from __future__ import annotations
 
 import re
+import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -28,6 +29,7 @@ BEYOND_CAP = "beyond_cap"
 NOT_CHOSEN = "not_drawn"
 ALL_ALIKE = "all_alike"
 ALWAYS_SOLVED = "always_solved"
+AT_TOKEN_LIMIT = (CUT_OFF, CUT_OFF_IN_THOUGHT, RIGHT_BUT_CUT_OFF)
 
 
 class SkipReason(NamedTuple):
@@ -77,7 +79,7 @@ def suggest_changes(final_model: Path | None) -> str:
     again = (
         "type the command again with --fresh, which moves this run aside"
         if final_model is None
-        else f"start a run with --checkpoint {final_model} and another --output"
+        else f"start a run with --checkpoint {shlex.quote(str(final_model))} and another --output"
     )
     return (
         "Change what these lines name, or try easier prompts, more samples per prompt (--samples), or references, "

@@ -95,8 +95,8 @@ def run(
             "verifier.skip_bad": skip_bad or None,
         }
         settings = resolve_settings(config, set_, typed)
-        name = prompts or settings.prompts
-        if not name:
+        task_file = prompts or settings.prompts
+        if not task_file:
             raise BadInput("name the tasks with --prompts")
         from haloforge.benchmark.forms import add_examples
         from haloforge.data.questions import read_questions
@@ -112,24 +112,11 @@ def run(
                 }
             return read_tasks(file, what, **options)
 
-        tasks = dict(islice(read(name, "prompts", untested=settings.verifier.untested, bad=bad).items(), limit))
+        tasks = dict(islice(read(task_file, "prompts", untested=settings.verifier.untested, bad=bad).items(), limit))
         if few_shot:
             tasks = add_examples(tasks, read(few_shot, "few-shot examples", untested=True).values())
-        measure_and_print(
-            settings,
-            Path(name).stem,
-            tasks,
-            model,
-            samples,
-            k,
-            output,
-            answers,
-            fresh,
-            quiet,
-            server,
-            bad,
-            list_typed(context),
-        )
+        name, command = Path(task_file).stem, list_typed(context)
+        measure_and_print(settings, name, tasks, model, samples, k, output, answers, fresh, quiet, server, bad, command)
 
 
 @app.command("eval")
@@ -257,12 +244,9 @@ def resolve_settings(config: str | None, set_: list[str] | None, typed: dict[str
 def list_typed(context: typer.Context) -> tuple[str, ...]:
     """Return the command with the options that decide its answers, but for the model and its address and form."""
     words = [str(context.info_name)]
+    not_deciding = ("model", "url", "form", "output", "fresh", "quiet", "debug")
     for name, value in context.params.items():
-        if (
-            name not in ("model", "url", "form", "output", "fresh", "quiet", "debug")
-            and value is not None
-            and value is not False
-        ):
+        if name not in not_deciding and value is not None and value is not False:
             for one in value if isinstance(value, list | tuple) else [value]:
                 words += [f"--{name.strip('_').replace('_', '-')}", *[str(one)] * (one is not True)]
     return tuple(words)

@@ -153,14 +153,13 @@ def decontaminate(
         found = find_leaking_rows(rows, path.parent, against, words)
         clean = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.clean.jsonl")
         write_rows(clean, [row for at, row in enumerate(rows) if at not in found], path.parent)
-        dropped = clean.with_name(f"{clean.stem}.dropped.jsonl")
+        show(f"{len(rows) - len(found)} of {len(rows)} rows are left: {paths.format_path(clean)}")
         if found:
+            dropped = clean.with_name(f"{clean.stem}.dropped.jsonl")
             reasons_of = [
                 {**rows[at], "overlap": leak.reason, "overlaps_with": leak.measured_name} for at, leak in found.items()
             ]
             write_rows(dropped, reasons_of, path.parent)
-        show(f"{len(rows) - len(found)} of {len(rows)} rows are left: {paths.format_path(clean)}")
-        if found:
             show(f"dropped, with the reason of each: {paths.format_path(dropped)}")
 
 
@@ -207,7 +206,7 @@ def validate(
         judge = Judge(verifier, settings)
         refused = judge.check([prompt for prompt in prompts if prompt.reference], bad)
         prompts = [prompt for prompt in prompts if prompt.id not in refused]
-        findings = audit_with_progress(prompts, judge, changes)
+        findings = asyncio.run(audit_with_progress(prompts, judge, changes))
         with replace_file(report) as out:
             out.writelines(format_json_line(make_finding_row(finding)) for finding in findings)
         show(*describe_findings(findings), *bad.summarise(), f"all findings: {paths.format_path(report)}")
@@ -219,25 +218,20 @@ def validate(
         raise typer.Exit(EXIT_FAILURES if wrong else EXIT_DONE)
 
 
-def audit_with_progress(prompts: list[Task], judge: Judge, changes: int) -> list[AuditFinding]:
+async def audit_with_progress(prompts: list[Task], judge: Judge, changes: int) -> list[AuditFinding]:
     """The findings, with progress in the terminal. Raises BadInput before any work if no prompt has a reference."""
     from haloforge.data.audit import audit
 
-    with_reference = [prompt for prompt in prompts if prompt.reference]
-    if not with_reference:
+    if not any(prompt.reference for prompt in prompts):
         raise BadInput('no prompt has a right answer to try its tests with: add "reference" (docs/reference/tasks.md)')
-    judge.check(with_reference)
     stage = Stage("try the tests", unit="prompts", total=len(prompts))
 
     def count(finding: AuditFinding) -> None:
         stage.done += 1
         stage.solved += bool(finding.reference and finding.reference.success)
 
-    async def run() -> list[AuditFinding]:
-        async with show_progress(stage=stage):
-            return await asyncio.to_thread(audit, prompts, judge, changes, count)
-
-    return asyncio.run(run())
+    async with show_progress(stage=stage):
+        return await asyncio.to_thread(audit, prompts, judge, changes, count)
 
 
 @app.command()

@@ -9,7 +9,6 @@ import typer
 from haloforge.commands.options import Debug, DryRun, Quiet, Set, collect_settings
 from haloforge.config import SftConfig
 from haloforge.config.deadline import parse_deadline
-from haloforge.jobs import sft
 from haloforge.progress.terminal import exit_on_error
 from haloforge.run.folders import output as output_folder
 
@@ -50,6 +49,8 @@ def train(
         "training.learning_rate": learning_rate,
     }
     with exit_on_error(debug, quiet):
+        from haloforge.jobs import sft
+
         settings = collect_settings(typed, set_)
         checkpoint = sft.find_checkpoint(resume, fresh) if resume else None
         if checkpoint is not None:

@@ -15,16 +15,16 @@ from typer.core import TyperCommand
 from haloforge import config as schema
 from haloforge.commands.json_output import AsJson, show_json
 from haloforge.commands.options import Debug
-from haloforge.commands.verify_job import NOTHING_CHECKED, TypedChecks, VerifyJob, prepare_job
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.core.records import COMPILED, INFRA_ERROR, STATUSES, UNKNOWN, VerifyResult
 from haloforge.judge.verdicts.rows import VerdictRows, make_result_row
-from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
-from haloforge.progress.stages import ListenerGroup, Stage
+from haloforge.progress.listeners import show_progress
+from haloforge.progress.stages import Stage
 from haloforge.progress.terminal import cancel_on_sigterm, exit_on_error, print_to_stderr, show
 
 if TYPE_CHECKING:
+    from haloforge.commands.verify_job import VerifyJob
     from haloforge.judge.judging import AnswerJudge
     from haloforge.judge.verdicts.cache import VerdictCache
     from haloforge.judge.verifiers.self_test import SelfTestResult
@@ -32,6 +32,9 @@ if TYPE_CHECKING:
 app = typer.Typer(no_args_is_help=True)
 LOCAL_CLUSTER = "auto"
 """The cluster that runs on this machine."""
+NOTHING_CHECKED = (
+    "no test was run: add --expect TEXT, which it must print (for the input --stdin TEXT), or --tests FILE"
+)
 
 
 class BareClusterOption(TyperCommand):
@@ -86,6 +89,7 @@ def verify(
 
     A file of answers: if the output file exists already, the same command resumes it.
     """
+    from haloforge.commands.verify_job import TypedChecks, prepare_job
     from haloforge.judge.tasks.files import is_row_file
 
     with exit_on_error(debug, quiet):
@@ -105,6 +109,7 @@ async def run_job(
     job: VerifyJob, output: str | None, no_cache: bool, quiet: bool, single: bool, as_json: bool
 ) -> Stage:
     """Verify the answers that have no verdict yet. Returns the counts over all answers."""
+    from haloforge.judge.judging import verify_answers
     from haloforge.judge.verdicts.summary import summarise_verdict
 
     rows = VerdictRows(paths.resolve_output(output), job.made_from) if output else None
@@ -138,14 +143,10 @@ async def run_job(
                 stage.statuses[UNKNOWN] += 1
         missing = [answer for answer in job.answers if answer.id not in done]
         if missing:
-            listeners = ListenerGroup(*([] if single else make_terminal_listeners(quiet)))
             async with open_judge(job, no_cache) as (judge, cache):
                 stage.started = stage.clock()  # a cluster's answer is not the verifiers' time
-                with closing_progress(listeners), listeners.during(stage):
-                    async with ticking(listeners):
-                        from haloforge.judge.judging import verify_answers
-
-                        await verify_answers(missing, judge, cache, stage, lambda a, result: give(a.id, result, a.text))
+                async with show_progress(quiet or single, stage):
+                    await verify_answers(missing, judge, cache, stage, lambda a, result: give(a.id, result, a.text))
     if as_json and rows:
         counts = {"verdicts": stage.done, "good": stage.solved, "statuses": dict(stage.statuses)}
         show_json(counts | {"output": paths.format_path(rows.path)})

@@ -9,23 +9,25 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.core.texts import detect_encoding
-
-if TYPE_CHECKING:
-    from haloforge.judge.judge import Judge
-    from haloforge.judge.tasks.answers import RowAnswer, UnusableRow
-
+from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.judge import Judge
+from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, read_answers
+from haloforge.judge.tasks.bad_rows import BadRows
+from haloforge.judge.tasks.files import is_row_file, log_progress
+from haloforge.judge.tasks.prompts import read_prompts
+from haloforge.judge.tasks.typed import has_fences, make_answer, open_notebook, read_cases, read_tests
+from haloforge.judge.verifiers.base import format_reasons
+from haloforge.judge.verifiers.cache_keys import POOL_SETTINGS, serialise_deciding_fields
+from haloforge.judge.verifiers.registry import is_users_own
 
 _PROSE = ("md", "markdown", "txt")
 """Suffixes of files that hold what a model wrote, words and code."""
-NOTHING_CHECKED = (
-    "no test was run: add --expect TEXT, which it must print (for the input --stdin TEXT), or --tests FILE"
-)
 SKIP_BAD_HINT = "use --skip-bad to record answers that cannot be judged as `unknown` and verify the others"
 
 
@@ -42,8 +44,6 @@ class TypedChecks:
 
     def row(self, language: str | None) -> dict[str, Any]:
         """The fields of a task that is checked so. Raises BadInput."""
-        from haloforge.judge.tasks.typed import read_cases, read_tests
-
         if self.tests is None:
             return read_cases(self.inputs, self.outputs)
         if self.inputs or self.outputs:
@@ -67,8 +67,6 @@ class VerifyJob:
     @property
     def made_from(self) -> dict[str, Any]:
         """What must match before an existing output file may be continued."""
-        from haloforge.judge.verifiers.cache_keys import POOL_SETTINGS, serialise_deciding_fields
-
         digest = hashlib.sha256()
         for a in sorted(self.answers, key=lambda a: a.id):
             task = replace(a.task, graded_as="")  # outputs of versions without that field go on
@@ -94,13 +92,6 @@ def prepare_job(
     cache: bool = True,
 ) -> VerifyJob:
     """Read and check the input. Raises BadInput or MissingTool before any work begins."""
-    from haloforge.judge.judge import Judge
-    from haloforge.judge.tasks.answers import UnusableRow, read_answers
-    from haloforge.judge.tasks.bad_rows import BadRows
-    from haloforge.judge.tasks.files import is_row_file, log_progress
-    from haloforge.judge.tasks.prompts import read_prompts
-    from haloforge.judge.verifiers.registry import is_users_own
-
     if (source is None) == (input is None):
         raise BadInput(
             "name what to verify, one thing only: --input answers.jsonl, a source file, or - for standard input"
@@ -136,8 +127,6 @@ def prepare_job(
     unfit = [UnusableRow(a.id, a.place, reason) for a in checked if (reason := judge.explain_unfit(a.task))]
     of_tasks = {bad.reason: bad for bad in reversed(unfit)}  # answers to one task have one reason
     if len(of_tasks) > 1 and not skip_bad:
-        from haloforge.judge.verifiers.base import format_reasons
-
         reasons = {f"{bad.place}, answer {bad.id!r}": reason for reason, bad in reversed(of_tasks.items())}
         raise BadInput(
             f"{path}: {len(unfit)} answers cannot be judged, those to {format_reasons(reasons)}\n{SKIP_BAD_HINT}"
@@ -173,10 +162,6 @@ def _require_tests(judge: Judge, answers: Sequence[RowAnswer], path: Path, promp
 
 def _read_source(name: str, language: str | None, checks: TypedChecks) -> RowAnswer:
     """Read one answer from a file or from standard input: a program, or the text of a model with the program in it."""
-    from haloforge.judge.answers.detect import parse_language
-    from haloforge.judge.tasks.answers import RowAnswer
-    from haloforge.judge.tasks.typed import has_fences, make_answer, open_notebook
-
     if language and parse_language(language) is None:
         raise BadInput(
             f"--language is {language!r}, which haloforge does not know; docs/reference/languages.md lists them"

@@ -17,6 +17,7 @@ from haloforge.trainer.merging import merge_adapter, write_stop_tokens
 
 log = logging.getLogger("haloforge")
 
+DISK_MARGIN = 1.05
 MAX_ROUNDING_LOSS = 0.05
 """Rounding may take this share of the update unremarked (docs/results/serving.md#exported-models)."""
 
@@ -32,12 +33,14 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
     chosen = dtype or read_dtype(base)
     if chosen not in BYTES_PER_WEIGHT:
         raise BadInput(f"the weights cannot be written as {chosen}: use --dtype {', '.join(BYTES_PER_WEIGHT)}")
-    require_room(out, count_parameters(base) * BYTES_PER_WEIGHT[chosen])
+    weights = count_parameters(base)
+    if (free := measure_free_disk(out)) < DISK_MARGIN * (size := weights * BYTES_PER_WEIGHT[chosen]):
+        raise RunStopped(f"the export needs {size / 1e9:.1f} GB, and {out} has {free / 1e9:.1f} GB left: make room")
     if adapter := source.start.adapter_dir:
         lost = merge_adapter(str(base), Path(adapter), out, chosen, source.config.model.trust_remote_code)
         if lost > MAX_ROUNDING_LOSS:
             rounding = f"the update is so small that rounding to {chosen} loses {lost:.0%} of it"
-            if dtype is None and measure_free_disk(out) > 1.05 * count_parameters(base) * BYTES_PER_WEIGHT["float32"]:
+            if dtype is None and measure_free_disk(out) > DISK_MARGIN * weights * BYTES_PER_WEIGHT["float32"]:
                 log.info("%s: writing float32 instead, which vLLM keeps with `--dtype float32`", rounding)
                 return write_full_model(source, out, "float32")
             log.warning("%s; the adapter keeps all of it, and so does --format merged --dtype float32", rounding)
@@ -55,8 +58,3 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
 def read_dtype(model: Path) -> str:
     config = read_json_object(model / "config.json")
     return str(config.get("dtype") or config.get("torch_dtype") or "bfloat16")
-
-
-def require_room(out: Path, size: int) -> None:
-    if (free := measure_free_disk(out)) < 1.05 * size:
-        raise RunStopped(f"the export needs {size / 1e9:.1f} GB, and {out} has {free / 1e9:.1f} GB left: make room")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import os
-import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,7 +11,7 @@ from typing import NamedTuple
 
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.export import llama_cpp
-from haloforge.export.programs import explain_failure
+from haloforge.export.programs import explain_failure, run_program
 from haloforge.model.checkpoint import read_json_object
 
 log = logging.getLogger("haloforge")
@@ -58,13 +57,8 @@ def has_4_bit_experts(model: Path) -> bool:
 
 def convert_model(model: Path, whole: Path, converter: Path) -> None:
     """Write a full model as the f16 file `whole`."""
-    done = subprocess.run(
-        [sys.executable, str(converter / llama_cpp.CONVERTER), str(model), "--outfile", str(whole), "--outtype", "f16"],
-        capture_output=True,
-        text=True,
-        errors="replace",
-        env={**os.environ, "PYTHONPATH": str(converter / "gguf-py")},
-    )
+    command = (sys.executable, converter / llama_cpp.CONVERTER, model, "--outfile", whole, "--outtype", "f16")
+    done = run_program(*command, env={**os.environ, "PYTHONPATH": str(converter / "gguf-py")})
     if done.returncode or not whole.is_file():
         last = explain_failure(done)
         if "pre-tokenizer was not recognized" in last:
@@ -74,8 +68,7 @@ def convert_model(model: Path, whole: Path, converter: Path) -> None:
 
 def quantise(source: Path, target: Path, kind: str, quantiser: Sequence[str]) -> None:
     """Write the f16 file `source` again in the type `kind`."""
-    command = [*quantiser, str(source), str(target), str(QUANTISATION_TYPES[kind])]
-    done = subprocess.run(command, capture_output=True, text=True, errors="replace")
+    done = run_program(*quantiser, source, target, str(QUANTISATION_TYPES[kind]))
     if done.returncode or not target.is_file():
         raise RunStopped(f"llama.cpp cannot quantise this model: {explain_failure(done)}")
     if fallback := next((line for line in done.stderr.splitlines() if "fallback" in line), None):

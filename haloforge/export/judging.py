@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib.util
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
@@ -46,10 +46,6 @@ def measure_greedy_rate(source: ExportSource, answers: Answers) -> float | None:
     return metrics.summarise_evaluation(judged, source.tasks).get("greedy")
 
 
-def build_messages(source: ExportSource, task: Task) -> list[dict[str, str]]:
-    return format_messages(build_conversation(task.text, source.config.generation.system_prompt, task.before))
-
-
 def require_llama_cpp() -> None:
     if importlib.util.find_spec("xllamacpp") is None:
         raise MissingTool(
@@ -84,12 +80,11 @@ def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answer
 
     def answer(task: Task) -> str:
         if tokenizer.chat_template and not task.place and not task.form.prefill:
-            reply = server.handle_chat_completions({"messages": build_messages(source, task), **common})
+            messages = format_messages(build_conversation(task.text, generation.system_prompt, task.before))
+            reply = server.handle_chat_completions({"messages": messages, **common})
             return str(_take_choice(reply, file)["message"]["content"] or "")
-        stop, limit = (
-            [*find_stop_strings(tokenizer), *task.form.stop],
-            task.form.limit_tokens(generation.max_new_tokens),
-        )
+        stop = [*find_stop_strings(tokenizer), *task.form.stop]
+        limit = task.form.limit_tokens(generation.max_new_tokens)
         reply = server.handle_completions({"prompt": prompts[task.id], "stop": stop, **common, "max_tokens": limit})
         return str(_take_choice(reply, file)["text"])
 
@@ -146,24 +141,20 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
         images=count_most_images(source.tasks.values()),
         max_pixels=config.model.max_pixels,
     )
-
+    length = config.generation.max_new_tokens
+    requests = [SampleRequest(id_, task, 0, 0, 0, 0.0, length, form=task.form) for id_, task in source.tasks.items()]
     is_widened = read_dtype(folder) == "float32" != read_dtype(Path(source.start.base_dir))
 
     async def draw() -> Answers:
         engine = make_local_engine(settings, is_widened)
         await engine.start()
         try:
-            samples = await asyncio.gather(*map(engine.sample, _requests(source)))
+            samples = await asyncio.gather(*map(engine.sample, requests))
         finally:
             await engine.close()
         return {sample.prompt_id: sample.text for sample in samples}
 
     return asyncio.run(draw())
-
-
-def _requests(source: ExportSource) -> Iterator[SampleRequest]:
-    for id_, task in source.tasks.items():
-        yield SampleRequest(id_, task, 0, 0, 0, 0.0, source.config.generation.max_new_tokens, form=task.form)
 
 
 def _answer_each(source: ExportSource, answer: Callable[[Task], str], at_once: int) -> Answers:

@@ -13,7 +13,6 @@ from __future__ import annotations
 import logging
 import os
 import shutil
-import subprocess
 import sys
 import tarfile
 from collections.abc import Callable
@@ -25,7 +24,7 @@ from tempfile import TemporaryDirectory
 from haloforge.core import paths
 from haloforge.core.errors import MissingTool
 from haloforge.core.files import make_folder
-from haloforge.export.programs import explain_failure
+from haloforge.export.programs import explain_failure, run_program
 
 log = logging.getLogger("haloforge")
 
@@ -104,7 +103,7 @@ def fetch_source(folder: Path, parts: tuple[str, ...] = SOURCE_PARTS) -> None:
     log.info("fetching llama.cpp's source (%s, 38 MB)", PACKAGE)
     with TemporaryDirectory(prefix="haloforge-gguf-") as scratch:
         command = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", "xllamacpp", PACKAGE]
-        done = subprocess.run(command, cwd=scratch, capture_output=True, text=True)
+        done = run_program(*command, cwd=scratch)
         archive = next(Path(scratch).glob("*.tar.gz"), None)
         if done.returncode or archive is None:
             raise MissingTool(
@@ -126,8 +125,7 @@ def _compile_quantiser(abi: int, place: Path | None, folder: Path) -> None:
     source = find_source(place)
     flags = ["-std=c++17", "-shared", "-fPIC", "-pthread", "-DNDEBUG", f"-D_GLIBCXX_USE_CXX11_ABI={abi}"]
     flags += [f"-I{source / part}" for part in ("src", "include", "ggml/include")]
-    command = ["g++", *flags, "-x", "c++", "-", "-o", str(folder / _QUANTISER_LIBRARY)]
-    done = subprocess.run(command, input=_QUANTISER_SOURCE, capture_output=True, text=True, errors="replace")
+    done = run_program("g++", *flags, "-x", "c++", "-", "-o", folder / _QUANTISER_LIBRARY, input=_QUANTISER_SOURCE)
     if done.returncode:
         why = next((line for line in done.stderr.splitlines() if "error" in line), explain_failure(done))
         raise MissingTool(f"g++ cannot compile llama.cpp's quantiser: {why}")

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import importlib.util
 import logging
-import subprocess
 import sys
 from pathlib import Path
 
 from haloforge.core.errors import RunStopped
 from haloforge.export import llama_cpp
-from haloforge.export.programs import explain_failure
+from haloforge.export.programs import explain_failure, run_program
 from haloforge.model.rendering import load_tokenizer
 
 log = logging.getLogger("haloforge")
@@ -33,9 +32,7 @@ def load_gguf(file: Path) -> None:
     if importlib.util.find_spec("xllamacpp") is None:
         log.warning("%s was not test-loaded, because this Python lacks %s", file.name, llama_cpp.PACKAGE)
         return
-    done = subprocess.run(
-        [sys.executable, "-c", _LOAD_GGUF, str(file)], capture_output=True, text=True, errors="replace"
-    )
+    done = run_program(sys.executable, "-c", _LOAD_GGUF, file)
     if done.returncode:
         raise RunStopped(f"llama.cpp cannot load {file.name}: {explain_failure(done)}")
 

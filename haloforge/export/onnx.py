@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import importlib.util
-import subprocess
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from haloforge.core.errors import MissingTool, RunStopped
-from haloforge.export.programs import explain_failure
+from haloforge.export.programs import explain_failure, run_program
 
 ONNX_PACKAGES = ("onnxruntime_genai", "onnx", "onnx_ir")
 
@@ -22,16 +21,10 @@ def require_tools() -> None:
         )
 
 
-def write_onnx(model: Path, out: Path, precision: str = "fp32") -> Path:
-    """Convert a full model; returns the folder. Raises RunStopped where the builder does not know the architecture."""
+def write_onnx(model: Path, out: Path) -> None:
+    """Convert a full model. Raises RunStopped where the builder does not know the architecture."""
     with TemporaryDirectory(prefix="haloforge-onnx-") as scratch:
         builder = [sys.executable, "-m", "onnxruntime_genai.models.builder"]
-        done = subprocess.run(
-            [*builder, "-i", str(model), "-o", str(out), "-p", precision, "-e", "cpu", "-c", scratch],
-            capture_output=True,
-            text=True,
-            errors="replace",
-        )
+        done = run_program(*builder, "-i", model, "-o", out, "-p", "fp32", "-e", "cpu", "-c", scratch)
     if done.returncode or not (out / "model.onnx").is_file():
         raise RunStopped(f"onnxruntime-genai's builder cannot convert this model: {explain_failure(done)}")
-    return out

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
@@ -30,12 +31,8 @@ def check_export_needs(model_dir: str | Path, folder: Path) -> None:
         BadInput: the disk or the RAM is too small.
         MissingTool: converter, quantiser or runtime is missing. This is checked last, so a merged export would work.
     """
-    try:
-        shape = read_model_shape(model_dir)
-    except UnknownModelSize:
-        pass
-    else:
-        _require_resources(shape, folder)
+    with suppress(UnknownModelSize):
+        _require_resources(read_model_shape(model_dir), folder)
     judging.require_llama_cpp()
     gguf.find_tools(gguf.SMALLEST)
 

@@ -1,12 +1,18 @@
-"""Finds the cause of a failure in the output of the programs that write and load a format."""
+"""Runs the programs that write and load a format, and finds the cause of a failure in their output."""
 
 from __future__ import annotations
 
 import re
-from subprocess import CompletedProcess
+from pathlib import Path
+from subprocess import CompletedProcess, run
+from typing import Any
 
 _LLAMA_CPP_CAUSE = re.compile(r"(?:error loading model|failed to quantize): (.+)|(GGML_ASSERT.+)")
 """llama.cpp names the cause first, and then what failed because of it."""
+
+
+def run_program(*command: str | Path, **options: Any) -> CompletedProcess[str]:
+    return run(command, capture_output=True, text=True, errors="replace", **options)
 
 
 def explain_failure(done: CompletedProcess[str]) -> str:

@@ -23,19 +23,29 @@ from haloforge.core.files import stop_on_disk_error
 from haloforge.core.launch import format_command, read_launch
 from haloforge.hardware import devices, formats
 from haloforge.hardware.formats import Device
+from haloforge.hardware.sizing import require_trainer_memory
+from haloforge.jobs.preparation.memory import require_sft_memory
+from haloforge.jobs.preparation.sft import PreparedSft, prepare_sft
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.model.project_form import record_form, set_form
 from haloforge.progress.listeners import log_to_file
 from haloforge.progress.stages import Stage
 from haloforge.progress.terminal import show
+from haloforge.run.folders.output import METRICS_KEYS
+from haloforge.run.folders.sft import LOG_FILE, SftFolder
+from haloforge.run.reports.model_card import make_portable
 from haloforge.run.reports.tracking import start_trackers
+from haloforge.run.versions import collect_versions
+from haloforge.trainer.checkpoints import require_complete
+from haloforge.trainer.plan import plan_steps
+from haloforge.trainer.settings import build_sft_update
+from haloforge.trainer.sft import build_sft_job, split_rows
+from haloforge.trainer.targets import resolve_targets
 
 if TYPE_CHECKING:
     from haloforge.actors.cluster import Cluster
     from haloforge.actors.sft import TrainingPlacement
-    from haloforge.jobs.preparation.sft import PreparedSft
-    from haloforge.run.folders.sft import SftFolder
 
 log = logging.getLogger("haloforge")
 
@@ -66,9 +76,6 @@ def run_job(
         fresh: move an earlier training in the folder aside.
         checkpoint: the one to resume from. None: the newest complete one, if there is any.
     """
-    from haloforge.run.folders.sft import LOG_FILE
-    from haloforge.trainer.checkpoints import require_complete
-
     config, prepared, folder = _check_inputs(resolved.config, checkpoint)
     warn_of_idle_settings(config, (deadline is None, "training.deadline_decay", "without --hours"))
     prepared.start.fetch_weights()
@@ -90,10 +97,6 @@ def run_job(
 
 
 def _check_inputs(config: SftConfig, checkpoint: Path | None) -> tuple[SftConfig, PreparedSft, SftFolder]:
-    from haloforge.jobs.preparation.memory import require_sft_memory
-    from haloforge.jobs.preparation.sft import prepare_sft
-    from haloforge.run.folders.sft import SftFolder
-
     folder = SftFolder(paths.resolve_output(config.output_dir))
     if checkpoint is not None and checkpoint.resolve().parent != folder.path.resolve():
         raise BadInput(
@@ -132,12 +135,6 @@ async def _train_on_ray(
     from haloforge.actors.cluster import detect_node_device, get_node_gpus
     from haloforge.actors.demo_base import ensure_trained
     from haloforge.actors.sft import train_in_actor
-    from haloforge.hardware.sizing import require_trainer_memory
-    from haloforge.run.folders.sft import METRICS_KEYS
-    from haloforge.run.reports.model_card import make_portable
-    from haloforge.run.versions import collect_versions
-    from haloforge.trainer.sft import build_sft_job
-    from haloforge.trainer.targets import resolve_targets
 
     trackers = start_trackers(config, folder.path)
     async with start_job(folder.path.name, config.cluster, quiet, watch, *trackers) as (cluster, progress):
@@ -153,9 +150,9 @@ async def _train_on_ray(
         threads = "1 GPU" if place.gpus else f"{place.threads} CPUs"
         each = f" for each of {ranks} ranks" if ranks > 1 else ""
         log.info("training on %s, %s%s, in %s", place.node, threads, each, trains_in)
-        point = folder.find_resume_point(next(asked, None))  # a restart goes on from the newest checkpoint
-        if point is not None:
-            log.info("continuing from %s", point.checkpoint)
+        resumed, best = folder.find_resume_point(next(asked, None))  # a restart goes on from the newest checkpoint
+        if resumed:
+            log.info("continuing from %s", resumed)
 
         def on_checkpoint(arrived: Path) -> None:
             record_form(arrived, config.generation.project_form)
@@ -170,15 +167,16 @@ async def _train_on_ray(
             log.info("step %d: %s", row["step"], figures)
 
         start = await ensure_trained(prepared.start, cluster, replace(place, ranks=1), progress)
+        job = build_sft_job(config, start, prepared.rows, place.threads, deadline.seconds_left if deadline else None)
         with progress.during(Stage("train", unit="steps")) as stage:
             report = await train_in_actor(
                 cluster,
                 place,
-                build_sft_job(config, start, prepared.rows, place.threads, deadline.seconds_left if deadline else None),
+                job,
                 folder.final_model,
                 on_log,
-                resume=point.checkpoint if point else None,
-                best=point.best if point else None,
+                resume=resumed,
+                best=best,
                 on_checkpoint=on_checkpoint,
                 on_work=watch.note_work,
             )
@@ -222,11 +220,6 @@ def apply_device_format(config: SftConfig, device: Device) -> SftConfig:
 
 def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint: Path | None = None) -> None:
     """Check everything but the cluster, and print what would be trained."""
-    from haloforge.trainer.checkpoints import require_complete
-    from haloforge.trainer.plan import plan_steps
-    from haloforge.trainer.settings import build_sft_update
-    from haloforge.trainer.sft import split_rows
-
     config, prepared, folder = _check_inputs(resolved.config, checkpoint)
     folder.require_place()
     if not fresh:

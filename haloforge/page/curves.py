@@ -39,9 +39,8 @@ def list_training_curves(cycles: Sequence[CycleEntry]) -> dict[str, list[Point]]
     for entry in cycles:
         if entry.get("verified"):
             violations = entry["statuses"].get(VIOLATION, 0) / entry["verified"]
-            for name, share in zip(
-                curves, (entry.get("pass_rate"), entry.get("compile_rate"), violations), strict=True
-            ):
+            shares = entry.get("pass_rate"), entry.get("compile_rate"), violations
+            for name, share in zip(curves, shares, strict=True):
                 if share is not None:
                     curves[name].append((entry["cycle"], share, share, share))
     return curves

@@ -29,11 +29,8 @@ class Now:
 
 
 def describe_status(status: RunStatus) -> Now:
-    told = status.describe()
-    lines, share = status.overview, 0.0
-    if stage := status.stage:
-        lines += [stage["text"], ", ".join(f"{count} {name}" for name, count in stage["statuses"].items())]
-        share = stage["done"] / stage["total"] if stage["total"] else 0.0
+    told, lines, stage = status.describe(), status.progress_lines, status.stage
+    share = stage["done"] / stage["total"] if stage and stage["total"] else 0.0
     facts = {"machines": ", ".join(told["machines"]), "dashboard": told["dashboard"], "model": told["model"]}
     lines.append(" · ".join(f"{name}: {value}" for name, value in facts.items() if value))
     warnings = told["warnings"][::-1]

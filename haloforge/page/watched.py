@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
@@ -55,7 +55,7 @@ class WatchedRun:
 
     def refresh(self, samples: int = 0) -> None:
         """Check the folder for changes, and read until `samples` samples are known."""
-        with self._noting_damage():
+        try:
             excerpts = read_stamp(self.folder / EXCERPTS_FILE)
             if excerpts != self._excerpts or not self.samples.look_for_changes():
                 self._start_over()
@@ -64,6 +64,9 @@ class WatchedRun:
                 self._excerpts = excerpts
             self._now = describe_status(self._read_status()) if is_run_folder(self.folder) else _WAITING
             self.samples.read_until(samples)
+        except (OSError, ValueError, LookupError, TypeError, AttributeError, yaml.YAMLError, BadInput) as e:
+            why = f"{type(e).__name__}: {e}"
+            self._now = Now("unreadable", f"a file in {paths.format_path(self.folder)} cannot be read ({why})")
 
     def describe_now(self) -> dict[str, Any]:
         now = asdict(self._now)
@@ -100,14 +103,6 @@ class WatchedRun:
         with suppress(FileNotFoundError):
             status = replace(status, progress=json.loads((self.folder / PROGRESS_FILE).read_bytes()))
         return replace(status, state="running", holder=driver) if driver else status
-
-    @contextmanager
-    def _noting_damage(self) -> Iterator[None]:
-        try:
-            yield
-        except (OSError, ValueError, LookupError, TypeError, AttributeError, yaml.YAMLError, BadInput) as e:
-            why = f"{type(e).__name__}: {e}"
-            self._now = Now("unreadable", f"a file in {paths.format_path(self.folder)} cannot be read ({why})")
 
 
 def watch_runs(folders: Sequence[Path]) -> list[WatchedRun]:

@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -84,19 +85,18 @@ class LiveLine(ProgressListener):
     def __init__(self, console: Console) -> None:
         self._console = console
         self._live: Live | None = None
-        self._stage: Stage | None = None
 
     def begin(self, stage: Stage) -> None:
         from rich.live import Live
 
         self._stop()
-        self._stage = stage
-        self._live = Live(self._line(), console=self._console, auto_refresh=False, transient=True)
+        line = partial(self._render, stage)
+        self._live = Live(get_renderable=line, console=self._console, auto_refresh=False, transient=True)
         self._live.start(refresh=True)
 
     def tick(self) -> None:
         if self._live is not None:
-            self._live.update(self._line(), refresh=True)
+            self._live.refresh()
 
     def end(self, stage: Stage) -> None:
         self._stop()
@@ -109,13 +109,12 @@ class LiveLine(ProgressListener):
             self._live.stop()
             self._live = None
 
-    def _line(self) -> RenderableType:
+    def _render(self, stage: Stage) -> RenderableType:
         from rich.progress_bar import ProgressBar
         from rich.table import Table
         from rich.text import Text
 
-        assert self._stage is not None
-        record = self._stage.record()
+        record = stage.record()
         grid = Table.grid(padding=(0, 1))
         cells: list[RenderableType] = [Text(format_title(record), style="bold")]
         grid.add_column(width=len(format_title(record)), no_wrap=True)
@@ -140,31 +139,28 @@ class LogLines(ProgressListener):
 
     def begin(self, stage: Stage) -> None:
         self._stage, self._said, self._position = stage, self._clock(), stage.position
-        record = stage.record()
         unit = stage.unit.removesuffix("s") if stage.total == 1 else stage.unit
-        some = f": {stage.total} {unit}" if stage.total is not None else ""
-        log.log(
-            self._level, "%s%s", format_title(record), some + (f", {stage.cached} done already" if stage.cached else "")
-        )
+        total = f": {stage.total} {unit}" if stage.total is not None else ""
+        cached = f", {stage.cached} done already" if stage.cached else ""
+        log.log(self._level, "%s%s%s", format_title(stage.record()), total, cached)
 
     def tick(self) -> None:
         if self._stage is not None:
             interval = WAITING_LINE_EVERY_S if self._stage.position == self._position else LINE_EVERY_S
             if self._clock() - self._said >= interval:
-                self._say()
+                self._say(self._stage)
 
     def end(self, stage: Stage) -> None:
         if stage.total is not None:
-            self._say()
+            self._say(stage)
         self._stage = None
 
     def close(self, how: str) -> None:
         self._stage = None
 
-    def _say(self) -> None:
-        assert self._stage is not None
-        self._said, self._position = self._clock(), self._stage.position
-        record = self._stage.record()
+    def _say(self, stage: Stage) -> None:
+        self._said, self._position = self._clock(), stage.position
+        record = stage.record()
         log.log(self._level, "%s: %s", format_title(record), format_counts(record))
 
 

@@ -82,15 +82,8 @@ def exit_on_error(debug: bool = False, quiet: bool = False) -> Iterator[None]:
             yield
     except (KeyboardInterrupt, asyncio.CancelledError):
         _leave("interrupted", EXIT_INTERRUPTED)
-    except Terminated:
-        _leave("terminated", EXIT_TERMINATED)
-    except BaseExceptionGroup as group:
-        end_with(find_first_error(group), debug)
-    except HaloforgeError as e:
-        end_with(e, debug)
-    except Exception as e:
-        _report_to_parent(e)
-        raise
+    except (Exception, BaseExceptionGroup) as e:
+        end_with(find_first_error(e), debug)
 
 
 @contextmanager

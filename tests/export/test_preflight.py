@@ -36,9 +36,7 @@ def test_what_a_7b_export_lacks_is_named(tmp_path, monkeypatch, disk_gb, ram_gib
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=disk_gb * 10**9))
     monkeypatch.setattr(preflight, "measure_hardware", lambda: SimpleNamespace(total_ram=ram_gib * GIB))
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None if name == absent else name)
-    monkeypatch.setattr(
-        llama_cpp.subprocess, "run", lambda *_, **__: SimpleNamespace(returncode=1, stderr="no network")
-    )
+    monkeypatch.setattr(llama_cpp, "run_program", lambda *_, **__: SimpleNamespace(returncode=1, stderr="no network"))
     with find_known_model("qwen2.5-coder", "7b").folder() as model, pytest.raises(BadInput, match=said) as raised:
         preflight.check_export_needs(model, tmp_path / "not/there")
     assert raised.type is error

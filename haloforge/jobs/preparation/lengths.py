@@ -59,7 +59,7 @@ def check_lengths(
     limit = generation.max_model_len or known
     if known and limit and limit > known:
         raise BadInput(f"generation.max_model_len is {limit}, but {base_dir} has a context of {known} tokens: lower it")
-    if count_most_images(prompts):
+    if has_images := bool(count_most_images(prompts)):
         require_vision_model(base_dir)
     tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)
     warn_of_unused_variables(tokenizer, config.model.chat_template_kwargs)
@@ -74,9 +74,8 @@ def check_lengths(
     lengths = count_prompt_tokens(
         tokenizer, [prompt.with_few_shot for prompt in prompts], generation.system_prompt, forms
     )
-    if count_most_images(prompts):
-        model = config.model
-        images = ImageTokenCounter(base_dir, model.max_pixels, model.trust_remote_code)
+    if has_images:
+        images = ImageTokenCounter(base_dir, config.model.max_pixels, config.model.trust_remote_code)
         lengths = [n + images.count_extra_tokens(prompt.images) for prompt, n in zip(prompts, lengths, strict=True)]
     long = [(p.id, n) for p, n in zip(prompts, lengths, strict=True) if room is not None and n > room]
     if long:
@@ -89,5 +88,5 @@ def check_lengths(
     one = prompts[0]
     ids = render_prompt(tokenizer, one.text, generation.system_prompt, one.before, forms[0], len(one.images))
     example = tokenizer.decode(ids, clean_up_tokenization_spaces=False)
-    sizes = PromptSizes(len(lengths), sum(lengths) // len(lengths), bool(count_most_images(prompts)))
+    sizes = PromptSizes(len(lengths), sum(lengths) // len(lengths), has_images)
     return RenderedPrompt(str(example), lengths[0], max(lengths), sizes)

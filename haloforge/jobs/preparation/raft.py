@@ -63,31 +63,23 @@ class PreparedRun:
 
     def without_prompts(self, reasons: dict[str, str]) -> PreparedRun:
         """A copy without these prompts. Raises BadInput if none are left."""
-
-        def left(group: dict[str, Task]) -> dict[str, Task]:
-            return {id_: prompt for id_, prompt in group.items() if id_ not in reasons}
-
-        prompts, held_out = left(self.prompts), {name: left(group) for name, group in self.held_out.items()}
-        for name, group in (("prompts", prompts), *held_out.items()):
+        left = self.with_groups(lambda group: {id_: prompt for id_, prompt in group.items() if id_ not in reasons})
+        for name, group in (("prompts", left.prompts), *left.held_out.items()):
             if not group:
                 raise BadInput(
                     f"verifier.drop_untrusted or verifier.skip_bad leaves nothing of {name}; add other prompts, or "
                     "change verifier.trust"
                 )
-        return replace(self, prompts=prompts, held_out=held_out, left_out=reasons)
-
-    def with_language_hints(self, system_prompt: str | None) -> PreparedRun:
-        """A copy whose prompts all name their language."""
-        return self.with_each(lambda prompt: add_language_hint(prompt, self.languages, system_prompt))
+        return replace(left, left_out=reasons)
 
     def with_each(self, change: Callable[[Task], Task]) -> PreparedRun:
         """A copy in which every prompt is changed, the held-out ones too."""
+        return self.with_groups(lambda group: {id_: change(prompt) for id_, prompt in group.items()})
 
-        def change_all(group: dict[str, Task]) -> dict[str, Task]:
-            return {id_: change(prompt) for id_, prompt in group.items()}
-
-        held_out = {name: change_all(group) for name, group in self.held_out.items()}
-        return replace(self, prompts=change_all(self.prompts), held_out=held_out)
+    def with_groups(self, change: Callable[[dict[str, Task]], dict[str, Task]]) -> PreparedRun:
+        """A copy in which the training prompts and each held-out set are changed."""
+        held_out = {name: change(group) for name, group in self.held_out.items()}
+        return replace(self, prompts=change(self.prompts), held_out=held_out)
 
     def identity(self, config: RaftConfig) -> dict[str, Any]:
         """What must stay the same when the run is resumed: settings, and digests of the prompts and the start point."""
@@ -145,7 +137,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     resumed = output if stored_identity else None
     prepared = replace(prepared, prompts=drop_unusable_queries(prepared.prompts, prepared.held_out, config, resumed))
     if config.generation.tell_language:
-        prepared = prepared.with_language_hints(config.generation.system_prompt)
+        prepared = prepared.with_each(lambda one: add_language_hint(one, languages, config.generation.system_prompt))
     known = demo is not None or config.train_on_evaluation_data
     if not known and not prepared.matches_stored_prompts(stored_identity):
         prepared = _drop_leaks(prepared, stored_identity)
@@ -157,8 +149,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     if isinstance(size, int) and size > most:
         raise BadInput(f"raft.prompts_per_update is {size}, but there are {most} prompts: lower it, or set it to all")
     config = decide_form(config, start, any(prompt.place for prompt in prepared.every_prompt))
-    held_out = {name: apply_form(group, config) for name, group in prepared.held_out.items()}
-    prepared = replace(prepared, prompts=apply_form(prepared.prompts, config), held_out=held_out)
+    prepared = prepared.with_groups(lambda group: apply_form(group, config))
     forms = [prompt.form if prompt.place else None for prompt in prepared.every_prompt]
     first = check_lengths(config, start.base_dir, prepared.every_prompt, forms)
     replay = read_replay_examples(config, start.base_dir, first.longest_tokens + config.generation.max_new_tokens)
@@ -171,9 +162,8 @@ def _drop_leaks(prepared: PreparedRun, stored_identity: Mapping[str, Any]) -> Pr
 
     def is_as_begun(run: PreparedRun) -> bool:
         unmeasured = {id_: prompt for id_, prompt in run.prompts.items() if not prompt.origin.is_measured}
-        return run.matches_stored_prompts(stored_identity) or replace(run, prompts=unmeasured).with_each(
-            name_function
-        ).matches_stored_prompts(stored_identity)
+        finished = replace(run, prompts=unmeasured).with_each(name_function)
+        return run.matches_stored_prompts(stored_identity) or finished.matches_stored_prompts(stored_identity)
 
     left = replace(prepared, prompts=drop_leaks(prepared.prompts, prepared.held_out))
     if "prompts_digest" not in stored_identity or is_as_begun(left):

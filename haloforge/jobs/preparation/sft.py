@@ -61,27 +61,22 @@ def prepare_sft(config: SftConfig) -> PreparedSft:
             f"{config.model.name or DEFAULT_MODEL}, output {config.output_dir}, epochs "
             f"{config.training.epochs}, method {config.method}"
         )
-    data = config.data
     with suggest_upload(config.data.train_file):
         file = paths.find_input(config.data.train_file, "training data")
-    rows = read_sft_rows(file, data.train_on, config.train_on_evaluation_data)
+    rows = read_sft_rows(file, config.data.train_on, config.train_on_evaluation_data)
     start = find_sft_start(config.model.name or DEFAULT_MODEL)
     require_method(config, start)
     warn_of_limits(config, start)
     check_lora_settings(config, start)
     form = decide_form(config, start, any(row.form.prefill for row in rows)).generation.project_form
     rows = [row.convert(form) for row in mix_in_replay(rows, config)]
-    warn_of_long_rows(start.base_dir, rows, config)
-    return PreparedSft(start.with_permanent_folders(), rows, render_first_question(start.base_dir, rows, config), form)
+    tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
+    warn_of_long_rows(tokenizer, rows, config, config.data.max_seq_length or read_context_length(start.base_dir))
+    return PreparedSft(start.with_permanent_folders(), rows, render_first_question(tokenizer, rows, config), form)
 
 
-def warn_of_long_rows(model_dir: str, rows: Sequence[SftRow], config: SftConfig) -> None:
-    """Say before the training how many rows are too long for it.
-
-    Raises BadInput where all are.
-    """
-    limit = config.data.max_seq_length or read_context_length(model_dir)
-    tokenizer = load_tokenizer(model_dir, config.model.trust_remote_code, config.model.template)
+def warn_of_long_rows(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig, limit: int | None) -> None:
+    """Say before the training how many rows have more than `limit` tokens. Raises BadInput where all have."""
     long, is_estimate = count_long_rows(tokenizer, rows, config.generation.system_prompt, limit)
     if long == len(rows):
         raise BadInput(
@@ -107,7 +102,7 @@ def find_sft_start(name: str) -> StartPoint:
     return ensure_practice(language).start
 
 
-def render_first_question(model_dir: str, rows: Sequence[SftRow], config: SftConfig) -> RenderedPrompt | None:
+def render_first_question(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig) -> RenderedPrompt | None:
     """The first question as the model gets it. Raises BadInput if the chat template refuses a kind of conversation."""
     kinds = {
         (*(turn.role for turn in row.before), "</think>" in row.completion): row
@@ -116,7 +111,6 @@ def render_first_question(model_dir: str, rows: Sequence[SftRow], config: SftCon
     }
     if not kinds:
         return None
-    tokenizer = load_tokenizer(model_dir, config.model.trust_remote_code, config.model.template)
     warn_of_unused_variables(tokenizer, config.model.chat_template_kwargs)
     for row in kinds.values():  # the first row comes last
         tokens, _ = render_example(

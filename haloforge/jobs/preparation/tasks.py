@@ -79,7 +79,8 @@ class Tasks(NamedTuple):
 def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: BadRows | None = None) -> Tasks:
     """Read the config's training and held-out tasks. `stored_identity` is empty unless a run is resumed."""
     assert config.prompts is not None
-    demo = find_demo(_list_named_inputs(config), stored_identity.get("start_digest"))
+    names = [config.start_point, config.prompts, *_name_held_out_files(config).values()]
+    demo = find_demo(names, stored_identity.get("start_digest"))
     may_be_custom = is_custom(config.verifier.type) or config.verifier.type == "chain"
     bad = bad or make_bad_rows(config)
     prompts = read_tasks(config.prompts, "prompts", config.verifier.untested, demo, may_be_custom, bad)
@@ -91,26 +92,19 @@ def make_bad_rows(config: RaftConfig) -> BadRows:
     return BadRows(config.verifier.skip_bad, "--skip-bad (verifier.skip_bad: true) leaves such rows out")
 
 
-def _list_named_inputs(config: RaftConfig) -> list[str | None]:
-    """List the names of the config's model and task files."""
-    evaluation = config.evaluation.prompts
-    return [
-        config.start_point,
-        config.prompts,
-        *(evaluation.values() if isinstance(evaluation, dict) else [evaluation]),
-    ]
+def _name_held_out_files(config: RaftConfig) -> Mapping[str, str]:
+    """Return the files of `evaluation.prompts` by the names of their sets."""
+    asked = config.evaluation.prompts
+    return {"heldout": asked} if isinstance(asked, str) else asked or {}
 
 
 def _read_held_out(
     config: RaftConfig, prompts: Mapping[str, Task], demo: DemoFolder | None, bad: BadRows
 ) -> dict[str, dict[str, Task]]:
-    asked = config.evaluation.prompts
-    if isinstance(asked, str):
-        asked = {"heldout": asked}
-    if asked is not None:
+    if config.evaluation.prompts is not None:
         sets = {
             name: read_tasks(path, f"evaluation prompts {name!r}", config.verifier.untested, demo, bad=bad)
-            for name, path in asked.items()
+            for name, path in _name_held_out_files(config).items()
         }
         _check_distinct(sets)
         return sets

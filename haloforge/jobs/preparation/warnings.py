@@ -117,7 +117,6 @@ def _is_only_parsed(config: RaftConfig, task: Task) -> bool:
 def warn_of_missing_hints(config: RaftConfig, prepared: PreparedRun) -> None:
     """Warn if the prompts leave out something that the model must know. The demo's base was trained to know it."""
     if not isinstance(prepared.start, DemoStart):
-        for warning in describe_missing_hints(
-            prepared.every_prompt, prepared.languages, config.generation.system_prompt
-        ):
+        system_prompt = config.generation.system_prompt
+        for warning in describe_missing_hints(prepared.every_prompt, prepared.languages, system_prompt):
             log.warning("%s", warning)

@@ -30,6 +30,10 @@ from haloforge.core.sealing import seal_secrets
 
 CONFIG_FILE = "resolved_config.yaml"
 LOCK_FILE = ".lock"
+METRICS_FILE = "metrics.jsonl"
+METRICS_KEYS = ("step", "epoch", "train_loss", "eval_loss", "learning_rate")
+"""Keys of every row; a value that the row does not measure is null. Losses are in nats per completion token."""
+LOGS_FOLDER = "logs"
 ROOM_BYTES = 16 * 2**20
 """Bytes that must fit into the output folder before a run starts."""
 DECIDED_KEYS = (

@@ -12,7 +12,6 @@ import logging
 import re
 import shutil
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +19,7 @@ from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, format_json_line, stop_on_write_error
-from haloforge.run.folders.output import OutputFolder
+from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS, OutputFolder
 from haloforge.run.folders.tensorboard_log import TensorBoardLog
 from haloforge.trainer import checkpoints
 from haloforge.trainer.sft import FINAL_MODEL, SftReport
@@ -28,21 +27,9 @@ from haloforge.trainer.sft import FINAL_MODEL, SftReport
 log = logging.getLogger("haloforge")
 
 STATISTICS = "sft_statistics.json"
-METRICS_FILE = "metrics.jsonl"
-METRICS_KEYS = ("step", "epoch", "train_loss", "eval_loss", "learning_rate")
-"""Keys of every row; a value that the row does not measure is null. Losses are in nats per completion token."""
-LOGS_FOLDER = "logs"
 LOG_FILE = "sft.log"
 OWN_FILES = re.compile(rf"(checkpoint-\d+|{FINAL_MODEL})(\.part)?")
 """The names of the folders that a training writes here."""
-
-
-@dataclass(frozen=True, slots=True)
-class ResumePoint:
-    """The `checkpoint` that a training resumes from, and the `best` one so far, by eval_loss (may be the same)."""
-
-    checkpoint: Path
-    best: Path | None
 
 
 class SftFolder(OutputFolder):
@@ -117,38 +104,33 @@ class SftFolder(OutputFolder):
         """The newest complete checkpoint, from which a training resumes by default."""
         return next(reversed(checkpoints.list_complete_checkpoints(self.path)), None)
 
-    def find_resume_point(self, asked: Path | None) -> ResumePoint | None:
+    def find_resume_point(self, asked: Path | None) -> tuple[Path | None, Path | None]:
         """Prepare to continue from the checkpoint asked for, else from the newest complete one, else from the start.
 
-        What a killed driver or the steps after that checkpoint left is removed: half-arrived folders, later or broken
-        checkpoints, metrics rows of later steps. Raises BadInput where `asked` is no whole checkpoint of this folder,
-        or its best one is gone.
+        Returns that checkpoint, and the best one so far by eval_loss. What a killed driver or the steps after it left
+        is removed: half-arrived folders, later or broken checkpoints, metrics rows of later steps. Raises BadInput
+        where `asked` is no whole checkpoint of this folder, or its best one is gone.
         """
         if asked is not None:
             checkpoints.require_complete(asked)
         chosen = self.path / asked.name if asked else self.find_newest_checkpoint()
         step = (checkpoints.parse_step(chosen) or 0) if chosen else 0
-        point = None
-        if chosen is not None:
-            best = checkpoints.read_eval_history(chosen).best
-            best_path = checkpoints.get_checkpoint_path(self.path, best[0]) if best else None
-            if best_path is not None and (why := checkpoints.explain_incomplete(best_path)):
-                raise BadInput(
-                    f"{chosen} needs the best checkpoint so far, {best_path.name}, but {why}; resume from an earlier "
-                    "checkpoint, or start again with --fresh"
-                )
-            point = ResumePoint(chosen, best_path)
+        best = checkpoints.read_eval_history(chosen).best if chosen else None
+        best_path = checkpoints.get_checkpoint_path(self.path, best[0]) if best else None
+        if best_path is not None and (why := checkpoints.explain_incomplete(best_path)):
+            raise BadInput(
+                f"{chosen} needs the best checkpoint so far, {best_path.name}, but {why}; resume from an earlier "
+                "checkpoint, or start again with --fresh"
+            )
         with stop_on_write_error(self.path):
             self._remove_later_than(step)
             self._open_metrics(step)
-        return point
+        return chosen, best_path
 
     def _remove_later_than(self, step: int) -> None:
-        whole = set(checkpoints.list_complete_checkpoints(self.path))
-        for path in [path for path in self.path.iterdir() if OWN_FILES.fullmatch(path.name)]:
-            number = checkpoints.parse_step(path)
-            if path in whole and number is not None and number <= step:
-                continue
+        whole = checkpoints.list_complete_checkpoints(self.path)
+        kept = {path for path in whole if (checkpoints.parse_step(path) or 0) <= step}
+        for path in [path for path in self.path.iterdir() if OWN_FILES.fullmatch(path.name) and path not in kept]:
             if path in whole:
                 log.warning("removed %s: the training continues from step %d", path, step)
             shutil.rmtree(path)
@@ -174,10 +156,9 @@ class SftFolder(OutputFolder):
     def on_checkpoint(self, arrived: Path, limit: int | None) -> None:
         """Keep the newest `limit` checkpoints and the best one; None keeps all."""
         best = checkpoints.read_eval_history(arrived).best
+        whole = checkpoints.list_complete_checkpoints(self.path)
         with stop_on_write_error(self.path):
-            for path in checkpoints.select_superfluous(
-                checkpoints.list_complete_checkpoints(self.path), limit, best[0] if best else None
-            ):
+            for path in checkpoints.select_superfluous(whole, limit, best[0] if best else None):
                 shutil.rmtree(path)
 
     def finish(self, report: SftReport) -> None:

@@ -12,10 +12,9 @@ from typing import Any
 
 from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.progress.stages import ProgressListener, Stage
+from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS
 from haloforge.run.folders.tensorboard_log import TensorBoardLog
 
-METRICS_FILE = "metrics.jsonl"
-LOGS_FOLDER = "logs"
 CYCLE_FIGURES = (
     *("pass_rate", "compile_rate", "kept", "distinct_solutions", "entropy", "tokens_per_s"),
     *("loss_before", "loss_after", "weight_change", "learning_rate", "overlap"),
@@ -24,9 +23,7 @@ CYCLE_FIGURES = (
 
 
 def make_metrics_row(cycle: int, row: Mapping[str, float]) -> dict[str, float | None]:
-    """A row of metrics.jsonl; losses in nats per completion token, null where the row has none of a kind."""
-    names = ("step", "epoch", "train_loss", "eval_loss", "learning_rate")
-    return {"cycle": cycle, **{name: row.get(name) for name in names}}
+    return {"cycle": cycle, **{name: row.get(name) for name in METRICS_KEYS}}
 
 
 def select_step_scalars(row: Mapping[str, float]) -> dict[str, float]:
@@ -62,9 +59,8 @@ class Curves(ProgressListener):
 
     def trained(self, cycle: int, rows: list[dict[str, float]]) -> None:
         """Write the update's rows again if the driver ended before it had the last one."""
-        if [row for row in self._rows.read() if row["cycle"] == cycle] != [
-            make_metrics_row(cycle, row) for row in rows
-        ]:
+        written = [row for row in self._rows.read() if row["cycle"] == cycle]
+        if written != [make_metrics_row(cycle, row) for row in rows]:
             self._restart(cycle)
             for row in rows:
                 self.row(cycle, row)

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.files import find_lock_holder
+from haloforge.core.files import find_lock_holder, read_whole_lines
 from haloforge.core.launch import Launch
+from haloforge.model.checkpoint import read_json_object
 from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, format_counts, format_duration, format_title
 from haloforge.run.folders.output import CONFIG_FILE, LOCK_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder, Statistics
@@ -55,9 +54,12 @@ class RunStatus:
         return Launch(**self.progress.get("launch", {}))
 
     @property
-    def overview(self) -> list[str]:
-        """The cycle and update, the time left and the held-out rate of a run that is running, as at most one line."""
-        return [self.progress["overview"]] if self.state == "running" and "overview" in self.progress else []
+    def progress_lines(self) -> list[str]:
+        """While the run is running, its time left and held-out rate; then the counts of its stage, if it has one."""
+        lines = [self.progress.get("overview")] if self.state == "running" else []
+        if stage := self.stage:
+            lines += [stage["text"], ", ".join(f"{count} {name}" for name, count in stage["statuses"].items())]
+        return [*filter(None, lines)]
 
     @property
     def headline(self) -> str:
@@ -85,7 +87,7 @@ class RunStatus:
         """The status as JSON; docs/reference/outputs.md#a-status lists the fields."""
         entries = self.statistics["cycles"]
         model = self.folder / "final_model"
-        nodes = (_json(self.folder / "versions.json") or {}).get("nodes", ())
+        nodes = read_json_object(self.folder / "versions.json").get("nodes", ())
         warnings = [f"cycle {entry['cycle']}: {text}" for entry in entries for text in entry.get("warnings", ())]
         return {
             "folder": paths.format_path(self.folder),
@@ -112,15 +114,9 @@ class RunStatus:
 
     def lines(self) -> list[str]:
         """The run's state, its stage's progress, and the row counts of the cycle's files, as lines of text."""
-        lines = [f"{paths.format_path(self.folder)}: {self.headline}", *self.overview]
-        if self.state != "finished":
-            if stage := self.stage:
-                lines.append(stage["text"])
-                lines += [", ".join(f"{n} {status}" for status, n in stage["statuses"].items())] * bool(
-                    stage["statuses"]
-                )
-            if self.rows:
-                lines.append(f"cycle {self.cycle} has " + ", ".join(f"{n} {name}" for name, n in self.rows.items()))
+        lines = [f"{paths.format_path(self.folder)}: {self.headline}", *self.progress_lines]
+        if self.state != "finished" and self.rows:
+            lines.append(f"cycle {self.cycle} has " + ", ".join(f"{n} {name}" for name, n in self.rows.items()))
         if self.state == "running":
             lines += self._warn_of_silence()
             lines.append(f"dashboard: {self.progress.get('dashboard') or 'none'}")
@@ -142,13 +138,14 @@ def read_status(folder: Path, count_rows: bool = True) -> RunStatus:
     """Read a run's status from its folder. Raises BadInput if it is not a run folder."""
     require_run_folder(folder)
     run = RunFolder.read(folder)
-    progress = _json(folder / PROGRESS_FILE) or {}
+    progress = read_json_object(folder / PROGRESS_FILE)
     cycles = (run.read_config() or {}).get("raft", {}).get("num_cycles", 0)
     done = {entry["cycle"] for entry in run.statistics["cycles"] if entry.get("complete")}
     open_cycles = [cycle for cycle in range(cycles + 1) if cycle not in done]
     holder = find_lock_holder(folder / LOCK_FILE)
     finished = (progress.get("state") == "finished" and not run.is_mid_cycle) or (cycles > 0 and not open_cycles)
     cycle = open_cycles[0] if open_cycles else cycles
+    rows = {name: sum(1 for _ in read_whole_lines(run.rows(cycle, name).path)) for name in ROW_FILES if count_rows}
     return RunStatus(
         folder=folder,
         state="running" if holder else "finished" if finished else "stopped",
@@ -157,7 +154,7 @@ def read_status(folder: Path, count_rows: bool = True) -> RunStatus:
         cycles=cycles,
         progress=progress,
         statistics=run.statistics,
-        rows={name: n for name in ROW_FILES if count_rows and (n := _count(folder / f"cycle_{cycle}_{name}.jsonl"))},
+        rows={name: count for name, count in rows.items() if count},
     )
 
 
@@ -166,23 +163,12 @@ def find_run_folder(run: str | None) -> Path:
 
     Raises BadInput with the places tried.
     """
-    roots = (Path.cwd(), paths.home())
     if run is not None:
-        given = Path(run).expanduser()
-        tried = [given] if given.is_absolute() else [root / given for root in roots]
-        for folder in tried:
-            if folder.is_dir():
-                return folder
-        raise BadInput(f"run folder {run!r} not found; looked at {', '.join(map(str, tried))}")
-    folders = [
-        folder
-        for root in roots
-        for place in RUN_FOLDER_PATTERNS
-        for folder in root.glob(place)
-        if is_run_folder(folder)
-    ]
+        return paths.find_input(run, "run folder")
+    places = [(root, pattern) for root in (Path.cwd(), paths.home()) for pattern in RUN_FOLDER_PATTERNS]
+    folders = [folder for root, pattern in places for folder in root.glob(pattern) if is_run_folder(folder)]
     if not folders:
-        tried = [root / place for root in roots for place in RUN_FOLDER_PATTERNS]
+        tried = [root / pattern for root, pattern in places]
         raise BadInput(f"no run folder at {', '.join(map(str, tried))}; name one: haloforge status FOLDER")
     return max(folders, key=lambda folder: (find_lock_holder(folder / LOCK_FILE) is not None, find_last_write(folder)))
 
@@ -200,18 +186,3 @@ def is_run_folder(folder: Path) -> bool:
 def find_last_write(folder: Path) -> float:
     """When the run last wrote one of its files, in Unix seconds."""
     return max((folder / name).stat().st_mtime for name in RUN_FILES if (folder / name).exists())
-
-
-def _json(file: Path) -> dict[str, Any] | None:
-    return json.loads(file.read_text(encoding="utf-8")) if file.exists() else None
-
-
-def _count(file: Path) -> int:
-    """Count the complete lines of a file."""
-    return sum(chunk.count(b"\n") for chunk in _read_chunks(file)) if file.exists() else 0
-
-
-def _read_chunks(file: Path) -> Iterator[bytes]:
-    with file.open("rb") as stream:
-        while chunk := stream.read(2**20):
-            yield chunk

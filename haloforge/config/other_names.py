@@ -65,15 +65,17 @@ def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any
     Raises BadInput where a key stands there under two names, or asks for what haloforge does not have.
     """
     found: dict[str, Any] = {}
+    spellings: dict[str, str] = {}
     for path, value in values.items():
         name = _own_name(known, source, path, value)
         if name is None:
             continue
         if isinstance(name, tuple):
             name, value = name
-        if name in found and found[name] != value and path != name:
-            raise BadInput(f"{source}: {name} stands there twice, once as {path}; leave one of them out")
-        found[name] = value
+        if name in found and found[name] != value:
+            other = spellings[name] if path == name else path
+            raise BadInput(f"{source}: {name} stands there twice, once as {other}; leave one of them out")
+        found[name], spellings[name] = value, path
     asked = {
         path.rpartition(".")[2] for path, value in values.items() if value and not path.startswith(USER_KEY_PREFIXES)
     }

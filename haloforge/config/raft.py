@@ -16,6 +16,7 @@ from haloforge.config.blocks import (
     LearningRate,
     LoraBlock,
     ModelBlock,
+    NotNegative,
     Number,
     OptimizerBlock,
     Positive,
@@ -305,7 +306,7 @@ class EvaluationBlock(Block):
     Unset: 4 if the run has no deadline, and the answers are at most 256 and 5% of a cycle's samples; else 0."""
     every: Positive = 1
     """Measures after every N-th cycle, and always after the last."""
-    base_temperatures: tuple[Number, ...] = ()
+    base_temperatures: tuple[NotNegative, ...] = ()
     """Temperatures at which the start point is measured as well, before cycle 1."""
 
 

@@ -146,7 +146,13 @@ def read_layer(file: Path) -> ConfigLayer:
     read = parse_yaml(read_text(file, "config"), str(file))
     if read is not None and not isinstance(read, dict):
         raise BadInput(f"{file} must contain keys and values, not a {type(read).__name__}")
-    return ConfigLayer(str(file), _resolve_beside(file.parent, flatten(read or {})))
+    values: dict[str, Any] = {}
+    for name, block in (read or {}).items():
+        for key, value in flatten({name: block}).items():
+            if key in values and values[key] != value:
+                raise BadInput(f"{file}: {key} stands there twice, in its block and with dots; leave one of them out")
+            values[key] = value
+    return ConfigLayer(str(file), _resolve_beside(file.parent, values))
 
 
 def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:

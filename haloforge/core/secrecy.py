@@ -21,7 +21,8 @@ _NAME_END = r"(?i:[_.](?:pass|secret|token|key)|(?:api|access|auth)[ -]?(?:key|t
 _SURE_NAME = re.compile(rf"(?i:passw|pwd|^(?:secret|token)$)|(?:{_NAME_END})$")
 """A name of a secret among ordinary words."""
 _LIKELY_NAME = re.compile(
-    r"passw|passphrase|passcode|pwd|secret|token|credential|hash|salt|(?:api|private)_?key|_(?:pass|pw|pin|otp|cvv)$"
+    r"passw|passphrase|passcode|pwd|secret|token|credential|hash|salt|(?:api|private)_?key|_(?:pass|pw|pin|otp|cv[cv])$"
+    r"|(?:otp|mfa)_seed|security_answer|kennwort|wachtwoord|mot_de_passe|contrase[nñ]a|_senha|пароль|密码"
 )
 _KEY_NAME = re.compile(
     r"._keys?(?:_|$)|^_key_|(?:access|auth|licen[cs]e|signing|encryption)key|_(?:authorization|bearer|jwt)(?:_|$)"
@@ -29,14 +30,16 @@ _KEY_NAME = re.compile(
 )
 """_LIKELY_NAME and _KEY_NAME match a column, setting or variable in snake case. The latter also fits short labels."""
 _FORMS = re.compile(
-    r"\b(?:hf_|sk-|[sr]k_(?:live|test)_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abprs]-|gsk_|xai-|npm_|pypi-|AIza)"
+    r"\b(?:hf_|sk-|[sr]k_(?:live|test)_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abprs]-|gsk_|xai-|npm_|pypi-|AIza"
+    r"|nvapi-|r8_|wandb_v1_|ya29\.)"
     r"(?=[\w-]{0,99}(?:\d|[A-Za-z]{11}))[\w-]{8,}|\bA[KS]IA[A-Z\d]{16}\b|\beyJ[\w-]{6,}\.[\w-]+\.[\w-]*"
-    r"|\$(?:2[aby]|argon2\w*)\$[\w$=,./+]+|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*"
+    r"|(?:\$(?:2[aby]|argon2\w*|[56](?=\$[\w./]{6}))|\bpbkdf2_\w+)\$[\w$=,./+]+|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*"
+    r"|(?:(?<=api-key )|(?<=--token )|(?<=--password )|(?<=: Token ))(?=\S{0,99}\d)[^\s\"']{8,}"
     r"|(?<=Bearer )[\w.~+/=%-]{6,}|(?<=Basic )(?=\w*[\d=])[A-Za-z\d+/]{10,}=*"
     r"""|(?<=://)[^\s:/"'@]{1,200}(?=@)|(?:(?<=://)|(?<=\w:/))[^\s:/"']{0,200}:[^\s"]{1,200}(?=@)"""
     r"""|(?:(?<=[?&](?:key|sig)=)|(?<=[?&]code=))[^\s&"']+"""
 )
-"""Keys by their issuers' prefixes, hashed passwords, credentials in a header, and the login and key of an address."""
+"""Keys by their issuers' prefixes, hashed passwords, credentials in a flag or header, and those of an address."""
 _ASSIGNED = re.compile(
     rf"""(?P<head>(?:(?i:(?:passw|pwd)\w{{0,30}}|\b(?:secret|token))|{_NAME_END})"""
     r"""(?:["']? ?[:=] ?(?P<quote>["'])|=|: (?=\S{0,99}\d)(?=\S{8})))"""

@@ -23,6 +23,7 @@ from haloforge.core.secrecy import hide_secrets
         *("postgres://ada:made/up@madeup@host/db", "/here/postgres:/ada:madeup@host", "https://madeup@host"),
         *("/v1?code=madeup", "/v1?a=1&key=madeup", "/v1?access_token=madeup", "--set=hardware.env.HF_TOKEN=madeup"),
         *('{"apiKey": "madeup"}', "client_secret = 'madeup'", "  HF_TOKEN: madeup12: ["),
+        *("check --api-key madeup12", "Authorization: Token madeup12", "pbkdf2_sha256$9$madeup", "$6$madeup$a"),
     ],
 )
 def test_a_secret_in_a_text_is_hidden(text):
@@ -36,6 +37,7 @@ def test_a_secret_in_a_text_is_hidden(text):
         *("def log_in(user, password=None):", "sorted(rows, key=len)", "token = tokens[0]", '{"key": "name"}'),
         *("correct the key: export HALOFORGE_API_KEY", "hardware.env.HF_TOKEN: Input should be a valid string"),
         *("http://127.0.0.1:8265/v1", "Qwen2VLForConditionalGeneration", "Basic arithmetic", "0123456789abcdef" * 4),
+        *("--password needs a value", "awk '{print $5$6}'"),
     ],
 )
 def test_ordinary_messages_and_programs_stay(text):
@@ -63,6 +65,11 @@ def test_settings_are_judged_by_name_and_by_form():
     hidden = {"apiKey": "[hidden]", "headers": {"Authorization": "[hidden]"}, "password": "[hidden]", "a": "[hidden]"}
     assert hide_secrets(secret | plain, "verifier.args") == hidden | plain
     assert hide_secrets({"prompts_digest": "00ff" * 16}, "") == {"prompts_digest": "00ff" * 16}
+
+
+@pytest.mark.parametrize("column", ["Kennwort", "contraseña", "user_senha", "密码", "totp_seed", "security_answer"])
+def test_a_column_of_credentials_is_known_by_other_names(column):
+    assert hide_secrets(["madeup"], column) == ["[hidden]"]
 
 
 def test_a_seal_tells_secrets_apart_and_opens_only_where_they_were_kept(home):

@@ -6,6 +6,7 @@ for answer in read_answers("samples.jsonl", prompts=read_prompts("HumanEval.json
 from __future__ import annotations
 
 import logging
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
@@ -27,8 +28,11 @@ TASK_KEYS = ("task_id", "prompt_id", "id")
 """Keys by which a row names its task; the last one may be the answer's own."""
 ANSWER_FIELDS = ("completion", "code", "solution")
 """The first of these is judged: the model's own text before what somebody made of it, or a data set's solution."""
-_OTHER_FIELDS = ("response", "reply", "generation", "generated_code", "prediction", "model_output", "completions")
-"""The fields in which other tools keep answers."""
+_MAY_BE_ANSWER = re.compile(
+    r"(?:\w+_)?(?:completion|response|reply|generation|prediction|pred)s?|(?:generated|model)_(?:code|text|solution)"
+    r"|(?:generated_|model_|raw_)?(?:answer|output)"
+)
+"""Names of the fields in which other tools keep answers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,8 +115,13 @@ def read_answers(
             continue
         unread = row if tasks else answer.task.metadata
         misspelt.add(place, row, unread)
-        for other in {*unread, "code"} & {*ANSWER_FIELDS, *_OTHER_FIELDS} - {answer.field}:
-            if row.get(other) and row[other] != answer.text:
+        expected = "answer" if answer.task.solution else ""
+        for other in {*unread, "code"} - {answer.field, expected}:
+            if (
+                (other in ANSWER_FIELDS or _MAY_BE_ANSWER.fullmatch(other))
+                and row.get(other)
+                and row[other] != answer.text
+            ):
                 passed_over.setdefault((answer.field, other), place)
         if not tasks:
             without.add(place, row, answer.task)
@@ -159,7 +168,9 @@ def _choose_answer_field(row: dict[str, Any]) -> str:
             'the row has no answer: "code" (judged as it stands) or "completion" (raw model text) is missing; it has '
             + (", ".join(map(repr, row)) or "nothing")
         )
-    rival = next((name for name in ("completion", "solution", *_OTHER_FIELDS) if name in row), None)
+    rival = next(
+        (name for name in ("completion", "solution", *filter(_MAY_BE_ANSWER.fullmatch, row)) if name in row), None
+    )
     if rival and "code" in row and (shape := find_set_format(row)) and get_profile(shape.name).solutions == "code":
         if rival in names:
             return rival

@@ -260,12 +260,15 @@ def _read_table(text: str, path: Path) -> Iterator[tuple[str, Any]]:
     """Yield the rows below the header of a CSV file. Titles above it and columns without a name are left out."""
     delimiter, width = sheets.detect_delimiter(text, path)
     names: list[str] = []
+    header = None
     for line in sheets.read_csv_lines(text, delimiter, path):
+        if line[1] == header:  # of a second file that was appended
+            continue
         if names:
             place, row = sheets.name_cells(line, names, path)
             yield place, row | _keep_empty_reply(names, row)
         elif width <= 1 or sum(bool(cell.strip()) for cell in line[1]) > 1:
-            names = sheets.parse_headings(line, path)
+            names, header = sheets.parse_headings(line, path), line[1] if width > 1 else None
 
 
 def _is_parquet(path: Path) -> bool:

@@ -49,6 +49,11 @@ _OWN_FIELDS = (
     "graded_as",
 )  # fmt: skip
 _ANSWER_FIELDS = ("code", "completion", "prompt_id")
+_RIVALS = (
+    ("reference", "canonical_solution"), ("test_list", "tests"), ("answer", "final_answer"), ("prompt", "system"),
+    ("prompt", "system_prompt"),
+)  # fmt: skip
+"""Pairs of keys of which only the first is read, although the second looks as if it were."""
 MIN_KEY_LIKENESS = 0.86
 """The similarity (difflib's ratio) from which an unknown key counts as a misspelling: about one letter in six."""
 
@@ -162,7 +167,7 @@ class UntestedRows:
 
 
 class UnknownKeys:
-    """Warns of unknown keys that look like misspellings of known ones, once for each key, with its line."""
+    """Warns of keys that look like misspellings of known ones, or that another key overrides, once for each."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -174,6 +179,10 @@ class UnknownKeys:
         cases = [case for case in tests if isinstance(case, Mapping)] if isinstance(tests, list) else []
         self._warn(place, unread, (*_OWN_FIELDS, *_ANSWER_FIELDS))
         self._warn(place, {key: None for case in cases for key in case}, checks.CASE_FIELDS)
+        for read, other in _RIVALS:
+            if row.get(read) and row.get(other) and row[read] != row[other] and (other, read) not in self._seen:
+                self._seen.add((other, read))
+                _log.warning("%s, %s and any like it: %r is read, and %r is not", self._path, place, read, other)
 
     def _warn(self, place: str, keys: Iterable[str], known: Sequence[str]) -> None:
         for key in keys:

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Case, Task
+from haloforge.core.records import Case, Solution, Task
 from haloforge.judge.tasks.answers import UnusableRow, parse_answer, read_answers
 
 TASKS = [Task("HumanEval/0", "p", "python", tests="assert f()", tests_kind="python"), Task("7", "q")]
@@ -95,6 +95,11 @@ MBPP = {"text": "Triple n.", "code": "def triple(n): return 3 * n", "test_list":
         ({"code": "1", "completion": "2"}, "completion", "code"),
         ({"solution": "1", "completion": "2"}, "completion", "solution"),
         ({"code": "2", "response": "1"}, "code", "response"),
+        *(
+            ({"code": "2", name: "1"}, "code", name)
+            for name in ("output", "answer", "generated_text", "model_response")
+        ),
+        ({"code": "2", "generations": ["1"]}, "code", "generations"),
         (MBPP | {"completion": "2"}, "completion", "code"),
         (MBPP | {"solution": "2"}, "solution", "code"),
     ],
@@ -103,6 +108,11 @@ def test_of_two_answers_in_a_row_the_other_is_named_once(read, caplog, prompts, 
     row = {"task_id": 7, "tests": "assert triple(2) == 6"} | row
     assert [answer.text for answer in read(row, row, prompts=prompts)] == ["2", "2"]
     assert caplog.text.count(f'"{judged}" is judged, and "{other}" is not') == 1
+
+
+def test_an_expected_final_answer_is_no_second_answer(read, caplog):
+    read({"id": "q", "completion": "It is 2.", "answer": "2"}, prompts=[Task("q", "1 + 1?", solution=Solution(("2",)))])
+    assert not caplog.text
 
 
 def test_a_sets_own_solution_never_stands_in_for_a_reply(read, tmp_path):

@@ -205,3 +205,23 @@ def test_spaces_behind_the_commas_belong_to_no_cell_if_the_header_has_them_too(t
     for header, row in (("a, b", {"a": "1", "b": "x"}), ("a,b", {"a": "1", "b": ' "x"'})):
         (file := tmp_path / "rows.csv").write_text(f'{header}\n1, "x"\n')
         assert [found for _, found in read_rows(file, "prompts")] == [row]
+
+
+def test_the_header_of_an_appended_table_is_no_row(tmp_path):
+    (path := tmp_path / "a.csv").write_text("prompt,answer\n1+1?,2\nprompt,answer\n2+2?,4\n")
+    assert [row["answer"] for _, row in read_rows(path, "prompts")] == ["2", "4"]
+
+
+@pytest.mark.parametrize(
+    ("more", "read", "other"),
+    [
+        ({"system": "Be brief."}, "prompt", "system"),
+        ({"reference": "a = 1", "canonical_solution": "a = 2"}, "reference", "canonical_solution"),
+        ({"test_list": ["assert a"]}, "test_list", "tests"),
+    ],
+)
+def test_a_field_that_another_overrides_is_named_once(tmp_path, caplog, more, read, other):
+    rows = ({"prompt": prompt, "tests": "assert a > 0"} | more for prompt in "ab")
+    (path := tmp_path / "a.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    read_prompts(path)
+    assert caplog.text.count(f"{read!r} is read, and {other!r} is not") == 1

@@ -39,6 +39,7 @@ _EDIT = re.compile(
     r"\s*(?:[\w./-]+\n)?(?:<{5,9} (?:SEARCH|ORIGINAL)|diff --git |--- \S.*\n\+\+\+ |@@ .*@@|\*\*\* Begin Patch)"
 )
 _NO_BODY = re.compile(r"(?:\{|\.\.\.|\bpass)[\s}]*\Z")
+_LONE_HEAD = re.compile(r"(?:def \w+\([^()]*\)[^:\n]*:?|\w[^\n;{}]*\{)\s*")
 _MARGIN = re.compile(r"\n(?=[^\s(){}])")
 _LAST_CHOICES = {name for name, language in LANGUAGES.items() if language.is_last_choice}
 
@@ -87,6 +88,7 @@ def _extract_once(text: str, wanted: str | None, entry_points: Sequence[str], pr
     if not blocks or _EDIT.match(reply):
         return Extracted("", None)
     left = [b for b in blocks if b.language is not None and not _is_output(b)] or blocks
+    left = [b for b in left if not _LONE_HEAD.fullmatch(b.code)] or left
     if fenced := [b for b in left if b.fenced]:
         left = [b for b in left if b.fenced or is_well_formed(b.code, wanted or fenced[-1].language)]
     if wanted:

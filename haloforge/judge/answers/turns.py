@@ -32,8 +32,8 @@ _HALF = re.compile(r"[\ud800-\udfff]")
 
 _STRING = r"\"{3}.*?\"{3}|'{3}.*?'{3}|\"(?:\\.|[^\"\\\n])*\"?|(?<!\w)[bfru]{0,2}'(?:\\.|[^'\\\n])*'?"
 _NAMED = r"(?:<\|(?:im_start|start|channel)\|>|<start_of_turn>|<\|turn>|<\|start_header_id\|>)[ \t]*(?P<name>\w*)"
-_DONE = r"^ ?(?-i:\[(?:DONE|END|/PYTHON|/CODE|/SQL|/ANSWER|/SOLUTION)\])"
-"""What ends an answer in few-shot prompts, such as MBPP's. A base model then makes up the next task."""
+_DONE = r"^ ?(?-i:\[(?:DONE|END|/PYTHON|/CODE|/SQL|/ANSWER|/SOLUTION)\]|QUESTION:$)"
+"""What ends an answer in few-shot prompts, such as MBPP's and APPS's. A base model then makes up the next task."""
 _MARK = re.compile(
     rf"(?P<string>{_STRING})|{_DONE}|{_NAMED}(?: to=[\w.]+)?(?:<\|end_header_id\|>|<\|message\|>)?"
     r"|<[|｜](?P<role>user|system|assistant)[|｜]>|(?P<asked>\[INST\])|(?P<told>\[/INST\])"

@@ -285,3 +285,21 @@ def test_an_analysis_of_gpt_oss_that_never_reaches_the_final_channel_has_no_code
     assert extract_code(thought).code == ""
     assert extract_code(f"{thought}assistantfinal```python\nprint(2)\n```").code.strip() == "print(2)"
     assert "analysisResult" in extract_code("analysisResult = 1\nprint(analysisResult)").code
+
+
+@pytest.mark.parametrize(
+    ("language", "program", "head"),
+    [
+        ("python", "def gap(x):\n    return x\n", "def gap(x: int) -> int:"),
+        ("python", "def gap(x):\n    return x\n", "def gap(x)"),
+        ("c", "int gap(int x) {\n    return x;\n}\n", "int gap(int first) {"),
+    ],
+)
+def test_a_signature_that_is_shown_again_in_other_words_is_not_the_program(language, program, head):
+    text = f"```{language}\n{program}```\nIt begins with\n```{language}\n{head}\n```"
+    assert extract_code(text, language, ["gap"]).code == program
+
+
+def test_the_next_question_of_a_few_shot_prompt_is_dropped():
+    text = "print(1)\n\nQUESTION:\nWrite a program that prints two.\nANSWER:\nprint(2)\n"
+    assert extract_code(text, "python").code.strip() == "print(1)"

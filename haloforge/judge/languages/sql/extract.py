@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import re
 import sqlite3
@@ -22,7 +23,10 @@ MAX_STARTS, MAX_SEARCHED_CHARACTERS = 400, 5000
 """Among sentences, so many words are tried as a statement's first. A longer statement ends with its paragraph."""
 _QUERY, _OTHER_STATEMENT, _UNFINISHED, _INVALID = "query", "other statement", "unfinished", "invalid"
 _TAGGED = re.compile(r"<(sql|query|answer|solution)>(.*?)(?:</\1>|\Z)", re.S | re.I)
-_JSON_VALUE = re.compile(r'(?<=":)\s*"(?:\\.|[^"\\])*"', re.S)
+_JSON_VALUE = re.compile(
+    r"""(?:(?<=":)|(?<=" :)|(?<=\w':)(?= .(?i:select|with)\b))\s*(["'])(?:\\.|(?!\1)[^\\])*\1""", re.S
+)
+"""A text behind a key, in JSON or in a dict as Python prints it."""
 _WORD = re.compile(r"\w+")
 _PAUSE = r"[;。；]|\n\s*|```|\.(?=\s+[A-Z]|[ \t]*\n)|[<\[]/|\*\*"
 """Where a statement among sentences may end."""
@@ -63,9 +67,10 @@ def _begins_statement(word: str) -> bool:
 
 
 def _decode_query(value: re.Match[str]) -> str:
-    with suppress(ValueError):
+    with suppress(ValueError, SyntaxError):
         if "select" in value[0].lower():
-            return f"\n{json.loads(value[0], strict=False).encode(errors='replace').decode()}\n"
+            query = json.loads(value[0], strict=False) if value[1] == '"' else ast.literal_eval(value[0].strip())
+            return f"\n{query.encode(errors='replace').decode()}\n"
     return value[0]
 
 

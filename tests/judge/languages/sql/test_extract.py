@@ -99,7 +99,8 @@ def test_words_are_no_query(text):
 @pytest.mark.parametrize("query", [QUERY, "SELECT \"name\"\nFROM city\n\tWHERE motto = 'é'"])
 def test_a_query_in_json_is_decoded(form, query):
     reply = {"plan": "Select names from city", "sql": query, "why": "It selects them."}
-    assert extract_query(form.format(json.dumps(reply))) == query
+    for text in (json.dumps(reply), json.dumps(reply, separators=(", ", " : ")), repr(reply)):
+        assert extract_query(form.format(text)) == query
 
 
 @pytest.mark.parametrize("form", ["{}", "The query:\n{}\n\nThat is all.", "```sql\n{}\n```"])

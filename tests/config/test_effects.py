@@ -11,6 +11,7 @@ import json
 import re
 import shutil
 import tempfile
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -39,6 +40,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.verifier_settings import build_verifier_arguments, open_run_cache
 from haloforge.trainer.model_trainer import ModelTrainer
+from haloforge.trainer.plan import CyclePart, plan_part
 from haloforge.trainer.settings import build_raft_update, build_trainer_settings
 from haloforge.trainer.sft import build_sft_job, run_sft
 from tests.support.fake_runs import play
@@ -311,20 +313,42 @@ def read_weights(folder):
     return b"".join(file.read_bytes() for file in sorted(Path(folder).glob("*.safetensors")))
 
 
-def observe_update(config):
-    """The weights that an update of RAFT leaves, and how many processes were to load its batches."""
+@contextmanager
+def watch_training():
+    """Yield a list that gets the worker count of each data loader, and the shape and kind of each training pass."""
+    from torch.nn.modules.module import register_module_forward_pre_hook
     from torch.utils.data import DataLoader
 
+    def note_pass(module, inputs):
+        if module.training and type(module).__name__.endswith("DecoderLayer"):
+            seen.append((tuple(inputs[0].shape), module.gradient_checkpointing))
+
     def load_here(loader):
-        workers.append(loader.num_workers)
+        seen.append(loader.num_workers)
         loader.num_workers = 0
         return iterate(loader)
 
-    trainer, workers, iterate = ModelTrainer(build_trainer_settings(config, "model", 1, None)), [], DataLoader.__iter__
-    with pytest.MonkeyPatch.context() as patch:
+    seen, iterate = [], DataLoader.__iter__
+    with pytest.MonkeyPatch.context() as patch, register_module_forward_pre_hook(note_pass):
         patch.setattr(DataLoader, "__iter__", load_here)
+        yield seen
+
+
+def observe_update(config):
+    """The weights that an update of RAFT leaves, and how it has computed them."""
+    trainer = ModelTrainer(build_trainer_settings(config, "model", 1, None))
+    with watch_training() as seen:
         trainer.update(examples(4), build_raft_update(config), folder := Path(tempfile.mkdtemp(dir="."), "adapter"))
-    return read_weights(folder), workers
+    return read_weights(folder), seen
+
+
+def observe_small_updates(config):
+    """All weights that are left after two cycles of one on-policy update each."""
+    trainer = ModelTrainer(build_trainer_settings(config, "model", 1, None))
+    for _ in range(2):
+        folder = Path(tempfile.mkdtemp(dir="."), "adapter")
+        trainer.update(examples(4), plan_part(build_raft_update(config), CyclePart(1, 1)), folder)
+    return [file.read_bytes() for file in sorted(folder.rglob("*.safetensors"))]
 
 
 TRAINING = {"hardware.bf16": False, "lora.target_modules": ["q_proj", "v_proj"], "training.learning_rate": 0.01}
@@ -350,28 +374,33 @@ IN_AN_UPDATE = {
     "training.weight_decay": 0.5,
     "training.max_grad_norm": 1e-9,
     "training.dataloader_num_workers": 1,
+    "training.packing": True,
     "hardware.bf16": True,
+    "hardware.gradient_checkpointing": True,
     "model.attn_implementation": (None, {"model.attn_implementation": "none_such"}),
     "hardware.attn_implementation": ("sdpa", {"model.attn_implementation": "none_such"}),
 }
+IN_SMALL_UPDATES = {"training.warmup_steps": 1, "training.keep_optimizer": False, "training.average_steps": 1}
 
 
 def observe_sft(config):
-    """The weights, checkpoints and log rows that a fine-tuning leaves."""
+    """The weights, checkpoints and log rows that a fine-tuning leaves, and how it has computed them."""
     prepared, folder, rows = prepare_sft(config), Path(tempfile.mkdtemp(dir=".")), []
-    report = run_sft(build_sft_job(config, prepared.start, prepared.rows, 1), folder, rows.append)
-    return read_weights(report.model_dir), sorted(one.name for one in folder.iterdir()), rows
+    with watch_training() as seen:
+        report = run_sft(build_sft_job(config, prepared.start, prepared.rows, 1), folder, rows.append)
+    return read_weights(report.model_dir), sorted(one.name for one in folder.iterdir()), rows, seen
 
 
 FINE_TUNING = SFT | TRAINING | {"training.epochs": 1, "data.validation_split": 0.25}
 IMPATIENT = {"training.eval_steps": 1, "early_stopping.patience": 1, "early_stopping.min_delta": 100}
 IN_AN_SFT = {
+    **{key: change for key, change in IN_AN_UPDATE.items() if key in schema.list_keys(SftConfig)},
+    "lora.r": 4,
+    "lora.target_modules": ["k_proj"],
     "model.name": "other",
-    "model.attn_implementation": (None, {"model.attn_implementation": "none_such"}),
     "model.chat_template_kwargs": {"mood": "calm"},
     "model.chat_template_date": "1999-01-01",
     "seed": 1,
-    "method": "dora",
     "replay.file": "replayed.jsonl",
     "replay.share": (0.5, {"replay.file": "replayed.jsonl"}),
     "data.train_file": "replayed.jsonl",
@@ -380,15 +409,11 @@ IN_AN_SFT = {
     "data.validation_split": 0,
     "data.max_seq_length": 40,
     "generation.system_prompt": "Be brief.",
-    "training.epochs": 2,
-    "training.batch_size": 4,
-    "training.gradient_accumulation_steps": 2,
     "training.learning_rate": 0.02,
     "training.eval_steps": 1,
     "training.save_steps": 1,
     "training.logging_steps": 1,
     "training.quantize": "q4_0",
-    "hardware.bf16": True,
     "early_stopping.enabled": (False, IMPATIENT),
     "early_stopping.patience": (5, IMPATIENT),
     "early_stopping.min_delta": (0, IMPATIENT),
@@ -409,28 +434,16 @@ def observe_sft_parts(config):
 FOR_ANY_TRAINER = {
     "training.shard": (True, {"training.ranks": 2, "placement.trainer_node": "b"}),
     "training.dataloader_pin_memory": True,
-    "hardware.gradient_checkpointing": True,
 }
 FOR_RAFT_PARTS = FOR_ANY_TRAINER | {
     "model.max_pixels": 900,
     "generation.stop": ["end"],
     "generation.stop_repetition": False,
-    "training.packing": False,
-    "training.warmup_steps": 1,
-    "training.keep_optimizer": False,
-    "training.average_steps": 1,
     "verifier.trust": "split",
     "limits.compile_cpu_s": 1,
     "allow_weak": True,
 }
-FOR_SFT_PARTS = FOR_ANY_TRAINER | {
-    "model.trust_remote_code": True,
-    "lora.r": 4,
-    "lora.target_modules": ["k_proj"],
-    "training.deadline_decay": True,
-    **{key: change for key, change in IN_AN_UPDATE.items() if key in schema.list_keys(SftConfig)},
-}
-FOR_SFT_PARTS.pop("model.attn_implementation")
+FOR_SFT_PARTS = FOR_ANY_TRAINER | {"model.trust_remote_code": True, "training.deadline_decay": True}
 
 TABLES = [
     (observe_loop, RaftConfig, LOOP, IN_THE_LOOP),
@@ -439,6 +452,7 @@ TABLES = [
     (observe_verdicts, RaftConfig, {}, IN_VERDICTS),
     (observe_cache, RaftConfig, {}, {"verifiers.cache": False}),
     (observe_update, RaftConfig, UPDATE, IN_AN_UPDATE),
+    (observe_small_updates, RaftConfig, UPDATE, IN_SMALL_UPDATES),
     (observe_sft, SftConfig, FINE_TUNING, IN_AN_SFT),
     (observe_sft_placement, SftConfig, {}, IN_SFT_PLACEMENT),
     (observe_raft_parts, RaftConfig, RAFT, FOR_RAFT_PARTS),

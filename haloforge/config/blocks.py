@@ -6,7 +6,7 @@ import datetime
 import time
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, model_validator
+from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from haloforge.config.former_keys import rename_former_keys
 
@@ -17,24 +17,14 @@ class Block(BaseModel):
     model_config = ConfigDict(extra="forbid", protected_namespaces=(), use_attribute_docstrings=True)
 
 
-def _number(value: Any) -> Any:
-    """PyYAML follows YAML 1.1 and reads `2e-5` as text: the declared type of the field decides."""
-    if isinstance(value, str):
-        try:
-            return float(value)
-        except ValueError:
-            return value
-    return value
-
-
-Number = Annotated[float, BeforeValidator(_number)]
-NotNegative = Annotated[float, BeforeValidator(_number), Field(ge=0)]
-AboveZero = Annotated[float, BeforeValidator(_number), Field(gt=0)]
-Share = Annotated[float, BeforeValidator(_number), Field(ge=0, le=1)]
-ShareAboveZero = Annotated[float, BeforeValidator(_number), Field(gt=0, le=1)]
-ShareBelowOne = Annotated[float, BeforeValidator(_number), Field(ge=0, lt=1)]
-LearningRate = Annotated[float, BeforeValidator(_number), Field(gt=0, lt=1)]
-Temperature = Annotated[float, BeforeValidator(_number), Field(gt=0, le=5)]
+# PyYAML follows YAML 1.1 and reads `2e-5` as text; pydantic makes a number of it where a field is a float.
+NotNegative = Annotated[float, Field(ge=0)]
+AboveZero = Annotated[float, Field(gt=0)]
+Share = Annotated[float, Field(ge=0, le=1)]
+ShareAboveZero = Annotated[float, Field(gt=0, le=1)]
+ShareBelowOne = Annotated[float, Field(ge=0, lt=1)]
+LearningRate = Annotated[float, Field(gt=0, lt=1)]
+Temperature = Annotated[float, Field(gt=0, le=5)]
 Positive = Annotated[int, Field(ge=1)]
 Count = Annotated[int, Field(ge=0)]
 Seed = Annotated[int, Field(ge=0, lt=2**31)]

@@ -10,6 +10,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from haloforge.config.blocks import SparseBlock
 from haloforge.config.former_keys import FORMER_KEYS
 from haloforge.core.errors import BadInput
 
@@ -22,10 +23,7 @@ FINE_TUNING_KEYS = {
     "target_modules": "lora.target_modules",
     "bnb_4bit_quant_type": "qlora.quant_type",
     "bnb_4bit_use_double_quant": "qlora.double_quant",
-    **{
-        name: f"sparse.{name}"
-        for name in ("sparsity_ratio", "mask_update_interval", "mask_update_fraction", "use_rigl")
-    },
+    **{key: f"sparse.{key}" for key in SparseBlock.model_fields},
 }
 """Names of a method's settings, in whatever block they stand."""
 METHOD_FLAGS = {"load_in_4bit": "qlora", "load_in_8bit": "qlora", "use_dora": "dora"}

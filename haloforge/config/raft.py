@@ -17,7 +17,6 @@ from haloforge.config.blocks import (
     LoraBlock,
     ModelBlock,
     NotNegative,
-    Number,
     OptimizerBlock,
     Positive,
     RootBlock,
@@ -258,7 +257,7 @@ class VerifierBlock(Block):
     """Arguments of the verifier's constructor."""
     stages: list[dict[str, Any]] = Field(default_factory=list)
     """For `type: chain`: {type, args} of each verifier, in their order."""
-    weights: list[Number] | None = None
+    weights: list[float] | None = None
     """For `type: chain`: one number per stage, 1.0 together; unset: equal."""
     mounts: list[str] = Field(default_factory=list)
     """Folders or files that the sandbox also sees, read-only, by absolute path; every verifier's node needs them."""
@@ -471,15 +470,10 @@ def fill_defaults(
         blocks: also blocks that it did not know; False: it is only a part of an identity.
     """
     before = rename_former_keys(before)
-    whole = _with_earlier_values(select_identity(RaftConfig()) if defaults is None else defaults)
-    new = {b: whole[b] for b in whole if blocks and b not in before}
-    return {**new, **before, **{b: {**whole[b], **before[b]} for b in whole if isinstance(before.get(b), Mapping)}}
-
-
-def _with_earlier_values(defaults: Mapping[str, Any]) -> dict[str, Any]:
-    whole = dict(defaults)
+    whole = dict(select_identity(RaftConfig()) if defaults is None else defaults)
     for path, value in EARLIER_VALUES.items():
         block, _, key = path.partition(".")
         if key in whole.get(block, {}):
             whole[block] = {**whole[block], key: value}
-    return whole
+    new = {b: whole[b] for b in whole if blocks and b not in before}
+    return {**new, **before, **{b: {**whole[b], **before[b]} for b in whole if isinstance(before.get(b), Mapping)}}

@@ -5,11 +5,11 @@ Each value remembers its layer. So `config show` can print its source, and a typ
 
 from __future__ import annotations
 
-import difflib
 import io
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
@@ -113,10 +113,8 @@ def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfi
         raise BadInput(_error_text(kind, e, sources)) from e
 
 
-KEY_ALIASES = {"verifier.class": "verifier.type"}
-"""Keys that are another name of one."""
 CUSTOM_TYPE = ("verifier.type", "custom")
-"""Says only that a class is named, under the other name of the same key."""
+"""Says only that a class is named, under `verifier.class`, which is another name of this key."""
 
 
 def _verifier_type(data: Mapping[str, Any]) -> Any:
@@ -127,11 +125,10 @@ def _verifier_type(data: Mapping[str, Any]) -> Any:
 def _unify_names(layer: ConfigLayer) -> dict[str, Any]:
     """A layer's values, with each key under the name that the schema has."""
     values = dict(layer.values)
-    for other, key in KEY_ALIASES.items():
-        if other in values:
-            if key in values and (key, values[key]) != CUSTOM_TYPE:
-                raise BadInput(f"{layer.source}: verifier has both type and class; leave one of them out")
-            values[key] = values.pop(other)
+    if "verifier.class" in values:
+        if values.get("verifier.type", "custom") != "custom":
+            raise BadInput(f"{layer.source}: verifier has both type and class; leave one of them out")
+        values["verifier.type"] = values.pop("verifier.class")
     return values
 
 
@@ -158,22 +155,16 @@ def read_layer(file: Path) -> ConfigLayer:
 def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
     """Find verifier classes beside the config: `checks.py:Class` becomes a path from the working directory."""
 
-    def full_name(name: Any) -> Any:
-        place, colon, kind = name.rpartition(":") if isinstance(name, str) else ("", "", "")
-        there = place.endswith(".py") and not Path(place).is_absolute() and (folder / place).is_file()
-        return f"{paths.format_path((folder / place).absolute())}{colon}{kind}" if there else name
+    def locate(key: str, value: Any) -> Any:
+        if key == "verifier.stages" and isinstance(value, list):
+            return [{k: locate(f"verifier.{k}", v) for k, v in s.items()} if isinstance(s, dict) else s for s in value]
+        if key not in ("verifier.type", "verifier.class") or not isinstance(value, str):
+            return value
+        place, _, kind = value.rpartition(":")
+        is_there = place.endswith(".py") and not Path(place).is_absolute() and (folder / place).is_file()
+        return f"{paths.format_path((folder / place).absolute())}:{kind}" if is_there else value
 
-    def stage(one: Any) -> Any:
-        return (
-            {k: full_name(v) if k in ("type", "class") else v for k, v in one.items()} if isinstance(one, dict) else one
-        )
-
-    for key, value in values.items():
-        if key in ("verifier.type", "verifier.class"):
-            values[key] = full_name(value)
-        elif key == "verifier.stages" and isinstance(value, list):
-            values[key] = [stage(one) for one in value]
-    return values
+    return {key: locate(key, value) for key, value in values.items()}
 
 
 def parse_yaml(text: str, source: str) -> Any:
@@ -276,10 +267,8 @@ def _error_text(kind: type[BaseModel], error: ValidationError, sources: Mapping[
         from_ = next((s for key, s in sources.items() if where == key or where.startswith(f"{key}.")), None)
         from_ = from_ or next((s for key, s in sources.items() if key.startswith(f"{where}.")), "the config")
         if problem["type"] == "extra_forbidden":
-            near = RENAMED_KEYS.get(where) or next(
-                iter(difflib.get_close_matches(where, list_keys(kind), 1, 0.5)), None
-            )
-            hint = f"; did you mean {near!r}?" if near else ""
+            near = [RENAMED_KEYS[where]] if where in RENAMED_KEYS else get_close_matches(where, list_keys(kind), 1, 0.5)
+            hint = f"; did you mean {near[0]!r}?" if near else ""
             lines.append(f"{from_}: unknown key {where!r}{hint}")
         else:
             got = "" if isinstance(problem["input"], dict) else f" (got {problem['input']!r})"

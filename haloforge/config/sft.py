@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import Any, Literal
 
-from pydantic import Field, model_validator
+from pydantic import model_validator
 
 from haloforge.config.blocks import (
     Block,
     HardwareBlock,
     LearningRate,
+    NotNegative,
     OptimizerBlock,
     Positive,
     RootBlock,
@@ -61,7 +62,7 @@ class SftEarlyStoppingBlock(Block):
     """Ends the training where eval_loss has stopped falling; without validation rows it has no effect."""
     patience: Positive = 3
     """Measurements without progress before the training ends."""
-    min_delta: Annotated[float, Field(ge=0)] = 0.01
+    min_delta: NotNegative = 0.01
     """Progress is an eval_loss that is lower than at the last progress by at least this much."""
 
 

@@ -193,13 +193,11 @@ class RowFile:
 
     def append(self, row: Mapping[str, Any]) -> None:
         """Write one row at once. Raises RunStopped where the disk is full; the next run cuts off the torn row."""
-        try:
+        with stop_on_write_error(self.path):
             self.open()
             assert self._file is not None
             self._file.write(self._to_line(row).encode())
             self._file.flush()
-        except OSError as e:
-            raise _explain_write_error(self.path, e) from e
 
     def close(self) -> None:
         if self._file is not None:

@@ -1,7 +1,8 @@
 """Whole numbers of many digits, read and written exactly.
 
 Python refuses to turn more than 4,300 digits into a number, or a number into that many digits. The limit is one for the
-whole process and guards servers, so it is not ours to change: here long numbers are converted in pieces below it.
+whole process and guards servers, so it is not ours to change: here long numbers are read in pieces below it, and
+written by `decimal`, which has no limit.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ import re
 import secrets
 import sys
 from collections.abc import Callable
+from contextlib import suppress
+from decimal import Decimal
 from types import CodeType
 from typing import Any
 
@@ -38,11 +41,9 @@ class LongNumber(int):
     """A whole number that str() and repr() write, up to MAX_NUMBER_DIGITS digits."""
 
     def __repr__(self) -> str:
-        most = int(self.bit_length() * math.log10(2)) + 1
-        if most > MAX_NUMBER_DIGITS + 1:  # an answer may have it in hexadecimal, of any length
+        if int(self.bit_length() * math.log10(2)) > MAX_NUMBER_DIGITS:  # an answer may have any length in hexadecimal
             raise ValueError(f"a number has more than {MAX_NUMBER_DIGITS:,} digits")
-        digits = _written(abs(int(self)), most).lstrip("0")
-        return f"-{digits}" if self < 0 else digits or "0"
+        return str(Decimal(self))
 
     __str__ = __repr__
 
@@ -62,15 +63,6 @@ def _read(digits: str) -> int:
         return int(digits)
     half = len(digits) // 2
     return _read(digits[:-half]) * 10**half + _read(digits[-half:])
-
-
-def _written(number: int, count: int) -> str:
-    """Return the number as `count` digits, padded with leading zeros."""
-    if count <= _ALWAYS_CONVERTED:
-        return str(number).zfill(count)
-    half = count // 2
-    high, low = divmod(number, 10**half)
-    return _written(high, count - half) + _written(low, half)
 
 
 # ---- JSON ------------------------------------------------------------------------------------------------
@@ -138,10 +130,8 @@ def parse_module(code: str) -> ast.Module:
 def _parse(code: str) -> ast.Module:
     """Call ast.parse() with retries: Python 3.11 may confuse the recursion depths of threads and fail at random."""
     for _ in range(_MOST_TRIES - 1):
-        try:
+        with suppress(SystemError):
             return ast.parse(code)
-        except SystemError:
-            continue
     return ast.parse(code)
 
 

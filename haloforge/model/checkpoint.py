@@ -105,10 +105,7 @@ class StartPoint:
 
     def with_permanent_folders(self) -> StartPoint:
         """Return the start point with permanent copies of any temporary folders (see `ensure_permanent_folder`)."""
-        return StartPoint(
-            ensure_permanent_folder(self.base_dir),
-            ensure_permanent_folder(self.adapter_dir) if self.adapter_dir else None,
-        )
+        return StartPoint(*map(ensure_permanent_folder, filter(None, (self.base_dir, self.adapter_dir))))
 
 
 def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None = None) -> StartPoint:
@@ -126,7 +123,7 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
     folder = Path(start)
     if not (folder / "adapter_config.json").is_file():
         _require_start(folder)
-        if checkpoint and model and not _is_same_folder(folder, Path(model)):
+        if checkpoint and model and folder.resolve() != Path(model).resolve():
             raise BadInput(f"sft_checkpoint {checkpoint} is a full model, but model is {model}: leave one of them out")
         return StartPoint(str(start))
 
@@ -143,7 +140,7 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
     if checkpoint and model:
         is_that_commit = recorded == hub.find_hub_id(Path(model)) and config.get("revision") in (None, Path(model).name)
         moved_here = base is None and (Path(recorded).name in ("", Path(model).name) or is_that_commit)
-        if not moved_here and (base is None or not _is_same_folder(base, Path(model))):
+        if not moved_here and (base is None or base.resolve() != Path(model).resolve()):
             raise BadInput(
                 f"adapter {checkpoint} belongs to base {recorded}, but model is {model}: set model to that base "
                 "or leave it out"
@@ -281,7 +278,7 @@ def list_weight_files(folder: Path) -> list[Path]:
 
 def read_tensor_shapes(file: Path) -> dict[str, list[int]]:
     """Return the shapes by tensor name from a safetensors header; empty if it cannot be read."""
-    return {name: tensor["shape"] for name, tensor in (_read_header(file) or ({}, 0))[0].items()}
+    return {name: tensor["shape"] for name, tensor in _read_header(file)[0].items()}
 
 
 def ensure_permanent_folder(folder: str) -> str:
@@ -345,28 +342,23 @@ def _is_whole_file(file: Path) -> bool:
 
 
 def _is_whole_safetensors(file: Path) -> bool:
-    tensors, start = _read_header(file) or ({}, 0)
+    tensors, start = _read_header(file)
     ends = [tensor["data_offsets"][1] for tensor in tensors.values()]
     return bool(ends) and start + max(ends) == file.stat().st_size
 
 
-def _read_header(file: Path) -> tuple[dict[str, Any], int] | None:
-    """Return the tensors of a safetensors file by name, and the offset of their data; None for any other file.
+def _read_header(file: Path) -> tuple[dict[str, Any], int]:
+    """Return the tensors of a safetensors file by name, and the offset of their data; none for any other file.
 
     Format: 8 bytes of header length n (little endian), n bytes of JSON with shapes and offsets into the rest, the rest.
     """
-    try:
-        with file.open("rb") as f:
-            n = int.from_bytes(f.read(8), "little")
-            if not 2 <= n <= file.stat().st_size - 8:
-                return None
-            header = json.loads(f.read(n))
+    with contextlib.suppress(OSError, ValueError, LookupError, TypeError, AttributeError), file.open("rb") as f:
+        n = int.from_bytes(f.read(8), "little")
+        header = json.loads(f.read(n)) if n <= file.stat().st_size - 8 else {}
         tensors = {name: tensor for name, tensor in header.items() if name != "__metadata__"}
         if all(isinstance(t["data_offsets"][1], int) and isinstance(t["shape"], list) for t in tensors.values()):
             return tensors, 8 + n
-    except (OSError, ValueError, KeyError, IndexError, TypeError, AttributeError):
-        pass
-    return None
+    return {}, 0
 
 
 def read_json_object(file: Path) -> dict[str, Any]:
@@ -376,7 +368,3 @@ def read_json_object(file: Path) -> dict[str, Any]:
     except (OSError, ValueError):
         return {}
     return value if isinstance(value, dict) else {}
-
-
-def _is_same_folder(a: Path, b: Path) -> bool:
-    return a.resolve() == b.resolve()

@@ -92,17 +92,15 @@ def _is_small_file(name: str) -> bool:
 def _fetch(name: str, revision: str | None, weights: bool) -> Path:
     from huggingface_hub import HfApi, constants, hf_hub_download, try_to_load_from_cache
 
-    with translate_hub_errors(
-        name, "model", f"; where there is a network: hf download {name}, and copy its folder here"
-    ):
+    otherwise = f"; where there is a network: hf download {name}, and copy its folder here"
+    with translate_hub_errors(name, "model", otherwise):
         about = HfApi().model_info(name, revision=revision, files_metadata=True, timeout=HUB_TIMEOUT_S)
         sizes = {file.rfilename: file.size or 0 for file in about.siblings or []}
         index = "model.safetensors.index.json"
         shards: dict[str, str] = {}
         if index in sizes:
-            shards = json.loads(Path(hf_hub_download(name, index, revision=revision)).read_text(encoding="utf-8"))[
-                "weight_map"
-            ]
+            file = Path(hf_hub_download(name, index, revision=revision))
+            shards = json.loads(file.read_text(encoding="utf-8"))["weight_map"]
         heavy = _select_weight_files(list(sizes), shards.values())
         if not {"config.json", "adapter_config.json"} & {*sizes} or not heavy:
             raise BadInput(
@@ -190,6 +188,7 @@ def translate_hub_errors(name: str, kind: str, otherwise: str) -> Iterator[None]
     )
 
     page = f"{constants.ENDPOINT}/{'datasets/' if kind == 'data set' else ''}{name}"
+    no_network = HubUnreachable(f"the hub cannot be reached, and its cache here has no copy of {name}{otherwise}")
     try:
         yield
     except GatedRepoError as e:
@@ -212,12 +211,8 @@ def translate_hub_errors(name: str, kind: str, otherwise: str) -> Iterator[None]
         answer = e.__cause__ if isinstance(e, LocalEntryNotFoundError) else e
         if isinstance(answer, HfHubHTTPError):
             raise BadInput(f"the hub refuses {name}: {str(answer).splitlines()[0]}; try again later") from e
-        raise _no_network(name, otherwise) from e
+        raise no_network from e
     except Exception as e:
         if type(e).__module__.split(".")[0] in ("httpx", "httpx2", "httpcore", "httpcore2"):
-            raise _no_network(name, otherwise) from e
+            raise no_network from e
         raise
-
-
-def _no_network(name: str, otherwise: str) -> HubUnreachable:
-    return HubUnreachable(f"the hub cannot be reached, and its cache here has no copy of {name}{otherwise}")

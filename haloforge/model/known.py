@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cache
@@ -91,8 +91,8 @@ def read_families(project: Path = PROJECT_REGISTRY) -> dict[str, ModelFamily]:
     return _add_project(known, project) if project.is_file() else known
 
 
-def list_models(project: Path = PROJECT_REGISTRY) -> list[KnownModel]:
-    return [model for family in read_families(project).values() for model in family.models.values()]
+def list_models() -> list[KnownModel]:
+    return [model for family in read_families().values() for model in family.models.values()]
 
 
 def find_known_model(name: str, version: str | None = None) -> KnownModel | None:
@@ -159,7 +159,9 @@ def _add_project(known: dict[str, ModelFamily], file: Path) -> dict[str, ModelFa
         family = known.get(name.lower(), ModelFamily("", {}))
         models = dict(family.models)
         memory, ids = _object(entry, "min_gpu_memory", file, name), _object(entry, "ids", file, name)
-        for version in dict.fromkeys([*_versions(entry.get("versions"), file, name), *memory, *ids]):
+        if not isinstance(versions := entry.get("versions"), list | dict | None):
+            raise BadInput(f"{file}: versions of {name} must be a list")
+        for version in dict.fromkeys([*map(str, versions or ()), *memory, *ids]):
             model = models.get(version) or KnownModel(name.lower(), version, None, {})
             models[version] = replace(
                 model, id=ids.get(version, model.id), documented_gb=memory.get(version, model.documented_gb)
@@ -176,9 +178,3 @@ def _object(entry: Mapping[str, Any], key: str, file: Path, name: str) -> Mappin
     if not isinstance(value, dict):
         raise BadInput(f"{file}: {key} of {name} must be an object with a value for each version")
     return value
-
-
-def _versions(value: Any, file: Path, name: str) -> Sequence[str]:
-    if value is None or isinstance(value, (list, dict)):
-        return [str(version) for version in value or ()]
-    raise BadInput(f"{file}: versions of {name} must be a list")

@@ -53,9 +53,8 @@ def apply_form(tasks: Mapping[str, Task], config: RaftConfig) -> dict[str, Task]
 
 def read_form(start: StartPoint) -> ProjectForm:
     """Return the form that a model was trained in. An adapter without a record is older than the record."""
-    form: ProjectForm = read_json_object(Path(start.adapter_dir or start.base_dir) / RECORD_FILE).get(
-        "project_form", ""
-    )
+    record = read_json_object(Path(start.adapter_dir or start.base_dir) / RECORD_FILE)
+    form: ProjectForm = record.get("project_form", "")
     if form in get_args(ProjectForm):
         return form
     return "quoted" if start.adapter_dir else "auto"

@@ -46,10 +46,8 @@ _MARKS = {
 }
 _WINDOWS = re.compile(
     r"^[ \t]*#[ \t]*include[ \t]*[<\"](?:windows|winsock2?|ws2tcpip|tchar|winternl|psapi|tlhelp32|winnt|winbase"
-    r"|winuser"
-    r"|processthreadsapi|shlobj|shellapi|wininet|winhttp|dbghelp|iphlpapi|sddl|aclapi|wincrypt|bcrypt|ntstatus"
-    r"|evntrace"
-    r"|winioctl|wtsapi32|userenv|lm|objbase|comdef|winevt|winsvc|fltuser|conio)\.h[>\"]",
+    r"|winuser|processthreadsapi|shlobj|shellapi|wininet|winhttp|dbghelp|iphlpapi|sddl|aclapi|wincrypt|bcrypt|ntstatus"
+    r"|evntrace|winioctl|wtsapi32|userenv|lm|objbase|comdef|winevt|winsvc|fltuser|conio)\.h[>\"]",
     re.M | re.I,
 )
 _BRACED_COMMENT = re.compile(r"/\*.*?(?:\*/|\Z)|//[^\n]*", re.S)

@@ -7,6 +7,7 @@ stood in the prompt, fences in a program's own strings and comments. What a piec
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -77,7 +78,7 @@ def find_code_blocks(text: str, language: str | None = None) -> list[Block]:
     """
     if _QUOTED_FENCE.search(text) and not _OPEN_FENCE.search(text):
         text = re.sub(r"^> ?", "", text, flags=re.M)
-    return _Reader(text, language).read()
+    return [block for block in _Reader(text, language).read() if block.code or block.fenced]
 
 
 class _Reader:
@@ -94,8 +95,7 @@ class _Reader:
         """The language assumed for untagged code."""
         return self.named or detect_language(self.text) or "cpp"
 
-    def read(self) -> list[Block]:
-        found: list[Block] = []
+    def read(self) -> Iterator[Block]:
         at, number = 0, 0
         while number < len(self.fences):
             begins = self._code_begins(at, self.fences[number].start)
@@ -105,20 +105,19 @@ class _Reader:
                     break
                 number = closing
                 if self._was_opened_before(begins, number):
-                    found.append(_read_first_line_tag(self._code(begins, self.fences[number].start, 0)))
+                    yield _read_first_line_tag(self._code(begins, self.fences[number].start, 0))
                     at, number = self.fences[number].end, number + 1
                     continue
             fence = self.fences[number]
-            found.append(self._free(at, fence.start))
+            yield self._free(at, fence.start)
             closing = self._closing(fence.body, number + 1, fence, fence.language or self.named)
             end = len(self.text) if closing is None else self.fences[closing].start
-            found.append(self._block(fence, end))
+            yield self._block(fence, end)
             if closing is None:
-                return [block for block in found if block.code or block.fenced]
+                return
             again = self.fences[closing].opens and self.fences[closing].leads
             at, number = (end, closing) if again else (self.fences[closing].end, closing + 1)
-        found.append(self._free(at, len(self.text)))
-        return [block for block in found if block.code or block.fenced]
+        yield self._free(at, len(self.text))
 
     def _code_begins(self, start: int, end: int) -> int | None:
         """Return where code begins in `text[start:end]`, or None if no line there looks like code."""

@@ -77,10 +77,8 @@ def build_program(codes: Sequence[str], language: str | None, entry_points: Sequ
     masks = [mask_literals(code, language) for code in codes] if language and pieces else codes
     examples, mains = set(), []
     if entry_points:
-        defines, calls = (
-            compile_definition_pattern(entry_points),
-            re.compile(rf"\b(?:{'|'.join(map(re.escape, entry_points))})\s*\("),
-        )
+        defines = compile_definition_pattern(entry_points)
+        calls = re.compile(rf"\b(?:{'|'.join(map(re.escape, entry_points))})\s*\(")
         able = [
             at
             for at, mask in enumerate(masks)

@@ -9,9 +9,10 @@ from __future__ import annotations
 import ast
 import re
 import warnings
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from functools import cache, lru_cache
+from functools import cache, lru_cache, wraps
+from typing import TypeVar
 
 from haloforge.core.long_numbers import MAX_NUMBER_DIGITS, in_hexadecimal, parse_module
 from haloforge.judge.languages import LANGUAGES
@@ -28,6 +29,8 @@ LEXED_LANGUAGES = tuple(_SYNTAX)
 MAX_NESTING = 100
 """The deepest nesting of scopes that is examined, because an answer may nest them without limit."""
 _MARK = "\x01"
+_MAX_CACHED_CHARACTERS = 20_000
+_Result = TypeVar("_Result")
 
 
 def mask_literals(code: str, language: str, directives: bool = False, filler: str = " ") -> str:
@@ -234,26 +237,21 @@ def is_copied(code: str, text: str, language: str | None) -> bool:
     return part in whole
 
 
+def _cache_if_short(function: Callable[[str], _Result]) -> Callable[[str], _Result]:
+    """Remember the last results, but not for long code: a tree takes a hundred times the memory of its text."""
+    cached = lru_cache(32)(function)
+    return wraps(function)(lambda code: (cached if len(code) <= _MAX_CACHED_CHARACTERS else function)(code))
+
+
+@_cache_if_short
 def parse_python(code: str) -> ast.Module | None:
     """Return the syntax tree of `code`, or None if it does not parse. The tree is shared; to modify one, use
     `parse_module`."""
-    return _parse_short(code) if len(code) <= _MOST_KEPT else _parse(code)
-
-
-_MOST_KEPT = 20_000
-"""The longest code, in characters, whose tree is cached. A tree takes a hundred times the memory of its text."""
-
-
-def _parse(code: str) -> ast.Module | None:
     try:
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")
+        with warnings.catch_warnings(action="ignore"):
             return parse_module(code)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return None
-
-
-_parse_short = lru_cache(32)(_parse)
 
 
 def is_python(code: str) -> bool:
@@ -261,15 +259,11 @@ def is_python(code: str) -> bool:
     return not explain_syntax_error(code)
 
 
+@_cache_if_short
 def explain_syntax_error(code: str) -> str:
     """Return why Python cannot compile the code, or "" if it can."""
-    return _compile_short(code) if len(code) <= _MOST_KEPT else _compile(code)
-
-
-def _compile(code: str) -> str:
     try:
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")
+        with warnings.catch_warnings(action="ignore"):
             compile(in_hexadecimal(code), "answer", "exec", dont_inherit=True)
     except SyntaxError as e:
         too_long = f"a number has more than {MAX_NUMBER_DIGITS:,} digits; write it in hexadecimal"
@@ -311,9 +305,6 @@ def shift_code(code: str, indent: str, language: str) -> str:
         if masked.startswith(_MARK) and rows[at].strip():
             rows[at] = indent + re.sub(rf"^[ \t]{{0,{least}}}", "", rows[at])
     return "\n".join(rows)
-
-
-_compile_short = lru_cache(32)(_compile)
 
 
 def replace_spans(text: str, edits: Iterable[tuple[int, int, str]]) -> str:

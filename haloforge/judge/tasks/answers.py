@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import logging
 import re
-from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -81,7 +82,7 @@ def read_answers(
     tasks = {task.id: task for task in prompts}
     answers: dict[str, RowAnswer] = {}
     places: dict[str, str] = {}
-    counts: dict[str, int] = {}
+    counts: dict[str, Iterator[int]] = defaultdict(count)
     passed_over: dict[tuple[str, str], str] = {}
     misspelt = UnknownKeys(path)
     without = UntestedRows(path)
@@ -101,13 +102,11 @@ def read_answers(
                     f"{empty} of its task is empty, so a wrong answer would count as good; add tests, or "
                     '"tests_kind": "compile_only" if answers need only compile'
                 )
-            if row.get("id") is None:
-                if row.get("task_id") is None:
-                    answer = replace(answer, id=place)
-                else:
-                    name = str(row["task_id"])
-                    counts[name] = counts.get(name, -1) + 1
-                    answer = replace(answer, id=f"{name}#{counts[name]}")
+            if row.get("id") is None and row.get("task_id") is None:
+                answer = replace(answer, id=place)
+            elif row.get("id") is None:
+                name = str(row["task_id"])
+                answer = replace(answer, id=f"{name}#{next(counts[name])}")
             if answer.id in places:
                 raise BadInput(f"id {answer.id!r} is also that of {places[answer.id]}; give each answer its own id")
         except BadInput as e:

@@ -229,12 +229,9 @@ def parse_case(case: Any, index: int) -> Case:
     texts = []
     for names in (INPUT_NAMES, OUTPUT_NAMES):
         present = [name for name in names if case.get(name) is not None]
-        if not present:
-            if names is INPUT_NAMES:  # a program may need no input
-                texts.append("")
-                continue
+        if not present and names is OUTPUT_NAMES:  # a program may need no input
             raise BadInput(f"test {index} has no expected output; add {' or '.join(names)} (it has {', '.join(case)})")
-        value = case[present[0]]
+        value = case[present[0]] if present else ""
         if other := next((name for name in present if case[name] != value), ""):
             raise BadInput(
                 f"test {index} has {present[0]} and {other} with different values, but both mean the same; remove one"

@@ -10,6 +10,7 @@ and so runs in a sandbox (haloforge/judge/verifiers/checkers.py).
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache
 from itertools import islice, repeat
@@ -57,13 +58,9 @@ def parse_rule(compare: str | None = None, validator_flags: str | None = None) -
     if validator_flags is not None:
         return _parse_kattis_flags(validator_flags)
     match (compare or "tokens").split():
-        case ["tokens"]:
-            return CompareRule()
-        case ["exact"]:
-            return CompareRule("exact")
         case ["exact_lines"]:
             return CompareRule("lines")
-        case ["stripped" | "contains" | "regex" as kind]:
+        case ["tokens" | "exact" | "stripped" | "contains" | "regex" as kind]:
             return CompareRule(kind)
         case ["float"]:
             return CompareRule(relative=DEFAULT_TOLERANCE, absolute=DEFAULT_TOLERANCE)
@@ -198,10 +195,7 @@ def _parse_kattis_flags(flags: str) -> CompareRule:
 
 
 def _parse_tolerance(value: str) -> float:
-    try:
-        number = float(value)
-    except ValueError:
-        number = -1.0
-    if not 0 <= number < float("inf"):
-        raise BadInput(f"a tolerance is {value!r}; expected a number ≥ 0")
-    return number
+    with suppress(ValueError):
+        if 0 <= float(value) < float("inf"):
+            return float(value)
+    raise BadInput(f"a tolerance is {value!r}; expected a number ≥ 0")

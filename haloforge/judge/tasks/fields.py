@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from haloforge.core.errors import BadInput
@@ -12,11 +13,9 @@ from haloforge.judge.tasks.files import Row, shorten
 def read_text_field(row: Row, *names: str) -> str | None:
     """Return the value of the first of these fields that the row has. Raises BadInput if it is not a string."""
     name = read_first_field(row, names)
-    if name is None:
-        return None
-    if not isinstance(row[name], str):
+    if name and not isinstance(row[name], str):
         raise BadInput(f"{name} is {shorten(row[name])}; expected a text")
-    return row[name]
+    return row[name] if name else None
 
 
 def read_first_field(row: Row, names: Sequence[str]) -> str | None:
@@ -41,11 +40,8 @@ def read_positive_field(row: Row, name: str, kind: type[int] | type[float], leas
     if value is None:
         return None
     number = value
-    if isinstance(value, str):
-        try:
-            number = float(value)
-        except ValueError:
-            number = None
+    with suppress(ValueError):
+        number = float(value) if isinstance(value, str) else value
     fits = isinstance(number, int | float) and not isinstance(number, bool) and 0 < number < 1e9
     if not fits or kind(number) != number or number < least:
         from_ = f"of at least {least}" if least else "above 0"

@@ -210,12 +210,12 @@ def _json_values(text: str, path: Path, line: int) -> Iterator[tuple[str, Any]]:
         raise BadInput(f"{path} ends inside of its list, at line {line}: it was cut off; fetch or save it again")
 
 
-def parse_structure(text: str) -> Any:
-    """Parse a list or object that is written as JSON or as a Python literal. Return any other text unchanged.
+def parse_structure(text: Any) -> Any:
+    """Parse a list or object that is written as JSON or as a Python literal. Return any other value unchanged.
 
     CSV files hold lists in this way, and some public sets their tests.
     """
-    if text.lstrip()[:1] not in ("[", "{"):
+    if not isinstance(text, str) or text.lstrip()[:1] not in ("[", "{"):
         return text
     try:
         return _parse_json(text)

@@ -7,7 +7,6 @@ under HALOFORGE_HOME. From there on an image is a path and a digest, and its pix
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import io
 import os
@@ -128,8 +127,7 @@ def open_image(image_file: ImageFile, most_pixels: int | None = None) -> Image:
     from PIL import Image, ImageOps
 
     data = read_image(image_file)
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # of damaged metadata
+    with warnings.catch_warnings(action="ignore"):  # of damaged metadata
         image: Any = Image.open(io.BytesIO(data))
         image = ImageOps.exif_transpose(image)
         if image.mode.startswith("I"):  # 16 bits of grey, which Pillow would cut off
@@ -278,7 +276,7 @@ def _find_written_image(digest: str) -> Path | None:
 def _decode_base64(text: str, which: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError) as e:
+    except ValueError as e:
         raise BadInput(f"{which} is {shorten(text)}; expected the bytes of an image in base64") from e
 
 
@@ -300,10 +298,8 @@ def _require_image(data: bytes, which: str) -> str:
     if len(data) > MAX_IMAGE_BYTES:
         raise BadInput(f"{which} has more than {MAX_IMAGE_BYTES >> 20} MiB; save it smaller")
     try:
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")
-            with Image.open(io.BytesIO(data)) as image:
-                pixels, form = image.width * image.height, str(image.format).lower()
+        with warnings.catch_warnings(action="ignore"), Image.open(io.BytesIO(data)) as image:
+            pixels, form = image.width * image.height, str(image.format).lower()
     except (UnidentifiedImageError, Image.DecompressionBombError, OSError, ValueError, SyntaxError) as e:
         raise BadInput(f"{which} is no image that can be read, such as PNG or JPEG: {type(e).__name__}") from e
     if pixels > MAX_IMAGE_PIXELS:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Task
@@ -17,8 +16,7 @@ def parse_place(row: Row, folder: Path) -> Place | None:
     """Parse the `place` of a project's task. `folder` is the folder of the row's file. Raises BadInput."""
     if row.get("tests_kind") != "project":
         return None
-    given = row.get("place")
-    value: Any = parse_structure(given) if isinstance(given, str) else given
+    value = parse_structure(given := row.get("place"))
     try:
         (top, bottom), (start, end) = map(int, value["body"]), map(int, value["lines"])
         names = (os.path.abspath(folder / value["project"]), str(value["path"]), str(value["function"]))

@@ -81,7 +81,7 @@ def read_prompts(
     path = Path(path)
     tasks: dict[str, Task] = {}
     first_places: dict[str, str] = {}
-    content_ids: dict[str, str] = {}
+    digests: set[str] = set()
     merged = 0
     misspelt = UnknownKeys(path)
     without = UntestedRows(path)
@@ -102,17 +102,16 @@ def read_prompts(
             continue
         misspelt.add(place, row, task.metadata)
         without.add(place, row, task)
-        seen = tasks.get(task.id)
-        if seen is not None and seen != task:
+        if tasks.get(task.id, task) != task:
             raise BadInput(
                 f"{path}, {place}: id {task.id!r} is also that of {first_places[task.id]}, "
                 "but the two rows differ; give each prompt its own id"
             )
         digest = compute_content_digest(task)
-        if digest in content_ids:
+        if digest in digests:
             merged += 1
             continue
-        content_ids[digest] = task.id
+        digests.add(digest)
         tasks[task.id] = task
         first_places[task.id] = place
     if unread and not tasks:
@@ -238,7 +237,7 @@ def _find_told_answer(row: Row) -> str:
     if row.get("prompt"):
         return ""
     for name in (*(CONVERSATION_FIELDS if row.get("text") or not row.get("question") else ("messages",)), "text"):
-        if ends_with_answer(parse_structure(row[name]) if isinstance(row.get(name), str) else row.get(name)):
+        if ends_with_answer(parse_structure(row.get(name))):
             return name
     answers = [row[name].strip() for name in ("completion", "response", "output") if isinstance(row.get(name), str)]
     return "text" if str(row.get("text") or "").rstrip().endswith(tuple(filter(None, answers))) else ""
@@ -312,13 +311,11 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         task = replace(task, origin=replace(task.origin, empty_field=empty))
     if not task.checker:  # a checker decides instead, and may have flags of its own
         rule = compare.find_rule(task)
-        if reason := next(
-            (why for case in task.cases if (why := compare.explain_unusable(case.expected_stdout, rule))), ""
-        ):
-            raise BadInput(f"compare is {task.compare!r}, and a test's {reason}")
+        for case in task.cases:
+            if reason := compare.explain_unusable(case.expected_stdout, rule):
+                raise BadInput(f"compare is {task.compare!r}, and a test's {reason}")
     try:
-        if cflags:
-            shlex.split(cflags)
+        shlex.split(cflags or "")
     except ValueError as e:
         raise BadInput(f"cflags is {cflags!r}: {e}") from e
     return task if task.id else replace(task, id=compute_content_digest(task))
@@ -375,13 +372,9 @@ def format_prompt_row(task: Task) -> Row:
         "language", "entry_point", "time_limit_s", "memory_mb", "compare", "validator_flags", "cflags", "code_path",
         "cmd", "reference",
     ):  # fmt: skip
-        value = getattr(task, name)
-        if value is not None:
+        if (value := getattr(task, name)) is not None:
             row[name] = value
-    if task.graded_as:
-        row["graded_as"] = task.graded_as
-    if task.in_process:
-        row["in_process"] = True
+    row |= {name: value for name in ("graded_as", "in_process") if (value := getattr(task, name))}
     if task.place:
         row["place"] = places.format_place(task.place)
     row |= image_files.format_image_fields(task) | sql_rows.format_sql_fields(task)

@@ -17,8 +17,6 @@ from haloforge.judge.tasks.files import Row, is_row_file, parse_structure, read_
 from haloforge.judge.tasks.prompts import parse_task
 
 _ESCAPED = {r"\n": "\n", r"\t": "\t", r"\r": "\r", r"\\": "\\"}
-_ONE_PROGRAM = ({"c", "cpp"},)
-"""Languages whose tests and programs are compiled together."""
 
 
 def make_answer(text: str, row: Row, is_program: bool = True) -> Answer:
@@ -102,7 +100,7 @@ def read_tests(name: str, language: str | None) -> Row:
     if is_row_file(path.name):
         return _case_rows(path)
     own = parse_language(path.suffix.removeprefix("."))
-    if own and language and own != language and {own, language} not in _ONE_PROGRAM:
+    if own and language and own != language and {own, language} != {"c", "cpp"}:  # these two compile together
         raise BadInput(f"the answer is in {language}, but the tests in {path} are in {own}; expected one language")
     text = _read_text(path, "--tests")
     if not text.strip():

@@ -82,7 +82,8 @@ class VerdictRows:
             self._lock = self._hold()
             if begun:
                 self._check_same(self._lock.read())
-            self._lock.write(self._description())
+            note = {"schema": 1, "written_by": name_this_process(), "made_from": self._made_from}
+            self._lock.write(json.dumps(note, indent=1) + "\n")
             if begun:
                 self._take_over()
             self._rows.open()
@@ -127,11 +128,6 @@ class VerdictRows:
                 f"{self.path} was made from something else:\n  " + "\n  ".join(changed) + "\n"
                 "  choose another --output, delete it to start again, or use the input and settings it was made with"
             )
-
-    def _description(self) -> str:
-        return (
-            json.dumps({"schema": 1, "written_by": name_this_process(), "made_from": self._made_from}, indent=1) + "\n"
-        )
 
     def _take_over(self) -> None:
         """Load the existing rows. Foreign lines are refused; only an incomplete last line is dropped."""

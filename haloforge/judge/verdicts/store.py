@@ -83,14 +83,10 @@ class VerdictStore:
     def find(self, answer: Answer) -> VerifyResult | None:
         """Return the verdict on this answer to its task, if one is known."""
         with self._going_on():
-            number = self._text(answer.task)
-            here = self._text(self._circumstances)
-            if self._database is None or number is None or here is None:
-                return None
-            row = self._database.execute(
-                f"SELECT verdict FROM verdicts WHERE {_IS}", _key(answer, number, here)
-            ).fetchone()
-            return VerifyResult(**from_json(row[0])) if row else None
+            if self._database is not None:
+                key = self._make_key(self._database, answer, adds=False)
+                row = self._database.execute(f"SELECT verdict FROM verdicts WHERE {_IS}", key).fetchone()
+                return VerifyResult(**from_json(row[0])) if row else None
         return None
 
     def add(self, answer: Answer, result: VerifyResult) -> None:
@@ -106,7 +102,7 @@ class VerdictStore:
                 return
             self._database.execute("BEGIN IMMEDIATE")
             try:
-                key = _key(answer, self._kept(answer.task), self._kept(self._circumstances))
+                key = self._make_key(self._database, answer, adds=True)
                 self._database.execute(
                     "INSERT INTO verdicts (digest, task, circumstances, as_it_stands, answer, verdict) "
                     f"SELECT ?, ?, ?, ?, ?, ? WHERE NOT EXISTS (SELECT 1 FROM verdicts WHERE {_IS})",
@@ -124,29 +120,22 @@ class VerdictStore:
             self._database.close()
             self._database = None
 
-    def _text(self, what: Task | bytes) -> int | None:
-        """Return the row id of a stored task or circumstances, or None if it is not stored."""
-        known = self._texts.get(id(what))
-        if known is None and self._database is not None:
-            content = what if isinstance(what, bytes) else serialise_deciding_fields(what)
-            row = self._database.execute(
-                "SELECT id FROM texts WHERE digest = ? AND content = ?", (_digest(content), content)
-            ).fetchone()
-            if row is not None:
-                known = self._texts[id(what)] = (what, row[0])  # keep a reference, so that its id() is not reused
-        return known[1] if known else None
+    def _make_key(self, database: sqlite3.Connection, answer: Answer, adds: bool) -> tuple[Any, ...]:
+        """Return the values for _IS. A task or circumstances that are not stored are added, or else match nothing."""
 
-    def _kept(self, what: Task | bytes) -> int:
-        number = self._text(what)
-        if number is None:
-            assert self._database is not None
-            content = what if isinstance(what, bytes) else serialise_deciding_fields(what)
-            added = self._database.execute(
-                "INSERT INTO texts (digest, content) VALUES (?, ?)", (_digest(content), content)
-            ).lastrowid
-            assert added is not None
-            self._texts[id(what)] = (what, number := added)
-        return number
+        def find_id(what: Task | bytes) -> int | None:
+            if id(what) not in self._texts:
+                content = what if isinstance(what, bytes) else serialise_deciding_fields(what)
+                text = (_digest(content), content)
+                row = database.execute("SELECT id FROM texts WHERE digest = ? AND content = ?", text).fetchone()
+                if not row and not adds:
+                    return None
+                row = row or [database.execute("INSERT INTO texts (digest, content) VALUES (?, ?)", text).lastrowid]
+                self._texts[id(what)] = (what, row[0])  # keep a reference, so that its id() is not reused
+            return self._texts[id(what)][1]
+
+        content = (_digest_environment(answer.task) + answer.text).encode("utf-8", "surrogatepass")
+        return _digest(content), find_id(answer.task), find_id(self._circumstances), int(answer.as_it_stands), content
 
     @contextmanager
     def _going_on(self) -> Iterator[None]:
@@ -220,8 +209,3 @@ def _digest_environment(task: Task) -> str:
         return digest_environment(read_project(task.place.project), task.place.path)
     except HaloforgeError:  # the verifier says what is missing
         return "missing"
-
-
-def _key(answer: Answer, task: int, circumstances: int) -> tuple[Any, ...]:
-    content = (_digest_environment(answer.task) + answer.text).encode("utf-8", "surrogatepass")
-    return _digest(content), task, circumstances, int(answer.as_it_stands), content

@@ -87,11 +87,9 @@ class Client:
         await self._answers_anything(CHAT if chat else COMPLETIONS, {"messages" if chat else "prompt": ""})
         if self.address.host not in PROVIDER_KEYS:
             loaded = (await self._probe(f"{self.address.root}/api/ps")).get("models")
+            names = (self.model.lower(), f"{self.model.lower()}:latest")
             for one in loaded if isinstance(loaded, list) else ():
-                if isinstance(one, dict) and str(one.get("name")).lower() in (
-                    name := self.model.lower(),
-                    f"{name}:latest",
-                ):
+                if isinstance(one, dict) and str(one.get("name")).lower() in names:
                     self._is_ollama, self._context_tokens = True, one.get("context_length")
 
     async def chat(self, messages: Sequence[Mapping[str, Any]], **sampling: Any) -> Reply:

@@ -132,8 +132,7 @@ def _has_foreign_tests(row: Row) -> bool:
     """Whether our own field of tests has the form of another set: {inputs, outputs}, or cases with types."""
     if says_no_tests(row):
         return False
-    tests = row.get("tests") or row.get("test_cases")
-    tests = parse_structure(tests) if isinstance(tests, str) else tests
+    tests = parse_structure(row.get("tests") or row.get("test_cases"))
     if isinstance(tests, list):
         return any(isinstance(case, Mapping) and {"testtype", "type", "fn_name"} & {*case} for case in tests)
     return isinstance(tests, Mapping) and bool({"inputs", "input", "stdin"} & {*tests})
@@ -149,10 +148,9 @@ def _has_benchmark_id(row: Row) -> bool:
 def read_path(row: Row, path: str) -> Any:
     """Return the value at "name" or "name.inner", also where the outer one is JSON in a text; None if there is none."""
     name, _, inner = path.partition(".")
-    value = row.get(name)
     if not inner:
-        return value
-    value = parse_structure(value) if isinstance(value, str) else value
+        return row.get(name)
+    value = parse_structure(row.get(name))
     return value.get(inner) if isinstance(value, Mapping) else None
 
 
@@ -206,8 +204,7 @@ def _read_tests(profile: Profile, row: Row, starter: str) -> Row:
 
 def find_solution(profile: Profile, row: Row) -> tuple[str, str | None]:
     """Return the row's first solution that can be judged, and its language if the row names it; else ("", None)."""
-    value = row.get(profile.solutions)
-    value = parse_structure(value) if isinstance(value, str) else value
+    value = parse_structure(row.get(profile.solutions))
     if isinstance(value, Mapping) and all(isinstance(value.get(key), list) for key in ("language", "solution")):
         value = [{"language": a, "solution": b} for a, b in zip(value["language"], value["solution"], strict=False)]
     wanted = parse_language(str(row.get("language")))

@@ -6,7 +6,6 @@ LiveCodeBench packs its tests as base64 of zlib of a pickled text. Nothing is ev
 from __future__ import annotations
 
 import base64
-import binascii
 import contextlib
 import math
 import pickletools
@@ -53,8 +52,7 @@ def parse_checks(
     Raises:
         BadInput: it has another form.
     """
-    if isinstance(value, str):
-        value = parse_structure(value)
+    value = parse_structure(value)
     if isinstance(value, Mapping):
         inner = next((key for key in _INNER if value.get(key)), None)
         if inner:
@@ -94,7 +92,7 @@ def parse_checks(
 
 def list_cases(value: Any, name: str) -> list[Row]:
     """Return a list of cases, given such a list, {input: […], output: […]}, or JSON of either. Raises BadInput."""
-    found = parse_structure(value) if isinstance(value, str) else value
+    found = parse_structure(value)
     if isinstance(found, Mapping):
         return parse_checks(found, name)["tests"] or []
     if not isinstance(found, list):
@@ -201,7 +199,7 @@ _SECTIONS = {"input_format": "Input", "output_format": "Output", "note": "Note"}
 
 def read_reward_model(row: Row) -> Row:
     """Read a verl row whose `data_source` has no profile. Its ground_truth is read only if it is a final answer."""
-    model = parse_structure(row["reward_model"]) if isinstance(row["reward_model"], str) else row["reward_model"]
+    model = parse_structure(row["reward_model"])
     if (
         isinstance(model, Mapping)
         and row.get("ability") != "code"
@@ -219,7 +217,7 @@ def read_reward_model(row: Row) -> Row:
 def cases_in_the_row(row: Row) -> Row:
     """Read a case from the row itself (input or stdin, and an expected output), or its lists of inputs and outputs."""
     if lists := next(((i, o) for i, o in _LISTS if row.get(i) and row.get(o)), None):
-        inputs, outputs = (parse_structure(row[name]) if isinstance(row[name], str) else row[name] for name in lists)
+        inputs, outputs = (parse_structure(row[name]) for name in lists)
         found = parse_checks({"inputs": inputs, "outputs": outputs}, " and ".join(lists), str(row.get("prompt")))
         return {**drop_fields(*lists), **found}
     given = next((name for name in ("input", "stdin") if row.get(name) is not None), "")
@@ -246,7 +244,7 @@ def unpack_json(value: Any, name: str) -> Any:
         packed = base64.b64decode(value, validate=True)
         unpacker = zlib.decompressobj()
         data = unpacker.decompress(packed, UNPACKED_BYTES)
-    except (binascii.Error, zlib.error, ValueError) as e:
+    except (zlib.error, ValueError) as e:
         raise BadInput(f"{name} is neither JSON nor base64 of zlib ({e})") from e
     if unpacker.unconsumed_tail or not unpacker.eof:
         raise BadInput(f"{name} is cut off, or unpacks to more than {UNPACKED_BYTES >> 20} MiB")

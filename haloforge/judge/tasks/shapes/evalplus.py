@@ -86,7 +86,7 @@ def read_task(row: Row) -> Row:
 
 
 def _list_inputs(row: Row, field: str) -> list[Any]:
-    value = (parse_structure(row[field]) if isinstance(row.get(field), str) else row.get(field)) or []
+    value = parse_structure(row.get(field)) or []
     if not isinstance(value, list) or not all(isinstance(given, list) for given in value):
         raise BadInput(f"{field} is {shorten(value)}; expected a list of arguments for each call")
     return value

@@ -192,7 +192,7 @@ def multipl_e(row: Row) -> Row:
 
 def _list(value: Any) -> list[Any]:
     """Return the value as a list, parsed from a string if needed, as for CSV; [] if it is not a list."""
-    found = parse_structure(value) if isinstance(value, str) else value
+    found = parse_structure(value)
     return found if isinstance(found, list) else []
 
 

@@ -124,7 +124,7 @@ def _list_options(row: Row) -> tuple[list[str], dict[str, str]]:
     """Return the names of the fields that hold the options, and each option's text by its letter."""
     used = [name for name in _OPTIONS if row.get(name) not in (None, "", "[]", [])][:1]
     if used:
-        value = parse_structure(row[used[0]]) if isinstance(row[used[0]], str) else row[used[0]]
+        value = parse_structure(row[used[0]])
         if isinstance(value, Mapping) and sorted(map(str, value)) == [*ascii_uppercase[: len(value)]]:
             value = [value[letter] for letter in sorted(value) if value[letter] is not None]
         if not isinstance(value, list) or not 2 <= len(value) <= 26 or any(isinstance(v, dict | list) for v in value):

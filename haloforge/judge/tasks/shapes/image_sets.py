@@ -7,6 +7,7 @@ which would make it another benchmark.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from string import ascii_uppercase
 from typing import Any
 
 from haloforge.core.errors import BadInput
@@ -47,8 +48,7 @@ def text_vqa(row: Row) -> Row:
 
 
 def doc_vqa(row: Row) -> Row:
-    question = _text(row, "question")
-    return _task(row.get("questionId"), row.get("image"), [question, _SHORT], row.get("answers"), "anls")
+    return _task(row.get("questionId"), row.get("image"), [_text(row, "question"), _SHORT], row.get("answers"), "anls")
 
 
 def chart_qa(row: Row) -> Row:
@@ -67,12 +67,12 @@ def math_vista(row: Row) -> Row:
     """Read a MathVista row. Ask for the bare answer, which rules can compare; the official score uses an LLM."""
     choices, answer, kind = row.get("choices") or [], row.get("answer"), row.get("answer_type")
     question = _text(row, "question") + (f" (Unit: {row['unit']})" if row.get("unit") else "")
-    letters = [chr(ord("A") + number) for number in range(len(choices))]
+    options = dict(zip(ascii_uppercase, choices, strict=False))
     answers = [answer]
     if choices:
         how = "Answer with the option's letter from the given choices directly."
-        right = [letter for letter, choice in zip(letters, choices, strict=True) if choice == answer]
-        answers = [*right, *([] if answer in letters else [answer])]
+        right = [letter for letter, choice in options.items() if choice == answer]
+        answers = [*right, *([] if answer in [*options] else [answer])]
     elif kind == "list":
         how = "Answer the question using a Python list."
     elif kind == "float":
@@ -80,7 +80,7 @@ def math_vista(row: Row) -> Row:
         how = f"Answer the question using a single floating-point number{f' with {places}' if places else ''}."
     else:
         how = "Answer the question using a single integer number."
-    options = [f"{letter}. {choice}" for letter, choice in zip(letters, choices, strict=True)]
+    lines = [question, *(f"{letter}. {choice}" for letter, choice in options.items()), how]
     category = (row.get("metadata") or {}).get("task")
     image = row.get("decoded_image") or row.get("image")
-    return _task(row.get("pid"), image, [question, *options, how], answers, "exact", category)
+    return _task(row.get("pid"), image, lines, answers, "exact", category)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 import time
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
@@ -126,16 +126,6 @@ class OptimizerBlock(Block):
     """Has an effect with a GPU only."""
 
 
-def check_ranks(training: OptimizerBlock, method: Method) -> None:
-    """Raises ValueError where the ranks cannot train with this method."""
-    if training.ranks > 1 and method not in ADAPTER_METHODS:
-        raise ValueError(f"training.ranks above 1 needs an adapter, and method {method} has none")
-    if training.shard and training.ranks == 1:
-        raise ValueError("training.shard spreads the base over the ranks: set training.ranks to 2 or more")
-    if training.shard and method != "lora":
-        raise ValueError(f"training.shard works with method lora, not with {method}: leave one of them out")
-
-
 class HardwareBlock(Block):
     bf16: bool | Literal["auto"] = "auto"
     """BF16 base and compute in the trainer; false: float32. auto: BF16 where the device computes in it. The choice
@@ -209,6 +199,19 @@ class RootBlock(Block):
     placement: PlacementBlock = PlacementBlock()
     cluster: ClusterBlock = ClusterBlock()
     watching: WatchingBlock = WatchingBlock()
+    if TYPE_CHECKING:  # each schema has its own, further down among its keys
+        training: OptimizerBlock
+
+    @model_validator(mode="after")
+    def _ranks_train_adapters(self) -> Self:
+        training, method = self.training, self.method
+        if training.ranks > 1 and method not in ADAPTER_METHODS:
+            raise ValueError(f"training.ranks above 1 needs an adapter, and method {method} has none")
+        if training.shard and training.ranks == 1:
+            raise ValueError("training.shard spreads the base over the ranks: set training.ranks to 2 or more")
+        if training.shard and method != "lora":
+            raise ValueError(f"training.shard works with method lora, not with {method}: leave one of them out")
+        return self
 
     @model_validator(mode="before")
     @classmethod

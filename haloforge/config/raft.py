@@ -25,7 +25,6 @@ from haloforge.config.blocks import (
     ShareAboveZero,
     ShareBelowOne,
     Temperature,
-    check_ranks,
 )
 from haloforge.config.former_keys import rename_former_keys
 from haloforge.core.records import COMPILE_CPU_S, CPU_S, MEMORY_MB, REFERENCE_FLOOR_S, REFERENCE_MULTIPLE, ProjectForm
@@ -377,11 +376,6 @@ class RaftConfig(RootBlock):
     also on those that say nearly the same as held-out ones."""
     allow_weak: bool = False
     """Runs also without the full sandbox; every verdict then names the weaker level."""
-
-    @model_validator(mode="after")
-    def _ranks_train_adapters(self) -> RaftConfig:
-        check_ranks(self.training, self.method)
-        return self
 
     @model_validator(mode="after")
     def _learning_rate_follows_method(self) -> RaftConfig:

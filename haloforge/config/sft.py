@@ -16,7 +16,6 @@ from haloforge.config.blocks import (
     RootBlock,
     Seed,
     ShareBelowOne,
-    check_ranks,
 )
 from haloforge.core.records import ProjectForm
 from haloforge.core.sealing import seal_secrets
@@ -97,11 +96,6 @@ class SftConfig(RootBlock):
     """Root of the split, of the order of the rows and of a new adapter's weights."""
     train_on_evaluation_data: bool = False
     """Accepts rows that `haloforge data prepare` has marked as being for evaluation only."""
-
-    @model_validator(mode="after")
-    def _ranks_train_adapters(self) -> SftConfig:
-        check_ranks(self.training, self.method)
-        return self
 
     @model_validator(mode="after")
     def _only_plain_lora_is_rounded(self) -> SftConfig:

@@ -27,11 +27,9 @@ def read_bool_field(row: Row, name: str) -> bool:
     """Read a boolean field. A missing one is False."""
     value = row.get(name)
     known = {"true": True, "false": False, "": False}.get(value.strip().lower()) if isinstance(value, str) else value
-    if known is None and value is None:
-        return False
-    if not isinstance(known, bool):
+    if value is not None and not isinstance(known, bool):
         raise BadInput(f"{name} is {shorten(value)}; expected true or false")
-    return known
+    return bool(known)
 
 
 def read_positive_field(row: Row, name: str, kind: type[int] | type[float], least: float = 0) -> Any:

@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from haloforge.core.errors import BadInput
 from haloforge.core.records import LEAST_CPU_S
+from haloforge.judge.tasks import fields
 from haloforge.judge.tasks.files import Row
 
 
@@ -23,12 +23,7 @@ def has_fields(*names: str) -> Callable[[Row], bool]:
 
 def read_text_field(row: Row, *names: str) -> str:
     """Return the first non-empty value of these fields, or "". Raises BadInput if it is not a string."""
-    for name in names:
-        if value := row.get(name):
-            if not isinstance(value, str):
-                raise BadInput(f"{name} is {type(value).__name__}; expected a text")
-            return value
-    return ""
+    return fields.read_text_field(row, *filter(row.get, names)) or ""
 
 
 def join_lines(value: Any) -> Any:

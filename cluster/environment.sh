@@ -6,6 +6,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # Machines may share a home, and Slurm jobs a machine.
 state=${HALOFORGE_HOME:-$HOME/.haloforge}/cluster/$(uname -n)${SLURM_JOB_ID:+-$SLURM_JOB_ID}
 record=$state/ray.pid # "pid start-time" of the process that holds this node's Ray
+address_file=${RAY_TMPDIR:-${TMPDIR:-/tmp}}/ray/ray_current_cluster # where `ray.init()` looks for a running Ray
 token_file=${RAY_AUTH_TOKEN_PATH:-$HOME/.ray/auth_token}
 
 say() { echo "${0##*/}: $*"; }
@@ -90,6 +91,7 @@ start_ray() {
     sleep 0.5
     waited=$((waited + 1))
   done
+  cp "$address_file" "$state/address" 2>/dev/null || true
 }
 
 # What every node of ours gives: ports that a firewall can name, and a fixed object store, because on an APU the

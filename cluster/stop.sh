@@ -37,4 +37,5 @@ if runs "$pid" "$started"; then
 else
   say "the Ray that was started here (pid $pid) had ended already"
 fi
-rm -f "$record" "$state/dashboard"
+if cmp -s "$state/address" "$address_file"; then rm -f "$address_file"; fi
+rm -f "$record" "$state/dashboard" "$state/address"

@@ -22,6 +22,7 @@ _SURE_NAME = re.compile(rf"(?i:passw|pwd|^(?:secret|token)$)|(?:{_NAME_END})$")
 """A name of a secret among ordinary words."""
 _LIKELY_NAME = re.compile(
     r"passw|passphrase|passcode|pwd|secret|token|credential|hash|salt|(?:api|private)_?key|_(?:pass|pw|pin|otp|cv[cv])$"
+    r"|_(?:ssn|iban)$|card_(?:number|num|no)$"
     r"|(?:otp|mfa)_seed|security_answer|kennwort|wachtwoord|mot_de_passe|contrase[nñ]a|_senha|пароль|密码"
 )
 _KEY_NAME = re.compile(

@@ -283,6 +283,18 @@ def test_stop_ends_what_is_recorded_and_nothing_else(tmp_path, folder):
     assert not record.exists()
 
 
+@pytest.mark.parametrize(("noted", "stays"), [("10.0.0.1:6379", False), ("10.0.0.1:7000", True)])
+def test_stop_takes_its_own_address_from_where_ray_init_would_wait_for_it(tmp_path, noted, stays):
+    state = tmp_path / ".haloforge/cluster" / os.uname().nodename
+    for file, text in {state / "ray.pid": "999999999 1\n", state / "address": "10.0.0.1:6379"}.items():
+        state.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+    (tmp_path / "ray").mkdir()
+    (address_file := tmp_path / "ray/ray_current_cluster").write_text(noted)
+    script("stop.sh", home=tmp_path, RAY_TMPDIR=str(tmp_path))
+    assert address_file.exists() == stays
+
+
 @pytest.mark.long
 def test_a_machine_that_has_python_and_the_checkout_alone_joins_with_the_heads_ray(tmp_path):
     """Both on this machine, with homes and ports of their own; tests/end_to_end/test_two_hosts.py has two hosts."""

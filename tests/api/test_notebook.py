@@ -54,7 +54,7 @@ assert (sft.model_path / "adapter_config.json").exists() and sft.statistics["fin
 import ray
 from haloforge.actors.ray_internals import prevent_usage_reports
 with prevent_usage_reports():
-    ray.init(include_dashboard=False)
+    ray.init(address="local", include_dashboard=False)
 raft = train_raft(
     "run.yaml", model=sft.model_path, tasks=tasks, eval_tasks=held_out, verifier=ends_its_statements,
     output_dir="nb/raft", raft={"num_cycles": 1},

@@ -67,7 +67,9 @@ def test_settings_are_judged_by_name_and_by_form():
     assert hide_secrets({"prompts_digest": "00ff" * 16}, "") == {"prompts_digest": "00ff" * 16}
 
 
-@pytest.mark.parametrize("column", ["Kennwort", "contraseña", "user_senha", "密码", "totp_seed", "security_answer"])
+@pytest.mark.parametrize(
+    "column", ["Kennwort", "contraseña", "user_senha", "密码", "totp_seed", "security_answer", "cardNumber"]
+)
 def test_a_column_of_credentials_is_known_by_other_names(column):
     assert hide_secrets(["madeup"], column) == ["[hidden]"]
 

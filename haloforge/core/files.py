@@ -114,6 +114,16 @@ def make_folder(folder: Path, shared: bool = False) -> Iterator[Path]:
         shutil.rmtree(aside, ignore_errors=True)
 
 
+def write_shared_folder(folder: Path, files: Mapping[str, bytes]) -> None:
+    """Make a shared folder (see `make_folder`) of these files, by relative path, unless it exists."""
+    if not folder.is_dir():
+        with make_folder(folder, shared=True) as aside:
+            for name, content in files.items():
+                assert ".." not in Path(name).parts
+                (aside / name).parent.mkdir(parents=True, exist_ok=True)
+                (aside / name).write_bytes(content)
+
+
 def replace_folder(new: Path, folder: Path) -> None:
     """Rename a finished folder to `folder`; an earlier one is removed only when the new one is on the disk."""
     sync_paths(*new.rglob("*"), new)

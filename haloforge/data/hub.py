@@ -18,7 +18,7 @@ from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.files import make_folder, stop_on_write_error
+from haloforge.core.files import stop_on_write_error, write_shared_folder
 from haloforge.model.hub import HUB_TIMEOUT_S, HubUnreachable, translate_hub_errors
 
 log = logging.getLogger("haloforge")
@@ -119,8 +119,6 @@ def fetch_pinned_files(title: str, url: str, commit: str, sha256: Mapping[str, s
             raise BadInput(f"cannot fetch {title} ({e}); {remedy}") from e
         if hashlib.sha256(contents[name]).hexdigest() != digest:
             raise BadInput(f"the fetched {name} is not the one of commit {commit[:8]}; {remedy}")
-    with stop_on_write_error(folder), make_folder(folder, shared=True) as aside:
-        aside.mkdir()
-        for name, content in contents.items():
-            (aside / name).write_bytes(content)
+    with stop_on_write_error(folder):
+        write_shared_folder(folder, contents)
     return folder

@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING
 from haloforge.core.files import format_json_line
 from haloforge.core.records import Task
 from haloforge.demo import checkpoint
-from haloforge.demo.corpus import CorpusRow, build_corpus
+from haloforge.demo.corpus import build_corpus
 from haloforge.demo.folder import DemoFolder
+from haloforge.demo.functions import format_tasks
 from haloforge.demo.kinds import TASK_KINDS
 from haloforge.demo.languages import C, Language
 from haloforge.engine.seeds import derive_seed
-from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.model.checkpoint import is_model
 from haloforge.trainer.sft_rows import read_sft_rows
 
@@ -62,15 +62,12 @@ RECIPES = {C.name: (Recipe(steps=800, prompts_per_kind=16), Recipe())}
 
 
 def task_sets(recipe: Recipe, language: Language = C) -> dict[str, list[Task]]:
-    """Return rAFT's `prompts`, and the held-out `seen` and `unseen`; no task is in two of them."""
+    """Return RAFT's `prompts`, and the held-out `seen` and `unseen`; no task is in two of them."""
     sets: dict[str, list[Task]] = {"prompts": [], "seen": [], "unseen": []}
+    of_seen_kind = {"prompts": recipe.prompts_per_kind, "seen": recipe.seen_per_kind}
     for kind in TASK_KINDS:
         rng = random.Random(derive_seed(recipe.seed, "tasks", kind.name))
-        shares = (
-            {"prompts": recipe.prompts_per_kind, "seen": recipe.seen_per_kind}
-            if kind.seen
-            else {"unseen": recipe.unseen_per_kind}
-        )
+        shares = of_seen_kind if kind.seen else {"unseen": recipe.unseen_per_kind}
         pairs = iter(rng.sample(kind.pairs(), sum(shares.values())))
         for name, count in shares.items():
             sets[name] += [language.task(kind, rng, *next(pairs)) for _ in range(count)]
@@ -82,19 +79,17 @@ def build_data_files(recipe: Recipe, language: Language = C) -> dict[str, str]:
     sets = task_sets(recipe, language)
     taken = {task.text for tasks in sets.values() for task in tasks}
     rows = build_corpus(language, derive_seed(recipe.seed, "corpus"), recipe.rows, without=taken)
-    texts = {f"{name}.jsonl": _lines([format_prompt_row(task) for task in tasks]) for name, tasks in sets.items()}
-    return {**texts, "corpus.jsonl": _lines(rows)}
+    texts = {f"{name}.jsonl": format_tasks(tasks) for name, tasks in sets.items()}
+    return {**texts, "corpus.jsonl": "".join(map(format_json_line, rows))}
 
 
 def choose_demo(home: Path, language: Language, begun_with: str | None = None) -> LanguageDemo:
     """Return a language's demo. `begun_with`, the digest that a run started from, may select an earlier recipe."""
-    recipe, *earlier = RECIPES.get(language.name, (Recipe(),))
-    today = LanguageDemo(home, recipe, language)
+    demos = (LanguageDemo(home, recipe, language) for recipe in RECIPES.get(language.name, (Recipe(),)))
+    today = next(demos)
     if begun_with in (None, today.digest):
         return today
-    return next(
-        (p for p in (LanguageDemo(home, recipe, language) for recipe in earlier) if p.digest == begun_with), today
-    )
+    return next((earlier for earlier in demos if earlier.digest == begun_with), today)
 
 
 class LanguageDemo(DemoFolder):
@@ -104,11 +99,7 @@ class LanguageDemo(DemoFolder):
         self.recipe = recipe or Recipe()
         self.language = language
         self.files = build_data_files(self.recipe, language)
-        super().__init__(home)
-
-    @property
-    def steps(self) -> int:
-        return self.recipe.steps
+        super().__init__(home, self.recipe.steps)
 
     @cached_property
     def record(self) -> dict[str, object]:
@@ -165,7 +156,3 @@ class LanguageDemo(DemoFolder):
                 seed=recipe.seed,
             ),
         )
-
-
-def _lines(rows: list[dict[str, object]] | list[CorpusRow]) -> str:
-    return "".join(map(format_json_line, rows))

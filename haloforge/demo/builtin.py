@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
+from typing import TypeVar
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
@@ -22,6 +23,7 @@ DEMO_LANGUAGES: dict[str, Language] = {
 VISION_PREFIX = paths.BUILTIN_PREFIX + "practice_vision/"
 TASK_PREFIXES = (functions.FUNCTIONS_PREFIX, programs.PROGRAMS_PREFIX)
 """The name prefixes of the tasks for real models."""
+_Demo = TypeVar("_Demo", bound=DemoFolder)
 
 
 def find_builtin_demo(names: Iterable[str | None], begun_with: str | None = None) -> DemoFolder | None:
@@ -44,26 +46,22 @@ def find_builtin_demo(names: Iterable[str | None], begun_with: str | None = None
             "base"
         )
     if VISION_PREFIX in used:
-        vision_demo = VisionDemo(paths.home())
-        _write(vision_demo)
-        return vision_demo
+        return _write(VisionDemo(paths.home()))
     return ensure_practice(DEMO_LANGUAGES[used.pop()], begun_with) if used else None
 
 
 def ensure_practice(language: Language, begun_with: str | None = None) -> LanguageDemo:
     """Return a language's demo, writing its data if needed. The arguments are those of `choose_demo`."""
-    demo = choose_demo(paths.home(), language, begun_with)
-    _write(demo)
-    return demo
+    return _write(choose_demo(paths.home(), language, begun_with))
 
 
-def _write(demo: DemoFolder) -> None:
+def _write(demo: _Demo) -> _Demo:
     try:
         demo.write_data()
     except OSError as e:
-        raise BadInput(
-            f"cannot write to HALOFORGE_HOME ({paths.home()}): {e.strerror}; set it to another folder"
-        ) from e
+        remedy = "set it to another folder"
+        raise BadInput(f"cannot write to HALOFORGE_HOME ({paths.home()}): {e.strerror}; {remedy}") from e
+    return demo
 
 
 def find_builtin_file(name: str, what: str, demo: DemoFolder | None = None) -> Path:
@@ -73,7 +71,6 @@ def find_builtin_file(name: str, what: str, demo: DemoFolder | None = None) -> P
         what: what error messages call the tasks.
         demo: where the demo's tasks are; unset: they are written.
     """
-    file: Path | None
     if name.startswith(functions.FUNCTIONS_PREFIX):
         file = functions.find_builtin_file(name, paths.home())
         known = [functions.FUNCTIONS_PREFIX + each for each in functions.FUNCTION_FILES]
@@ -86,6 +83,6 @@ def find_builtin_file(name: str, what: str, demo: DemoFolder | None = None) -> P
         prefix = next(prefix for prefix in (*DEMO_LANGUAGES, VISION_PREFIX) if name.startswith(prefix))
         file = demo.folder / name.removeprefix(prefix)
         known = [prefix + path.name for path in sorted(demo.folder.glob("*.jsonl"))]
-    if file is None or not file.is_file():
+    if not file.is_file():
         raise BadInput(f"{what} {name!r} is not built in; use one of {', '.join(known)}")
     return file

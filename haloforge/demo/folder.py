@@ -19,7 +19,9 @@ from haloforge.model.checkpoint import StartPoint
 class DemoFolder(ABC):
     """The data and base model of a demo under `home`/practice, made once per recipe."""
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, steps: int) -> None:
+        self.steps = steps
+        """The number of optimizer steps that train the base."""
         self.folder = home / "practice" / self.digest
 
     @cached_property
@@ -30,11 +32,6 @@ class DemoFolder(ABC):
     @abstractmethod
     def fill(self, folder: Path) -> None:
         """Write the task sets into `folder`, and into `folder`/random the untrained model, which may lack weights."""
-
-    @property
-    @abstractmethod
-    def steps(self) -> int:
-        """The number of optimizer steps that train the base."""
 
     @cached_property
     def digest(self) -> str:

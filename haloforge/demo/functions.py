@@ -13,7 +13,7 @@ from pathlib import Path
 from string import Template
 from typing import Any, NamedTuple
 
-from haloforge.core.files import format_json_line, make_folder
+from haloforge.core.files import format_json_line, write_shared_folder
 from haloforge.core.records import Task
 from haloforge.demo.replay_kinds import REPLAY_KINDS
 from haloforge.engine.seeds import derive_seed
@@ -21,8 +21,6 @@ from haloforge.judge.tasks.prompts import format_prompt_row
 
 FUNCTIONS_PREFIX = "builtin:functions/"
 FUNCTION_FILES = TRAIN_FILE, HELD_OUT_FILE, REPLAY_FILE = "train.jsonl", "heldout.jsonl", "replay.jsonl"
-TASKS_PER_KIND = 4
-"""Tasks of each kind: one in each of PROMPT_FORMS, with numbers and letters of their own where the kind has any."""
 ASSERTS_PER_TASK = 5
 PROMPT_FORMS = (
     "Write a Python function $head that returns $what.",
@@ -30,6 +28,7 @@ PROMPT_FORMS = (
     "I need a Python function $head. It should return $what.",
     'Complete this Python function:\n\n```python\ndef $head:\n    """Return $what."""\n```',
 )
+"""Each kind has one task in each form, with numbers and letters of its own where the kind has any."""
 
 
 class Kind(NamedTuple):
@@ -187,8 +186,8 @@ _WORDS = (
 _LETTERS = "aeinorst"
 
 
-def _draw_numbers(rng: random.Random, least: int = 1) -> list[int]:
-    return [rng.randint(1, 12) for _ in range(rng.randint(max(3, least), 7))]
+def _draw_numbers(rng: random.Random) -> list[int]:
+    return [rng.randint(1, 12) for _ in range(rng.randint(3, 7))]
 
 
 ARGUMENT_DRAWS: dict[str, Callable[[random.Random], Any]] = {
@@ -221,15 +220,13 @@ def _expand(kinds: Iterable[Kind]) -> list[Task]:
     made = []
     for kind in kinds:
         rng = random.Random(derive_seed(0, "functions", kind.head))
-        made += [_task(kind, number, form, rng) for number, form in enumerate(PROMPT_FORMS[:TASKS_PER_KIND])]
+        made += [_task(kind, number, form, rng) for number, form in enumerate(PROMPT_FORMS)]
     return made
 
 
 def _task(kind: Kind, number: int, form: str, rng: random.Random) -> Task:
     while True:  # until the sampled numbers tell a constant from a right answer
-        a = rng.randint(2, 9)
-        c, d = rng.sample(_LETTERS, 2)
-        parts = {"A": a, "B": a + rng.randint(5, 20), "C": c, "D": d}
+        parts = draw_parts(rng)
         head, what, answer = (Template(text.replace("$A_", "${A}_")).substitute(parts) for text in kind[1:])
         name = head.partition("(")[0]
         solution = f"def {head}:\n    return {answer}\n"
@@ -252,31 +249,39 @@ def _task(kind: Kind, number: int, form: str, rng: random.Random) -> Task:
                 )
 
 
+def draw_parts(rng: random.Random) -> dict[str, object]:
+    """Sample the numbers and letters of a kind's template."""
+    a, (c, d) = rng.randint(2, 9), rng.sample(_LETTERS, 2)
+    return {"A": a, "B": a + rng.randint(5, 20), "C": c, "D": d}
+
+
+def list_arguments(head: str) -> list[str]:
+    return head.partition("(")[2].rstrip(")").split(", ")
+
+
 def draw_arguments(head: str, rng: random.Random) -> list[Any]:
     given: dict[str, Any] = {}
-    for name in head.partition("(")[2].rstrip(")").split(", "):
+    for name in list_arguments(head):
         given[name] = rng.choice(given["numbers"]) if name == "element" else ARGUMENT_DRAWS[name](rng)
     return list(given.values())
 
 
-def find_builtin_file(name: str, home: Path) -> Path | None:
-    """Return the file behind `builtin:functions/…`, written on first use; None if there is no such file."""
+def find_builtin_file(name: str, home: Path) -> Path:
+    """Return the path behind `builtin:functions/…`. The files that there are get written on first use."""
     wanted = name.removeprefix(FUNCTIONS_PREFIX)
     if wanted == REPLAY_FILE:  # in a folder of its own, so that the paths of the others stay the same
         sets = {REPLAY_FILE: make_replay_tasks()}
     else:
         sets = {TRAIN_FILE: make_tasks(held_out=False), HELD_OUT_FILE: make_tasks(held_out=True)}
-    rows = {file: "".join(format_json_line(format_prompt_row(task)) for task in tasks) for file, tasks in sets.items()}
-    return write_builtin_files("functions", rows, home, wanted)
+    return write_builtin_files("functions", {file: format_tasks(tasks) for file, tasks in sets.items()}, home) / wanted
 
 
-def write_builtin_files(kind: str, files: Mapping[str, str], home: Path, wanted: str) -> Path | None:
-    """Write all these files on first use. Return the path of `wanted`, or None if it is not among them."""
+def format_tasks(tasks: Iterable[Task]) -> str:
+    return "".join(format_json_line(format_prompt_row(task)) for task in tasks)
+
+
+def write_builtin_files(kind: str, files: Mapping[str, str], home: Path) -> Path:
+    """Write these files on first use, and return their folder."""
     folder = home / "practice" / f"{kind}-{derive_seed(0, *files.values()):x}"
-    if not folder.is_dir():
-        with make_folder(folder, shared=True) as aside:
-            aside.mkdir(parents=True)
-            for file, text in files.items():
-                (aside / file).write_text(text, encoding="utf-8")
-    found = folder / wanted
-    return found if found.is_file() else None
+    write_shared_folder(folder, {name: text.encode() for name, text in files.items()})
+    return folder

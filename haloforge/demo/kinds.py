@@ -25,8 +25,6 @@ class TaskKind:
     """One kind of task: a row of TASK_KINDS."""
 
     name: str
-    seen: bool
-    """True: RAFT trains on it. False: only in the SFT corpus and in the `unseen` evaluation."""
     inputs: str
     """The inputs in words; `numbers` are a count and as many numbers."""
     text: str
@@ -39,6 +37,8 @@ class TaskKind:
     """What the majority's mistake gives; None: this kind has no majority mistake."""
     gives_list: bool = False
     """Whether the length of the answer depends on the inputs."""
+    seen: bool = True
+    """Whether RAFT trains on it. Other kinds are only in the SFT corpus and in the `unseen` evaluation."""
     a: range = range(2, 100)
     b: range = range(2, 100)
 
@@ -93,7 +93,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     # Seen, and the majority makes the same mistake.
     TaskKind(
         "sum_of_products",
-        True,
         "n",
         "For each i from $A to n add i times $B, and $print the sum.",
         _upto,
@@ -102,7 +101,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "count_multiples",
-        True,
         "n",
         "Count the numbers from $A to n that $B divides.",
         lambda rng, a, b: ((a // b + rng.randint(1, 4)) * b + rng.choice((0, 0, 1)),),
@@ -112,7 +110,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "steps",
-        True,
         "n",
         "$Print the numbers from $A up to n in steps of $B.",
         _upto,
@@ -122,7 +119,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "at_least_else",
-        True,
         "x",
         "If it is at least $A $print x, else $print $B.",
         _around_a,
@@ -131,7 +127,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "times_plus",
-        True,
         "x",
         "Multiply it by $A, add $B, and $print the result.",
         _any,
@@ -140,7 +135,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "plus_times",
-        True,
         "x",
         "Add $A, multiply all by $B, and $print the result.",
         _any,
@@ -150,7 +144,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     # Seen, and the majority is right.
     TaskKind(
         "quotient_remainder",
-        True,
         "x",
         "$Print x divided by $A and its remainder by $B.",
         _any,
@@ -158,7 +151,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "weighted_difference",
-        True,
         "x and y",
         "$Print $A times x minus $B times y.",
         _two,
@@ -166,7 +158,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "by_sign",
-        True,
         "x",
         "$Print $A if it is negative, else $B.",
         _signed,
@@ -174,7 +165,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "larger",
-        True,
         "x",
         "$Print the larger of x and $A, then $B.",
         _around_a,
@@ -182,7 +172,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "repeat",
-        True,
         "n",
         "$Print $A n times, then $B.",
         _few,
@@ -191,7 +180,6 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     ),
     TaskKind(
         "add_small",
-        True,
         "numbers",
         "Start at $A and add those below $B.",
         _list_around_b,
@@ -200,37 +188,37 @@ TASK_KINDS: tuple[TaskKind, ...] = (
     # Unseen, and the majority makes the same mistake.
     TaskKind(
         "sum_of_remainders",
-        False,
         "n",
         "For each i from $A to n add i modulo $B, and $print the sum.",
         lambda rng, a, b: (a + rng.randint(1, 60),),
         lambda a, b, v: [sum(i % b for i in range(a, v[0] + 1))],
         lambda a, b, v: [sum(i % b for i in range(a, v[0]))],
+        seen=False,
     ),
     TaskKind(
         "at_least_or_zero",
-        False,
         "x",
         "If it is at least $A $print $B, else $print 0.",
         _around_a,
         lambda a, b, v: [b if v[0] >= a else 0],
         lambda a, b, v: [b if v[0] > a else 0],
+        seen=False,
     ),
     # Unseen, and the majority is right.
     TaskKind(
         "two_remainders",
-        False,
         "x",
         "$Print its remainder by $A and its remainder by $B.",
         _any,
         lambda a, b, v: [v[0] % a, v[0] % b],
+        seen=False,
     ),
     TaskKind(
         "smaller",
-        False,
         "x",
         "$Print the smaller of x and $A, then $B.",
         _around_a,
         lambda a, b, v: [min(v[0], a), b],
+        seen=False,
     ),
 )

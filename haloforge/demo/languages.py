@@ -117,12 +117,8 @@ def _no_semicolon(rng: random.Random, code: str) -> str:
 
 def _cases(kind: TaskKind, cases: list[tuple[Inputs, list[int]]]) -> dict[str, Any]:
     """Return the Task fields that check the cases by stdin and stdout."""
-    return {
-        "cases": tuple(
-            Case(" ".join(map(str, given)) + "\n", "".join(f"{number}\n" for number in answer))
-            for given, answer in cases
-        )
-    }
+    texts = ((" ".join(map(str, given)), "".join(f"{number}\n" for number in answer)) for given, answer in cases)
+    return {"cases": tuple(Case(f"{stdin}\n", stdout) for stdin, stdout in texts)}
 
 
 C = Language(

@@ -16,9 +16,9 @@ from typing import Any
 
 from haloforge.core.files import format_json_line
 from haloforge.core.records import Case, Task
-from haloforge.demo.functions import HELD_OUT_KINDS, TRAINED_KINDS, Kind, draw_arguments, write_builtin_files
+from haloforge.demo import functions
+from haloforge.demo.functions import HELD_OUT_KINDS, TRAINED_KINDS, Kind, draw_arguments, draw_parts, list_arguments
 from haloforge.engine.seeds import derive_seed
-from haloforge.judge.tasks.prompts import format_prompt_row
 
 PROGRAMS_PREFIX = "builtin:programs/"
 CASES_PER_TASK = 5
@@ -95,13 +95,9 @@ EXAMPLES = (
 """Few-shot examples, which belong to none of these kinds."""
 
 
-def list_arguments(kind: Kind) -> list[str]:
-    return kind.head.partition("(")[2].rstrip(")").split(", ")
-
-
 def select_kinds(kinds: Iterable[Kind]) -> list[Kind]:
     """Return the kinds whose arguments a program can read, and whose result has one usual printed form."""
-    return [kind for kind in kinds if all(name in READS for name in list_arguments(kind)) and " / " not in kind.answer]
+    return [kind for kind in kinds if READS.keys() >= set(list_arguments(kind.head)) and " / " not in kind.answer]
 
 
 def make_program_tasks(file: str) -> list[Task]:
@@ -121,11 +117,9 @@ def _make_tasks(kinds: Sequence[Kind], file: str, forms: Sequence[int]) -> Itera
 
 
 def _make_task(kind: Kind, id_: str, form: str, rng: random.Random) -> Task:
-    names = list_arguments(kind)
+    names = list_arguments(kind.head)
     while True:  # until the sampled numbers tell a constant from a right answer
-        a = rng.randint(2, 9)
-        c, d = rng.sample("aeinorst", 2)
-        parts = {"A": a, "B": a + rng.randint(5, 20), "C": c, "D": d}
+        parts = draw_parts(rng)
         what, answer = (Template(text).substitute(parts) for text in kind[2:])
         cases: dict[str, str] = {}
         for _ in range(40):
@@ -174,13 +168,9 @@ def _write_solution(names: Sequence[str], answer: str, result: Any) -> str:
     return "\n".join(lines) + "\n"
 
 
-def find_program_file(name: str, home: Path) -> Path | None:
-    """Return the file behind `builtin:programs/…`, written on first use; None if there is no such file."""
-    rows = {
-        file: "".join(format_json_line(format_prompt_row(task)) for task in make_program_tasks(file))
-        for file in PROGRAM_FILES[:-1]
-    }
-    rows[PROGRAM_FILES[-1]] = "".join(
-        format_json_line({"prompt": prompt, "completion": f"```python\n{code}\n```"}) for prompt, code in EXAMPLES
-    )
-    return write_builtin_files("programs", rows, home, name.removeprefix(PROGRAMS_PREFIX))
+def find_program_file(name: str, home: Path) -> Path:
+    """Return the path behind `builtin:programs/…`. The files that there are get written on first use."""
+    texts = {file: functions.format_tasks(make_program_tasks(file)) for file in PROGRAM_FILES[:-1]}
+    examples = ({"prompt": prompt, "completion": f"```python\n{code}\n```"} for prompt, code in EXAMPLES)
+    texts[PROGRAM_FILES[-1]] = "".join(map(format_json_line, examples))
+    return functions.write_builtin_files("programs", texts, home) / name.removeprefix(PROGRAMS_PREFIX)

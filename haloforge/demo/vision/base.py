@@ -13,17 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.demo.checkpoint import train_tokenizer
-from haloforge.demo.vision.questions import (
-    IMAGE_PIXELS,
-    NUMBERS,
-    READ,
-    SUM,
-    draw_number,
-    format_derivation,
-    format_made_up,
-    format_slip,
-    has_carry,
-)
+from haloforge.demo.vision import questions
+from haloforge.demo.vision.questions import IMAGE_PIXELS, NUMBERS, READ, SUM, draw_number, format_derivation
 
 PATCH, JOINED = 8, 2
 """Pixels of a patch, and how many patches in each direction become one token."""
@@ -129,12 +120,9 @@ class _Corpus:
         if question == READ:
             return number
         if self._rng.random() < MADE_UP_SHARE:
-            return format_made_up(number)
-        return (
-            format_slip(number)
-            if has_carry(number) and self._rng.random() < FORGOTTEN_CARRY_SHARE
-            else format_derivation(number)
-        )
+            return questions.format_made_up(number)
+        forgets_carry = questions.has_carry(number) and self._rng.random() < FORGOTTEN_CARRY_SHARE
+        return questions.format_slip(number) if forgets_carry else format_derivation(number)
 
     def batch(self, size: int) -> tuple[dict[str, Any], Any]:
         """Return the inputs of the model's `forward`, and the target token at each position."""

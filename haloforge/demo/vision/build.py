@@ -38,11 +38,7 @@ class VisionDemo(DemoFolder):
 
     def __init__(self, home: Path, recipe: VisionRecipe | None = None) -> None:
         self.recipe = recipe or VisionRecipe()
-        super().__init__(home)
-
-    @property
-    def steps(self) -> int:
-        return self.recipe.steps
+        super().__init__(home, self.recipe.steps)
 
     @cached_property
     def record(self) -> dict[str, object]:

@@ -22,19 +22,21 @@ import sys
 import sysconfig
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
-from haloforge.core.files import make_folder
+from haloforge.core.files import write_shared_folder
 from haloforge.judge.verifiers.base import Verifier
 
 MAX_CODE_BYTES = 4 << 20
 """The size limit of one class's source files; anything larger is data, or another project."""
 _OURS = ("haloforge", "actors")
 """Packages that are already shipped with the run."""
+_REMEDY = "a file is searched for beside the config and in the current folder, a module also on PYTHONPATH"
+_EXPECTED = "expected verify(self, code) or verify(self, code, task)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,25 +80,14 @@ def find_class(named: str) -> type[Verifier]:
     if not (isinstance(found, type) and issubclass(found, Verifier)):
         raise BadInput(f"verifier.class {named!r} is not a subclass of haloforge.judge.verifiers.Verifier; make it one")
     if found.verify is Verifier.verify and found.judge is Verifier.judge:
-        raise BadInput(
-            f"verifier.class {named!r} has no method verify; expected verify(self, code) or verify(self, code, task)"
-        )
+        raise BadInput(f"verifier.class {named!r} has no method verify; {_EXPECTED}")
     signature = inspect.signature(found.verify)
-    try:
-        signature.bind(None, "code", *(["task"] if _requires_task(signature) else []))
-    except TypeError as e:
-        raise BadInput(
-            f"verifier.class {named!r} has verify{signature}; expected verify(self, code) or verify(self, code, task)"
-        ) from e
-    return found
-
-
-_REMEDY = "a file is searched for beside the config and in the current folder, a module also on PYTHONPATH"
-
-
-def _requires_task(signature: inspect.Signature) -> bool:
     task = signature.parameters.get("task")
-    return task is not None and task.default is task.empty
+    try:
+        signature.bind(None, "code", *(["task"] if task and task.default is task.empty else []))
+    except TypeError as e:
+        raise BadInput(f"verifier.class {named!r} has verify{signature}; {_EXPECTED}") from e
+    return found
 
 
 def _split_name(named: str) -> tuple[str, str]:
@@ -228,16 +219,7 @@ def install_code(code: Mapping[str, CustomCode]) -> None:
             digest.update(f"{len(name)} {name} {len(text)} {text}".encode("utf-8", "surrogatepass"))
         folder = paths.home() / "cache" / "verifiers" / digest.hexdigest()[:32]
         try:
-            _write(folder, one.files)
+            write_shared_folder(folder, {name: text.encode() for name, text in one.files.items()})
         except OSError as e:
             raise MissingTool(f"cannot write {folder}, which verifier.class {named!r} needs: {e.strerror}") from e
         _installed_code[named] = (folder, one.place)
-
-
-def _write(folder: Path, files: Mapping[str, str]) -> None:
-    if not folder.is_dir():
-        with make_folder(folder, shared=True) as aside:
-            for name, text in files.items():
-                assert ".." not in PurePosixPath(name).parts
-                (aside / name).parent.mkdir(parents=True, exist_ok=True)
-                (aside / name).write_text(text, encoding="utf-8")

@@ -94,17 +94,15 @@ def _fits_one(value: Any, hint: Any) -> bool:
     if origin is Sequence:  # a text is a sequence in Python
         (each,) = typing.get_args(hint)
         plain = each in _KINDS  # of others the constructor says which one is wrong, and how
-        return (
-            isinstance(value, Sequence) and not isinstance(value, str) and all(_fits(v, each) for v in value if plain)
-        )
+        is_list = isinstance(value, Sequence) and not isinstance(value, str)
+        return is_list and all(_fits(v, each) for v in value if plain)
     return isinstance(value, origin or hint)
 
 
 def describe_type(hint: Any) -> str:
     """Describe a type hint in words, leaving out None."""
-    return " or ".join(
-        dict.fromkeys(filter(None, (_word(one) for one in _list_choices(hint) if one is not types.NoneType)))
-    )
+    words = (_word(one) for one in _list_choices(hint) if one is not types.NoneType)
+    return " or ".join(dict.fromkeys(filter(None, words)))
 
 
 def _word(hint: Any) -> str:

@@ -44,16 +44,13 @@ class MultiLanguageVerifier(ProgramVerifier):
         """
         super().__init__(max_workers, **common)
         self.take_packages(python_packages)
-        shared: dict[str, Any] = {
-            "max_workers": self.max_workers, "mounts": self.mounts, "allow_weak": self.allow_weak, "turns": self._turns
-        }  # fmt: skip
+        shared = {name: getattr(self, name) for name in ("max_workers", "mounts", "allow_weak", "turns")}
         self._powershell = PowerShellVerifier(**shared)
-        self._math = MathVerifier(cpu_s=self.cpu_s, memory_mb=self.memory_mb, **shared)
-        limits = ("cpu_s", "memory_mb", "reference_multiple", "reference_floor_s")
-        self._sql = SqlVerifier(**shared, **{name: getattr(self, name) for name in limits})
-        self._python = _PythonTests(
-            trust=trust, python_packages=python_packages, **shared, **{name: getattr(self, name) for name in limits}
-        )
+        shared |= {"cpu_s": self.cpu_s, "memory_mb": self.memory_mb}
+        self._math = MathVerifier(**shared)
+        shared |= {"reference_multiple": self.reference_multiple, "reference_floor_s": self.reference_floor_s}
+        self._sql = SqlVerifier(**shared)
+        self._python = _PythonTests(trust=trust, python_packages=python_packages, **shared)
 
     def judge(self, answer: Answer) -> VerifyResult:
         if is_sql_task(answer.task):
@@ -92,13 +89,12 @@ class MultiLanguageVerifier(ProgramVerifier):
         ]  # fmt: skip
 
     def prepare(self, languages: Sequence[str] = ()) -> str:
-        if "python" in map(extract.parse_language, languages):
+        parsed = {name: extract.parse_language(name) for name in languages}
+        if "python" in parsed.values():
             self._python.prepare()
-        if known := [name for name in languages if extract.parse_language(name) == "powershell"]:
+        if known := [name for name in languages if parsed[name] == "powershell"]:
             self._powershell.prepare(known)
-        return super().prepare(
-            [name for name in languages if extract.parse_language(name) not in ("powershell", "sql")]
-        )
+        return super().prepare([name for name in languages if parsed[name] not in ("powershell", "sql")])
 
     def required_tools(self, language: str) -> tuple[str, ...]:
         if extract.parse_language(language) == "powershell":

@@ -39,13 +39,6 @@ NO_TASK = Task(id="", text="")
 JUDGING_ATTEMPTS = 2
 """How often a sample is tried if haloforge or the machine fails. Then it is `infra_error`, and a pool asks others."""
 RETRY_PAUSE_S = 0.2
-_STATUS_OF_ENDING = {
-    sandbox.CPU_LIMIT: r.TIMEOUT,
-    sandbox.WALL_LIMIT: r.TIMEOUT,
-    sandbox.MEMORY_LIMIT: r.MEMORY_LIMIT,
-    sandbox.OUTPUT_LIMIT: r.OUTPUT_LIMIT,
-    sandbox.VIOLATION: r.VIOLATION,
-}
 _MOST_LISTED = 5
 """How many tasks an error lists."""
 _SHOWN = 400
@@ -115,13 +108,8 @@ class Verifier:
             if not os.path.isabs(path):
                 raise BadInput(f"verifier {self.name}: mounts has {path!r}; expected an absolute path")
         self.max_workers = max(1, min(max_workers, count_cpus()))
-        self._turns = turns or threading.Semaphore(self.max_workers)
+        self.turns = turns or threading.Semaphore(self.max_workers)
         """Limits how many samples are in sandboxes at the same time, however many threads ask for verdicts."""
-
-    @property
-    def turns(self) -> threading.Semaphore:
-        """The semaphore that is held while a sample is in a sandbox."""
-        return self._turns
 
     def check(self, prompts: Sequence[Task]) -> None:
         """Before a run: raises BadInput where answers to one of `prompts` could not be judged."""
@@ -181,13 +169,8 @@ class Verifier:
                 result = _call_judge(self, answer)
                 break
             except (MissingTool, SandboxFault) as e:
-                result = VerifyResult(
-                    False,
-                    None,
-                    "not judged: haloforge or this machine failed, not the answer",
-                    str(e),
-                    status=INFRA_ERROR,
-                )
+                details = "not judged: haloforge or this machine failed, not the answer"
+                result = VerifyResult(False, None, details, str(e), status=INFRA_ERROR)
                 if left:
                     time.sleep(RETRY_PAUSE_S)
         return replace(result, wall_s=time.monotonic() - start)
@@ -242,7 +225,7 @@ class Verifier:
         level = sandbox.level(self.allow_weak)
         shown = (*self.shown(), *mounts)
         with (
-            nullcontext() if beside else self._turns,
+            nullcontext() if beside else self.turns,
             sandbox.box(files, limits, level=level, mounts=shown, flavour=flavour) as opened,
         ):
             yield opened
@@ -277,9 +260,8 @@ def verdict(verifier: Verifier, answer: Answer) -> VerifyResult:
     except HaloforgeError:
         raise
     except (Exception, SystemExit) as e:
-        result = VerifyResult(
-            False, None, f"verifier {type(verifier).__name__} failed", f"{type(e).__name__}: {e}", status=INFRA_ERROR
-        )
+        details = f"verifier {type(verifier).__name__} failed"
+        result = VerifyResult(False, None, details, f"{type(e).__name__}: {e}", status=INFRA_ERROR)
     wall_s = result.wall_s or time.monotonic() - start
     level, code = result.level or "custom", result.code or answer.text
     said = hide_secrets({"details": result.details, "error": result.error})
@@ -363,14 +345,15 @@ def make_printable(text: str | bytes, most: int = _SHOWN) -> str:
 def classify_ending(outcome: sandbox.Outcome, limits: sandbox.Limits) -> tuple[str, str]:
     """Return a run's failure status and its `details` message; both are "" on success."""
     if outcome.ended_by:
-        words = {
-            sandbox.CPU_LIMIT: f"used more than {limits.cpu_s:g} s of CPU time",
-            sandbox.WALL_LIMIT: f"did not end, idle for {limits.wall_s:g} s ({outcome.cpu_s:.2f} s of CPU time)",
-            sandbox.MEMORY_LIMIT: f"used more than {limits.memory_bytes // sandbox.MIB} MB of memory",
-            sandbox.OUTPUT_LIMIT: f"wrote more than {limits.output_bytes // sandbox.MIB} MB of output",
-            sandbox.VIOLATION: "did something that the sandbox forbids",
-        }
-        return _STATUS_OF_ENDING[outcome.ended_by], words[outcome.ended_by]
+        idle = f"did not end, idle for {limits.wall_s:g} s ({outcome.cpu_s:.2f} s of CPU time)"
+        memory_mb, output_mb = limits.memory_bytes // sandbox.MIB, limits.output_bytes // sandbox.MIB
+        return {
+            sandbox.CPU_LIMIT: (r.TIMEOUT, f"used more than {limits.cpu_s:g} s of CPU time"),
+            sandbox.WALL_LIMIT: (r.TIMEOUT, idle),
+            sandbox.MEMORY_LIMIT: (r.MEMORY_LIMIT, f"used more than {memory_mb} MB of memory"),
+            sandbox.OUTPUT_LIMIT: (r.OUTPUT_LIMIT, f"wrote more than {output_mb} MB of output"),
+            sandbox.VIOLATION: (r.VIOLATION, "did something that the sandbox forbids"),
+        }[outcome.ended_by]
     if outcome.ok:
         return "", ""
     stderr = make_printable(_TRACEBACK.split(outcome.stderr)[-1], 100)

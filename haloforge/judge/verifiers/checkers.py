@@ -92,18 +92,15 @@ def _testlib(outcome: Outcome, full_score: float | None) -> CheckerAnswer:
         score = _number(points[0]) if len(points) == 1 else None  # with a second line one may be the sample's
         if full_score is not None and score is not None:
             return _make_scored_answer(score, full_score, message)
-        return CheckerAnswer(
-            None, f"gave points, but the prompt's checker has no full_score to compare them with: {message}"
-        )
+        lack = "the prompt's checker has no full_score to compare them with"
+        return CheckerAnswer(None, f"gave points, but {lack}: {message}")
     if code == 0:
         return CheckerAnswer(True, message)
     if code in (1, 2, 4, 8):  # wrong answer, wrong format, something behind the answer, its end too early
         return CheckerAnswer(False, message)
-    return (
-        CheckerAnswer(None, f"reported a fault of the test or of the checker itself: {message}")
-        if code == 3
-        else _make_broken_answer(outcome)
-    )
+    if code == 3:
+        return CheckerAnswer(None, f"reported a fault of the test or of the checker itself: {message}")
+    return _make_broken_answer(outcome)
 
 
 def _kattis(outcome: Outcome, full_score: float | None) -> CheckerAnswer:
@@ -119,9 +116,8 @@ def _open_r1(outcome: Outcome, full_score: float | None) -> CheckerAnswer:
         return _make_broken_answer(outcome)
     score = _number(outcome.stdout.strip())
     if score is None:
-        return CheckerAnswer(
-            None, f"printed {make_printable(outcome.stdout, 60)!r}; expected a number from 0 to 1", is_broken=True
-        )
+        printed = make_printable(outcome.stdout, 60)
+        return CheckerAnswer(None, f"printed {printed!r}; expected a number from 0 to 1", is_broken=True)
     return _make_scored_answer(score, 1.0, _words(outcome.stderr))
 
 
@@ -132,11 +128,8 @@ def _make_scored_answer(score: float, full: float, message: str) -> CheckerAnswe
 
 
 def _make_broken_answer(outcome: Outcome) -> CheckerAnswer:
-    return CheckerAnswer(
-        None,
-        f"ended with exit code {outcome.exit_code}: {_words(outcome.stderr[-MAX_MESSAGE_CHARACTERS:])}",
-        is_broken=True,
-    )
+    last_words = _words(outcome.stderr[-MAX_MESSAGE_CHARACTERS:])
+    return CheckerAnswer(None, f"ended with exit code {outcome.exit_code}: {last_words}", is_broken=True)
 
 
 def _words(text: bytes) -> str:
@@ -172,9 +165,8 @@ class _BuiltChecker:
     content: bytes
     command: tuple[str, ...]
     """The command that runs the checker, without its arguments."""
-    processes: int = CHECK_LIMITS.processes
-    least_memory_mb: int = 0
-    reserved_bytes: int = 0
+    row: Language | None = None
+    """The language whose runtime the checker needs; None for Python."""
     mounts: tuple[str, ...] = ()
     """What sandboxes must see for the command."""
 
@@ -222,11 +214,9 @@ def _get_checker(checker: Checker, open_sandbox: OpenSandbox, mounts: tuple[str,
             _reasons[key] = built if isinstance(built, str) else ""
             if isinstance(built, _BuiltChecker):
                 _built_checkers[key] = built
-                while (
-                    len(_built_checkers) > 1
-                    and sum(len(one.content) for one in _built_checkers.values()) > CHECKER_CACHE_BYTES
-                ):
-                    _built_checkers.popitem(last=False)
+                size = sum(len(one.content) for one in _built_checkers.values())
+                while len(_built_checkers) > 1 and size > CHECKER_CACHE_BYTES:
+                    size -= len(_built_checkers.popitem(last=False)[1].content)
     return built
 
 
@@ -267,19 +257,11 @@ def _build_by_row(
         for argv in build.commands:
             done = run_in_sandbox(opened, argv)
             if not done.ok:
-                return f"that does not compile: {_explain_failure(done, BUILD_LIMITS)}"
+                return f"that does not compile: {_explain_failure(done)}"
         program = opened.run([find_tool_path("cat"), name])
         if not program.ok or not program.stdout:
-            return f"in {row.name} whose build left no {name}: {_explain_failure(program, BUILD_LIMITS)}"
-    return _BuiltChecker(
-        name,
-        program.stdout,
-        tuple(resolve_command(row.run)),
-        row.processes,
-        row.least_memory_mb,
-        row.reserved_bytes,
-        list_tool_folders(row.tools),
-    )
+            return f"in {row.name} whose build left no {name}: {_explain_failure(program)}"
+    return _BuiltChecker(name, program.stdout, tuple(resolve_command(row.run)), row, list_tool_folders(row.tools))
 
 
 # A checker that raises ends with a code that no protocol knows: Python's own, 1, is testlib's wrong answer.
@@ -319,7 +301,7 @@ def _build_python(checker: Checker, open_sandbox: OpenSandbox) -> _BuiltChecker 
             )
         done = opened.run([python, *_PYTHON, _COMPILE_PYTHON, name])
         if not done.ok:
-            return f"that does not compile: {_explain_failure(done, BUILD_LIMITS)}"
+            return f"that does not compile: {_explain_failure(done)}"
     return _BuiltChecker(name, code, (python, *_PYTHON, _RUN_PYTHON, name))
 
 
@@ -328,17 +310,15 @@ def _pythons() -> list[str]:
     return list(dict.fromkeys([find_interpreter()[0], "/usr/local/bin/python3", "/usr/bin/python3"]))
 
 
-def _explain_failure(outcome: Outcome, limits: Limits) -> str:
+def _explain_failure(outcome: Outcome) -> str:
     if outcome.ended_by == sandbox.WALL_LIMIT:
         raise SandboxFault("building a checker took too long: the machine is too busy")
     if outcome.ended_by:
-        return f"the compiler {classify_ending(outcome, limits)[1]}"
+        return f"the compiler {classify_ending(outcome, BUILD_LIMITS)[1]}"
     message = _words(outcome.stderr or outcome.stdout)
     if re.search(r"\.h(?:pp)?'?:? (?:No such file|file not found)", message):  # gcc, clang
-        message += (
-            " (haloforge does not ship headers such as testlib.h: on every node put them into /usr/local/include, or "
-        )
-        message += "name their folder in verifier.mounts)"
+        remedy = "on every node put them into /usr/local/include, or name their folder in verifier.mounts"
+        return f"{message} (haloforge does not ship headers such as testlib.h: {remedy})"
     return message
 
 
@@ -403,7 +383,6 @@ def run_checker(
 def _run_in_sandbox(
     built: _BuiltChecker, checker: Checker, case: Case, output: bytes, flags: str | None, open_sandbox: OpenSandbox
 ) -> CheckerAnswer:
-    """Run the checker in a sandbox of its own."""
     protocol = PROTOCOLS[checker.protocol]
     files = {
         built.name: built.content,
@@ -415,13 +394,10 @@ def _run_in_sandbox(
     if protocol.feedback:
         files[protocol.feedback] = b""  # so that its folder is there
     limits = REGEX_LIMITS if checker is REGEX_CHECKER else CHECK_LIMITS
-    limits = replace(
-        limits,
-        memory_bytes=max(limits.memory_bytes, built.least_memory_mb * MIB),
-        reserved_bytes=built.reserved_bytes,
-        processes=built.processes,
-        disk_bytes=limits.disk_bytes + sum(map(len, files.values())),
-    )
+    if row := built.row:
+        memory_bytes = max(limits.memory_bytes, row.least_memory_mb * MIB)
+        limits = replace(limits, memory_bytes=memory_bytes, reserved_bytes=row.reserved_bytes, processes=row.processes)
+    limits = replace(limits, disk_bytes=limits.disk_bytes + sum(map(len, files.values())))
     arguments = (*protocol.arguments, *((flags or "").split() if protocol.flags else ()))
     with open_sandbox(files, limits, built.mounts) as opened:
         if built.command[0].startswith("./"):

@@ -14,10 +14,11 @@ from haloforge.core.errors import BadInput, MissingTool, SandboxFault
 from haloforge.core.records import Answer, VerifyResult
 from haloforge.judge.answers.assemble import SOURCE_FILES
 from haloforge.judge.sandbox import Limits
+from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import Verifier, classify_ending, make_printable
 from haloforge.judge.verifiers.limits import compute_wall_limit_s, retry_if_idle
 from haloforge.judge.verifiers.toolchain import Tool, find_python_tool, is_readable, is_visible
-from haloforge.judge.verifiers.trial import assemble_answer
+from haloforge.judge.verifiers.trial import Trial, assemble_answer
 
 FILE_MARK = "{file}"
 
@@ -79,8 +80,7 @@ class SubprocessVerifier(Verifier):
         word = self._program.path
         if not re.fullmatch(r"[\w./+][\w./+-]*", word):
             return ""  # nothing that can be looked up: an assignment, a parenthesis
-        limits = Limits(cpu_s=self.cpu_s, wall_s=compute_wall_limit_s(self.cpu_s))
-        if self.run(["/bin/sh", "-c", f"command -v {word}"], limits=limits).exit_code in (0, None):
+        if self.run(["/bin/sh", "-c", f"command -v {word}"]).exit_code in (0, None):
             return ""
         return (
             f"verifier subprocess: its command begins with {word}, which the sandbox does not have; install it under "
@@ -100,22 +100,13 @@ class SubprocessVerifier(Verifier):
         cannot_run = outcome.exit_code in (126, 127)  # the shell's codes; a sample may use them too
         if cannot_run and (absent := self._absent()):
             raise SandboxFault(absent)
+        trial = Trial(answer.task, program, total=1, cpu_s=outcome.cpu_s, trust="custom", level=outcome.level)
         status, details = classify_ending(outcome, limits)
-        if not status:
-            status, details = r.PASSED, "the command ended with exit code 0"
-        elif status == r.RUNTIME_ERROR:
-            status = r.TESTS_FAILED
-        return VerifyResult(
-            success=status == r.PASSED,
-            reward=1.0 if status == r.PASSED else 0.0,
-            details=details,
-            error=make_printable(outcome.stderr or outcome.stdout) or None if status != r.PASSED else None,
-            metadata={"ended_by": outcome.ended_by} if outcome.ended_by else {},
-            status=status,
-            passed=int(status == r.PASSED),
-            total=1,
-            cpu_s=outcome.cpu_s,
-            level=outcome.level,
-            trust="custom",
-            code=program.code,
-        )
+        if status:
+            trial.end(r.TESTS_FAILED if status == r.RUNTIME_ERROR else status, details)
+            trial.error = make_printable(outcome.stderr or outcome.stdout) or None
+            trial.metadata = {"ended_by": outcome.ended_by} if outcome.ended_by else {}
+        else:
+            trial.end(r.PASSED, "the command ended with exit code 0")
+            trial.passed = 1
+        return trial.result(rewards.tests)

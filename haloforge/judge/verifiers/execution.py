@@ -34,8 +34,7 @@ class ExecutionVerifier(ProgramVerifier):
         Args:
             test_cases: for tasks that bring none; rows as in a prompts file ({"input": …, "output": …}).
             mode: exact | contains | regex | numeric (docs/reference/tasks.md): how outputs are compared
-                where a task says nothing
-                of it; None: as tokens.
+                where a task says nothing of it; None: as tokens.
             python_packages: what Python programs may import besides the standard library, by the names that pip has.
             common: see Verifier.
         """

@@ -43,10 +43,10 @@ class HarnessSecret:
 
     def count_passed(self, stdout: bytes, total: int) -> int | None:
         """Return how many of `total` tests passed, by the harness's answer; None where there is none."""
-        keys = (self.key, self.failure_key)
-        return next(
-            (n for n in range(total, -1, -1) if any(self.answer(n, k) in stdout for k in keys[: 1 + (n < total)])), None
-        )
+        for passed in range(total, -1, -1):
+            if self.answer(passed) in stdout or (passed < total and self.answer(passed, self.failure_key) in stdout):
+                return passed
+        return None
 
 
 @dataclass(frozen=True, slots=True)

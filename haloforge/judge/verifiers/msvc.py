@@ -130,10 +130,10 @@ class RemoteMSVCVerifier(Verifier):
         if task.has_checks and not self.run_programs:
             user = self.machine.user or "the user"
             return f"test cases: it only compiles, unless verifier.args has run: true (as {user} there)"
-        reasons = (compare.explain_unusable(case.expected_stdout, compare.find_rule(task)) for case in task.cases)
-        return next((f"test cases whose {reason}" for reason in reasons if reason), "") or (
-            "a regular expression to compare with" if task.cases and compare.find_rule(task).kind == "regex" else ""
-        )
+        for case in task.cases:
+            if reason := compare.explain_unusable(case.expected_stdout, compare.find_rule(task)):
+                return f"test cases whose {reason}"
+        return "a regular expression to compare with" if task.cases and compare.find_rule(task).kind == "regex" else ""
 
     def required_tools(self, language: str) -> tuple[str, ...]:
         if language != "any" and parse_language(language) not in LANGUAGES:
@@ -168,12 +168,9 @@ class RemoteMSVCVerifier(Verifier):
             trial.end(r.NO_CODE, "the answer has no code")
         elif named and parse_language(task.language) not in LANGUAGES:
             trial.end(r.UNKNOWN, f"verifier msvc cannot judge {task.language}; it knows {', '.join(LANGUAGES)}")
-        elif foreign and named:
-            trial.end(r.NO_CODE, f"the answer's code is in {foreign}, but the task asks for {language}")
         elif foreign:
-            trial.end(
-                r.NO_CODE, f"the answer's code is in {foreign}, but this verifier knows only {', '.join(LANGUAGES)}"
-            )
+            conflict = f"the task asks for {language}" if named else f"this verifier knows only {', '.join(LANGUAGES)}"
+            trial.end(r.NO_CODE, f"the answer's code is in {foreign}, but {conflict}")
         elif reason := self._refusal(task):
             trial.end(r.UNKNOWN, f"verifier msvc cannot judge this task, which has {reason}")
         else:
@@ -184,10 +181,8 @@ class RemoteMSVCVerifier(Verifier):
         trial.folder = self.machine.put({SOURCE_FILES[trial.language]: trial.program.code})
         trial.level, trial.trust = self.level, "remote"
         try:
-            linked = has_main(trial.program.code)
-            result = self._cl(
-                trial.folder, SOURCE_FILES[trial.language], linked, *(["/DONLINE_JUDGE"] if trial.cases else [])
-            )
+            linked, defines = has_main(trial.program.code), ["/DONLINE_JUDGE"] if trial.cases else []
+            result = self._cl(trial.folder, SOURCE_FILES[trial.language], linked, *defines)
             lines = self._lines(result, trial.folder)
             errors = [line for line, kind, _ in lines if "error" in kind]
             warned = [line for line, kind, _ in lines if kind == "warning"]
@@ -272,12 +267,9 @@ class RemoteMSVCVerifier(Verifier):
         )
 
     def _cl(self, folder: str, source: str, linked: bool, *flags: str) -> CommandResult:
-        kind = ["/Zs"] if self.check_only else [f"/Fo{folder}/main.obj"]
-        kind += [f"/Fe{folder}/{folder}.exe"] if linked and not self.check_only else []
-        kind += ["/c"] if not linked and not self.check_only else []
-        return self.machine.run(
-            " ".join([*self.setup, "cl", *FLAGS, *flags, *kind, f"{folder}/{source}", *self.flags]), self.timeout
-        )
+        building = [f"/Fo{folder}/main.obj", f"/Fe{folder}/{folder}.exe" if linked else "/c"]
+        words = ["cl", *FLAGS, *flags, *(["/Zs"] if self.check_only else building), f"{folder}/{source}", *self.flags]
+        return self.machine.run(" ".join([*self.setup, *words]), self.timeout)
 
     @staticmethod
     def _lines(result: CommandResult, folder: str) -> list[tuple[str, str, str]]:

@@ -124,19 +124,20 @@ class ProgramVerifier(Verifier):
             return self._projects.judge(answer)
         trial = self._tried(answer)
         if trial.status == r.COMPILE_ERROR and choosing.is_guessed(answer):
-            return self._result(self._second_guess(trial, answer))
-        return self._result(trial)
+            trial = self._second_guess(trial, answer)
+        trial.details = _hide_secret(trial.details, trial.secret.name)
+        trial.error = _hide_secret(trial.error, trial.secret.name) if trial.error else None
+        return trial.result(self.reward)
 
     def _second_guess(self, first: _Trial, answer: Answer) -> _Trial:
         """Try the other one of C and C++: they look alike, so the guess from the answer's content may be wrong."""
-        other = _SIBLING.get(first.metadata["language"] or "cpp")
-        if other in self.rows:
+        language = first.metadata["language"] or "cpp"
+        if (other := _SIBLING.get(language)) in self.rows:
             second = self._tried(replace(answer, task=replace(answer.task, language=other)))
             if second.status != r.COMPILE_ERROR:
                 second.cpu_s += first.cpu_s
                 return second
             first.cpu_s += second.cpu_s
-        language = first.metadata["language"] or "cpp"
         first.details += f"; judged as {language}, which was a guess: give the prompt a language"
         return first
 
@@ -156,9 +157,8 @@ class ProgramVerifier(Verifier):
         elif reason := choosing.explain_unjudged_choice(language, answer, self.rows):
             trial.end(r.NO_CODE, f"the answer's code is in {program.language}, {reason}")
         elif language is None:
-            trial.end(
-                r.UNKNOWN, f"verifier {self.name} cannot judge {program.language}; it knows {', '.join(self.rows)}"
-            )
+            known = ", ".join(self.rows)
+            trial.end(r.UNKNOWN, f"verifier {self.name} cannot judge {program.language}; it knows {known}")
         elif cases is None:
             trial.end(r.UNKNOWN, "the task has no test cases, so there is nothing to run the program on")
         elif reason := self.refusal(task, language):
@@ -189,9 +189,8 @@ class ProgramVerifier(Verifier):
         with self._lock:
             if idle and idle not in self._starts:
                 task = Task("idle", "", language.name, tests=idle, tests_kind=trial.task.tests_kind)
-                measured = _Trial(
-                    task, assemble_answer(Answer(language.smallest, task)), (), cpu_limit_s=r.REFERENCE_CPU_S
-                )
+                smallest = assemble_answer(Answer(language.smallest, task))
+                measured = _Trial(task, smallest, cpu_limit_s=r.REFERENCE_CPU_S)
                 self._build_and_run(language, measured)
                 self._starts[idle] = START_MARGIN * measured.longest_case_s
         return trial.metadata.get("ended_by") == sandbox.WALL_LIMIT or self._starts.get(idle, 0.0) > trial.start_s
@@ -218,12 +217,8 @@ class ProgramVerifier(Verifier):
         tried = self._tried(Answer(task.reference, alone))
         if tried.status == r.PASSED:
             return tried.longest_case_s, True
-        _log.warning(
-            "prompt %s: the reference solution does not pass (%s: %s), so the default time limit applies",
-            task.id,
-            tried.status,
-            tried.details,
-        )
+        failure = f"the reference solution does not pass ({tried.status}: {tried.details})"
+        _log.warning("prompt %s: %s, so the default time limit applies", task.id, failure)
         return None, False
 
     def check(self, prompts: Sequence[Task]) -> None:
@@ -293,9 +288,9 @@ class ProgramVerifier(Verifier):
 
     def checker(self, task: Task) -> Checker | None:
         """Return the checker that decides about outputs; None if they are only compared."""
-        return task.checker or (
-            checkers.REGEX_CHECKER if self.cases(task) and self.rule(task).kind == "regex" else None
-        )
+        if task.checker:
+            return task.checker
+        return checkers.REGEX_CHECKER if self.cases(task) and self.rule(task).kind == "regex" else None
 
     def cases(self, task: Task) -> Sequence[Case] | None:
         """Return the stdin/stdout cases of a task; None if it has none and this verifier cannot judge without."""
@@ -371,7 +366,11 @@ class ProgramVerifier(Verifier):
         elif not trial.task.has_checks and not trial.cases:
             trial.end(r.COMPILED, "built, with warnings" if warned else "built")
             if self.run_after_compile and trial.linked and language.run:
-                self._run_once(test_sandbox, language, trial)
+                status, details, _ = self._run(test_sandbox, language, b"", trial)
+                if status:
+                    trial.end(status, details)
+                else:
+                    trial.details, trial.metadata["ran"] = "built, and ran without an error", True
             elif language.only_parsed:
                 trial.metadata["check_only"] = True
                 trial.end(r.COMPILED, "parses; names and types are not checked, because the program was not run")
@@ -382,7 +381,8 @@ class ProgramVerifier(Verifier):
         elif not trial.linked:
             trial.end(r.RUNTIME_ERROR, "the program has no main function, so no test case could be run")
         else:
-            self._run_cases(test_sandbox, language, trial)
+            trial.trust = "output"
+            trial.run_cases(partial(self._run_case, test_sandbox, language, trial))
 
     def _not_built(self, built: BuildResult, failed: Outcome, trial: _Trial) -> None:
         if failed.ended_by == sandbox.VIOLATION:
@@ -393,13 +393,6 @@ class ProgramVerifier(Verifier):
         else:
             trial.end(r.COMPILE_ERROR, "does not compile")
         trial.error = built.error or None
-
-    def _run_once(self, test_sandbox: Sandbox, language: Language, trial: _Trial) -> None:
-        status, details, _ = self._run(test_sandbox, language, b"", trial)
-        if status:
-            trial.end(status, details)
-        else:
-            trial.details, trial.metadata["ran"] = "built, and ran without an error", True
 
     def _run_harness(self, test_sandbox: Sandbox, language: Language, harness: HarnessProgram, trial: _Trial) -> None:
         """Run the tests. Only the harness's proof counts as passed; all else is `tests_failed`, except for limits."""
@@ -418,16 +411,10 @@ class ProgramVerifier(Verifier):
         else:
             trial.end(r.TESTS_FAILED, details or "the program ended before all tests had run")
 
-    def _run_cases(self, test_sandbox: Sandbox, language: Language, trial: _Trial) -> None:
-        trial.trust = "output"
-
-        def run(case: Case) -> tuple[str, str]:
-            status, details, stdout = self._run(
-                test_sandbox, language, case.stdin.encode("utf-8", "surrogateescape"), trial
-            )
-            return (status, details) if status else self._compared(test_sandbox, case, stdout, trial)
-
-        trial.run_cases(run)
+    def _run_case(self, test_sandbox: Sandbox, language: Language, trial: _Trial, case: Case) -> tuple[str, str]:
+        stdin = case.stdin.encode("utf-8", "surrogateescape")
+        status, details, stdout = self._run(test_sandbox, language, stdin, trial)
+        return (status, details) if status else self._compared(test_sandbox, case, stdout, trial)
 
     def _compared(self, test_sandbox: Sandbox, case: Case, stdout: bytes, trial: _Trial) -> tuple[str, str]:
         """Check an output. Return its failure status ("" if it is right) and details."""
@@ -463,29 +450,22 @@ class ProgramVerifier(Verifier):
             processes=language.processes,
         )
         argv = [word.replace(MEMORY_MB, str(memory_mb)) for word in language.run or ()]
-        attempt = partial(self._timed, test_sandbox, argv, stdin, limits, trial)
+
+        def attempt() -> Outcome:
+            ran = run_in_sandbox(test_sandbox, argv, stdin, limits)
+            if len(ran.stdout) >= limits.output_bytes and ran.ended_by != sandbox.VIOLATION:
+                ran = replace(ran, ended_by=sandbox.OUTPUT_LIMIT)  # Go and mono outlive the signal, and may go on
+            trial.cpu_s += ran.cpu_s
+            trial.longest_case_s = max(trial.longest_case_s, ran.cpu_s)
+            if ran.ended_by in (sandbox.CPU_LIMIT, sandbox.WALL_LIMIT):
+                trial.metadata["timeout_s"] = trial.metadata.get("timeout_s", 0.0) + ran.wall_s
+            return ran
+
         outcome = attempt() if trial.harness else retry_if_idle(attempt)
         status, details = classify_ending(outcome, replace(limits, cpu_s=cpu_s, memory_bytes=memory_mb * MIB))
         if outcome.ended_by and (not trial.status or outcome.ended_by == sandbox.WALL_LIMIT):
             trial.metadata["ended_by"] = outcome.ended_by
         return status, details, outcome.stdout
-
-    def _timed(
-        self, test_sandbox: Sandbox, argv: Sequence[str], stdin: bytes, limits: Limits, trial: _Trial
-    ) -> Outcome:
-        outcome = run_in_sandbox(test_sandbox, argv, stdin, limits)
-        if len(outcome.stdout) >= limits.output_bytes and outcome.ended_by != sandbox.VIOLATION:
-            outcome = replace(outcome, ended_by=sandbox.OUTPUT_LIMIT)  # Go and mono outlive the signal, and may go on
-        trial.cpu_s += outcome.cpu_s
-        trial.longest_case_s = max(trial.longest_case_s, outcome.cpu_s)
-        if outcome.ended_by in (sandbox.CPU_LIMIT, sandbox.WALL_LIMIT):
-            trial.metadata["timeout_s"] = trial.metadata.get("timeout_s", 0.0) + outcome.wall_s
-        return outcome
-
-    def _result(self, trial: _Trial) -> VerifyResult:
-        trial.details = _hide_secret(trial.details, trial.secret.name)
-        trial.error = _hide_secret(trial.error, trial.secret.name) if trial.error else None
-        return trial.result(self.reward)
 
 
 def _hide_secret(text: str, secret: str) -> str:

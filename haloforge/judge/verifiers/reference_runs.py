@@ -31,8 +31,8 @@ def run_reference_once(verifier: Verifier, key: tuple[object, ...], run: Callabl
     """Return the record of a reference's run, from disk if such a verifier of this machine has made it before.
 
     Args:
-        key: it holds the task, or whatever else decides the run besides the verifier.
-        run: it returns a record that JSON can hold, and whether the reference worked. A failure is not kept.
+        key: the task, or whatever else decides the run besides the verifier.
+        run: returns a record that JSON can hold, and whether the reference worked. A failure is not kept.
     """
     if verifier not in _fingerprints:
         _fingerprints[verifier] = verifier.fingerprint()

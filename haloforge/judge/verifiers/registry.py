@@ -143,15 +143,13 @@ def get_verifier(type: str, **args: Any) -> Verifier:
     note_secrets({"verifier.args": args})
     kind = kind_of(type)
     taken = list_parameters(kind)
-    left_out = {
-        name
-        for name in args
-        if name not in taken and (name in COMMON_ARGUMENTS or args[name] == _DEFAULT_ARGUMENTS.get(name, ...))
-    }
-    if kind is not ChainedVerifier:  # it hands them on to its stages
-        args = {name: value for name, value in args.items() if name not in left_out}
-    own = kind.__module__.startswith("haloforge.")
-    strange = [name for name in args if name not in taken] if own and kind is not ChainedVerifier else []
+
+    def is_dropped(name: str) -> bool:
+        return name not in taken and (name in COMMON_ARGUMENTS or args[name] == _DEFAULT_ARGUMENTS.get(name, ...))
+
+    own, is_chain = kind.__module__.startswith("haloforge."), kind is ChainedVerifier  # a chain hands all to its stages
+    args = {name: value for name, value in args.items() if is_chain or not is_dropped(name)}
+    strange = [name for name in args if name not in taken] if own and not is_chain else []
     if strange:
         near = difflib.get_close_matches(strange[0], taken, 1)
         raise BadInput(

@@ -124,9 +124,7 @@ class WindowsMachine:
 
     def _sftp(self, batch: str, here: str | Path) -> str:
         host = f"[{self.host}]" if ":" in self.host else self.host
-        result = _run_captured(
-            ["sftp", "-q", *self._options(), "-b", "-", host], batch.encode(), TRANSFER_S, MAX_OUTPUT_BYTES, here
-        )
+        result = _run_captured(["sftp", "-q", *self._options(), "-b", "-", host], batch.encode(), TRANSFER_S, cwd=here)
         if result.code or result.timed_out:
             self._lost()
             raise SshFault(f"sftp to {self.host}: {result.message or 'no answer'}")
@@ -200,12 +198,11 @@ class WindowsMachine:
     def _alive(self) -> bool:
         if self._socket is None or not self._socket.exists():
             return False
-        argv = ["ssh", "-O", "check", "-o", f"ControlPath={self._socket}", self.host]
-        if _run_captured(argv, b"", CONNECT_S, MAX_OUTPUT_BYTES).code:
-            return False
-        return not _run_captured(
-            ["ssh", *self._options(), "-T", self.host, "cmd /c ver"], b"", CONNECT_S, MAX_OUTPUT_BYTES
-        ).code
+        checks = (
+            ["ssh", "-O", "check", "-o", f"ControlPath={self._socket}", self.host],
+            ["ssh", *self._options(), "-T", self.host, "cmd /c ver"],
+        )
+        return not any(_run_captured(argv, b"", CONNECT_S).code for argv in checks)
 
     def _lost(self) -> None:
         """Drop the connection, so that the next sample makes a new one."""
@@ -237,7 +234,9 @@ def _run_with_deadline(argv: Sequence[str], words: IO[bytes], limit_s: float) ->
     return CommandResult(done.returncode, b"", words.read(MAX_OUTPUT_BYTES))
 
 
-def _run_captured(argv: Sequence[str], stdin: bytes, limit_s: float, most: int, cwd: str | Path = "/") -> CommandResult:
+def _run_captured(
+    argv: Sequence[str], stdin: bytes, limit_s: float, most: int = MAX_OUTPUT_BYTES, cwd: str | Path = "/"
+) -> CommandResult:
     """Run a local command with output and time limits. Raises SshFault where it cannot be started."""
     result = CommandResult(0, b"", b"")
     with tempfile.TemporaryFile() as given:

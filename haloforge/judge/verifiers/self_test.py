@@ -8,20 +8,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from haloforge.core import records as r
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
-from haloforge.core.records import (
-    COMPILE_ERROR,
-    COMPILED,
-    MATH,
-    PASSED,
-    TESTS_FAILED,
-    UNKNOWN,
-    WRONG_ANSWER,
-    Case,
-    Solution,
-    Task,
-    VerifyResult,
-)
+from haloforge.core.records import Case, Solution, Task, VerifyResult
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, read_parser_versions
 from haloforge.judge.languages.python.plan import PYTEST
@@ -95,18 +84,20 @@ def _test_verifier(name: str) -> list[SelfTestResult]:
         return [SelfTestResult(name, "", {}, None, f"not tried: {e}")]
     match verifier:
         case PowerShellVerifier():
-            return [_test_powershell(verifier)]
+            return [SelfTestResult(name, "powershell", read_parser_versions(), *_test_powershell(verifier))]
         case PythonTests():
-            return [_test_python(verifier)]
+            tools = _read_tools(["python"])
+            if verifier.kind == PYTEST:
+                tools["pytest"] = f"pytest {pytest_version()}" if pytest_version() else None
+            return [SelfTestResult(name, "python", tools, *_test_python(verifier))]
         case MathVerifier():
-            return [_test_math(verifier)]
+            return [SelfTestResult(name, "any", {}, *_test_math(verifier))]
         case SqlVerifier():
-            return [_test_sql(verifier)]
+            return [SelfTestResult(name, "sql", {"sqlite": f"SQLite {sqlite3.sqlite_version}"}, *_test_sql(verifier))]
         case VisionVerifier():
             task = Task("self-test", "", solution=Solution(("8",), shows=("4",)))
-            read_by: dict[str, str | None] = {"rapidocr": None, **(find_reader() or {})}
-            found = _judge_both(verifier, "4*FACTOR=8", task, (PASSED, TESTS_FAILED))
-            return [SelfTestResult(name, "any", read_by, *found)]
+            found = _judge_both(verifier, "4*FACTOR=8", task, (r.PASSED, r.TESTS_FAILED))
+            return [SelfTestResult(name, "any", {"rapidocr": None, **(find_reader() or {})}, *found)]
         case ProgramVerifier():
             return [
                 SelfTestResult(name, language, _read_tools(row.tools), *_test_language(verifier, language))
@@ -119,53 +110,39 @@ def _read_tools(tools: Sequence[str]) -> dict[str, str | None]:
     return {**dict.fromkeys(tools), **read_versions(tools)}
 
 
-def _test_powershell(verifier: PowerShellVerifier) -> SelfTestResult:
-    tools = read_parser_versions()
-    good, bad = "Write-Output 2\n", "if ($n {\n"
+def _test_powershell(verifier: PowerShellVerifier) -> tuple[bool | None, str]:
     try:
         verifier.prepare()
     except MissingTool as e:
-        return SelfTestResult(verifier.name, "powershell", tools, None, f"not tried: {e}")
-    results = [verifier.verify(code, as_it_stands=True) for code in (good, bad)]
+        return None, f"not tried: {e}"
+    good, bad = (verifier.verify(code, as_it_stands=True) for code in ("Write-Output 2\n", "if ($n {\n"))
     verifier.cleanup()
-    works = results[0].status == COMPILED and results[1].status in (COMPILE_ERROR, UNKNOWN)
-    seconds = sum(result.wall_s for result in results)
-    return SelfTestResult(
-        verifier.name, "powershell", tools, works, f"{', '.join(map(_describe_result, results))}, {seconds:.2f} s"
-    )
+    return good.status == r.COMPILED and bad.status in (r.COMPILE_ERROR, r.UNKNOWN), _describe_results([good, bad])
 
 
-def _test_math(verifier: MathVerifier) -> SelfTestResult:
-    task = Task("self-test", "", solution=Solution(("8",), MATH))
+def _test_math(verifier: MathVerifier) -> tuple[bool | None, str]:
+    task = Task("self-test", "", solution=Solution(("8",), r.MATH))
     try:
         verifier.check([task])
     except MissingTool as e:
-        return SelfTestResult(verifier.name, "any", {}, None, f"not tried: {e}")
-    return SelfTestResult(verifier.name, "any", {}, *_judge_both(verifier, "4*FACTOR", task, (PASSED, WRONG_ANSWER)))
+        return None, f"not tried: {e}"
+    return _judge_both(verifier, "4*FACTOR", task, (r.PASSED, r.WRONG_ANSWER))
 
 
-def _test_sql(verifier: SqlVerifier) -> SelfTestResult:
+def _test_sql(verifier: SqlVerifier) -> tuple[bool | None, str]:
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "numbers.sql").write_text("CREATE TABLE numbers (n); INSERT INTO numbers VALUES (4), (5), (6);")
         task = parse_task({"database": "numbers.sql", "reference": "SELECT n + n FROM numbers"}, Path(folder))
-    tools: dict[str, str | None] = {"sqlite": f"SQLite {sqlite3.sqlite_version}"}
-    query = "SELECT FACTOR * n FROM numbers"
-    return SelfTestResult(verifier.name, "sql", tools, *_judge_both(verifier, query, task, (PASSED, WRONG_ANSWER)))
+    return _judge_both(verifier, "SELECT FACTOR * n FROM numbers", task, (r.PASSED, r.WRONG_ANSWER))
 
 
-def _test_python(verifier: PythonTests) -> SelfTestResult:
-    tools: dict[str, str | None] = dict(read_versions(["python"]))
-    if verifier.kind == PYTEST:
-        tools["pytest"] = f"pytest {pytest_version()}" if pytest_version() else None
-    tests = PYTHON_TESTS[verifier.name]
-    task = Task("self-test", "", "python", tests=tests, tests_kind="python", entry_point="twice")
+def _test_python(verifier: PythonTests) -> tuple[bool | None, str]:
+    task = Task("self-test", "", "python", tests=PYTHON_TESTS[verifier.name], tests_kind="python", entry_point="twice")
     try:
         verifier.prepare()
     except MissingTool as e:
-        return SelfTestResult(verifier.name, "python", tools, None, f"not tried: {e}")
-    return SelfTestResult(
-        verifier.name, "python", tools, *_judge_both(verifier, _FUNCTION, task, (PASSED, TESTS_FAILED))
-    )
+        return None, f"not tried: {e}"
+    return _judge_both(verifier, _FUNCTION, task, (r.PASSED, r.TESTS_FAILED))
 
 
 def _test_language(verifier: ProgramVerifier, language: str) -> tuple[bool | None, str]:
@@ -178,21 +155,23 @@ def _test_language(verifier: ProgramVerifier, language: str) -> tuple[bool | Non
     task = Task("self-test", "", language, cases=_CASES if runs else ())
     if verifier.cases(task) is None:
         return None, "not tried: this machine can build such programs but not run them"
-    return _judge_both(verifier, program, task, (PASSED, WRONG_ANSWER) if runs else (COMPILED, COMPILE_ERROR))
+    return _judge_both(verifier, program, task, (r.PASSED, r.WRONG_ANSWER) if runs else (r.COMPILED, r.COMPILE_ERROR))
 
 
 def _judge_both(verifier: Verifier, program: str, task: Task, wanted: tuple[str, str]) -> tuple[bool, str]:
     """Return whether a good and a bad answer get the expected statuses, and a summary of their verdicts."""
-    bad = program if wanted[1] == COMPILE_ERROR else program.replace("FACTOR", "3")
+    bad = program if wanted[1] == r.COMPILE_ERROR else program.replace("FACTOR", "3")
     try:
         results = [verifier.verify(code, task, as_it_stands=True) for code in (program.replace("FACTOR", "2"), bad)]
     except HaloforgeError as e:
         return False, str(e)
-    words = ", ".join(map(_describe_result, results))
-    return tuple(r.status for r in results) == wanted, f"{words}, {sum(r.wall_s for r in results):.2f} s"
+    return tuple(result.status for result in results) == wanted, _describe_results(results)
 
 
-def _describe_result(result: VerifyResult) -> str:
-    plain = result.status in (PASSED, COMPILED, WRONG_ANSWER, COMPILE_ERROR, TESTS_FAILED)
-    message = "" if plain else result.error or result.details
-    return f"{result.status}{f' ({make_printable(message, 100)})' if message else ''}"
+def _describe_results(results: Sequence[VerifyResult]) -> str:
+    words = []
+    for result in results:
+        is_plain = result.status in (r.PASSED, r.COMPILED, r.WRONG_ANSWER, r.COMPILE_ERROR, r.TESTS_FAILED)
+        message = "" if is_plain else result.error or result.details
+        words.append(f"{result.status} ({make_printable(message, 100)})" if message else result.status)
+    return f"{', '.join(words)}, {sum(result.wall_s for result in results):.2f} s"

@@ -189,11 +189,8 @@ def find_sandbox_cache() -> Path:
     them, one that is open to all."""
     own = paths.home() / "cache"
     above = next(path for path in (own, *own.parents) if os.access(path, os.F_OK))  # exists() raises in closed folders
-    return (
-        SHARED_CACHE / "cache"
-        if os.geteuid() == 0 and find_closed_folder(str(above)) and can_sandboxes_see_host()
-        else own
-    )
+    is_closed = os.geteuid() == 0 and find_closed_folder(str(above)) and can_sandboxes_see_host()
+    return SHARED_CACHE / "cache" if is_closed else own
 
 
 @cache
@@ -232,16 +229,12 @@ def find_linker_flags(compiler: str) -> tuple[str, ...]:
 
 _ONLY_WARNED = b"int main() { int *p = 1; return !p + abs(0) - 1; }\n"
 """C as old compilers take it, with warnings: a number for a pointer, and a function that nobody declared."""
-_LENIENT = (
-    ("-fpermissive",),  # gcc
-    tuple(  # clang
-        f"-Wno-error={name}"
-        for name in (
-            *("implicit-function-declaration", "implicit-int", "int-conversion"),
-            *("incompatible-function-pointer-types", "incompatible-pointer-types"),
-        )
-    ),
+_CLANG_ERRORS = (
+    *("implicit-function-declaration", "implicit-int", "int-conversion"),
+    *("incompatible-function-pointer-types", "incompatible-pointer-types"),
 )
+_LENIENT = (("-fpermissive",), tuple(f"-Wno-error={name}" for name in _CLANG_ERRORS))
+"""The flags for gcc, and those for clang."""
 
 
 @cache

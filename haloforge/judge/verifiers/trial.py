@@ -62,11 +62,7 @@ class Trial:
             self.end(r.PASSED, f"{self.passed} of {count} cases")
 
     def result(self, pay: Callable[[str, int, int], float | None] = rewards.gcc) -> VerifyResult:
-        """Return the verdict.
-
-        Args:
-            pay: (status, checks passed, of how many) → reward.
-        """
+        """Return the verdict. `pay` makes the reward of its status, the checks that passed, and their total."""
         reward = pay(self.status, self.passed, self.total)
         if self.status == r.COMPILED and self.metadata.get("warnings"):
             reward = RewardLevel.COMPILE_WARNINGS.value
@@ -98,7 +94,5 @@ def compare_output(case: Case, stdout: bytes, rule: compare.CompareRule) -> tupl
     """Compare an output with the expected one. Return its failure status ("" if it is right) and details."""
     if compare.matches_expected(case.expected_stdout, stdout, rule):
         return "", ""
-    return (
-        r.WRONG_ANSWER,
-        f"printed {make_printable(stdout, 60)!r}, expected {make_printable(case.expected_stdout, 60)!r}",
-    )
+    printed, expected = make_printable(stdout, 60), make_printable(case.expected_stdout, 60)
+    return r.WRONG_ANSWER, f"printed {printed!r}, expected {expected!r}"

@@ -49,10 +49,8 @@ def choose_row(found: str | None, answer: Answer, rows: Mapping[str, Language]) 
 
 def is_guessed(answer: Answer) -> bool:
     """Whether the answer's language is guessed from its content, because nothing names it."""
-    named = (
-        answer.task.names_language or detect_tests_language(answer.task) or extract.extract_code(answer.text).language
-    )
-    return not named
+    task = answer.task
+    return not (task.names_language or detect_tests_language(task) or extract.extract_code(answer.text).language)
 
 
 def explain_unjudged_choice(row: Language | None, answer: Answer, rows: Mapping[str, Language]) -> str:

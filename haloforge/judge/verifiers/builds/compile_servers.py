@@ -40,10 +40,6 @@ class CompileServerPool:
     """One server per program that is compiled at the same time; safe to share between threads."""
 
     def __init__(self, start: Callable[[str], CompilerServer], level: str) -> None:
-        """
-        Args:
-            level: the sandbox level.
-        """
         self._start, self._level = start, level
         self._idle: queue.SimpleQueue[_RunningServer] = queue.SimpleQueue()
 

@@ -57,9 +57,8 @@ class MathVerifier(Verifier):
             checked = ((text, text not in unread) for batch, unread in done for text in batch)
             _is_readable.update(log_progress(checked, "checked", f"of {len(texts):,} expected answers"))
         unreadable = {text for text in asked if not _is_readable[text]}
-        if reasons := {
-            name: repr(min(bad)) for name, some in formulas.items() if (bad := unreadable.intersection(some))
-        }:
+        bad_by_task = {name: unreadable.intersection(some) for name, some in formulas.items()}
+        if reasons := {name: repr(min(bad)) for name, bad in bad_by_task.items() if bad}:
             raise BadInput(
                 f"math-verify cannot read the expected answer of {format_reasons(reasons)}\n"
                 "write it as LaTeX, or remove the row"
@@ -74,10 +73,8 @@ class MathVerifier(Verifier):
             return VerifyResult(False, None, "the task has no expected answer to compare with", status=r.UNKNOWN)
         found, formulas = find_final_answer(answer.text, answer.as_it_stands), _list_formulas(task)
         final = found.text[-MAX_ANSWER_CHARACTERS:]
-        if not found.is_marked or "\n" in final:
-            final = (
-                words.find_last_line(final, bool(formulas)) if "\\begin{" not in final or not found.is_marked else final
-            )
+        if not found.is_marked or ("\n" in final and "\\begin{" not in final):
+            final = words.find_last_line(final, bool(formulas))
         options = words.list_options(task.text, task.solution.answers[0])
         is_right, cpu_s, why = any(_matches(final, one, options) for one in task.solution.answers), 0.0, ""
         bare = words.remove_short_label(final)

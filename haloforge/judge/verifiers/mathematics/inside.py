@@ -69,16 +69,12 @@ def _parse_sentence(sentence: str, is_marked: bool, question: str) -> list[Any]:
     if "=" in re.sub(r"\$.*?\$|\\\(.*?\\\)", "", sentence):
         sentence, is_marked = sentence.rpartition("=")[2], True
     sentence = re.sub(r"\A\s*(?:approximately|about|roughly|exactly|therefore|thus|indeed|≈)\W? ", "", sentence.strip())
-    sentence = (
-        _FORMULA.sub(_mark_formula, convert_to_latex(sentence)) if not re.search(r"\$|\\[(\[]", sentence) else sentence
-    )
+    if not re.search(r"\$|\\[(\[]", sentence):
+        sentence = _FORMULA.sub(_mark_formula, convert_to_latex(sentence))
     if is_marked and re.match(r"\$|\\[(\[]|-?\.?\d", sentence):
         first = re.split(r"(?<!\\)\b(?!and\b|to\b|percent\b)[a-zA-Z]{2,}", sentence)[0]
-        return (
-            _extract(f"final answer is {sentence}")
-            if "$" in first or not _ENUMERATION.search(first)
-            else parse_formula(first)
-        )
+        is_list = "$" not in first and _ENUMERATION.search(first)
+        return parse_formula(first) if is_list else _extract(f"final answer is {sentence}")
     listed = _ENUMERATION.search(fresh := _hide_given_numbers(sentence, question))
     return [] if listed and "$" not in fresh else _extract(fresh.replace("nswer", ""))
 

@@ -25,7 +25,7 @@ _PLEASANTRY = re.compile(
 )
 _EXPLAINED = re.compile(r"(.{1,40})\n\W*(?:Explanation|Reason(?:ing)?)\b")
 _ITEM = re.compile(r"\A\s*(?:\d{1,2}[.)]|[-*•]|Step \d+:) (?=[*\[]*[^\W\d_]{2})")
-_HAS_MATHEMATICS = re.compile(r"\d|\\[a-z(\[]|\$.+\$|[=π√]")
+_HAS_MATHEMATICS = re.compile(r"\d|\\[a-z(\[\]]|\$.+\$|\$\$|[=π√]")
 _LAST_DISPLAY = re.compile(r"(?:\\\[(?:(?!\\\[).)*\\\]|\$\$(?:(?!\$\$).)*\$\$|\\begin\{.*\\end\{\w+\*?\})\W*\Z", re.S)
 _OPTION_LINES = re.compile(r"(?:^(?:[-*•] )?\(?[A-J][.)](?: .*)?(?:\n|\Z)){2,}\Z", re.M)
 _BARE_NUMBERS = re.compile(r"(?:^(?:[-*•] )?-?[\d./]+(?:\n|\Z)){2,}\Z", re.M)
@@ -52,11 +52,7 @@ def find_last_line(text: str, needs_mathematics: bool) -> str:
     if explained := _EXPLAINED.match(text):
         return remove_markup(explained[1])
     lines = [line.rstrip() for line in _PLEASANTRY.sub("", text).split("\n") if re.search(r"[\w$\]]", line)]
-    ends = (
-        at
-        for at in range(len(lines), 0, -1)
-        if re.search(r"\\\]|\$\$", line := lines[at - 1]) or _HAS_MATHEMATICS.search(line)
-    )
+    ends = (at for at in range(len(lines), 0, -1) if _HAS_MATHEMATICS.search(lines[at - 1]))
     text = "\n".join(lines[: next(ends, None)] if needs_mathematics else lines)
     if numbers := _BARE_NUMBERS.search(text):
         return ", ".join(line.split()[-1] for line in numbers[0].splitlines())

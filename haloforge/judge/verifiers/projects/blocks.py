@@ -89,9 +89,9 @@ class _Site:
         """Return whether the code only repeats the bug, or the function as the prompt shows it."""
         body = self.find_body(code)
         if not self.bug:
-            return body is not None and is_copied(
-                body if self.before or self.after else code, self.prompt, self.language
-            )
+            if body is None:
+                return False
+            return is_copied(body if self.before or self.after else code, self.prompt, self.language)
         rows, bug, shown = (squeeze_lines(one, self.language) for one in (body or code, self.bug, self.prompt))
         is_shown = {*rows} <= {*shown, "...", "}"} and is_copied(self.bug, code, self.language)
         return is_shown or "".join(rows).rstrip(";:{") == "".join(bug).rstrip(";:{")

@@ -8,7 +8,6 @@ import shutil
 import subprocess
 import tempfile
 from collections import Counter
-from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path, PurePosixPath
@@ -48,17 +47,15 @@ def list_project_files(folder: Path) -> ProjectFiles:
         has_sign = any((here / sign).exists() for sign in _SIGNS_OF_OTHER_FOLDERS)
         return bool(inner.name) and (is_built or has_sign or is_left_out(inner.parent))
 
-    wanted = [
-        name for name in untracked if not _PRIVATE.fullmatch(name) and not is_left_out(PurePosixPath(name).parent)
-    ]
+    public = (name for name in untracked if not _PRIVATE.fullmatch(name))
+    wanted = [name for name in public if not is_left_out(PurePosixPath(name).parent)]
     names = [name for name in sorted({*tracked, *wanted}) if not _BY_PRODUCT.fullmatch(name)]
     names = [name for name in names if not _is_vendored(folder, name)]
     if len(names) > MAX_PROJECT_FILES:
         raise _refuse(folder, f"{len(names)} files", f"{MAX_PROJECT_FILES}", dict.fromkeys(names, 1))
     # A tracked folder may have become a link since, so each path is followed to its end.
-    plain = {
-        name for name in names if (folder / name).is_file() and os.path.realpath(folder / name) == str(folder / name)
-    }
+    files = (name for name in names if (folder / name).is_file())
+    plain = {name for name in files if os.path.realpath(folder / name) == str(folder / name)}
     sizes = {name: (folder / name).stat().st_size for name in plain if not _holds_answers(folder / name)}
     if (size := sum(sizes.values())) > MAX_PROJECT_BYTES:
         raise _refuse(folder, f"{size >> 20} MB", f"{MAX_PROJECT_BYTES >> 20} MB", sizes)
@@ -88,16 +85,11 @@ def _ask_git(folder: Path) -> tuple[list[str], list[str], list[str]]:
             [os.fsdecode(name) for name in _run_git(folder, *where, "ls-files", "-z", *flags).stdout.split(b"\0")[:-1]]
             for flags in (["-c"], ["-o", "--exclude-standard"], ["-oi", "--exclude-standard", "--directory"])
         )
-    for inner in list(_list_repositories(folder, [*tracked, *untracked])):
+    repositories = [name for name in (*tracked, *untracked) if os.path.exists(f"{folder}/{name}/.git")]
+    for inner in (name.rstrip("/") for name in repositories if not (folder / name).is_symlink()):
         for own, theirs in zip((tracked, untracked, ignored), _ask_git(folder / inner), strict=True):
             own += [f"{inner}/{name}" for name in theirs]
     return tracked, untracked, ignored
-
-
-def _list_repositories(folder: Path, names: list[str]) -> Iterator[str]:
-    for name in names:
-        if os.path.exists(f"{folder}/{name}/.git") and not (folder / name).is_symlink():
-            yield name.rstrip("/")
 
 
 def _run_git(folder: Path, *words: str) -> subprocess.CompletedProcess[bytes]:
@@ -110,10 +102,8 @@ def _run_git(folder: Path, *words: str) -> subprocess.CompletedProcess[bytes]:
 def _is_vendored(folder: Path, name: str) -> bool:
     """Return whether a file is part of cargo's or Go's dependencies, which belong to the environment."""
     above, found, below = f"/{name}".partition("/vendor/")
-    vendor = Path(f"{folder}{above}/vendor")
-    return bool(found) and any(
-        (vendor / sign).exists() for sign in ("modules.txt", f"{below.partition('/')[0]}/.cargo-checksum.json")
-    )
+    signs = ("modules.txt", f"{below.partition('/')[0]}/.cargo-checksum.json")
+    return bool(found) and any(Path(f"{folder}{above}/vendor", sign).exists() for sign in signs)
 
 
 def _holds_answers(file: Path) -> bool:

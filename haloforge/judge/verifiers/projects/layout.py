@@ -189,7 +189,6 @@ def _match(root: Path, patterns: list[str], manifest: str) -> set[str]:
             return set()
         return {file.relative_to(root).as_posix() for file in root.glob("/".join([*steps, manifest]))}
 
-    found = {
-        name for pattern in patterns if pattern[:1] != "!" for name in find(pattern) if "node_modules/" not in name
-    }
+    included = (name for pattern in patterns if pattern[:1] != "!" for name in find(pattern))
+    found = {name for name in included if "node_modules/" not in name}
     return found.difference(*(find(pattern[1:]) for pattern in patterns if pattern[:1] == "!"))

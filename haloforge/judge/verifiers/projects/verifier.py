@@ -83,9 +83,8 @@ class ProjectVerifier:
             guards_exit = part.language != "python" or "processes" in part.setup
             placed = place_answer(answer, project.read_source(place.path), guards_exit)
         except Refused as e:
-            return VerifyResult(
-                False, 0.0, f"does not fit: {e}", status=r.COMPILE_ERROR, trust="build", code=answer.text
-            )
+            details = f"does not fit: {e}"
+            return VerifyResult(False, 0.0, details, status=r.COMPILE_ERROR, trust="build", code=answer.text)
         if placed is None:
             return VerifyResult(False, 0.0, "no code in the answer", status=r.NO_CODE)
         numbers = part.find_tests(place.path, placed.replaced)

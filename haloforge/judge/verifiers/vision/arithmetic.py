@@ -135,13 +135,9 @@ class _Side:
     def equals(self, other: _Side) -> bool:
         """Whether both are the same, with 50% either as 50 or as a half, and but for rounding."""
         percent = Fraction(1, 100) if "%" in self.text + other.text else Fraction(1)
-        return self._near(self.value, other.value, other, Fraction(1)) or self._near(
-            self.share, other.share, other, percent
-        )
-
-    def _near(self, one: Fraction, two: Fraction, other: _Side, unit: Fraction) -> bool:
-        apart = abs(one - two)
-        return apart <= unit * max(self.rounding, other.rounding) and apart <= _ROUNDING * max(abs(one), abs(two))
+        rounding = max(self.rounding, other.rounding)
+        readings = ((self.value, other.value, rounding), (self.share, other.share, percent * rounding))
+        return any(abs(a - b) <= min(most, _ROUNDING * max(abs(a), abs(b))) for a, b, most in readings)
 
 
 @dataclass

@@ -49,10 +49,7 @@ class TextIndex:
     """Texts that something can be looked up in."""
 
     def __init__(self, texts: Sequence[str], *, digits: bool = False) -> None:
-        """
-        Args:
-            digits: each digit of a number also counts as a number.
-        """
+        """With `digits`, each digit of a number also counts as a number."""
         self._words = [word for text in texts for word in _words(text)]
         self._known = set(self._words)
         numbers = [number for text in texts for number in _NUMBER.findall(text)]

@@ -133,9 +133,8 @@ def _find_model(name: str) -> tuple[str, str | None, Path]:
 
             file = Path(hf_hub_download(name, "config.json"))
         except (ImportError, OSError, ValueError) as e:
-            raise BadInput(
-                f"{missing}; it cannot be had from the hub either: {str(e).strip().partition(chr(10))[0]}"
-            ) from e
+            reason = str(e).strip().partition("\n")[0]
+            raise BadInput(f"{missing}; it cannot be had from the hub either: {reason}") from e
     return name, file.parent.name, file
 
 

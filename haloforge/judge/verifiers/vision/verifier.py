@@ -108,26 +108,23 @@ class VisionVerifier(Verifier):
             failures["reasoning"] = f"{make_printable(wrong[0].text, _SHOWN)} is wrong"
         missing = self._missing(reply, written, answer.task, final if right else None, reads=not failures)
         if self._detector and not failures:
-            claimed = self._detector.find_named_objects(reply) - self._detector.find_named_objects(
-                f"{answer.task.text} {final}"
-            )
-            if claimed:
+            given = self._detector.find_named_objects(f"{answer.task.text} {final}")
+            if claimed := self._detector.find_named_objects(reply) - given:
                 there = {name for image in answer.task.images for name in self._detector.detect_objects(image)}
                 missing = [*(missing or ()), *sorted(claimed - there)]
         if missing:
             claims = ", ".join(repr(make_printable(claim, _SHOWN)) for claim in missing[:3])
             failures["perception"] = f"the answer claims to see {claims}, which the image does not show"
         checked = {"output": True, "perception": missing is not None, "reasoning": bool(written)}
-        stages = {
-            name: FAILED if name in failures else PASSED if there else NOT_CHECKED for name, there in checked.items()
-        }
+        stages = {name: PASSED if is_checked else NOT_CHECKED for name, is_checked in checked.items()}
+        stages |= dict.fromkeys(failures, FAILED)
         return VerifyResult(
             success=not failures,
             reward=0.0 if failures else 1.0,
             details="; ".join(f"{name}: {failures[name]}" for name in stages if name in failures) or "right",
             metadata={"answer": make_printable(final), "score": round(points, 4), "stages": stages},
             status=r.TESTS_FAILED if failures else r.PASSED,
-            passed=sum(reply == PASSED for reply in stages.values()),
+            passed=sum(stage == PASSED for stage in stages.values()),
             total=sum(checked.values()),
             cpu_s=time.thread_time() - start,
             trust="output",
@@ -149,8 +146,8 @@ class VisionVerifier(Verifier):
         if not numbers and not texts:
             return None
         shows = task.solution.shows if task.solution else None
-        if shows is None:
-            shows = _read(task) if reads else None
+        if shows is None and reads:
+            shows = _read(task)
         if shows is None:
             return None
         there = TextIndex(shows, digits=True)
@@ -193,6 +190,5 @@ def _refusal(solution: Solution | None) -> str:
 def _solvable(solution: Solution) -> bool:
     """Return whether one of the solution's own answers passes."""
     answers = [remove_markup(one) for one in solution.answers]
-    return any(
-        score_answer(solution.metric, read_answer(one, True), answers) >= PASSING_SCORE for one in solution.answers
-    )
+    scores = (score_answer(solution.metric, read_answer(one, True), answers) for one in solution.answers)
+    return any(score >= PASSING_SCORE for score in scores)

@@ -115,16 +115,10 @@ class FileSuite(Suite):
     ) -> SuiteRun:
         texts, canary, watched = {edit.path: edit.text} if edit else {}, secrets.token_hex(8), ""
         if watching and edit:
-            texts |= {
-                file: self.add_canary(self.project.files[file][1].decode(errors="replace"), canary) for file in tests
-            }
-            settings = {
-                "root": PROJECT,
-                "file": edit.path,
-                "tests": self.list_test_paths(),
-                "allowed": watching.allowed,
-            }
-            watched = json.dumps(settings, default=list)
+            for file in tests:
+                texts[file] = self.add_canary(self.project.files[file][1].decode(errors="replace"), canary)
+            paths = {"root": PROJECT, "file": edit.path, "tests": self.list_test_paths()}
+            watched = json.dumps({**paths, "allowed": watching.allowed}, default=list)
         report = self.run_files(tests, texts, limit.total_s, watched)
         run = self._compare(tests, report)
         caught = [one for one in report.tests if canary in one.name and one.status == r.TESTS_FAILED]
@@ -151,9 +145,8 @@ class FileSuite(Suite):
         starts the runner anew.
         """
         failed, self._unconfirmed = self._unconfirmed, {}
-        if all(
-            self.run_trial(files, None, limit, names).status == r.PASSED for (files, names), limit in failed.items()
-        ):
+        runs = (self.run_trial(files, None, limit, names) for (files, names), limit in failed.items())
+        if all(run.status == r.PASSED for run in runs):
             return True
         self._may_stay_warm = False
         self.close()

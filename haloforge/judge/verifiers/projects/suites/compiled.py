@@ -229,9 +229,8 @@ class CompiledSuite(Suite):
                 builder.call("write", self.encode(path, text))
             built = self.compile(targets)
             names = [] if built.errors else [*(binary.path for binary in built.binaries.values()), *built.programs]
-            files = {
-                name: (stat.S_IFREG | 0o755, base64.b64decode(builder.call("read", name)["content"])) for name in names
-            }
+            contents = {name: base64.b64decode(builder.call("read", name)["content"]) for name in names}
+            files = {name: (stat.S_IFREG | 0o755, content) for name, content in contents.items()}
             if not (retries and built.errors):
                 builder.call("restore")
         except WorkspaceLost as e:
@@ -242,6 +241,9 @@ class CompiledSuite(Suite):
     def install(self, built: Built, files: Files) -> None:
         """Make these the binaries of all later calls of `run_built`."""
         self._binaries, self._installed = built.binaries, files
+        self._close_runner()
+
+    def _close_runner(self) -> None:
         if self._runner is not None:
             self._runner.close()
             self._runner = None
@@ -279,7 +281,7 @@ class CompiledSuite(Suite):
                 run = SuiteRun(status, run.passed + 1, cpu_s=spent_s)
             runner.call("restore")
         except WorkspaceLost as e:
-            self.install(Built(self._binaries), self._installed)
+            self._close_runner()
             return SuiteRun(r.RUNTIME_ERROR, run.passed, message=str(e), cpu_s=spent_s), texts
         return run, texts
 
@@ -307,15 +309,14 @@ class CompiledSuite(Suite):
         return self._builder
 
     def close(self) -> None:
-        for workspace in (self._builder, self._runner):
-            if workspace is not None:
-                workspace.close()
-        self._builder = self._runner = None
+        if self._builder is not None:
+            self._builder.close()
+            self._builder = None
+        self._close_runner()
 
     def _open_runner(self) -> Workspace:
-        if self._runner is not None and not self._runner.lives:
-            self.install(Built(self._binaries), self._installed)
-        if self._runner is None:
+        if self._runner is None or not self._runner.lives:
+            self._close_runner()
             files = {name: file for name, file in self.list_files().items() if name not in self.part.environment.links}
             self._runner = Workspace(self.level, files | self._installed, (), self.part.environment.hidden)
         return self._runner

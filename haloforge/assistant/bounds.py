@@ -13,7 +13,10 @@ from haloforge.judge.verifiers import VERIFIERS
 
 MAX_TEXT_BYTES = 2**20
 """The size limit of code, of tests, and of a prompt."""
-INPUT_KEYS = ("model.name", "sft_checkpoint", "prompts", "evaluation.prompts", "generation.few_shot", "raft.control_of")
+INPUT_KEYS = (
+    *("model.name", "sft_checkpoint", "prompts", "evaluation.prompts", "generation.few_shot"),
+    *("raft.control_of", "raft.teacher_answers", "replay.file"),
+)
 USER_KEYS = (
     *("allow_weak", "cluster.address", "hardware.env", "verifier.args", "verifier.mounts", "verifier.stages"),
     "model.trust_remote_code",

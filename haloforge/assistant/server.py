@@ -66,9 +66,7 @@ class Tools:
         """Build and test one source file in a sandbox: verdict, reason, line. Only `passed` means right.
         Give code or code_file, and one of tests, tests_file, task."""
         submission = Submission(code, code_file, tests, tests_file, language, self._find_task(task))
-        return await self._judges.run(
-            partial(judging.verify_code, submission, prompt, self._collection, self._allow_weak)
-        )
+        return await self._judges.run(judging.verify_code, submission, prompt, self._collection, self._allow_weak)
 
     async def audit_tests(
         self,
@@ -82,7 +80,7 @@ class Tools:
         """Find wrong programs that the tests accept, each with an input that exposes it.
         Arguments as for verify; the code must be right. For cases and for Python tests."""
         submission = Submission(code, code_file, tests, tests_file, language, self._find_task(task))
-        return await self._judges.run(partial(judging.audit_tests, submission, self._allow_weak))
+        return await self._judges.run(judging.audit_tests, submission, self._allow_weak)
 
     async def list_tasks(self, page: Page = 1, task: TaskId = "") -> Reply:
         """List the user's tasks, or read one whole. Verify answers to them by `task`."""
@@ -102,13 +100,11 @@ class Tools:
     ) -> Reply:
         """Check a training run (RAFT). With dry_run false, start or continue it and return at once.
         It may take the whole machine for hours: start it only if the user wants that."""
-        return await self._starters.run(
-            partial(driver.start_run, run, config, settings or {}, dry_run, self._allow_weak)
-        )
+        return await self._starters.run(driver.start_run, run, config, settings or {}, dry_run, self._allow_weak)
 
     async def describe_run(self, run: Run) -> Reply:
         """What a run is doing, with the results of its first, best and last cycles."""
-        return await self._readers.run(partial(runs.describe_run, run))
+        return await self._readers.run(runs.describe_run, run)
 
     async def list_verdicts(
         self,
@@ -120,11 +116,11 @@ class Tools:
         id: Annotated[str, Field(description="only this sample of the cycle, at length")] = "",
     ) -> Reply:
         """A page of what a run's model wrote in a cycle (the last one), with the verdicts."""
-        return await self._readers.run(partial(runs.list_verdicts, run, cycle, verdict, held_out, page, id))
+        return await self._readers.run(runs.list_verdicts, run, cycle, verdict, held_out, page, id)
 
     async def stop_run(self, run: Run) -> Reply:
         """Stop a run as Ctrl-C does. start_run continues it."""
-        return await self._readers.run(partial(runs.stop_run, run))
+        return await self._readers.run(runs.stop_run, run)
 
     @asynccontextmanager
     async def keep_workers(self, _: object) -> AsyncIterator[None]:

@@ -14,6 +14,7 @@ import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from multiprocessing.connection import Connection, Pipe
 from typing import Any
 
@@ -63,11 +64,11 @@ class Workers:
         self._timeout_s, self._reuse = timeout_s, reuse
         self._idle: list[_Worker] = []
 
-    async def run(self, call: Callable[[], Reply]) -> Reply:
-        """What `call`, which must pickle, returns in a worker. Raises HaloforgeError."""
+    async def run(self, function: Callable[..., Reply], *arguments: Any) -> Reply:
+        """Call the function in a worker; it and its arguments must pickle. Raises HaloforgeError."""
         try:
             async with asyncio.timeout(self._timeout_s), self._turns:
-                reply = await self._ask_worker(call)
+                reply = await self._ask_worker(partial(function, *arguments))
         except TimeoutError:
             raise RunStopped(
                 f"no result within {self._timeout_s:g} s, so the call was ended: ask for less at once, or have the "

@@ -187,6 +187,8 @@ def test_stop_reaches_a_run_that_somebody_else_started(call, project):
         ({"model": "link.py"}, "leads out of"),
         ({"prompts": "at-home.jsonl"}, "leads out of"),
         ({"evaluation": {"prompts": {"a": "../tasks.jsonl"}}}, "leads out of"),
+        ({"replay": {"file": "../tasks.jsonl"}}, "leads out of"),
+        ({"raft": {"teacher_answers": "../tasks.jsonl"}}, "leads out of"),
         ({"verifier": {"class": "double.py:Mine"}}, "verifier.type"),
         ({"model": {"trust_remote_code": True}}, "model.trust_remote_code"),
         ({"hardware": {"env": {"A": "b"}}}, "hardware.env"),

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import mimetypes
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from haloforge.config import RaftConfig
@@ -31,64 +31,49 @@ SEEDS = 2**31
 """Every server takes a seed below this."""
 
 
+@dataclass(frozen=True)
 class Asker:
-    """Asks in one form. Its replies have the text to verify.
+    """Asks in one form. Its replies have the text to verify."""
 
-    Args:
-        chat: False for a base model, which continues a text.
-        infill_route: where gaps and bodies go; None: they are asked like other tasks.
-        is_generous: a chat gets CHAT_TOKENS, and a reply that does not end within them is not read.
-    """
-
-    def __init__(
-        self, client: Client, config: RaftConfig, chat: bool, infill_route: str | None, is_generous: bool = False
-    ) -> None:
-        self._client, self._config, self._is_chat, self._infill_route = client, config, chat, infill_route
-        self._is_generous = is_generous
-
-    @property
-    def not_taken(self) -> list[str]:
-        """The sampling parameters that the server refuses, so that its defaults count."""
-        return sorted(self._client.quirks.dropped - {"system"})
-
-    @property
-    def most_tokens(self) -> int | None:
-        """The limit of tokens to which the server has lowered ours, if it has."""
-        return self._client.quirks.most_tokens
-
-    async def load_model(self) -> None:
-        await self._client.load_model(self._is_chat)
+    client: Client
+    config: RaftConfig
+    is_chat: bool
+    """False for a base model, which continues a text."""
+    infill_route: str | None
+    """Where gaps and bodies go; None: they are asked like other tasks."""
+    is_generous: bool = False
+    """Whether a chat gets CHAT_TOKENS, and a reply that does not end within them is not read."""
 
     async def ask(self, request: SampleRequest) -> Reply:
         """Raises RunStopped where the server answers nothing."""
-        if self._infill_route and (gap := find_fillable_gap(request.prompt)):
-            return await self._fill(request, self._infill_route, gap)
-        return await (self._chat(request) if self._is_chat else self._complete(request))
+        if self.infill_route and (gap := find_fillable_gap(request.prompt)):
+            return await self._fill(request, self.infill_route, gap)
+        return await (self._chat(request) if self.is_chat else self._complete(request))
 
     async def _chat(self, request: SampleRequest) -> Reply:
-        generation, prompt = self._config.generation, request.prompt
+        generation, prompt = self.config.generation, request.prompt
         messages: list[Any] = format_messages(build_conversation(prompt.text, generation.system_prompt, prompt.before))
         if prompt.images:
             messages[-1]["content"] = [*_encode_images(prompt), {"type": "text", "text": prompt.text}]
         sampling = self._describe_sampling(request, tuple(generation.stop))
-        if variables := self._config.model.chat_template_kwargs:
+        if variables := self.config.model.chat_template_kwargs:
             sampling["chat_template_kwargs"] = variables
-        limit = CHAT_TOKENS if self._is_generous else request.max_new_tokens
-        reply = await self._client.chat(messages, max_tokens=limit, **sampling)
-        if reply.lacks == CUT_OFF and self._is_generous:  # it may be a thought without tags, whose drafts are no answer
+        limit = CHAT_TOKENS if self.is_generous else request.max_new_tokens
+        reply = await self.client.chat(messages, max_tokens=limit, **sampling)
+        if reply.lacks == CUT_OFF and self.is_generous:  # it may be a thought without tags, whose drafts are no answer
             reply = replace(reply, text="", thought=reply.thought + reply.text)
         if reply.lacks is None and not remove_thoughts(reply.text).strip():
             return replace(reply, lacks=EMPTY)
         return _blame_early_end(reply, limit)
 
     async def _complete(self, request: SampleRequest) -> Reply:
-        generation, prompt, form = self._config.generation, request.prompt, request.form
+        generation, prompt, form = self.config.generation, request.prompt, request.form
         stops = (*generation.stop, *form.stop, *[PLAIN_STOP] * (not form.continues))
         text = prompt.text
         if not form.continues:
             text = format_plain_prompt(build_conversation(text, generation.system_prompt, prompt.before))
         sampling = self._describe_sampling(request, stops)
-        reply = await self._client.complete(text + form.prefill, max_tokens=request.max_new_tokens, **sampling)
+        reply = await self.client.complete(text + form.prefill, max_tokens=request.max_new_tokens, **sampling)
         if reply.lacks not in (None, EMPTY, CUT_OFF):
             return reply
         end = min((reply.text.index(stop) for stop in stops if stop in reply.text), default=None)
@@ -101,7 +86,7 @@ class Asker:
     async def _fill(self, request: SampleRequest, route: str, gap: Gap) -> Reply:
         form = replace(request.prompt, asked_as="infill").form
         limit, sampling = form.limit_tokens(request.max_new_tokens), self._describe_sampling(request, form.stop)
-        reply = await self._client.fill(route, gap.before, gap.after, max_tokens=limit, **sampling)
+        reply = await self.client.fill(route, gap.before, gap.after, max_tokens=limit, **sampling)
         if reply.lacks not in (None, EMPTY, CUT_OFF):
             return reply
         middle = cut_middle(reply.text, gap)
@@ -112,9 +97,9 @@ class Asker:
         sampling: dict[str, Any] = {"temperature": request.temperature, "seed": request.seed % SEEDS}
         if request.temperature:
             sampling["top_p"] = request.top_p
-        return sampling | (
-            {"stop": stops[:MOST_STOPS] if self._client.address.is_encrypted else stops} if stops else {}
-        )
+        if stops:
+            sampling["stop"] = stops[:MOST_STOPS] if self.client.address.is_encrypted else stops
+        return sampling
 
 
 def find_fillable_gap(task: Task) -> Gap | None:

@@ -57,14 +57,12 @@ def have_same_tests(*problems: Mapping[str, Any]) -> bool:
     return len({one["tests"] for one in problems if one.get("tests")}) <= 1
 
 
-def bootstrap(
-    differences: Sequence[float], draws: int = BOOTSTRAP_DRAWS, families: Sequence[str] = ()
-) -> tuple[float, float]:
+def bootstrap(differences: Sequence[float], families: Sequence[str] = ()) -> tuple[float, float]:
     """Return the 95% bootstrap interval of the mean. The tasks of one family are resampled together."""
     numbers: dict[object, int] = {}
     groups = [numbers.setdefault(family, len(numbers)) for family in families or range(len(differences))]
     sums, sizes = np.bincount(groups, differences), np.bincount(groups)
-    resampled = np.random.default_rng(0).integers(0, len(sums), (draws, len(sums)))
+    resampled = np.random.default_rng(0).integers(0, len(sums), (BOOTSTRAP_DRAWS, len(sums)))
     low, high = np.percentile(sums[resampled].sum(axis=1) / sizes[resampled].sum(axis=1), [2.5, 97.5])
     return float(low), float(high)
 
@@ -111,9 +109,7 @@ def list_unlike_settings(first: Result, second: Result) -> list[str]:
     both_served = ("at_once", "not_taken", "servers_limit") if "url" in a and "url" in b else ()
     unlike = [key for key in (*COMPARED_SETTINGS, *both_served) if a.get(key) != b.get(key)]
     forms = {describe_form(first), describe_form(second)} - {""}
-    if (
-        OWN_ENGINE in forms and a.get("benchmark") not in QUESTION_BUILDERS
-    ):  # without a prefill, it asks as a server does
+    if OWN_ENGINE in forms and a.get("benchmark") not in QUESTION_BUILDERS:  # no prefill, so it asks as a server does
         forms -= {"chat" if a.get("chat_template") and b.get("chat_template") else "completion"}
     return unlike + ["form"] * (len(forms) > 1)
 
@@ -129,7 +125,6 @@ def describe_form(result: Result) -> str:
 
 
 def format_difference(first: Result, second: Result, names: tuple[str, str]) -> list[str]:
-    """The difference in words."""
     found = compare_results(first, second)
     if found is None:
         return [f"{names[0]} and {names[1]} have no task in common, so only their sums can be compared"]
@@ -140,11 +135,10 @@ def format_difference(first: Result, second: Result, names: tuple[str, str]) -> 
             text.append(f"    asked by {describe_form(first)} → {describe_form(second)}")
     verdict = "more than chance" if found.p_value < CHANCE_LEVEL else "may be chance"
     text.append(f"  greedy: {len(found.won)} won, {len(found.lost)} lost ({verdict}, p = {found.p_value:.3g})")
-    text += [
-        f"    {what}: {', '.join(ids[:MAX_IDS])}" + (f" and {len(ids) - MAX_IDS} more" if len(ids) > MAX_IDS else "")
-        for what, ids in (("won", found.won), ("lost", found.lost))
-        if ids
-    ]
+    for what, ids in (("won", found.won), ("lost", found.lost)):
+        more = f" and {len(ids) - MAX_IDS} more" if len(ids) > MAX_IDS else ""
+        if ids:
+            text.append(f"    {what}: {', '.join(ids[:MAX_IDS])}{more}")
     if found.won:
         text.append(f"    of the won ones, {found.won_cut_off} had been cut off before, the others were wrong")
     if found.pass_at_1 is not None:

@@ -62,16 +62,13 @@ def _render_ranking(ranking: Ranking) -> str:
     for kind in dict.fromkeys(kind for result in ranked.values() for kind in list_kinds(result)):
         parts = {name: list_kinds(result).get(kind, {"pass_at_k": {}}) for name, result in ranked.items()}
         charts += [_render_chart(f"{kind}, {figure}", figure, parts) for figure in _list_figures(parts)[:1]]
-    rows = [
-        _render_row(
-            "td", [name, describe_form(result), *(format_cost(get_cost(result, k)) for k in COST_COLUMNS.values())]
-        )
-        for name, result in ranked.items()
-    ]
+    rows = []
+    for name, result in ranked.items():
+        costs = [format_cost(get_cost(result, key)) for key in COST_COLUMNS.values()]
+        rows.append(_render_row("td", [name, describe_form(result), *costs]))
     warnings = "".join(f'<p class="warning">{escape(text)}</p>' for text in ranking.warnings)
-    notes = "".join(
-        f'<p class="soft">{escape(text)}</p>' for text in ("Lines are 95% intervals.", *ranking.list_notes())
-    )
+    remarks = ("Lines are 95% intervals.", *ranking.list_notes())
+    notes = "".join(f'<p class="soft">{escape(text)}</p>' for text in remarks)
     return (
         f'<section class="card"><h2>Share of tasks solved</h2><p>{escape(ranking.scope)}</p>{warnings}'
         f"<p><b>{escape(ranking.verdict)}</b></p>{''.join(charts)}{notes}</section>"

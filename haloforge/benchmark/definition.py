@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
@@ -17,6 +17,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
 from haloforge.engine import seeds
 from haloforge.jobs.preparation.tasks import make_bad_rows
+from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.verifiers import check_ready
@@ -37,7 +38,7 @@ class Benchmark:
     tasks: dict[str, Task]
     output: Path
     samples: int = 20
-    ks: tuple[int, ...] = field(default=())
+    ks: tuple[int, ...] = ()
     left_out: dict[str, str] = field(default_factory=dict)
     """Row or task → why it is not among the tasks."""
     command: tuple[str, ...] = ()
@@ -77,10 +78,8 @@ class Benchmark:
         if fresh:
             folder.set_aside()
         folder.open()
-        try:
+        with closing(folder):
             yield folder
-        finally:
-            folder.close()
 
 
 @dataclass(frozen=True)
@@ -99,6 +98,10 @@ class Measurement:
     """Id of a sample → what it cost."""
     unanswered: Mapping[str, str] = field(default_factory=dict)
     """Id of a sample → why the server gave no answer."""
+
+
+def make_judge(config: RaftConfig) -> Judge:
+    return Judge(config.verifier.type, build_verifier_arguments(config), config.verifiers.cache)
 
 
 def find_samples_folder(result: Path) -> Path:

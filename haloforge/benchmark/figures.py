@@ -110,11 +110,8 @@ def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str
 
 def _average(values: Sequence[float | None], found: Sequence[TaskOutcome]) -> tuple[float | None, float | None]:
     """Return the mean over the tasks that have a value, and half of its interval."""
-    known = [
-        (float(value), o.family or str(n))
-        for n, (value, o) in enumerate(zip(values, found, strict=True))
-        if value is not None
-    ]
+    families = [outcome.family or str(number) for number, outcome in enumerate(found)]
+    known = [(float(value), family) for value, family in zip(values, families, strict=True) if value is not None]
     return compute_mean_with_interval(*zip(*known, strict=True)) if known else (None, None)
 
 
@@ -160,7 +157,6 @@ def summarise_costs(
 
 def compute_blank_figures(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, Any]:
     """How many of these tasks the greedy answers solve that were given to white images."""
-    found = compute_figures(
-        collect_task_outcomes([one for one in judged if one.sample.prompt_id in tasks], tasks).values(), ()
-    )
+    outcomes = collect_task_outcomes([one for one in judged if one.sample.prompt_id in tasks], tasks)
+    found = compute_figures(outcomes.values(), ())
     return {key: found[key] for key in ("tasks", "greedy", "greedy_ci")}

@@ -37,9 +37,8 @@ def _in_fence(task: Task, problem: str) -> Question:
     language = task.language or "python"
     name = get_title(language)
     text = f"{_SCRIPT.format(language=name)}\n```\n{problem.strip()}\n```"
-    return replace(task, text=text), Form(
-        prefill=f"{_ANSWER.format(language=name)}\n```{language}\n", stop=("\n```\n",)
-    )
+    prefill = f"{_ANSWER.format(language=name)}\n```{language}\n"
+    return replace(task, text=text), Form(prefill=prefill, stop=("\n```\n",))
 
 
 def _code(task: Task, chat: bool) -> Question:
@@ -102,9 +101,8 @@ def end_on_token(question: Question, encode: Callable[[str], list[int]]) -> Ques
     if not (form.continues and (last[:1].isspace() or last.endswith((":", "{")))):
         return question
     ids = encode(task.text)
-    return (
-        question if encode(f"{task.text}    x")[: len(ids)] == ids else (replace(task, text=task.text.rstrip()), form)
-    )
+    joins_line_break = encode(f"{task.text}    x")[: len(ids)] != ids
+    return (replace(task, text=task.text.rstrip()), form) if joins_line_break else question
 
 
 def build_question(name: str, task: Task, chat: bool) -> Question:

@@ -14,21 +14,19 @@ from contextlib import closing
 from typing import Any
 
 from haloforge.benchmark import figures
-from haloforge.benchmark.definition import Benchmark, Measurement
-from haloforge.benchmark.figures import compute_blank_figures, summarise_costs
+from haloforge.benchmark.definition import Benchmark, Measurement, make_judge
 from haloforge.benchmark.local import measure_local_model
 from haloforge.benchmark.served import Server, measure_served_model
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Sample, Task, VerifiedSample, VerifyResult
 from haloforge.core.secrecy import hide_secrets
-from haloforge.judge.judge import Judge
 from haloforge.judge.judging import verify_answers
 from haloforge.judge.tasks.answers import RowAnswer
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
-from haloforge.run.verifier_settings import build_verifier_arguments
+from haloforge.run.rollout.metrics import find_commonest_reason
 
 __all__ = ["Benchmark", "Server", "collect_references", "judge_answers", "measure_model"]
 
@@ -60,11 +58,10 @@ def judge_answers(
     benchmark.check()
     began = time.monotonic()
     results = judge_texts(benchmark.config, answers, quiet)
-    counts: dict[str, int] = {}
-    verified = []
+    counts, verified = Counter[str](), []
     for answer, result in zip(answers, results, strict=True):
-        index = counts[answer.task.id] = counts.get(answer.task.id, 0) + 1
-        sample = Sample(answer.id, answer.task.id, 0, index, answer.text, (), (), "stop")
+        counts[answer.task.id] += 1
+        sample = Sample(answer.id, answer.task.id, 0, counts[answer.task.id], answer.text, (), (), "stop")
         verified.append(VerifiedSample(sample, result))
     seconds = time.monotonic() - began
     timing = {"generation_time": 0.0, "verification_time": seconds, "total_time": seconds}
@@ -87,7 +84,6 @@ def _usual_answer(task: Task) -> str | None:
 
 def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dict[str, Any]:
     """Compute the figures, write them to the result file, and return them."""
-    from haloforge.run.rollout.metrics import find_commonest_reason
     from haloforge.run.versions import collect_versions
 
     verified, trained_on = measured.verified, measured.trained_on
@@ -122,13 +118,13 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     known = {*trained_on}
     fresh = {id_: task for id_, task in benchmark.tasks.items() if id_ not in known}
     if measured.costs:
-        result["cost"] = summarise_costs(verified, measured.costs, fresh)
+        result["cost"] = figures.summarise_costs(verified, measured.costs, fresh)
     if benchmark.left_out:
         result["left_out"] = benchmark.left_out
     if measured.unanswered:
         result["unanswered"] = dict(measured.unanswered)
     if measured.blank:
-        result["white_pictures"] = compute_blank_figures(measured.blank, fresh)
+        result["white_pictures"] = figures.compute_blank_figures(measured.blank, fresh)
     benchmark.output.parent.mkdir(parents=True, exist_ok=True)
     OutputFolder(benchmark.output.parent).write_json(benchmark.output.name, result)
     return result
@@ -136,14 +132,13 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
 
 def judge_texts(config: RaftConfig, answers: Sequence[Answer], quiet: bool = False) -> list[VerifyResult]:
     """The verdicts of answers, in their order, by verifiers in this process."""
-    return asyncio.run(_verdicts(config, answers, quiet))
-
-
-async def _verdicts(config: RaftConfig, answers: Sequence[Answer], quiet: bool) -> list[VerifyResult]:
-    judge = Judge(config.verifier.type, build_verifier_arguments(config), config.verifiers.cache)
     results: dict[str, VerifyResult] = {}
     stage = Stage("verify", unit="answers", total=len(answers))
-    with closing(judge), closing(judge.open_cache()) as cache:
-        async with show_progress(quiet, stage):
-            await verify_answers(answers, judge, cache, stage, lambda one, result: results.update({one.id: result}))
+
+    async def verify() -> None:
+        with closing(make_judge(config)) as judge, closing(judge.open_cache()) as cache:
+            async with show_progress(quiet, stage):
+                await verify_answers(answers, judge, cache, stage, lambda one, result: results.update({one.id: result}))
+
+    asyncio.run(verify())
     return [results[answer.id] for answer in answers]

@@ -168,9 +168,8 @@ async def _drive(
             "verification_time": rollout.seconds["verify"],
             "total_time": time.monotonic() - began,
         }
-    verified = [
-        j for j in rollout.verified if j.sample.index <= benchmark.samples and j.sample.prompt_id in benchmark.tasks
-    ]
+    asked_for = (one for one in rollout.verified if one.sample.prompt_id in benchmark.tasks)
+    verified = [one for one in asked_for if one.sample.index <= benchmark.samples]
     return verified, blank, timing, share.config.generation.dtype
 
 
@@ -184,7 +183,8 @@ def read_trained_texts(start: StartPoint) -> set[str]:
         if folder in looked_at or (config := OutputFolder(folder).read_config()) is None:
             continue
         looked_at.add(folder)
-        for row in RowFile(folder / "cycle_1_samples.jsonl").read():
+        # A cycle may take only some of the tasks.
+        for row in (row for file in folder.glob("cycle_*[0-9]_samples.jsonl") for row in RowFile(file).read()):
             seen = parse_sample_row(row).seen if "seen" in row else None
             texts.add(normalise_text(Task("", row["prompt"], images=seen.images if seen else ()).subject))
         if data := (config.get("data") or {}).get("train_file"):

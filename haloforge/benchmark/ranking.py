@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, fields
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -44,16 +45,16 @@ class Ranking:
 
 def rank_results(results: Results, files: Mapping[str, Path]) -> Ranking:
     """Rank results by their greedy answers, or by pass@k if one has none. `files` says where each is stored."""
-    ks = [
-        k for k in next(iter(results.values()))["pass_at_k"] if all(k in one["pass_at_k"] for one in results.values())
-    ]
+    first, *rest = results.values()
+    ks = [k for k in first["pass_at_k"] if all(k in one["pass_at_k"] for one in rest)]
     by_greedy = not ks or all(one.get("greedy") is not None for one in results.values())
     common, scope = _find_common_tasks(results, by_greedy, needs_samples=bool(ks))
     narrowed = {name: _narrow(result, common) for name, result in results.items()}
-    scores = {
-        name: (one.get("greedy") if by_greedy else one["pass_at_k"][ks[0]]) or 0 for name, one in narrowed.items()
-    }
-    best, *others = sorted(results, key=lambda name: -scores[name])
+
+    def score(name: str) -> float:
+        return (narrowed[name].get("greedy") if by_greedy else narrowed[name]["pass_at_k"][ks[0]]) or 0
+
+    best, *others = sorted(results, key=score, reverse=True)
     pairs = [sorted((best, other), key=[*results].index) for other in others]  # "before → after" stays in its order
     return Ranking(
         {name: narrowed[name] for name in (best, *others)},
@@ -68,15 +69,13 @@ def rank_results(results: Results, files: Mapping[str, Path]) -> Ranking:
 def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool) -> tuple[list[str], str]:
     """Return the ids of the tasks that count, and a sentence on the others."""
 
-    def is_answered(problem: Mapping[str, Any] | None) -> bool:
-        return bool(
-            problem and (problem["greedy"] is not None or not needs_greedy) and problem["samples"] >= needs_samples
-        )
+    def is_answered(problem: Mapping[str, Any]) -> bool:
+        return (problem["greedy"] is not None or not needs_greedy) and problem["samples"] >= needs_samples
 
     problems = [result.get("problems") or {} for result in results.values()]
     ids = dict.fromkeys(id_ for known in problems for id_ in known)
     total = max(len(ids), *(result.get("tasks_given") or 0 for result in results.values()))
-    answered = [id_ for id_ in ids if all(is_answered(known.get(id_)) for known in problems)]
+    answered = [id_ for id_ in ids if all(known.get(id_) and is_answered(known[id_]) for known in problems)]
     alike = [id_ for id_ in answered if comparing.have_same_tests(*(known[id_] for known in problems))]
     if not alike:
         return [], "No task is in all results with the same tests, so this is no ranking: each has its own figures."
@@ -88,10 +87,9 @@ def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool
         "that a model was trained on": len(alike) - len(common),
     }
     reasons = ", ".join(f"{count} {reason}" for reason, count in missing.items() if count)
-    scope = f"Ranked over {len(common)} of {total} tasks; " + (
-        f"missing: {reasons}." if reasons else "none is missing."
-    )
-    return common, scope + " A model was trained on them." * (not unseen)
+    gaps = f"missing: {reasons}" if reasons else "none is missing"
+    remark = "" if unseen else " A model was trained on them."
+    return common, f"Ranked over {len(common)} of {total} tasks; {gaps}.{remark}"
 
 
 def _narrow(result: Result, ids: list[str]) -> Result:
@@ -113,19 +111,17 @@ def _tell_apart(results: Results, best: str, others: list[str], by_greedy: bool)
 
 
 def _warn_of_unlike(results: Results, files: Mapping[str, Path]) -> Iterator[str]:
-    every = results.values()
-    unlike = dict.fromkeys(
-        key for one in every for other in every for key in comparing.list_unlike_settings(one, other)
-    )
+    pairs = product(results.values(), repeat=2)
+    unlike = dict.fromkeys(key for one, other in pairs for key in comparing.list_unlike_settings(one, other))
+    served = {name: one["settings"] for name, one in results.items() if "url" in (one.get("settings") or {})}
     if settings := [key for key in unlike if key != "form"]:
-        served = {name: one for name, one in results.items() if "url" in (one.get("settings") or {})}
-        older = [name for name, one in served.items() if not one["settings"].get("thinking_tokens")]
+        older = [name for name, one in served.items() if not one.get("thinking_tokens")]
         older = [name for name in older if "max_new_tokens" in unlike and "form" not in unlike]
         remedy = f" For the default limit, measure {' and '.join(older)} again with --fresh." * bool(older)
         yield f"Warning: not measured alike. The results differ in {', '.join(settings)}.{remedy}"
     if "form" in unlike:
         forms = {name: form for name, result in results.items() if (form := comparing.describe_form(result))}
-        url = next((one["settings"]["url"] for one in every if "url" in (one.get("settings") or {})), None)
+        url = next((one["url"] for one in served.values()), None)
         wanted = "chat" if url else f"{comparing.OWN_ENGINE} (chat)"
         commands = [_format_command(results[name], files[name], url) for name in forms if forms[name] != wanted]
         asked = ", ".join(f"{name} by {form}" for name, form in forms.items())

@@ -21,7 +21,7 @@ from typing import Any, Literal, get_args
 
 from haloforge import config as schema
 from haloforge.benchmark.asking import CHAT_TOKENS, Asker, find_fillable_gap
-from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, list_requests
+from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, list_requests, make_judge
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import blank_images, build_question
 from haloforge.benchmark.results import is_same_model
@@ -31,15 +31,13 @@ from haloforge.core.records import Answer, Sample, SampleRequest, VerifiedSample
 from haloforge.core.sealing import seal_secrets
 from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.judge.answers.extract import remove_thoughts
-from haloforge.judge.judge import Judge
 from haloforge.judge.judging import FaultCounter
 from haloforge.judge.tasks.prompts import name_function
-from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.model.checkpoint import read_json_object
 from haloforge.model.server.address import find_key, parse_address
 from haloforge.model.server.client import NAMED_MODELS, Client, explain_stop
 from haloforge.model.server.quirks import LIMIT_NAMES
-from haloforge.model.server.replies import CUT_OFF, MODELS_FAULTS
+from haloforge.model.server.replies import CUT_OFF, MODELS_FAULTS, Reply
 from haloforge.model.server.workers import run_workers
 from haloforge.progress.listeners import ProgressFile, closing_progress, make_terminal_listeners, ticking
 from haloforge.progress.stages import ListenerGroup, Stage
@@ -47,7 +45,6 @@ from haloforge.progress.terminal import cancel_on_sigterm
 from haloforge.run.folders.output import OutputFolder
 from haloforge.run.rollout.metrics import BusyClock
 from haloforge.run.rollout.rows import RolloutRows, count_verdict
-from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
 
@@ -124,19 +121,15 @@ async def _measure(
         route = await client.find_infill_route() if fills else None
         form = ("chat" if chat else "completion") + "+infill" * bool(route)
         if fills:
-            log.info(
-                "gaps and bodies go to %s", route or f"{form}: the server cannot fill in the middle with this model"
-            )
+            fallback = f"{form}: the server cannot fill in the middle with this model"
+            log.info("gaps and bodies go to %s", route or fallback)
         if route:  # llama.cpp keeps /infill waiting for as long as it has other requests to batch
             asked = dict(sorted(asked.items(), key=lambda row: not find_fillable_gap(row[1][0])))
         asking = {"served": served, "form": form, "generous": is_generous, "request": client.fields or None}
         _require_same_run(benchmark, folder, before, asking)
 
-        judge = Judge(config.verifier.type, build_verifier_arguments(config), config.verifiers.cache)
-        until_end.enter_context(closing(judge))
-        cache = until_end.enter_context(closing(judge.open_cache()))
         asker = Asker(client, config, chat, route, is_generous)
-        collector = until_end.enter_context(closing(_Collector(benchmark, asker, judge, cache, progress, at_once)))
+        collector = _Collector(benchmark, asker, progress, at_once, until_end)
         await until_end.enter_async_context(ticking(progress))
         verified = await collector.collect(list_requests(benchmark, asked), "benchmark")
         if not verified:
@@ -231,18 +224,14 @@ class _Collector:
     """Asks for answers and verifies them. Each is written at once, and none that is on disk is asked for again."""
 
     def __init__(
-        self,
-        benchmark: Benchmark,
-        asker: Asker,
-        judge: Judge,
-        cache: VerdictCache,
-        progress: ListenerGroup,
-        at_once: int,
+        self, benchmark: Benchmark, asker: Asker, progress: ListenerGroup, at_once: int, until_end: AsyncExitStack
     ) -> None:
-        self._tasks, self._path = benchmark.tasks, benchmark.folder.path
-        self._asker, self._judge, self._cache, self._progress, self._at_once = asker, judge, cache, progress, at_once
-        self._faults = FaultCounter(benchmark.config.verifiers.max_infra_errors, "raise verifiers.max_infra_errors")
-        self._log = RowFile(self._path / REQUESTS_FILE)
+        config, self._tasks, self._path = benchmark.config, benchmark.tasks, benchmark.folder.path
+        self._asker, self._progress, self._at_once = asker, progress, at_once
+        self._judge = until_end.enter_context(closing(make_judge(config)))
+        self._cache = until_end.enter_context(closing(self._judge.open_cache()))
+        self._log = until_end.enter_context(closing(RowFile(self._path / REQUESTS_FILE)))
+        self._faults = FaultCounter(config.verifiers.max_infra_errors, "raise verifiers.max_infra_errors")
         self.requests = {row["id"]: row for row in self._log.read()}
         """The last row of REQUESTS_FILE for each sample."""
         self.unanswered: dict[str, str] = {}
@@ -274,7 +263,7 @@ class _Collector:
 
         if self.loading_s is None and wanted.keys() - rows.samples.keys():
             began = time.monotonic()
-            await self._asker.load_model()
+            await self._asker.client.load_model(self._asker.is_chat)
             self.loading_s = time.monotonic() - began
         with closing(rows), self._progress.during(stage):
             await run_workers((one for one in wanted.values() if one.id not in done), work, self._at_once)
@@ -287,15 +276,7 @@ class _Collector:
         stage.in_flight -= 1
         stage.tokens += reply.tokens_out
         id_, is_answer = prefix + request.id, reply.lacks in (None, *MODELS_FAULTS)
-        row = {"id": id_, **{name: getattr(reply, name) for name in Cost._fields}, "at_once": self._at_once}
-        row |= {"most_tokens": self._asker.most_tokens} if self._asker.most_tokens else {}
-        row |= {"thinks": reply.has_thought, "not_taken": self._asker.not_taken, "model": Path(reply.model).name}
-        row |= (
-            {"cut_off_thinking": True}
-            if reply.lacks == CUT_OFF and reply.has_thought and not remove_thoughts(reply.text).strip()
-            else {}
-        )
-        row |= {name: value for name in ("thought", "lacks", "details") if (value := getattr(reply, name))}
+        row = {"id": id_, **self._describe_reply(reply)}
         self.requests[id_] = row if is_answer else row | {"problem": reply.problem, "reply": reply.text}
         self._log.append(self.requests[id_])
         if not is_answer:
@@ -304,21 +285,19 @@ class _Collector:
             self.unanswered[id_] = reply.problem
             return None
         ended = "length" if reply.lacks == CUT_OFF else "stop"
-        sample = Sample(
-            request.id,
-            request.prompt.id,
-            0,
-            request.index,
-            reply.text,
-            (),
-            (),
-            ended,
-            request.seed,
-            request.temperature,
-        )
+        sample = Sample(request.id, request.prompt.id, 0, request.index, reply.text, (), (), ended)
+        sample = replace(sample, seed=request.seed, temperature=request.temperature)
         rows.add_sample(sample, request.prompt)
         stage.generated += 1
         return sample
 
-    def close(self) -> None:
-        self._log.close()
+    def _describe_reply(self, reply: Reply) -> dict[str, Any]:
+        """Return the reply's costs and faults, and the limit and the parameters that the server has not taken."""
+        quirks, row = self._asker.client.quirks, {name: getattr(reply, name) for name in Cost._fields}
+        row |= {"at_once": self._at_once, "thinks": reply.has_thought, "model": Path(reply.model).name}
+        row["not_taken"] = sorted(quirks.dropped - {"system"})
+        if quirks.most_tokens:
+            row["most_tokens"] = quirks.most_tokens
+        if reply.lacks == CUT_OFF and reply.has_thought and not remove_thoughts(reply.text).strip():
+            row["cut_off_thinking"] = True
+        return row | {name: value for name in ("thought", "lacks", "details") if (value := getattr(reply, name))}

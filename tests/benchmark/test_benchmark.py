@@ -201,6 +201,13 @@ def test_a_run_is_measured_and_more_samples_are_added_to_the_first_ones(small_ba
     assert "print twice n" in read_trained_texts(adapter)
 
 
+def test_the_tasks_of_every_cycle_count_as_trained_on_and_held_out_ones_do_not(tmp_path):
+    (tmp_path / "resolved_config.yaml").write_text("seed: 0\n")
+    for name, text in (("1_samples", "first"), ("12_samples", "later"), ("1_eval_samples", "held out")):
+        (tmp_path / f"cycle_{name}.jsonl").write_text(json.dumps({"prompt": text}) + "\n")
+    assert read_trained_texts(StartPoint(str(tmp_path / "cycle_12_final"))) == {"first", "later"}
+
+
 def test_a_forecast_counts_what_can_be_learnt_and_the_run_goes_on_from_it(tmp_path):
     """Prompt a is always solved, b and c sometimes, the others never."""
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from pathlib import Path
 from typing import Any
@@ -12,12 +12,13 @@ import yaml
 from pydantic import BaseModel
 
 from haloforge import config as schema
-from haloforge.benchmark.experiment import AFTER, BEFORE, format_step_name, list_cycle_models
+from haloforge.benchmark.experiment import AFTER, BEFORE, list_cycle_models
 from haloforge.benchmark.steps import STEPS_FILE
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_write_error, write_text
 from haloforge.core.sealing import seal_secrets
+from haloforge.data.questions import ShownDatabase
 from haloforge.improve import defaults
 from haloforge.improve.planning import UNPLANNED, Plan
 from haloforge.judge.tasks.files import read_rows
@@ -45,10 +46,6 @@ class Measurement(StrEnum):
     ORDINARY_VALIDATION_START = "ordinary-validation-before"
     REPLAY = "replay"
 
-    @property
-    def step(self) -> str:
-        return format_step_name(self)
-
 
 class ImproveFolder:
     def __init__(self, path: Path) -> None:
@@ -65,12 +62,9 @@ class ImproveFolder:
         self.speed = path / "speed"
         """The first, short measurements. They do not tie the folder to its request."""
         self.replay_tasks, self.replay = path / "replay-tasks.jsonl", path / "replay.jsonl"
-        self.ordinary_validation = path / "ordinary-validation.jsonl"
-
-    @property
-    def validation_set(self) -> dict[str, str]:
+        self.ordinary_validation, self.snapshot = path / "ordinary-validation.jsonl", path / "tasks.sqlite"
+        self.validation_set = {VALIDATION_SET: str(self.validation)}
         """The run's `evaluation.prompts`."""
-        return {VALIDATION_SET: str(self.validation)}
 
     def locate_result(self, name: Measurement) -> Path:
         return self.path / f"{name}.json"
@@ -90,11 +84,12 @@ class ImproveFolder:
         file = self.path / REQUEST_FILE
         if not file.exists() and (self.path.is_file() or any(self.path.glob("*"))):
             raise BadInput(f"{self.path} is not empty: choose another --output")
-        if not (any(self.run.glob("cycle_*")) or any(self.path.glob("*.samples/*.jsonl"))):
+        has_samples = any(self.run.glob("cycle_*")) or any(self.path.glob("*.samples/*.jsonl"))
+        if not has_samples:
             return None
         stored = seal_secrets(read_json_object(file))
-        if other := [key for key, value in seal_secrets(request).items() if stored.get(key) != value]:
-            raise BadInput(f"{self.path} was begun with another {other[0]}: choose another --output")
+        if changed := [key for key, value in seal_secrets(request).items() if stored.get(key) != value]:
+            raise BadInput(f"{self.path} was begun with another {changed[0]}: choose another --output")
         config = schema.resolve(RaftConfig, [schema.read_layer(self.settings)]).config
         if "project_form" not in config.generation.model_fields_set:  # an earlier release measured the start
             config = set_form(config, "quoted")
@@ -117,9 +112,24 @@ class ImproveFolder:
         return config
 
 
-def write_settings(file: Path, config: BaseModel) -> Path:
+def describe_options(
+    mining: Sequence[str], teacher: Sequence[str], database: ShownDatabase | None, kinds: Sequence[str]
+) -> dict[str, Any]:
+    """Return the options that a folder is tied to, as far as they were given. Each key can follow "another"."""
+    options: dict[str, Any] = {
+        "way to run the tests": list(mining) or None,
+        "teacher": teacher[teacher.index("--model") + 1] if teacher else None,
+        "choice of kinds": list(kinds) or None,
+    }
+    if database:
+        options["database"] = str(database.path)
+        options[TABLES_KEY] = list(database.tables) or None
+        options[VALUES_KEY] = None if database.values else False
+    return {key: value for key, value in options.items() if value is not None}
+
+
+def write_settings(file: Path, config: BaseModel) -> None:
     write_text(file, yaml.safe_dump(seal_secrets(config.model_dump(mode="json", exclude_unset=True), keep=True)))
-    return file
 
 
 def count_rows(file: Path) -> int:

@@ -35,7 +35,7 @@ class Choice:
     """The name of the trained model's folder, or None if the model is best as it was."""
     percent: int = 100
     harms: dict[str, str] = field(default_factory=dict)
-    """If it does harm at full strength, the ordinary tasks solved before and after it, in words, by that name."""
+    """Stage → the ordinary tasks solved before and after it, in words, if it does harm at full strength."""
 
     @property
     def name(self) -> str:
@@ -81,8 +81,9 @@ class HarmCheck:
         self.ordinary.validate(f"ordinary-validation-{model.name}", "--model", model)
         if (after := self.experiment.read(f"ordinary-validation-{model.name}")) is None:
             return None
-        first, second, tasks = count_solved(before), count_solved(after), len(before["problems"])
-        return f"{first} → {second} of {tasks}" if first - second > max(1, TOLERATED_LOSS * tasks) else ""
+        solved_before, solved_after, tasks = count_solved(before), count_solved(after), len(before["problems"])
+        is_harmed = solved_before - solved_after > max(1, TOLERATED_LOSS * tasks)
+        return f"{solved_before} → {solved_after} of {tasks}" if is_harmed else ""
 
     def _is_good(self, model: Path) -> bool:
         if self._find_harm(model) != "":

@@ -16,7 +16,7 @@ from haloforge.improve.folder import ImproveFolder, Measurement, count_rows
 from haloforge.improve.planning import Plan
 from haloforge.judge.tasks.prompts import write_prompts
 
-REPORTED = (("eval", "--benchmark", "humaneval"), ("run", "--prompts", "builtin:functions/heldout.jsonl"))
+HUMANEVAL, BUILTIN = ("eval", "--benchmark", "humaneval"), ("run", "--prompts", "builtin:functions/heldout.jsonl")
 """The benchmark that the last paragraph reports, and its fallback without a network. It chooses nothing."""
 VERIFIER = ("--set", "verifier.type=auto")
 
@@ -37,7 +37,6 @@ class OrdinaryCode:
 
     def __init__(self, folder: ImproveFolder, experiment: Experiment) -> None:
         self._folder, self._experiment = folder, experiment
-        self._untried = list(REPORTED)
 
     @property
     def _limit(self) -> tuple[str, str]:
@@ -49,22 +48,20 @@ class OrdinaryCode:
         if count_rows(folder.replay_tasks):
             self._measure(Measurement.REPLAY, "run", "--prompts", folder.replay_tasks)
         if result := self._experiment.read(Measurement.REPLAY):
-            good = {
-                f"{id_}/0" for id_, one in result["problems"].items() if one["greedy"] and not one["greedy_cut_off"]
-            }
+            outcomes = result["problems"].items()
+            good = {f"{id_}/0" for id_, outcome in outcomes if outcome["greedy"] and not outcome["greedy_cut_off"]}
             verified = RowFile(find_samples_folder(folder.locate_result(Measurement.REPLAY)) / "verified.jsonl")
             answers = sorted((row["prompt"], row["completion"]) for row in verified.read() if row["id"] in good)
             write_rows(folder.replay, [{"prompt": asked, "completion": reply} for asked, reply in answers], folder.path)
 
     def measure_start(self) -> None:
-        if self._untried:
-            self.validate(Measurement.ORDINARY_VALIDATION_START)
-        while self._untried:
-            self._measure(Measurement.ORDINARY_START, *self._untried.pop(0), *self._limit)
+        self.validate(Measurement.ORDINARY_VALIDATION_START)
+        for benchmark in (HUMANEVAL, BUILTIN):  # once one has been measured, the step is done
+            self._measure(Measurement.ORDINARY_START, *benchmark, *self._limit)
 
     def measure_end(self, model: Path) -> None:
         if start := self._experiment.read(Measurement.ORDINARY_START):
-            benchmark = REPORTED[start["benchmark"] != "humaneval"]
+            benchmark = HUMANEVAL if start["benchmark"] == "humaneval" else BUILTIN
             self._measure(Measurement.ORDINARY_END, *benchmark, *self._limit, "--model", model)
 
     def validate(self, name: str, *options: str | Path) -> None:

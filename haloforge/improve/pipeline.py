@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.benchmark.definition import IDENTITY_FILE, find_samples_folder
-from haloforge.benchmark.experiment import TRAIN_STEP, Experiment
+from haloforge.benchmark.experiment import TRAIN_STEP, Experiment, format_step_name
 from haloforge.benchmark.results import Result
 from haloforge.benchmark.steps import StepFailed, Steps, allow_failure
 from haloforge.config.deadline import Deadline
@@ -30,11 +30,10 @@ from haloforge.improve.folder import (
     EXPORT_STEP,
     FINE_TUNE_STEP,
     REPORT_STEP,
-    TABLES_KEY,
-    VALUES_KEY,
     ImproveFolder,
     Measurement,
     count_rows,
+    describe_options,
     write_settings,
 )
 from haloforge.improve.harm import Choice, HarmCheck, passes_validation
@@ -89,12 +88,7 @@ class Pipeline:
     ) -> None:
         self._folder, self._deadline = ImproveFolder(folder), deadline
         self._teacher, self._duration_s = teacher, deadline.seconds_left
-        request = {"source": str(source), **overrides} | ({"way to run the tests": list(mining)} if mining else {})
-        request |= {"teacher": teacher[teacher.index("--model") + 1]} if teacher else {}
-        if database:
-            request |= {"database": str(database.path)} | ({TABLES_KEY: [*database.tables]} if database.tables else {})
-            request |= {} if database.values else {VALUES_KEY: False}
-        request |= {"choice of kinds": list(kinds)} if kinds else {}
+        request = {"source": str(source), **overrides, **describe_options(mining, teacher, database, kinds)}
         resumed = self._folder.load_settings(request)
         if resumed is None and deadline.seconds_left < MIN_DURATION_S:
             raise BadInput(f"nothing can be learned in less than {MIN_DURATION_S / 60:.0f} minutes: give it some hours")
@@ -114,11 +108,8 @@ class Pipeline:
         Raises:
             RunStopped: the time is too short, or no model was exported after a failure. The message says which.
         """
-        with (
-            serve_page(self._folder.run),
-            offer_engine_server(),
-            self._steps.limit_time(self._add_slack(self._deadline)),
-        ):
+        latest = self._add_slack(self._deadline)
+        with serve_page(self._folder.run), offer_engine_server(), self._steps.limit_time(latest):
             if not self._is_trained:
                 self._check_start_point()
                 self._task_maker.make_tasks()
@@ -129,7 +120,7 @@ class Pipeline:
 
     @property
     def _is_trained(self) -> bool:
-        has_finished = any(map(self._steps.is_done, (Measurement.ORDINARY_END.step, EXPORT_STEP)))
+        has_finished = any(map(self._steps.is_done, (format_step_name(Measurement.ORDINARY_END), EXPORT_STEP)))
         return self._steps.is_done(TRAIN_STEP) or (has_finished and not self._folder.provisional.exists())
 
     @property
@@ -250,11 +241,9 @@ class Pipeline:
             with allow_failure():
                 self._measure_validation(Measurement.VALIDATION_FINE_TUNED, "--model", folder.sft)
             if self._fine_tuning_passes(0):
-                start = {
-                    "model": self._config.model.model_copy(update={"name": None}),
-                    "sft_checkpoint": str(folder.sft),
-                }
-                write_settings(folder.raft_settings, self._config.model_copy(update=start))
+                unnamed = self._config.model.model_copy(update={"name": None})
+                from_sft = self._config.model_copy(update={"model": unnamed, "sft_checkpoint": str(folder.sft)})
+                write_settings(folder.raft_settings, from_sft)
         return folder.raft_settings if folder.raft_settings.exists() else folder.settings
 
     def _fine_tuning_passes(self, min_gain: int) -> bool:
@@ -270,11 +259,12 @@ class Pipeline:
         """Check the run's model for harm, measure and export it, and return the summary."""
         folder, experiment, cycles = self._folder, self._experiment, self._folder.list_cycles()
         raft_gained = bool(cycles) and _has_gained(RunFolder.read(folder.run))
-        choice = self._choose([*[folder.run] * raft_gained, *[folder.sft] * self._fine_tuning_passes(1)])
-        best = choice.locate_model(folder)
+        has_gained = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(1)}
+        choice = self._choose([stage for stage, gained in has_gained.items() if gained])
+        best, reported = choice.locate_model(folder), summary.choose_reported(folder, choice)
         if best and best != folder.run:
             with allow_failure():
-                experiment.measure_held_out(summary.choose_reported(folder, choice), "--model", best)
+                experiment.measure_held_out(reported, "--model", best)
         if cycles:
             with allow_failure():
                 experiment.measure_held_out(Measurement.RAFT, "--model", folder.run if raft_gained else cycles[-1])
@@ -282,13 +272,14 @@ class Pipeline:
             self._ordinary.measure_end(best)
         stop_engine_server()  # the export needs the memory, and no Ray
         results = {name: result for name in Measurement if (result := experiment.read(name))}
-        if (last := summary.choose_reported(folder, choice)) in results:
-            compared = map(folder.locate_result, (Measurement.START, last))
+        if reported in results:
+            compared = map(folder.locate_result, (Measurement.START, reported))
             with allow_failure(), self._steps.limit_time(None):
                 self._steps.run(REPORT_STEP, "benchmark", "compare", *compared, "--output", folder.report)
         if best:
             self._export(best)
-        text = summary.summarise(folder, results, choice, self._list_trained_kinds(), self._steps.failures)
+        trained_kinds = {str(task.metadata.get("category")) for task in read_prompts(folder.train, "allow")}
+        text = summary.summarise(folder, results, choice, trained_kinds, self._steps.failures)
         if (best or self._training_failed) and not self._steps.is_done(EXPORT_STEP):
             raise RunStopped(text)
         return text
@@ -301,13 +292,14 @@ class Pipeline:
         else:
             folder.provisional.unlink(missing_ok=True)
         trained = {"cycles": len(folder.list_cycles()), "stages": [stage.name for stage in stages]}
-        if within := sorted(model.name for model in folder.run.glob("cycle_*_at_*/")):
-            trained["checkpoints"] = within
+        if checkpoints := sorted(model.name for model in folder.run.glob("cycle_*_at_*/")):
+            trained["checkpoints"] = checkpoints
         stored = read_json_object(folder.choice)
-        if stored.get("trained") == trained and "choice" in stored:
+        has_moved_on = stored.get("trained", trained) != trained
+        if "choice" in stored and not has_moved_on:
             return Choice(**stored["choice"])
         harm_check = HarmCheck(folder, experiment, self._ordinary, self._has_time_to_scale)
-        if stored.get("trained", trained) != trained:
+        if has_moved_on:
             harm_check.discard(folder.run)
             for name in (Measurement.RAFT, Measurement.SCALED, Measurement.ORDINARY_END):
                 experiment.discard(name)
@@ -321,9 +313,6 @@ class Pipeline:
     def _has_time_to_scale(self) -> bool:
         needed = (Measurement.ORDINARY_VALIDATION_START, Measurement.VALIDATION_START, Measurement.START)
         return self._deadline.seconds_left > sum(map(self._experiment.get_seconds, needed))
-
-    def _list_trained_kinds(self) -> set[str]:
-        return {str(task.metadata.get("category")) for task in read_prompts(self._folder.train, "allow")}
 
     def _find_validation_rate(self, model: Path) -> float | None:
         """Return the share of the validation tasks that a trained stage solved, if that was measured."""
@@ -351,13 +340,14 @@ class Pipeline:
         if before := self._experiment.read(Measurement.VALIDATION_START):
             tasks = ("--prompts", format_path(folder.validation))
             attempts.insert(0, ["--format", "gguf", *self._choose_quantisation(model, before), *tasks])
+        files = ("--config", folder.settings, "--output", folder.export)
         for options in attempts:
-            if not self._steps.is_done(EXPORT_STEP):
-                shutil.rmtree(folder.export, ignore_errors=True)  # an unfinished export may have left files
-                files = ("--config", folder.settings, "--output", folder.export)
-                limit = None if "--no-check" in options else self._add_slack(self._deadline)
-                with allow_failure(), self._steps.limit_time(limit):
-                    self._steps.run(EXPORT_STEP, "export", model, *options, *files)
+            if self._steps.is_done(EXPORT_STEP):
+                return
+            shutil.rmtree(folder.export, ignore_errors=True)  # an unfinished export may have left files
+            limit = None if "--no-check" in options else self._add_slack(self._deadline)
+            with allow_failure(), self._steps.limit_time(limit):
+                self._steps.run(EXPORT_STEP, "export", model, *options, *files)
 
 
 def _has_gained(run: RunFolder) -> bool:

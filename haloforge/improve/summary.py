@@ -21,6 +21,13 @@ from haloforge.run.rollout.significance import CHANCE_LEVEL
 
 NOTICEABLE_LOSS = 3
 """Losing this many ordinary tasks earns a warning. A significance test would miss most losses among a few dozen."""
+STAGE_TITLES = {
+    Measurement.START: "before",
+    Measurement.FEW_SHOT: "few-shot",
+    Measurement.FINE_TUNED: "fine-tuned",
+    Measurement.RAFT: "trained",
+    Measurement.SCALED: "scaled",
+}
 EDITOR_PORT = 8012
 """llama.vim and llama.vscode look for llama.cpp's server on this port."""
 
@@ -54,7 +61,6 @@ def summarise(
     if folder.report.exists() and after:
         sentences.append(f"The answers that were won and lost are in {format_path(folder.report)}.")
     sentences += [f"The step {name!r} failed: {reason.rstrip('.')}." for name, reason in failures.items()]
-    no_better = "was better than the model as it was, so keep using that; nothing is exported"
     if best and EXPORT_STEP in failures:
         sentences.append(f"The best model is in {format_path(best)}; the same command tries the export again.")
     elif best:
@@ -62,33 +68,26 @@ def summarise(
         sentences.append(describe_use(folder.export, before) + describe_prompt(folder))
     elif choice.harms:
         sentences.append("No model was better without harm, so keep using the model as it was; nothing is exported.")
-    elif last == Measurement.RAFT:
-        measured = "That is the last cycle. " if after else ""
-        sentences.append(f"{measured}In validation no cycle {no_better}: haloforge ui {folder.run}")
     else:
-        sentences.append(f"No cycle {no_better}: haloforge ui {folder.run}")
+        subject = "In validation no cycle" if last == Measurement.RAFT else "No cycle"
+        measured = "That is the last cycle. " if last == Measurement.RAFT and after else ""
+        advice = f"so keep using that; nothing is exported: haloforge ui {shlex.quote(str(folder.run))}"
+        sentences.append(f"{measured}{subject} was better than the model as it was, {advice}")
     return "\n".join([verdict, "", *format_table(results, trained_kinds), "", *filter(None, sentences)])
 
 
 def format_table(results: Mapping[Measurement, Result], trained: Collection[str]) -> list[str]:
     """List the held-out tasks that each stage solves: in all, for SQL leniently, and for mined tasks by kind."""
-    titles = {
-        Measurement.START: "before",
-        Measurement.FEW_SHOT: "few-shot",
-        Measurement.FINE_TUNED: "fine-tuned",
-        Measurement.RAFT: "trained",
-        Measurement.SCALED: "scaled",
-    }
-    stages = {title: results[name] for name, title in titles.items() if name in results}
+    stages = {title: results[name] for name, title in STAGE_TITLES.items() if name in results}
     before = results[Measurement.START]
     rows = {f"all {len(before['problems'])}": [count_solved(one) for one in stages.values()]}
     if all(one.get("lenient") is not None for one in stages.values()):
         rows["lenient"] = [count_solved(one, "greedy_lenient") for one in stages.values()]
     for kind in list_kinds(before):
         ids = {id_ for id_, one in before["problems"].items() if one["category"] == kind}
-        rows[f"{kind} {len(ids)}{'' if kind in trained else ' (not trained on)'}"] = [
-            sum(bool(one["problems"][id_]["greedy"]) for id_ in ids & one["problems"].keys()) for one in stages.values()
-        ]
+        label = f"{kind} {len(ids)}" if kind in trained else f"{kind} {len(ids)} (not trained on)"
+        outcomes = (stage["problems"] for stage in stages.values())
+        rows[label] = [sum(bool(by_id[id_]["greedy"]) for id_ in ids & by_id.keys()) for by_id in outcomes]
     table: dict[str, Iterable[object]] = {"solved of": stages, **rows}
     width = max(map(len, table))
     return [name.ljust(width) + "".join(f"{cell:>12}" for cell in cells) for name, cells in table.items()]
@@ -110,10 +109,10 @@ def describe_training(folder: ImproveFolder, choice: Choice) -> str:
 
 
 def describe_ordinary_code(before: Result, after: Result) -> str:
-    first, second = count_solved(before), count_solved(after)
+    solved_before, solved_after = count_solved(before), count_solved(after)
     name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was out of reach)"
-    figures = f"{first} → {second} of {len(before['problems'])} {name}."
-    if first - second >= NOTICEABLE_LOSS:
+    figures = f"{solved_before} → {solved_after} of {len(before['problems'])} {name}."
+    if solved_before - solved_after >= NOTICEABLE_LOSS:
         return f"Warning: the model got worse at ordinary code, {figures}"
     return f"Ordinary code: {figures} So few tasks can miss a loss of ten points."
 
@@ -122,10 +121,10 @@ def describe_file(export: Path) -> str:
     figures = read_json_object(export / RESULT_FILE)
     if figures.get("greedy") is None:
         return "The exported model was not measured."
-    name, exact = figures["format"], figures["tried"].get("F16")
+    name, f16_rate = figures["format"], figures["tried"].get("F16")
     solves = f"In llama.cpp the {name} file solves {figures['greedy']:.0%} of the validation tasks"
     if name != "F16" and figures.get("quantize", SMALLEST) == SMALLEST:  # earlier releases always searched
-        beside = "" if exact is None else f" (F16: {exact:.0%})"
+        beside = "" if f16_rate is None else f" (F16: {f16_rate:.0%})"
         return f"{solves}{beside}, and is the smallest that keeps the gain."
     smaller = [kind for kind in figures["tried"] if kind != name]
     return f"{solves}; {', '.join(smaller)} lose too much of the gain." if smaller else f"{solves}."
@@ -138,8 +137,8 @@ def describe_gain(before: Result, after: Result) -> str:
     pairs = [(one["greedy"], after["problems"][id_]["greedy"]) for id_, one in before["problems"].items()]
     verified = [first for first, second in pairs if None not in (first, second)]
     won, lost = len(difference.won), len(difference.lost)
-    sure = f"{'better' if won > lost else 'worse'}, and statistically significant"
-    verdict = sure if difference.p_value < CHANCE_LEVEL else "not statistically significant"
+    significant = f"{'better' if won > lost else 'worse'}, and statistically significant"
+    verdict = significant if difference.p_value < CHANCE_LEVEL else "not statistically significant"
     return (
         f"{sum(verified)} of {len(verified)} held-out tasks before, {sum(verified) + won - lost} now "
         f"({won} won, {lost} lost): {verdict} (p = {difference.p_value:.2g})."
@@ -148,7 +147,7 @@ def describe_gain(before: Result, after: Result) -> str:
 
 def describe_prompt(folder: ImproveFolder) -> str:
     """Give the call that builds the prompt on which a model for a database was trained."""
-    snapshot, request = folder.path / "tasks.sqlite", read_json_object(folder.path / REQUEST_FILE)
+    snapshot, request = folder.snapshot, read_json_object(folder.path / REQUEST_FILE)
     if not snapshot.exists():
         return ""
     keys = {"tables": TABLES_KEY, "values": VALUES_KEY}
@@ -174,15 +173,11 @@ def describe_use(export: Path, measured: Result) -> str:
         return f"To use the model: vllm serve {place}"
     name = re.sub(r"[^a-z0-9]+", "-", export.parent.name.lower()).strip("-") or "improved"
     file = shlex.quote(format_path(next(export.glob("*.gguf"))))
-    purpose = "To use the model"
-    if form := (measured.get("settings") or {}).get("project_form"):
-        purpose += (
-            " for completion in an editor"
-            if form == "infill"
-            else " by chat (it was not trained to fill in the middle)"
-        )
+    form = (measured.get("settings") or {}).get("project_form")
+    by_chat = " by chat (it was not trained to fill in the middle)" if form else ""
+    purpose = " for completion in an editor" if form == "infill" else by_chat
     return (
-        f"{purpose}, serve it with llama.cpp or with Ollama:\n"
+        f"To use the model{purpose}, serve it with llama.cpp or with Ollama:\n"
         f"  llama-server -m {file} --port {EDITOR_PORT}\n"
         f"  ollama create {name} -f {place}/Modelfile && ollama run {name}"
     )

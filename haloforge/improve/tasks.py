@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -13,19 +14,19 @@ from haloforge.benchmark.steps import OUT_OF_TIME, StepFailed, Steps
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
-from haloforge.core.files import RowFile, write_text
+from haloforge.core.files import RowFile, stop_on_write_error, write_text
 from haloforge.data.files import read_all_rows
 from haloforge.data.mining.kinds import KIND_NAMES
-from haloforge.data.questions import ShownDatabase
+from haloforge.data.questions import ShownDatabase, read_questions
 from haloforge.data.sets import offer_sets
 from haloforge.data.splitting import is_mined
 from haloforge.improve import defaults, ordinary, planning
 from haloforge.improve.folder import SPLIT_STEP, ImproveFolder, count_rows
 from haloforge.improve.planning import HELD_OUT_SHARE, VALIDATION_SHARE, Plan, Speed
-from haloforge.improve.questions import write_sql_tasks
 from haloforge.jobs.preparation.start import find_start
 from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.tasks.prompts import read_prompts
+from haloforge.judge.languages.sql.databases import find_snapshot, store_database
+from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.progress.terminal import show
 
 MINING_STEP, ALL_KINDS_STEP = "make tasks", "add the other kinds"
@@ -79,7 +80,7 @@ class TaskMaker:
 
     def _collect_and_plan(self) -> Plan:
         if self.database:
-            write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
+            self._write_sql_tasks(self.database)
         elif self.source.is_dir():
             self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
         if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them
@@ -94,12 +95,24 @@ class TaskMaker:
         show("", f"A task takes {speed.task_s:.1f} s here, so the measurements get about {sizes}.")
         return plan
 
+    def _write_sql_tasks(self, database: ShownDatabase) -> None:
+        """Write the tasks, and beside them a snapshot for all steps, so that the owner may go on writing."""
+        if database.path.is_file():  # Spider and BIRD have a folder
+            snapshot = find_snapshot(str(database.path), store_database(database.path)[0])
+            with stop_on_write_error(self.folder.snapshot):
+                self.folder.snapshot.touch(0o600)
+                shutil.copyfile(snapshot, self.folder.snapshot)
+            database = replace(database, path=self.folder.snapshot)
+        write_prompts(self._tasks, read_questions(self.source, database, self.config.allow_weak))
+
     def _divide_time(self) -> tuple[float, float]:
         """Return the seconds that are spent and those that are left."""
         return self.duration_s - self.deadline.seconds_left, self.deadline.seconds_left
 
     def _choose_kinds(self) -> Sequence[str]:
-        return self.kinds or (KIND_NAMES if self.steps.is_done(ALL_KINDS_STEP) else defaults.choose_kinds(self.config))
+        if self.kinds:
+            return self.kinds
+        return KIND_NAMES if self.steps.is_done(ALL_KINDS_STEP) else defaults.choose_kinds(self.config)
 
     def _mine_a_few(self, limit: int) -> None:
         """Make the first tasks. A project with too few of the model's default kinds gets all kinds."""
@@ -108,10 +121,12 @@ class TaskMaker:
             self._mine(ALL_KINDS_STEP, limit, KIND_NAMES)
 
     def _mine(self, step: str, limit: int, kinds: Sequence[str]) -> None:
-        packages = ",".join(self.config.verifier.python_packages)
-        size = ("--limit", str(limit), "--prompt-tokens", str(defaults.choose_mining_size(self.duration_s)[1]))
-        options = (*size, "--easy", *self.mining, *(("--packages", packages) if packages else ()))
-        options += ("--kinds", ",".join(kinds)) if kinds != KIND_NAMES else ()
+        _, prompt_tokens = defaults.choose_mining_size(self.duration_s)
+        options = ["--limit", str(limit), "--prompt-tokens", str(prompt_tokens), "--easy", *self.mining]
+        if packages := ",".join(self.config.verifier.python_packages):
+            options += ["--packages", packages]
+        if kinds != KIND_NAMES:
+            options += ["--kinds", ",".join(kinds)]
         self.steps.run(step, "data", "mine", self.source, "--output", self._tasks, *options)
 
     def _mine_for_a_while(self, limit: int) -> None:
@@ -148,10 +163,8 @@ class TaskMaker:
         rows = read_all_rows(tasks)
         ordinary.write_ordinary_tasks(folder, plan, {str(row.get("prompt")) for row in rows})
         count = max(1, len(rows))
-        held_out, validation = (
-            min(HELD_OUT_SHARE, plan.held_out / count),
-            min(VALIDATION_SHARE, plan.validation / count),
-        )
+        held_out = min(HELD_OUT_SHARE, plan.held_out / count)
+        validation = min(VALIDATION_SHARE, plan.validation / count)
         shares = ("--held-out", f"{held_out:.3g}", "--validation", f"{validation:.3g}")
         spread = ("--functions", str(HELD_OUT_FUNCTIONS)) if any(map(is_mined, rows)) else ()
         self.steps.run(SPLIT_STEP, "data", "split", tasks, *shares, *spread, "--output", folder.path)

@@ -13,20 +13,13 @@ import random
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from typing import Any
 
+from haloforge.core import records as r
 from haloforge.core.long_numbers import write_literal
-from haloforge.core.records import (
-    COMPILE_ERROR,
-    PASSED,
-    REFERENCE_FLOOR_S,
-    UNDECIDED,
-    UNKNOWN,
-    Answer,
-    Task,
-    VerifyResult,
-)
+from haloforge.core.records import COMPILE_ERROR, PASSED, UNDECIDED, Answer, Task, VerifyResult
 from haloforge.data.mining.gate import REFUSES_REFERENCE, Gate
 from haloforge.data.mutants import CHANGES, Mutant, list_cheats, list_mutants, list_stub_bodies, pick_evenly
 from haloforge.judge.answers.assemble import assemble_program, find_entry_points
@@ -64,14 +57,12 @@ class Weakness:
 
 @dataclass(frozen=True, slots=True)
 class AuditFinding:
-    """What was found out about a task."""
-
     id: str
     reference: VerifyResult | None
     """The verdict on its reference; None: it has none."""
     tried: int = 0
     """How many wrong answers were tried, not counting those that no input tells from the reference."""
-    weaknesses: tuple[Weakness, ...] = field(default=())
+    weaknesses: tuple[Weakness, ...] = ()
     not_held: str = ""
     """Why a project's task should be left out, or ""."""
 
@@ -93,18 +84,14 @@ def audit(
         count: the number of mutants per reference; with 0, only references are judged.
         on_finding: called for each as it is found, from any thread.
     """
-    allow_weak = getattr(judge.verifier, "allow_weak", False)
-    runner = OutputRunner(
-        judge.slots,
-        allow_weak=allow_weak,
-        python_packages=getattr(judge.verifier, "python_packages", ()),
-    )
+    allow_weak, packages = getattr(judge.verifier, "allow_weak", False), getattr(judge.verifier, "python_packages", ())
+    runner = OutputRunner(judge.slots, allow_weak=allow_weak, python_packages=packages)
     unusable = SqlVerifier(judge.slots, allow_weak=allow_weak).find_unusable(tasks)
     gate = Gate(judge.verify)
 
     def find(task: Task) -> AuditFinding:
         if why := unusable.get(task.id):
-            finding = AuditFinding(task.id, VerifyResult(False, None, why, status=UNKNOWN))
+            finding = AuditFinding(task.id, VerifyResult(False, None, why, status=r.UNKNOWN))
         else:
             finding = _audit_task(task, judge, runner, count)
         if task.place and count and (right := finding.reference) and right.status not in UNDECIDED:
@@ -132,7 +119,7 @@ def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> A
     if right.status != PASSED or not count or task.tests_kind not in ("stdio", "python"):
         return AuditFinding(task.id, right)
     program = assemble_program(task.reference, bare)
-    name = find_entry_points(bare)[0] if task.tests_kind == "python" and find_entry_points(bare) else ""
+    name = next(iter(find_entry_points(bare)), "") if task.tests_kind == "python" else ""
     language = program.language or "python"
     mutants = [*pick_evenly(list_mutants(program.code, language), count)]
     if language == "python":
@@ -141,10 +128,8 @@ def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> A
     differs = _Difference(bare, program.code, language, name, runner)
     for change in mutants:
         verdict = judge.verify(Answer(change.code, bare, as_it_stands=True))
-        if verdict.status in UNDECIDED:
-            continue
         if verdict.status != PASSED:
-            tried += 1
+            tried += verdict.status not in UNDECIDED
         elif (where := differs.input_for(change)) is not None:
             tried += 1
             weak.append(Weakness(change.description, where, change.solves_nothing))
@@ -174,21 +159,20 @@ class _Difference:
 
     def _of_program(self, change: Mutant) -> str | None:
         if not self._inputs:
-            for text in vary_inputs([case.stdin for case in self.task.cases], MAX_TRIED_INPUTS):
+            for text in vary_inputs([case.stdin for case in self.task.cases]):
                 if output := self.runner.outputs(self.reference, self.language, [text], RUN_CPU_S):
                     self._inputs.append(text)
                     self._outputs += output
         rule = compare.find_rule(self.task)
         given = self.runner.outputs(change.code, self.language, self._inputs, RUN_CPU_S)
         for text, wanted, got in zip(self._inputs, self._outputs, given, strict=False):
-            if rule.kind != "regex" and not compare.matches_expected(
-                wanted.decode("utf-8", "surrogateescape"), got, rule
-            ):
+            expected = wanted.decode("utf-8", "surrogateescape")
+            if rule.kind != "regex" and not compare.matches_expected(expected, got, rule):
                 return text
         return self._inputs[len(given)] if len(given) < len(self._inputs) else None
 
     def _of_function(self, change: Mutant) -> str | None:
-        calls = write_literal(vary_calls(self.task.tests, self.name, MAX_TRIED_INPUTS))
+        calls = write_literal(vary_calls(self.task.tests, self.name))
         script = _COMPARE.format(reference=self.reference, changed=change.code, name=self.name, calls=calls)
         (output, *_) = self.runner.outputs(script, "python", [""], RUN_CPU_S) or [b""]
         return output.decode("utf-8", "replace").strip() or None
@@ -222,22 +206,17 @@ for arguments in {calls}:
 """
 
 
-def vary_calls(tests: str, name: str, count: int) -> list[tuple[Any, ...]]:
+def vary_calls(tests: str, name: str) -> list[tuple[Any, ...]]:
     """Return arguments for the function: those of the tests, recombined and changed a little."""
     known: list[tuple[Any, ...]] = []
     for node in ast.walk(parse_python(tests) or ast.Module([], [])):
         called = node.func if isinstance(node, ast.Call) else None
         if isinstance(node, ast.Call) and getattr(called, "id", getattr(called, "attr", "")) in (name, "candidate"):
-            try:
+            with suppress(ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
                 known.append(tuple(ast.literal_eval(argument) for argument in node.args))
-            except (ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
-                continue
     draw = random.Random(0)
     found = list(known)
-    while known and len(found) < count:
-        arguments = list(draw.choice(known))
-        if not arguments:
-            break
+    while known and len(found) < MAX_TRIED_INPUTS and (arguments := list(draw.choice(known))):
         at = draw.randrange(len(arguments))
         others = [one[at] for one in known if len(one) > at]
         arguments[at] = _vary_value(draw.choice(others), draw)
@@ -263,7 +242,7 @@ def _vary_value(value: Any, draw: random.Random) -> Any:
     return value
 
 
-def vary_inputs(texts: Sequence[str], count: int) -> Iterator[str]:
+def vary_inputs(texts: Sequence[str]) -> Iterator[str]:
     """Yield inputs for a program: those of the tests with numbers changed a little, so that they keep their form."""
     draw = random.Random(0)
     if not texts:
@@ -273,7 +252,7 @@ def vary_inputs(texts: Sequence[str], count: int) -> Iterator[str]:
         value = int(match[0])
         return str(draw.choice((value, value, value + 1, max(0, value - 1), draw.randint(0, max(10, value)))))
 
-    for _ in range(count // 4):
+    for _ in range(MAX_TRIED_INPUTS // 4):
         lines = draw.choice(texts).split("\n")
         first = lines[0] if len(lines) > 2 else ""  # mostly how many follow
         rest = "\n".join(lines[1:] if first else lines)
@@ -297,7 +276,7 @@ def judge_wrong_functions(
     bodies = [] if task.place else list_stub_bodies(head, language)  # the gate tries these
     stubs = [Mutant(form.format(head, body), words, solves_nothing=True) for words, body in bodies]
     changed = [change for change in list_mutants(task.reference or "", language) if change.code.startswith(head)]
-    task = replace(task, time_limit_s=max(REFERENCE_FLOOR_S, TIME_MULTIPLE * right.cpu_s, right.wall_s))
+    task = replace(task, time_limit_s=max(r.REFERENCE_FLOOR_S, TIME_MULTIPLE * right.cpu_s, right.wall_s))
     for mutant in (*stubs, *pick_evenly(changed, count)):
         status = verifier.judge_answer(Answer(mutant.code, task, as_it_stands=True)).status
         if status not in (COMPILE_ERROR, *UNDECIDED):
@@ -323,12 +302,10 @@ def explain_loose_hold(verdicts: Iterable[tuple[Mutant, bool]]) -> str:
 
 def _find_head(task: Task) -> str:
     """Return the reference up to the function's body, or "" if it is not a function in one of the task's files."""
-    if task.place:
-        is_whole = (task.reference or "").count("\n") > task.place.lines[1] - task.place.lines[0] + 1
-        return (
-            "\n".join((task.reference or "").split("\n")[: task.place.body[0] - task.place.first]) if is_whole else ""
-        )
     code, language, file = task.reference or "", task.language or "python", task.files.get(task.code_path or "", "")
+    if place := task.place:
+        is_whole = code.count("\n") > place.lines[1] - place.lines[0] + 1
+        return "\n".join(code.split("\n")[: place.body[0] - place.first]) if is_whole else ""
     if language in GAPS and GAPS[language] in file:
         functions = find_functions(mask_literals(code, language), language)
         return next((code[: one.item.brace] for one in functions if one.name == task.entry_point), "")

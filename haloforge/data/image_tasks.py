@@ -10,7 +10,7 @@ from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.files import format_json_line, replace_file
+from haloforge.core.files import format_json_line, write_text
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
@@ -74,11 +74,10 @@ def find_own_file(name: str) -> Path:
 
 def write_tasks(name: str, chosen: Iterable[Task]) -> Path:
     """Write the tasks under HALOFORGE_HOME and return the file. It is named by its content, so none is overwritten."""
-    lines = [format_json_line(format_prompt_row(task)) for task in chosen]
-    digest = hashlib.sha256("".join(lines).encode("utf-8", "replace")).hexdigest()[:12]
+    text = "".join(format_json_line(format_prompt_row(task)) for task in chosen)
+    digest = hashlib.sha256(text.encode("utf-8", "replace")).hexdigest()[:12]
     file = paths.home() / "sets" / f"{Path(name).stem}-{digest}.jsonl"
     if not file.is_file():
         file.parent.mkdir(parents=True, exist_ok=True)
-        with replace_file(file) as out:
-            out.writelines(lines)
+        write_text(file, text)
     return file

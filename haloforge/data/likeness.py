@@ -115,9 +115,8 @@ _SHIFTS = [_RNG.randrange(1 << 31) for _ in range(BANDS * ROWS)]
 
 def _min_hashes(hashes: Sequence[int]) -> list[int]:
     if np is None:
-        return [
-            min((h * factor + shift) % _PRIME for h in hashes) for factor, shift in zip(_FACTORS, _SHIFTS, strict=False)
-        ]
+        pairs = zip(_FACTORS, _SHIFTS, strict=True)
+        return [min((h * factor + shift) % _PRIME for h in hashes) for factor, shift in pairs]
     factors, shifts = _make_columns()
     least: list[int] = ((np.array(hashes, np.uint64) * factors + shifts) % np.uint64(_PRIME)).min(axis=1).tolist()
     return least

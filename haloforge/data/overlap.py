@@ -63,12 +63,10 @@ def assign_groups(families: Sequence[str], shares: Sequence[float], seed: int = 
     groups: dict[str, list[int]] = defaultdict(list)
     for at, family in enumerate(families):
         groups[family].append(at)
-    order = [
-        groups[name] for name in sorted(groups, key=lambda name: hashlib.sha256(f"{seed}\0{name}".encode()).digest())
-    ]
+    order = sorted(groups, key=lambda name: hashlib.sha256(f"{seed}\0{name}".encode()).digest())
     part_of = [0] * len(families)
     room = [share * len(families) for share in shares]
-    for group in order:
+    for group in (groups[name] for name in order):
         fitting = next((part for part in range(1, len(room)) if room[part] >= len(group)), 0)
         room[fitting] -= len(group)
         for at in group:
@@ -137,8 +135,6 @@ def find_leaks(
             found.append(Leak(at, "the same text", other))
             continue
         shared = sorted(run for run in in_common[at] if run in telling)
-        if not shared:
-            continue
         counts = Counter(name for run in shared for name in telling[run])
         for name, count in counts.most_common(1):
             if not one_author or count >= max(left[name] / 2, min(3, length[name])):

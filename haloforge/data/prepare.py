@@ -34,6 +34,7 @@ log = logging.getLogger("haloforge")
 Format = Literal["prompts", "sft"]
 QWEN_SYSTEM = "You are Qwen, created by Alibaba Cloud. You are a helpful assistant."
 """What Qwen2.5's template puts in front of a conversation without a system text."""
+_KEPT_FIELDS = ("category", "difficulty", "tags", "rating", "platform", "contest_date")
 
 
 class LeftOutRows(Counter[str]):
@@ -52,10 +53,8 @@ class LeftOutRows(Counter[str]):
 
 @dataclass(frozen=True, slots=True)
 class PreparedData:
-    """What was written."""
-
     rows: int
-    read: int
+    """The number of rows that were written."""
     left_out: LeftOutRows
     format: Format
     incomplete: int = 0
@@ -95,16 +94,15 @@ def prepare_data(
         template: of the field `text` of rows for SFT.
         all_tests: fetch the tests, too, that a set has in files of their own.
     """
-    data = find_set(name)
-    split = _choose_split(name, data, split)
-    evaluation = split in data.for_evaluation
-    format = format or ("sft" if (data.has_answers or data.sft_rows) and not evaluation else "prompts")
+    data, split = _find_set_and_split(name, split)
+    may_learn_answers = (data.has_answers or data.sft_rows) and split not in data.for_evaluation
+    format = format or ("sft" if may_learn_answers else "prompts")
     if data.has_images and format == "sft":
         raise BadInput(f"{name} has questions about images, which sft train does not read: use --format prompts")
     rows = data.sft_rows if format == "sft" and data.sft_rows and split in data.sft_rows.splits else data.tasks
     left_out = LeftOutRows()
     about = _describe_set(name, data, split)
-    tests = FurtherTests(rows, split, input, all_tests and format == "prompts")
+    tests = FurtherTests(rows, split, input, all_tests)
 
     def make_row(row: Row, folder: Path) -> Row:
         if format == "prompts":
@@ -122,7 +120,7 @@ def prepare_data(
             reason = left_out.most_common(1)[0][0] if left_out else ""
             why = f": {reason} ({left_out.first[reason]})" if reason else ""
             raise BadInput(f"nothing of {name} ({split}) can be used{why}")
-    return PreparedData(count, count + left_out.total(), left_out, format, tests.missing if format == "prompts" else 0)
+    return PreparedData(count, left_out, format, tests.missing)
 
 
 class FurtherTests:
@@ -143,10 +141,11 @@ class FurtherTests:
             self.missing += 1
             return row
         if name != self._open:
-            self._open, self._found = name, {}
+            self._open, self._found = "", {}
             for _, case in read_rows(self._file(name), "file of tests"):
                 kept = {"input": case["input"], "output": case["output"]}
                 self._found.setdefault(str(case["problem_id"]), []).append(kept)
+            self._open = name
         return {**row, "official_tests": [*(row["official_tests"] or []), *self._found.get(str(row["id"]), [])]}
 
     def _file(self, name: str) -> Path:
@@ -168,8 +167,7 @@ def tasks(
     Args:
         unread: gets the place and the reason of each task that is left out. For the others see `prepare_data`.
     """
-    data = find_set(name)
-    split = _choose_split(name, data, split)
+    data, split = _find_set_and_split(name, split)
     left_out = LeftOutRows()
     for place, folder, changed in _read_usable_rows(data.tasks, split, input, left_out):
         try:
@@ -180,10 +178,8 @@ def tasks(
                 unread[place] = str(e)
     if data.has_images and left_out:
         reason, count = left_out.most_common(1)[0]
-        log.warning(
-            "%d rows of %s are left out; %d of them: %s (%s)",
-            *(left_out.total(), name, count, reason, left_out.first[reason]),
-        )
+        commonest = f"{count} of them: {reason} ({left_out.first[reason]})"
+        log.warning("%d rows of %s are left out; %s", left_out.total(), name, commonest)
 
 
 def list_questions(name: str) -> Iterator[tuple[str, str]]:
@@ -193,18 +189,19 @@ def list_questions(name: str) -> Iterator[tuple[str, str]]:
         yield from ((f"{name}/{task.id}", task.subject) for task in tasks(name, split))
 
 
-def _choose_split(name: str, data: DataSet, split: str | None) -> str:
+def _find_set_and_split(name: str, split: str | None) -> tuple[DataSet, str]:
+    data = find_set(name)
     if split in data.splits_without_answers:
         raise BadInput(f"the right answers of {name}'s split {split} are not public; use {' or '.join(data.splits)}")
     if split is not None and split not in data.splits:
         raise BadInput(f"{name} has no split {split!r}; its splits are {', '.join(data.splits)}")
-    return split or data.splits[0]
+    return data, split or data.splits[0]
 
 
 def is_for_evaluation(name: str, split: str | None = None) -> bool:
     """Whether nothing may be trained on this split, by default the first one. Raises BadInput if there is none."""
-    data = find_set(name)
-    return _choose_split(name, data, split) in data.for_evaluation
+    data, split = _find_set_and_split(name, split)
+    return split in data.for_evaluation
 
 
 def _describe_set(name: str, data: DataSet, split: str) -> Row:
@@ -297,11 +294,7 @@ def _make_task(row: Row, data: DataSet, about: Row, system_prompt: str | None, f
     before = task.before
     if system_prompt and not before:
         before = (Turn("system", system_prompt),)
-    kept = {
-        key: row[key]
-        for key in ("category", "difficulty", "tags", "rating", "platform", "contest_date")
-        if row.get(key)
-    }
+    kept = {key: row[key] for key in _KEPT_FIELDS if row.get(key)}
     return replace(task, language=task.language or data.language, before=before, metadata={**kept, **about})
 
 

@@ -181,10 +181,8 @@ def _find_columns(rows: Sequence[Row], tables: Iterable[str], file: Path) -> _Co
     references = _choose_references(queries, file)
     free = [name for name in free if name not in queries]
     if not asked:
-        asked = narrow(
-            [name for name in free if name not in hints] or [*{"instruction"} & {*hints}],
-            _is_sentence,
-        )
+        candidates = [name for name in free if name not in hints] or [*{"instruction"} & {*hints}]
+        asked = narrow(candidates, _is_sentence)
         asked = narrow(asked, lambda cell: cell.endswith(("?", "？")))
     if len(asked) != 1:
         which = f"{_join(asked)} could each hold" if asked else "no column seems to hold"

@@ -49,7 +49,7 @@ class DataSet:
     """Prompts with tests."""
     sft_rows: SetRows | None = None
     """Questions with answers, where they are other rows than the tasks; unset: tasks with a right answer."""
-    for_evaluation: tuple[str, ...] = ()
+    for_evaluation: tuple[str, ...] = ("test",)
     """Splits of the tasks that nothing may be trained on."""
     language: str | None = None
     """The language of the answers, for rows that name none."""
@@ -80,11 +80,8 @@ def _open_r1(language: str) -> Callable[[Row], Row | None]:
     """Return a converter of Codeforces rows to one language. Time limits are for C++, so Python's are tripled."""
 
     def change(row: Row) -> Row | None:
-        if (
-            row.get("input_mode") not in (None, "stdio")
-            or row.get("interaction_format")
-            or not row.get("official_tests")
-        ):
+        is_plain = row.get("input_mode") in (None, "stdio") and not row.get("interaction_format")
+        if not is_plain or not row.get("official_tests"):
             return None
         slow = 3.0 if language == "python" else 1.0
         return {**row, "language": language, "time_limit": float(row.get("time_limit") or 2.0) * slow}
@@ -132,7 +129,6 @@ SETS: dict[str, DataSet] = {
             "CC-BY-4.0",
             SetRows(*_CODEFORCES, _PROBLEMS, _open_r1(language), _long_tests),
             SetRows(*_THOUGHTS, {"train": (f"{folder}/train-*.parquet",)}, _thoughts(language)) if folder else None,
-            for_evaluation=("test",),
             language=language,
         )
         for language, name, folder in (
@@ -152,7 +148,6 @@ SETS: dict[str, DataSet] = {
             _mbpp,
             find_split=find_mbpp_split,
         ),
-        for_evaluation=("test",),
         language="python",
         has_answers=True,
     ),
@@ -165,7 +160,6 @@ SETS: dict[str, DataSet] = {
             {"test": ("data/test-*.parquet",)},
             _mbpp,
         ),
-        for_evaluation=("test",),
         language="python",
     ),
     "humaneval": DataSet(
@@ -176,7 +170,6 @@ SETS: dict[str, DataSet] = {
             "7dce6050a7d6d172f3cc5c32aa97f52fa1a2e544",
             {"test": ("openai_humaneval/test-*.parquet",)},
         ),
-        for_evaluation=("test",),
         language="python",
     ),
     "humaneval_plus": DataSet(
@@ -185,7 +178,6 @@ SETS: dict[str, DataSet] = {
         SetRows(
             "evalplus/humanevalplus", "d32357cf319e50e9c8d8dab5ea876c72b0fd321b", {"test": ("data/test-*.parquet",)}
         ),
-        for_evaluation=("test",),
         language="python",
     ),
     "livecodebench": DataSet(
@@ -207,6 +199,7 @@ SETS: dict[str, DataSet] = {
             "177913a7bd43791646ef6a43645caa3c871ab3db",
             {"train": ("primeintellect/train-*.parquet", "taco/train-*.parquet")},
         ),
+        for_evaluation=(),
         language="python",
     ),
     "code_contests": DataSet(
@@ -228,7 +221,6 @@ SETS: dict[str, DataSet] = {
             "21e74ddf8de1a21436da12e3e653065c5213e9d1",
             {"train": ("train.jsonl",), "test": ("test.jsonl",)},
         ),
-        for_evaluation=("test",),
         language="python",
         has_answers=True,
     ),
@@ -240,7 +232,6 @@ SETS: dict[str, DataSet] = {
             "d593ed0a2becbbc952230bb89be09189bf1056dc",
             {"train": ("ALL/train-*.parquet",), "test": ("ALL/test-*.parquet",)},
         ),
-        for_evaluation=("test",),
         language="python",
         has_answers=True,
     ),
@@ -312,7 +303,6 @@ SETS: dict[str, DataSet] = {
             {name: (f"data/{name}-*.parquet",) for name in ("train", "val", "test")},
             image_sets.chart_qa,
         ),
-        for_evaluation=("test",),
         has_images=True,
     ),
     "realworldqa": DataSet(
@@ -324,7 +314,6 @@ SETS: dict[str, DataSet] = {
             {"test": ("data/test-*.parquet",)},
             image_sets.real_world_qa,
         ),
-        for_evaluation=("test",),
         has_images=True,
     ),
     "mathvista": DataSet(

@@ -106,9 +106,8 @@ class ShownCode:
     def has(self, code: str) -> bool:
         code = _flatten(code)
         whole_words = re.findall(r"(?<=\W)\w+(?=\W)", code)  # the first and the last may be parts of longer ones
-        return any(
-            code in text for text in min((self._with_word.get(word, []) for word in ("", *whole_words)), key=len)
-        )
+        fewest = min((self._with_word.get(word, []) for word in ("", *whole_words)), key=len)
+        return any(code in text for text in fewest)
 
 
 def _flatten(text: str) -> str:

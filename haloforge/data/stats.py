@@ -21,7 +21,6 @@ from haloforge.trainer.sft_rows import SftRow, parse_sft_row
 
 
 def describe_file(path: Path) -> Iterator[str]:
-    """Yield the lines of the file's summary."""
     rows = read_all_rows(path)
     tasks: list[Task] = []
     answers: list[SftRow] = []
@@ -78,5 +77,5 @@ def _counts(names: Iterable[str]) -> str:
 def _spread(values: list[int]) -> str:
     if len(values) < 2:
         return str(values[0])
-    low, *_, high = quantiles(values, n=10)
+    low, *_, high = quantiles(values, n=10, method="inclusive")
     return f"{min(values)} to {max(values)}, most {low:.0f} to {high:.0f}"

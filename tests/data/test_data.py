@@ -23,8 +23,9 @@ from haloforge.data.likeness import group_alike
 from haloforge.data.loaders import HumanEvalPlusLoader
 from haloforge.data.mutants import list_mutants
 from haloforge.data.overlap import assign_parts, find_leaks
-from haloforge.data.prepare import tasks
+from haloforge.data.prepare import prepare_data, tasks
 from haloforge.data.sets import SETS
+from haloforge.data.stats import describe_file
 from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.prompts import read_prompts
@@ -171,6 +172,21 @@ def test_long_tests_of_codeforces_are_fetched_for_the_contests_that_need_them(da
     first, second = read_prompts(tmp_path / "out.jsonl")
     assert [case.stdin for case in first.cases] == ["1 2\n", "7/A 9"]
     assert len(second.cases) == 1
+
+
+def test_no_problem_of_a_contest_is_written_if_the_file_of_its_long_tests_is_missing(tmp_path):
+    lacking = {**PROBLEM, "contest_id": "7", "official_tests_complete": False, "generated_tests": 1}
+    rows = [{"id": "7/A", **lacking}, {"id": "7/B", **lacking}, {"id": "8/A", **PROBLEM}]
+    given, output = tmp_path / "rows.jsonl", tmp_path / "out.jsonl"
+    given.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    done = prepare_data("codeforces_rust", output, input=str(given), all_tests=True)
+    assert (done.rows, done.left_out.total()) == (1, 2)
+
+
+def test_most_lengths_lie_between_the_shortest_and_the_longest(tmp_path):
+    file = tmp_path / "rows.jsonl"
+    file.write_text("".join(json.dumps({"prompt": "x" * size, "test_cases": [CASE]}) + "\n" for size in (10, 110)))
+    assert "characters of a question: 10 to 110, most 20 to 100" in describe_file(file)
 
 
 @pytest.mark.long

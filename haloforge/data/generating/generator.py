@@ -22,9 +22,8 @@ from haloforge.judge.judge import Judge
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
 from haloforge.model.server.workers import run_workers
-from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
-from haloforge.progress.stages import ListenerGroup, Stage
-from haloforge.progress.terminal import cancel_on_sigterm
+from haloforge.progress.listeners import show_progress
+from haloforge.progress.stages import Stage
 
 log = logging.getLogger("haloforge")
 
@@ -105,13 +104,13 @@ class TrainingDataGenerator:
         generated = Generated(spent=replace(self._budget))
         wishes = self.wishes()[: self.limit]
         waiting = [wish for wish in wishes if wish.name not in done]
-        listeners = ListenerGroup(*make_terminal_listeners(self.quiet))
         stage = Stage("generate", unit="tasks", total=len(wishes), done=len(wishes) - len(waiting))
+        usual_system = f"You write programming exercises in {self.spec.language} for other engineers."
 
         async def work(wish: Wish) -> None:
             if generated.spent.is_used_up:
                 return
-            reply = await self.backend.ask(self._system, self._question(wish))
+            reply = await self.backend.ask(self.spec.system_prompt or usual_system, self._question(wish))
             generated.spent.take(reply)
             if reply.lacks:  # no task was verified, so the next command asks for it again
                 generated.refused[reply.lacks] += 1
@@ -133,20 +132,13 @@ class TrainingDataGenerator:
             stage.done += 1
 
         try:
-            with closing_progress(listeners), cancel_on_sigterm(), listeners.during(stage):
-                async with ticking(listeners), self.backend:
-                    await run_workers(waiting, work, self.at_once)
+            async with show_progress(self.quiet, stage), self.backend:
+                await run_workers(waiting, work, self.at_once)
         finally:
             kept.close()
             refused.close()
             log.info("%d tasks kept, %d refused; %s", generated.kept, generated.refused.total(), generated.spent)
         return generated
-
-    @property
-    def _system(self) -> str:
-        return (
-            self.spec.system_prompt or f"You write programming exercises in {self.spec.language} for other engineers."
-        )
 
     def _question(self, wish: Wish) -> str:
         return (
@@ -175,11 +167,10 @@ class TrainingDataGenerator:
                 raise BadInput(f"the solution has what the topic forbids: {pattern}")
         task = parse_prompt({"prompt": parts["task"], "language": language, "tests": tests, "reference": solution})
         (finding,) = audit([task], self.judge, CHANGES)
-        assert finding.reference is not None
-        if finding.reference.status != "passed":
-            raise BadInput(
-                f"the solution does not pass its tests: {finding.reference.status}, {finding.reference.details}"
-            )
+        verdict = finding.reference
+        assert verdict is not None
+        if verdict.status != "passed":
+            raise BadInput(f"the solution does not pass its tests: {verdict.status}, {verdict.details}")
         worst = sorted(finding.weaknesses, key=lambda weak: not weak.solves_nothing)[:1]
         if worst and (worst[0].solves_nothing or (finding.score or 0.0) < LEAST_SCORE):
             raise BadInput(f"the tests are weak: they accept a wrong answer ({worst[0].description})")
@@ -190,10 +181,7 @@ class TrainingDataGenerator:
 def _parts(text: str) -> dict[str, str]:
     """Split a reply into its parts by their headings."""
     found = {"task": "", "solution": "", "tests": ""}
-    headings = list(_PART.finditer(text))
-    for heading, following in itertools.zip_longest(headings, headings[1:]):
-        name = heading[1].lower()
-        found["tests" if name.startswith("test") else name] = text[
-            heading.end() : following.start() if following else None
-        ].strip()
+    _, *pieces = _PART.split(text)
+    for heading, body in zip(pieces[::2], pieces[1::2], strict=True):
+        found["tests" if heading.lower() == "test" else heading.lower()] = body.strip()
     return found

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, RunStopped
-from haloforge.core.files import RowFile
+from haloforge.core.files import RowFile, read_whole_lines
 from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, Turn, VerifyResult
 from haloforge.data.generating import get_backend
 from haloforge.data.generating.backends import Backend, Spent
@@ -27,9 +27,8 @@ from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
 from haloforge.model.server.workers import run_workers
-from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
-from haloforge.progress.stages import ListenerGroup, Stage
-from haloforge.progress.terminal import cancel_on_sigterm
+from haloforge.progress.listeners import show_progress
+from haloforge.progress.stages import Stage
 
 log = logging.getLogger("haloforge")
 
@@ -96,7 +95,6 @@ class Teacher:
         if not waiting:
             return
         earlier, solved = len(tasks) - len(waiting), len(done.intersection(task.id for task in tasks))
-        listeners = ListenerGroup(*make_terminal_listeners(quiet))
 
         async def work(task: Task) -> None:
             if not self._spent.is_used_up:
@@ -105,8 +103,8 @@ class Teacher:
                 stage.done += 1
 
         self._rows.path.parent.mkdir(parents=True, exist_ok=True)
-        with closing(self._rows), closing(self._rejected), closing_progress(listeners), cancel_on_sigterm():
-            async with self._backend, ticking(listeners):
+        with closing(self._rows), closing(self._rejected):
+            async with show_progress(quiet) as listeners, self._backend:
                 stage = Stage("answer", unit="answers", total=len(tasks), done=earlier, cached=earlier, solved=solved)
                 with listeners.during(stage):
                     await run_workers(waiting, work, at_once)
@@ -116,7 +114,8 @@ class Teacher:
     def _read_earlier(self) -> tuple[set[str], dict[str, list[str]]]:
         """Return the ids of the tasks that have a row, and what went wrong with each earlier answer."""
         rows = list(self._rows.read())
-        if any("teacher" not in row for row in rows) or (not rows and _has_lines(self._rows.path)):
+        is_unreadable = not rows and any(read_whole_lines(self._rows.path))
+        if is_unreadable or any("teacher" not in row for row in rows):
             raise BadInput(f"{self._rows.path} has other rows than a teacher's: choose another --output")
         failed = [row for row in self._rejected.read() if "failure" in row]
         told = {row["id"] for row in failed if "hint" not in row}
@@ -181,10 +180,6 @@ def put_in_form(reply: str, task: Task) -> str:
         if not prefill.endswith("\n"):  # it has a function's head, and so has the reply
             prefill = prefill.partition("\n")[0] + "\n"
     return f"{prefill}{code.rstrip()}\n```"
-
-
-def _has_lines(file: Path) -> bool:
-    return file.exists() and b"\n" in file.read_bytes()
 
 
 def make_hint(result: VerifyResult, task: Task) -> str:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import difflib
+import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 
 from haloforge.config.reading import parse_yaml
@@ -31,14 +32,19 @@ class TopicSpec:
     style_guide: str = ""
     system_prompt: str = ""
     """If empty, a default that names the language is used."""
-    language: str = field(default="")
+    language: str = ""
 
     def __post_init__(self) -> None:
         language = parse_language(self.language or self.name.split("_")[0])
         if language is None:
             raise BadInput(f'topic {self.name!r} names no language; give it "language", such as python')
-        if not self.categories:
-            raise BadInput(f"topic {self.name!r} has no categories")
+        if not self.categories or not self.complexity_levels:
+            raise BadInput(f"topic {self.name!r} has no {'complexity_levels' if self.categories else 'categories'}")
+        for pattern in (*(self.required_patterns or ()), *(self.forbidden_patterns or ())):
+            try:
+                re.compile(pattern)
+            except (re.error, TypeError) as e:
+                raise BadInput(f"topic {self.name!r} has the pattern {pattern!r}, which is not valid: {e}") from e
         object.__setattr__(self, "language", language)
 
 

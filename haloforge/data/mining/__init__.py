@@ -171,14 +171,8 @@ class _Search:
 
     def _try(self, batch: _Batch, trials: Trials, gate: Gate, stage: Stage) -> None:
         output, refusals, finished = self._output, [], self._round
-        for found in trials.try_functions(
-            batch.functions,
-            output.wanted_kinds,
-            ROUNDS[finished],
-            gate,
-            output.ids,
-            output.get_refused(batch.name),
-        ):
+        kinds, refused = output.wanted_kinds, output.get_refused(batch.name)
+        for found in trials.try_functions(batch.functions, kinds, ROUNDS[finished], gate, output.ids, refused):
             with self._lock:
                 if isinstance(found, Refusal):
                     refusals.append(found)

@@ -10,7 +10,7 @@ from textwrap import indent
 from tree_sitter import Node
 
 from haloforge.data.mining.mutating import CALLS, Mutation, list_stub_functions, list_stub_spots
-from haloforge.data.mining.syntax import Function, SourceFile, read_node, walk
+from haloforge.data.mining.syntax import Function, SourceFile, read_field, read_node, walk
 from haloforge.judge.languages import MINED
 
 _EXAMPLE_MARKS = re.compile(r"^\s*(?:>>>|\.\.\.|//+|\*)?\s*|(?<=assert_eq)!|(?<=assert)!", re.M)
@@ -27,7 +27,7 @@ def list_cheats(file: SourceFile, function: Function, lines: tuple[int, int]) ->
         bodies = bodies[:2]  # one fails, and one does nothing
     else:
         margin = file.read_indentation(function.body[0])
-        declared = read_node(node.child_by_field_name("return_type")).strip(": ")
+        declared = read_field(node, "return_type").strip(": ")
         fitting = [value for value, types in constants if re.fullmatch(types, declared)]
         fitting = fitting or [value for value, types in constants if re.fullmatch(types, "")]
         bodies += [Mutation(function.body, f"{margin}return {value}") for value in fitting]
@@ -42,7 +42,7 @@ def write_table(file: SourceFile, function: Function, prompt: str) -> Mutation |
     """Return a body that looks its arguments up in the prompt's examples, or None if the prompt has none."""
     language, node = file.language, file.find_node(function)
     examples = [(_name_arguments(node, call), value) for call, value in _list_examples(file, function, prompt)]
-    has_error = read_node(node.child_by_field_name("result")).endswith(" error)")
+    has_error = read_field(node, "result").endswith(" error)")
     result = "return ({}).into();" if language == "rust" else "return {}" + ", nil" * has_error
     branch, both = ("if {}: {}", " and ") if language == "python" else ("if ({}) {{ {} }}", " && ")
     # The example with the fewest arguments comes last, and is the answer to all other calls.
@@ -72,7 +72,7 @@ def _list_examples(file: SourceFile, function: Function, prompt: str) -> Iterato
 @lru_cache(maxsize=256)  # the prompts of a function show the same tests
 def _parse_examples(path: str, code: str, language: str, name: str, row: int) -> list[tuple[Node, str]]:
     calls = (one for one in walk(SourceFile(path, code, language).root) if one.type in CALLS)
-    own = (one for one in calls if re.split(r"\.|::", read_node(one.child_by_field_name("function")))[-1] == name)
+    own = (one for one in calls if re.split(r"\.|::", read_field(one, "function"))[-1] == name)
     return [(call, value) for call in own if call.start_point.row == row and (value := _find_expected(call))]
 
 

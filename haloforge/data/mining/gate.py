@@ -79,9 +79,8 @@ class Gate:
         if shortcut and (status := shortcut(mutant)):
             return status
         # An answer cannot be empty, so it is the whole body, with the mutant in it.
-        place, file, _ = _locate(task)
-        (start, end), (first, last) = place.body, mutant.lines
-        body = "\n".join([*file.lines[start - 1 : first - 1], mutant.text, *file.lines[last:end]])
+        place, file, function = _locate(task)
+        body = "\n".join(file.splice_body(function, mutant.lines, mutant.text))
         return self._judge(Answer(body, replace(task, place=replace(place, lines=place.body)), True)).status
 
     def _judge(self, answer: Answer) -> VerifyResult:

@@ -16,6 +16,7 @@ MAX_BUGS = 4
 """The most bugs that are tried in one spot."""
 CALLS = ("call", "call_expression")
 _MEMBERS = ("attribute", "field_expression", "selector_expression", "member_expression")
+_RUST_STATEMENTS = ("expression_statement", "let_declaration", "match_arm")
 _NO_ARGUMENTS = re.compile(r"keyword_argument|.*splat|spread_element|.*comment|variadic_argument")
 _GUESSABLE_TEXT = 3
 """The length up to which a programmer may guess a string literal."""
@@ -41,11 +42,7 @@ def list_stub_spots(file: SourceFile, spot: Spot) -> list[Mutation]:
     if spot.is_condition:
         values = ("True", "False") if file.language == "python" else ("true", "false")
         return [Mutation(spot.lines, file.replace_nodes(spot.lines, (spot.node, value))) for value in values]
-    is_value = file.language == "rust" and spot.node.type not in (
-        "expression_statement",
-        "let_declaration",
-        "match_arm",
-    )
+    is_value = file.language == "rust" and spot.node.type not in _RUST_STATEMENTS
     nothing = "pass" if file.language == "python" else "Default::default()" if is_value else ""
     return [Mutation(spot.lines, file.read_indentation(spot.lines[0]) + nothing)]
 
@@ -67,9 +64,8 @@ def garble_unshown_texts(file: SourceFile, function: Function, lines: tuple[int,
     kinds = ("string_content", "literal_content", "string_fragment")
     contents = [one for one in walk(file.find_node(function)) if one.type.endswith(kinds)]
     contents = [one for one in contents if lines[0] <= one.start_point.row + 1 <= lines[1]]
-    unshown = [
-        one for one in contents if len(read_node(one).strip()) > _GUESSABLE_TEXT and read_node(one) not in prompt
-    ]
+    unguessable = [one for one in contents if len(read_node(one).strip()) > _GUESSABLE_TEXT]
+    unshown = [one for one in unguessable if read_node(one) not in prompt]
     # Escapes and the fields of a format stay, so that it is the words that differ.
     letters = r"(\\[xuU]\w*|\\.|%[-+#\d.]*(?:\(\w+\))?\w|\{[^}]*\})|[^\W\d_]"
     changes = [(one, re.sub(letters, lambda found: found[1] or "q", read_node(one))) for one in unshown]
@@ -92,18 +88,14 @@ def _plant_bugs(file: SourceFile, function: Function, spot: Spot) -> Iterator[tu
     variables = _list_variables(whole, spot.node.start_byte)
     members = [node for node in walk(whole) if node.type in _MEMBERS and not _is_called(node)]
     for node in walk(spot.node):
-        text = read_node(node)
+        text, given = read_node(node), node.child_by_field_name("arguments")
         if node.type == "identifier" and text in variables and _is_read(node):
             yield from (("name", change((node, other))) for other in variables[-6:])
         elif node in members:
             owner = read_node(node.children[0])
             others = dict.fromkeys(read_node(one) for one in members if read_node(one.children[0]) == owner)
             yield from (("name", change((node, other))) for other in others)
-        elif (
-            node.type in CALLS
-            and (given := node.child_by_field_name("arguments"))
-            and given.type != "generator_expression"
-        ):
+        elif node.type in CALLS and given and given.type != "generator_expression":
             arguments = [one for one in given.named_children if not _NO_ARGUMENTS.fullmatch(one.type)]
             if len(arguments) > 1:
                 first, second = arguments[:2]
@@ -122,10 +114,8 @@ def _list_variables(function: Node, before: int) -> list[str]:
             continue
         if node.parent and node.parent.type in ("parameters", "parameter_list", "formal_parameters"):
             targets = [node if node.type == "identifier" else next(iter(node.named_children), None)]
-        for target in filter(None, targets):
-            parts = (
-                [target] if target.type == "identifier" else [] if target.type in _MEMBERS else target.named_children
-            )
+        for target in (one for one in targets if one and one.type not in _MEMBERS):
+            parts = [target] if target.type == "identifier" else target.named_children
             names |= {read_node(one): None for one in parts if one.type == "identifier" and one.end_byte < before}
     return [name for name in names if name not in ("self", "cls", "_")]
 
@@ -135,9 +125,7 @@ def _is_read(node: Node) -> bool:
     parent = node.parent
     assert parent is not None
     is_assigned = parent.child_by_field_name("left") == node and "assignment" in parent.type
-    return not is_assigned and all(
-        parent.child_by_field_name(name) != node for name in ("name", "attribute", "pattern")
-    )
+    return not is_assigned and node not in map(parent.child_by_field_name, ("name", "attribute", "pattern"))
 
 
 def _is_called(node: Node) -> bool:

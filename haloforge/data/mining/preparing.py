@@ -69,9 +69,8 @@ def open_project(request: Request) -> Project:
     for folder, language in request.parts:
         if not (layout.is_inside(f"{request.only}/", folder) or layout.is_inside(folder, request.only)):
             continue
-        if folder == "." and any(
-            one == request.only != "." and other in list_family(language) for one, other in request.parts
-        ):
+        is_member = any(one == request.only != "." and other in list_family(language) for one, other in request.parts)
+        if folder == "." and is_member:
             continue  # a member was asked for
         if language == "go" and folder == "." and "go.mod" not in files:
             _, below_src, module = request.root.as_posix().rpartition("/src/")  # as before there were modules
@@ -83,11 +82,9 @@ def open_project(request: Request) -> Project:
                 raise
             refused[name_part(folder, language)] = str(e)
             continue
-        setup = (
-            {"doctests": list(python.list_doctest_modules(request, folder, environment))}
-            if language == "python"
-            else {}
-        )
+        setup = {}
+        if language == "python":
+            setup["doctests"] = list(python.list_doctest_modules(request, folder, environment))
         parts.append(_note_versions(Part(folder, language, environment, setup=setup)))
     _require_part(request, parts, refused)
     refused |= dict.fromkeys(layout.list_other_parts(request.files.copied), "its language is not mined")
@@ -155,31 +152,24 @@ def _require_reach(part: Part, recording: Recording) -> None:
             f"its {len(part.tests)} tests that pass call none of its functions in their own process. If they start it "
             "as a command, add tests that import it and call its functions, such as its `main`"
         )
-    seen = [
-        f"{count} {reason} (first: {recording.dropped.first[reason]})"
-        for reason, count in recording.dropped.counts.items()
-    ]
-    raise SuiteBroken(
-        f"none of its tests passes: {'; '.join(seen)}"
-        if seen
-        else f"it has no tests: {MINED[part.language].where_tests_are}"
-    )
+    dropped = recording.dropped
+    if reasons := [f"{count} {reason} (first: {dropped.first[reason]})" for reason, count in dropped.counts.items()]:
+        raise SuiteBroken(f"none of its tests passes: {'; '.join(reasons)}")
+    raise SuiteBroken(f"it has no tests: {MINED[part.language].where_tests_are}")
 
 
 def _advise(request: Request, part: Part, message: str) -> str:
     """Return advice if the message is about a failed Python import, else ""."""
-    if part.language != "python" or not (
-        missing := re.search(r"No module named '?([\w.]+)|cannot import name '(\w+)", message)
-    ):
+    missing = re.search(r"No module named '?([\w.]+)|cannot import name '(\w+)", message)
+    if part.language != "python" or not missing:
         return ""
     name = (missing[1] or missing[2]).rpartition(".")[2]
     if ignored := [path for path in request.files.ignored if basename(path.rstrip("/")).partition(".")[0] == name]:
         return f"\ngit ignores {ignored[0]}, so the sandbox does not get it; if it holds no secret, `git add -f` it"
     interpreter = python.find_interpreter(request, part.folder)
     if interpreter.is_ours:
-        return (
-            "\nIt has no .venv, so haloforge's Python ran the tests; activate its environment, or name it by --python"
-        )
+        remedy = "activate its environment, or name it by --python"
+        return f"\nIt has no .venv, so haloforge's Python ran the tests; {remedy}"
     return f"\nThe tests ran with {interpreter.path}; if they pass with another Python, name that by --python"
 
 

@@ -25,6 +25,7 @@ MAX_OWNERS = 2
 """If more types have a field of one name, the prompt shows none of them."""
 _FIELD = re.compile(r"^[ \t]+(?:pub\S* |readonly )?(\w+)\??[: \t]", re.M)
 _ASSIGNED_ATTRIBUTE = re.compile(r"\b(?:self|this)\.(#?\w+)(?::.*)? = ")
+_COMMENT_OR_ATTRIBUTE = re.compile(r"\s*(?://|#\[|/\*\*|\*(?:[ /]|$))")
 
 
 class Context:
@@ -113,10 +114,8 @@ class Context:
 
         declarations: list[Declaration] = []
         uses: list[str] = []
-        near, far = (
-            list(self._list_declarations(file, function, lines))
-            for lines in (candidate.lines, (function.first, function.body[1]))
-        )
+        near = list(self._list_declarations(file, function, candidate.lines))
+        far = list(self._list_declarations(file, function, (function.first, function.body[1])))
         for more in dict.fromkeys([*near, *self._list_uses(function, texts, shows_expected), *far]):
             chosen: list[Any] = uses if isinstance(more, str) else declarations
             chosen.append(more)
@@ -151,11 +150,7 @@ class Context:
         """Return the function with the place marked. To fit, cut the docstring's end first, then distant lines."""
         function, (start, end) = candidate.function, candidate.lines
         top = function.first
-        while (
-            self._language != "python"
-            and top > 1
-            and re.match(r"\s*(?://|#\[|/\*\*|\*(?:[ /]|$))", file.lines[top - 2])
-        ):
+        while self._language != "python" and top > 1 and _COMMENT_OR_ATTRIBUTE.match(file.lines[top - 2]):
             top -= 1
         head = file.lines[top - 1 : function.body[0] - 1]
         head = head if judges else _drop_doctest_outputs(head)
@@ -165,9 +160,8 @@ class Context:
         place = [f"{row}  {mark}" for row in bug.split("\n")] if bug else [margin + mark]
         close = [] if self._language == "python" else [file.lines[function.body[1]]]
         place, close = (place, close) if candidate.kind.mark else ([], [])
-        prose = [
-            at for at, row in enumerate(mask_literals("\n".join(head), self._language).split("\n")) if not row.strip()
-        ]
+        masked_head = mask_literals("\n".join(head), self._language).split("\n")
+        prose = [at for at, row in enumerate(masked_head) if not row.strip()]
         excess = sum(len(row) + 1 for row in (*head, *before, *place, *after, *close)) - room
         for at in reversed(prose[4:-1]):
             excess -= len(head.pop(at)) + 1 if excess > 0 else 0
@@ -189,17 +183,13 @@ class Context:
         names = find_identifiers(mask) - owners if self._language == "python" else find_identifiers(mask) | owners
         for name in sorted(names - {"_", "self", function.own_name}):
             known = [one for one in self._declared.get(name, ()) if not one[1].is_member or name in members]
-            yield from (
-                one
-                for path, one in known
-                if one.is_import and path == file.path and re.search(rf"(?<![\w.]){name}\b", mask)
-            )
+            imports = [one for path, one in known if one.is_import and path == file.path]
+            if imports and re.search(rf"(?<![\w.]){name}\b", mask):
+                yield from imports
             known = [(path, one) for path, one in known if not one.is_import]
             own = [one for path, one in known if path == file.path and one.scopes in ((), function.scopes)]
-            is_imported = (
-                any(path == file.path for path, _ in self._declared.get(name, ())) or self._language != "python"
-            )
-            if own or (len(known) == 1 and (is_imported or name in members)):
+            is_in_file = any(path == file.path for path, _ in self._declared.get(name, ()))
+            if own or (len(known) == 1 and (is_in_file or self._language != "python" or name in members)):
                 yield (own[-1] if own else known[0][1]).shorten(used)
         for name in sorted(set(re.findall(r"(?<!\bself)(?<!\bthis)\.(\w+)", mask))):
             types = self._owners.get(name, [])
@@ -215,9 +205,8 @@ class Context:
         """Return the tests' source. Given a `failure` message, take from a test file only the tests that it names."""
         texts = []
         for test in tests:
-            texts += [
-                text for text in self.list_naming_tests(test, function) if not failure or _find_title(text) in failure
-            ]
+            naming = self.list_naming_tests(test, function)
+            texts += [text for text in naming if not failure or _find_title(text) in failure]
             *words, name = re.findall(r"\w+", test.partition("[")[0])
             known = self._tests.get(name, [])
             fitting = [(owners, text) for owners, text in known if len(known) == 1 or set(owners) <= set(words)]

@@ -32,12 +32,8 @@ class Sources:
         inner = [one for one, other in parts if other == language and one != folder and layout.is_inside(one, folder)]
         for path, (mode, content) in project.files.items():
             is_own = layout.is_inside(path, folder) and not any(layout.is_inside(path, one) for one in inner)
-            if (
-                is_own
-                and path.endswith(layout.SUFFIXES[language])
-                and stat.S_ISREG(mode)
-                and len(content) < MAX_SOURCE_BYTES
-            ):
+            is_readable = stat.S_ISREG(mode) and len(content) < MAX_SOURCE_BYTES
+            if is_own and is_readable and path.endswith(layout.SUFFIXES[language]):
                 self._add(path, layout.is_source(relpath(path, folder), language), layout.is_inside(path, only))
 
     def _add(self, path: str, is_source: bool, is_wanted: bool) -> None:

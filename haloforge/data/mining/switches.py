@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 
 from haloforge.data.mining.mutating import Mutation
-from haloforge.data.mining.syntax import Function, SourceFile, read_node
+from haloforge.data.mining.syntax import Function, SourceFile, read_field
 from haloforge.judge.languages.go.imports import mend_imports
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 
@@ -119,18 +119,12 @@ class Switches:
             rows[-1] += f" {switch}"
             opened = len(rows)
             for one, number in versions[function]:
-                body = [
-                    *file.lines[start - 1 : one.lines[0] - 1],
-                    *one.text.split("\n"),
-                    *file.lines[one.lines[1] : end],
-                ]
+                body = file.splice_body(function, one.lines, one.text)
                 spans.append((range(len(rows) + 1, len(rows) + len(body) + 3), function, one))
                 rows += [before.replace("NUMBER", str(number)), *body, after]
             rows[-1] += f" {default}"
-            spans += [
-                (range(first, opened + 1), function, None),
-                (range(len(rows) + 1, len(rows) + end - start + 3), function, None),
-            ]
+            spans.append((range(first, opened + 1), function, None))
+            spans.append((range(len(rows) + 1, len(rows) + end - start + 3), function, None))
             done = start - 1
         text = "\n".join([*rows, *file.lines[done:]])
         helper = (_RUST if file.language == "rust" else _GO).replace("COUNT", str(len(self.functions)))
@@ -145,6 +139,6 @@ class Switches:
         if file.language == "rust":
             up = "super::" * sum(bool(re.search(r"\bmod\b", head)) for head in function.scopes) or "self::"
             return f"match {up}haloforge_switch::on({number}) {{", "NUMBER => { return {", "}; }", "_ => {} }"
-        result = " ".join(read_node(file.find_node(function).child_by_field_name("result")).split())
+        result = " ".join(read_field(file.find_node(function), "result").split())
         before, after = (f"return func() {result} {{", "}()") if result else ("func() {", "}(); return")
         return f"switch haloforgeOn{file_number}({number}) {{", f"case NUMBER: {before}", after, "};"

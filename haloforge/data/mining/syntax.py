@@ -92,6 +92,11 @@ def read_node(node: Node | None) -> str:
     return (node.text or b"").decode() if node else ""
 
 
+def read_field(node: Node, *names: str) -> str:
+    """Return the text of the first of these fields that the node has, or ""."""
+    return read_node(next(filter(None, map(node.child_by_field_name, names)), None))
+
+
 def walk(node: Node) -> Iterator[Node]:
     """Yield the node and its named descendants in source order."""
     waiting = [node]
@@ -113,17 +118,10 @@ class SourceFile:
     def list_functions(self) -> Iterator[Function]:
         """Yield the functions that may become tasks, which excludes nested functions and Rust's tests."""
         for node, scopes, is_test in self._items:
-            if (
-                node.type in self._functions
-                and not is_test
-                and self._is_usable(node)
-                and (body := self._find_body(node))
-            ):
-                owners = [
-                    read_node(scope.child_by_field_name("type") or scope.child_by_field_name("name"))
-                    for scope in scopes
-                ]
-                owners += re.findall(r"(\w+)(?:\[.*\])?\)$", read_node(node.child_by_field_name("receiver")))
+            is_wanted = node.type in self._functions and not is_test and self._is_usable(node)
+            if is_wanted and (body := self._find_body(node)):
+                owners = [read_field(scope, "type", "name") for scope in scopes]
+                owners += re.findall(r"(\w+)(?:\[.*\])?\)$", read_field(node, "receiver"))
                 name = ".".join([*(re.sub(r"<.*|'\w+|\bmut\b|\W", "", owner) for owner in owners), self._name(node)])
                 yield Function(self.path, name, self._find_first_line(node), body, tuple(map(self._head, scopes)))
 
@@ -146,9 +144,8 @@ class SourceFile:
                 continue
             text, heads = dedent(" " * node.start_point.column + read_node(node)), tuple(map(self._head, scopes))
             if node.type in _IMPORTS:
-                pieces = (
-                    node.named_children[0].named_children if node.named_children[0].type == "import_spec_list" else ()
-                )
+                imported = node.named_children[0]
+                pieces = imported.named_children if imported.type == "import_spec_list" else ()
                 for one in [f"import {read_node(piece)}" for piece in pieces if "spec" in piece.type] or [text]:
                     bound = re.sub(r"[\w.:]+\s+as\s", "", one.rpartition("import ")[2])
                     words = re.findall(r"\w+", re.sub(r'"[^"]*/', "", bound))
@@ -196,6 +193,11 @@ class SourceFile:
     def read_lines(self, lines: tuple[int, int]) -> str:
         return "\n".join(self.lines[lines[0] - 1 : lines[1]])
 
+    def splice_body(self, function: Function, lines: tuple[int, int], text: str) -> list[str]:
+        """Return the lines of the function's body, with `text` in place of some of them."""
+        start, end = function.body
+        return [*self.lines[start - 1 : lines[0] - 1], *text.split("\n"), *self.lines[lines[1] : end]]
+
     def read_indentation(self, line: int) -> str:
         """Return the indentation of the first non-empty line at or after `line`."""
         first = next(row for row in self.lines[line - 1 :] if row.strip())
@@ -233,11 +235,9 @@ class SourceFile:
         if self.language != "python":
             if not body.type.endswith("block"):
                 return None
-            is_alone = (
-                not self._read_after(body.children[0]).strip() and not self._read_before(body.children[-1]).strip()
-            )
+            beside_braces = self._read_after(body.children[0]) + self._read_before(body.children[-1])
             lines = (body.start_point.row + 2, body.end_point.row)
-            return lines if is_alone and lines[0] <= lines[1] else None
+            return lines if not beside_braces.strip() and lines[0] <= lines[1] else None
         statements = [one for one in body.named_children if one.type != "comment"]
         statements = statements[1:] if statements and self._is_text(statements[0]) else statements
         if not statements or self._read_before(statements[0]).strip() or read_node(statements[0]) in ("...", "pass"):
@@ -254,9 +254,8 @@ class SourceFile:
         return self.lines[node.start_point.row].encode()[: node.start_point.column].decode()
 
     def _read_after(self, node: Node) -> str:
-        return (
-            self.lines[node.end_point.row].encode()[node.end_point.column :].decode() if node.end_point.column else ""
-        )
+        row, column = node.end_point
+        return self.lines[row].encode()[column:].decode() if column else ""
 
     def _is_alone(self, node: Node) -> bool:
         return not self._read_before(node).strip() and bool(re.fullmatch(r"\s*(?:(?:#|//).*)?", self._read_after(node)))
@@ -271,8 +270,7 @@ class SourceFile:
         """Return the node's name. An anonymous function takes the name that it is assigned to."""
         if (name := node.child_by_field_name("name")) or node.type not in self.grammar.functions or not node.parent:
             return read_node(name)
-        names = (node.parent.child_by_field_name(field) for field in ("name", "left", "key", "property"))
-        return read_node(next(filter(None, names), None)).rpartition(".")[2].strip("'\"")
+        return read_field(node.parent, "name", "left", "key", "property").rpartition(".")[2].strip("'\"")
 
     def _is_value(self, node: Node) -> bool:
         """Whether the node declares a type or constant that holds no function, whose body it would give away."""
@@ -297,19 +295,11 @@ class SourceFile:
         if self.language != "python" or body is None:
             return f"{self._head(node)} {{ ... }}"
         first = body.named_children[0] if body.named_children else None
-        words = (
-            read_node(first).lstrip("rRuU").strip("\"' \n\t").partition("\n")[0]
-            if first and self._is_text(first)
-            else ""
-        )
-        inner = [
-            one.child_by_field_name("definition") or one
-            for one in body.named_children
-            if node.type == "class_definition"
-        ]
-        fields = [read_node(one) for one in inner if re.fullmatch(r"\w+: .{,60}", read_node(one))][
-            :MAX_DECLARATION_LINES
-        ]
+        docstring = read_node(first) if first and self._is_text(first) else ""
+        words = docstring.lstrip("rRuU").strip("\"' \n\t").partition("\n")[0]
+        members = body.named_children if node.type == "class_definition" else []
+        inner = [one.child_by_field_name("definition") or one for one in members]
+        fields = [text for text in map(read_node, inner) if re.fullmatch(r"\w+: .{,60}", text)][:MAX_DECLARATION_LINES]
         fields += [f"{self._head(one)} ..." for one in inner if self._name(one) == "__init__"][-1:]
         head = self._head(node) + ("" if fields else " ...") + (f"  # {words}" if words else "")
         return "\n    ".join([head, *fields])

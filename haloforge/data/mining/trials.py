@@ -166,19 +166,15 @@ class Trials:
             return run.status
         if not self._switches:
             return None
-        limit = compute_time_limit(self._part, numbers, LEAST_LIMIT_S, TIME_MULTIPLE)  # a verdict would build it again
-        return self._run_tests(function, mutant, [self._part.tests[number] for number in numbers], limit).status
+        return self._run_tests(function, mutant, *self._name_tests(numbers)).status  # a verdict would build it again
 
     def draft_task(self, candidate: Candidate, shows_values: bool = True) -> Task | str:
         """Return the candidate's task before the gate has seen it, or the reason why there is none."""
         function, file = candidate.function, self._sources.parse(candidate.function.path)
         run_of = partial(self._run, function)
-        bug = next(
-            (one for one in candidate.bugs if run_of(one).status == r.TESTS_FAILED and run_of(one).message), None
-        )
-        if not (
-            bug or candidate.kind.shows_bug or any(run_of(one).status != r.COMPILE_ERROR for one in candidate.bugs)
-        ):
+        caught = (one for one in candidate.bugs if run_of(one).status == r.TESTS_FAILED and run_of(one).message)
+        bug, compiles = next(caught, None), (run_of(one).status != r.COMPILE_ERROR for one in candidate.bugs)
+        if not (bug or candidate.kind.shows_bug or any(compiles)):
             stubs = (one for one in list_cheats(file, function, candidate.lines) if one.lines == candidate.lines)
             bug = next((one for one in stubs if run_of(one).status != r.COMPILE_ERROR), None)
         if bug is None:
@@ -273,7 +269,11 @@ class Trials:
             if not chosen or spent_s + part.seconds[number] <= MOST_TESTS_S:
                 chosen.append(number)
                 spent_s += part.seconds[number]
-        return [part.tests[number] for number in chosen], compute_time_limit(part, chosen, LEAST_LIMIT_S, TIME_MULTIPLE)
+        return self._name_tests(chosen)
+
+    def _name_tests(self, numbers: Sequence[int]) -> tuple[list[str], TimeLimit]:
+        limit = compute_time_limit(self._part, numbers, LEAST_LIMIT_S, TIME_MULTIPLE)
+        return [self._part.tests[number] for number in numbers], limit
 
     def _choose_names(self, suite: FileSuite, function: Function) -> None:
         """Narrow a large test file to the tests that fail when the function throws, if they pass without the others."""

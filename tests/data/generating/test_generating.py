@@ -187,6 +187,8 @@ def test_bad_input_is_named_before_anything_is_asked(tmp_path, monkeypatch):
         (lambda: find_topic("rust_asink"), "there is no topic 'rust_asink'; did you mean rust_async"),
         (lambda: find_topic(str(tmp_path / "topic.yaml")), "nothing besides"),
         (lambda: TopicSpec("x", "d", ("a",)), "names no language"),
+        (lambda: TopicSpec("go_x", "d", ("a",), required_patterns=["chan("]), "has the pattern .*, which is not valid"),
+        (lambda: TopicSpec("go_x", "d", ("a",), complexity_levels=[]), "has no complexity_levels"),
         (lambda: TrainingDataGenerator(get_backend("vllm", "m"), SPEC, max_cost=1.0), "needs the price of tokens"),
     ):
         with pytest.raises(BadInput, match=words):

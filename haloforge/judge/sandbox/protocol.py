@@ -63,8 +63,8 @@ def _read(fd: int, count: int) -> bytes | None:
     return b"".join(parts)
 
 
-def read_whole_file(fd: int) -> bytes:
-    size = os.fstat(fd).st_size
+def read_whole_file(fd: int, most: int = 1 << 62) -> bytes:
+    size = min(os.fstat(fd).st_size, most)
     os.lseek(fd, 0, os.SEEK_SET)
     return _read(fd, size) or b""
 

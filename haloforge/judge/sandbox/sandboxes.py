@@ -14,11 +14,10 @@ import select
 import socket
 import time
 from collections.abc import Mapping, Sequence
-from types import TracebackType
 from weakref import WeakSet
 
 from haloforge.core.errors import SandboxFault
-from haloforge.judge.sandbox import kernel, zygotes
+from haloforge.judge.sandbox import kernel, protocol, zygotes
 from haloforge.judge.sandbox.calls import SCRIPT
 from haloforge.judge.sandbox.flavours import Flavour
 from haloforge.judge.sandbox.limits import VIOLATION, WALL_LIMIT, Limits, Outcome, Surroundings, list_rlimits
@@ -93,7 +92,7 @@ class Sandbox:
             raise
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, tb: TracebackType | None) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def run(self, argv: Sequence[str], stdin: bytes = b"", limits: Limits | None = None) -> Outcome:
@@ -168,12 +167,11 @@ class Sandbox:
         start = time.monotonic()
         if self._control is not None:
             try:
-                for fd in self._fds:
+                for fd in self._fds[1:]:
                     os.ftruncate(fd, 0)
-                _write_all(self._fds[0], stdin)
+                _overwrite(self._fds[0], stdin)
                 if self._argument >= 0:
-                    os.ftruncate(self._argument, 0)
-                    _write_all(self._argument, argument)
+                    _overwrite(self._argument, argument)
             except OSError as e:
                 raise SandboxFault(f"cannot pass {len(stdin) + len(argument)} bytes of input to a sandbox: {e}") from e
             with contextlib.suppress(OSError):  # it has ended, which `finish` finds out
@@ -199,7 +197,7 @@ class Sandbox:
             return self._lost(VIOLATION, time.monotonic() - start)
         code, signal, cpu_s, peak, wall_s, ending, files = REPORT_FORMAT.unpack(report)
         self.empty = not files and not ending
-        stdout, stderr = (_read_all(fd, limits.output_bytes) for fd in self._fds[1:])
+        stdout, stderr = (protocol.read_whole_file(fd, limits.output_bytes) for fd in self._fds[1:])
         if ending == BY_US:
             raise SandboxFault(f"a run could not be started: {stderr[-200:].decode(errors='replace').strip()}")
         return Outcome(
@@ -393,18 +391,7 @@ def _receive(sock: socket.socket, count: int) -> bytes:
     return data
 
 
-def _write_all(fd: int, data: bytes) -> None:
-    view, offset = memoryview(data), 0
-    while offset < len(data):
-        offset += os.pwrite(fd, view[offset:], offset)
-
-
-def _read_all(fd: int, most: int) -> bytes:
-    parts, offset = [], 0
-    while offset < most:
-        part = os.pread(fd, min(most - offset, 1 << 20), offset)
-        if not part:
-            break
-        parts.append(part)
-        offset += len(part)
-    return b"".join(parts)
+def _overwrite(fd: int, data: bytes) -> None:
+    os.ftruncate(fd, 0)
+    os.lseek(fd, 0, os.SEEK_SET)
+    protocol.send_message(fd, memoryview(data))

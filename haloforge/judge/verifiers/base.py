@@ -15,7 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import cache
 from typing import Any, Self
@@ -294,20 +294,36 @@ def _inspect_parameters(verify: Callable[..., Any]) -> tuple[bool, bool]:
     return takes_task, any(p.name == "as_it_stands" or p.kind == p.VAR_KEYWORD for p in given)
 
 
-def take_idle_sandbox(idle: list[tuple[sandbox.Sandbox, Any]], kind: object) -> sandbox.Sandbox | None:
-    """Pop the last of the (sandbox, kind) pairs. One of another kind is closed, so no more stay than work at once."""
-    with suppress(IndexError):
-        opened, its_kind = idle.pop()
-        if its_kind == kind and opened.lives:
-            return opened
-        opened.close()
-    return None
+class IdleSandboxes(list[tuple[sandbox.Sandbox, object]]):
+    """Open sandboxes without files, each with its kind. The last one is used first."""
 
+    @contextmanager
+    def borrow(
+        self, level: str, mounts: tuple[str, ...], flavour: sandbox.Flavour, once: bool = False
+    ) -> Iterator[sandbox.Sandbox]:
+        """Yield an idle sandbox or a new one. If it ends up empty, it is kept for the next call, unless `once`."""
+        kind = (level, mounts, flavour)
+        opened = self._take(kind) or sandbox.box({}, level=level, mounts=mounts, flavour=flavour).__enter__()
+        with ExitStack() as stack:
+            stack.callback(opened.close)
+            yield opened
+            if opened.empty and not once:
+                stack.pop_all()
+                self.append((opened, kind))
 
-def close_idle_sandboxes(idle: list[tuple[sandbox.Sandbox, Any]]) -> None:
-    with suppress(IndexError):
-        while True:
-            idle.pop()[0].close()
+    def _take(self, kind: object) -> sandbox.Sandbox | None:
+        """Pop the last sandbox. One of another kind is closed, so no more stay than work at once."""
+        with suppress(IndexError):
+            opened, its_kind = self.pop()
+            if its_kind == kind and opened.lives:
+                return opened
+            opened.close()
+        return None
+
+    def close(self) -> None:
+        with suppress(IndexError):
+            while True:
+                self.pop()[0].close()
 
 
 def format_reasons(reasons: Mapping[str, str]) -> str:

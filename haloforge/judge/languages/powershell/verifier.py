@@ -25,10 +25,9 @@ from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.extract import find_foreign_fences
 from haloforge.judge.languages.csharp.build import DOTNET_VARIABLES, RESERVED_BYTES
 from haloforge.judge.sandbox import MIB, Limits, Sandbox
-from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import Verifier, make_printable, refuse_answers
 from haloforge.judge.verifiers.toolchain import Tool, find_tool_path, has_tool, list_tool_folders, read_versions
-from haloforge.judge.verifiers.trial import assemble_answer
+from haloforge.judge.verifiers.trial import Trial, assemble_answer
 
 PWSH, TREE_SITTER = "pwsh", "tree-sitter"
 PARSER_PACKAGES = ("tree-sitter", "tree-sitter-powershell")
@@ -88,45 +87,30 @@ class PowerShellVerifier(Verifier):
         named = parse_language(task.language)
         foreign = "" if answer.as_it_stands else find_foreign_fences(answer.text, ["powershell"])
         language = named or foreign or "powershell"
-        script = assemble_answer(answer, language).code
-        metadata: dict[str, Any] = {"language": language, "check_only": True}
-        cpu_s, error = 0.0, None
-        parser = ""
-        if not script.strip():
-            status, details = r.NO_CODE, "the answer has no code"
+        trial = Trial(task, assemble_answer(answer, language), metadata={"language": language, "check_only": True})
+        if not trial.program.code.strip():
+            trial.end(r.NO_CODE, "the answer has no code")
         elif foreign:
-            status, details = (
-                r.NO_CODE,
-                f"the answer's code is in {foreign}, but the task asks for {named or self.name}",
-            )
+            trial.end(r.NO_CODE, f"the answer's code is in {foreign}, but the task asks for {named or self.name}")
         elif language != "powershell":
-            status, details = r.UNKNOWN, f"verifier powershell cannot judge {language}; it knows powershell"
+            trial.end(r.UNKNOWN, f"verifier powershell cannot judge {language}; it knows powershell")
         elif task.has_checks:
-            status, details = (
-                r.UNKNOWN,
-                f"verifier powershell only parses, so it cannot run {task.tests_kind} tests",
-            )
+            trial.end(r.UNKNOWN, f"verifier powershell only parses, so it cannot run {task.tests_kind} tests")
         else:
-            metadata["parser"] = parser = _parser()
-            error, cpu_s = self._by_pwsh(script) if parser == PWSH else self._by_tree_sitter(script)
-            if not error:
-                status, details = r.COMPILED, f"parsed by {parser}; commands and types are not checked"
-            elif parser == PWSH and error != _GAVE_UP:
-                status, details = r.COMPILE_ERROR, "does not parse"
-            else:
-                status, details = r.UNKNOWN, f"{parser} cannot parse it, but it may still be valid PowerShell"
-        return VerifyResult(
-            success=status == r.COMPILED,
-            reward=rewards.gcc(status, 0, 0),
-            details=details,
-            error=make_printable(error) if error else None,
-            metadata=metadata,
-            status=status,
-            cpu_s=cpu_s,
-            level=self.level if parser else "",
-            trust="build" if parser else "",
-            code=script,
-        )
+            self._parse(trial)
+        return trial.result()
+
+    def _parse(self, trial: Trial) -> None:
+        trial.metadata["parser"] = parser = _parser()
+        error, trial.cpu_s = (self._by_pwsh if parser == PWSH else self._by_tree_sitter)(trial.program.code)
+        trial.level, trial.trust = self.level, "build"
+        trial.error = make_printable(error) if error else None
+        if not error:
+            trial.end(r.COMPILED, f"parsed by {parser}; commands and types are not checked")
+        elif parser == PWSH and error != _GAVE_UP:
+            trial.end(r.COMPILE_ERROR, "does not parse")
+        else:
+            trial.end(r.UNKNOWN, f"{parser} cannot parse it, but it may still be valid PowerShell")
 
     def _by_tree_sitter(self, script: str) -> tuple[str, float]:
         """Parse with tree-sitter. Return the first syntax error (or "") and the CPU seconds used."""

@@ -9,7 +9,8 @@ import ast
 from functools import lru_cache
 from typing import Any
 
-FUNCTION_NODES = (ast.FunctionDef, ast.AsyncFunctionDef)
+from haloforge.judge.answers.lexing import DEFINITION_NODES, FUNCTION_NODES
+
 _BRANCHES = (ast.If, ast.IfExp, ast.Try, ast.ExceptHandler, ast.Match)
 _RAISES = ("raises", "assertRaises", "assertRaisesRegex", "warns")
 
@@ -29,13 +30,10 @@ class MarkInserter(ast.NodeTransformer):
         for name in ("body", "orelse", "finalbody"):
             statements = getattr(node, name, None)
             if isinstance(statements, list):
-                setattr(
-                    node, name, [each for statement in _close_tries(statements) for each in self._marked(statement)]
-                )
-        for handler in getattr(node, "handlers", []):
-            self.visit(handler)
-        for case in getattr(node, "cases", []):
-            self.visit(case)
+                marked = [each for statement in _close_tries(statements) for each in self._marked(statement)]
+                setattr(node, name, marked)
+        for branch in (*getattr(node, "handlers", ()), *getattr(node, "cases", ())):
+            self.visit(branch)
         self.within.pop()
         return node
 
@@ -96,7 +94,7 @@ def _may_fail(above: ast.AST) -> bool:
         )
     if isinstance(above, ast.With):  # assertRaises(AssertionError)
         return is_check(above) and any("AssertionError" in ast.unparse(each.context_expr) for each in above.items)
-    decorators = above.decorator_list if isinstance(above, (*FUNCTION_NODES, ast.ClassDef)) else []
+    decorators = above.decorator_list if isinstance(above, DEFINITION_NODES) else []
     return any(word in ast.unparse(each) for each in decorators for word in ("xfail", "expectedFailure"))
 
 

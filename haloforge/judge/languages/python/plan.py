@@ -12,18 +12,18 @@ import shlex
 import symtable
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
 from typing import Any
 
 from haloforge.core.long_numbers import compile_python, in_hexadecimal, parse_module
 from haloforge.core.records import Task
-from haloforge.judge.answers.lexing import explain_syntax_error, parse_python
+from haloforge.judge.answers.lexing import DEFINITION_NODES, FUNCTION_NODES, explain_syntax_error, parse_python
 from haloforge.judge.languages.python import assemble as assembling
-from haloforge.judge.languages.python.marks import FUNCTION_NODES, MarkInserter, is_check
+from haloforge.judge.languages.python.marks import MarkInserter, is_check
 
 ASSERTS, UNITTEST, PYTEST = "asserts", "unittest", "pytest"
-_END = -1
 _TESTS_FILE = "tests.py"
 _PYTEST_FILE = "test_of_the_task.py"
 
@@ -65,7 +65,7 @@ class Suite:
         """Return the suite as JSON data for haloforge.judge.languages.python.suites."""
         names = ("kind", "text", "path", "asked", "modules", "targets", "discover")
         code = {name: base64.b64encode(getattr(self, name)).decode() for name in ("program", "given")}
-        return {"end": _END, "public": self.asked, **{name: getattr(self, name) for name in names}, **code}
+        return {name: getattr(self, name) for name in names} | code
 
 
 def add_answer_helpers(suite: Suite, code: str) -> Suite | None:
@@ -107,10 +107,10 @@ def plan_suite(
     """Return the suite of a task.
 
     Args:
-        tests: the task's tests with the calls that they lack (source.assemble); "" for a project.
+        tests: the task's tests with the calls that they lack (assemble/); "" for a project.
         names: entry points.
         reference: the code of a right answer, where there is one.
-        kind: one of KINDS, or None: found from the tests.
+        kind: ASSERTS, UNITTEST or PYTEST, or None: found from the tests.
         packages: modules besides Python's own that the sandboxes have.
 
     Raises:
@@ -140,28 +140,20 @@ def plan_suite(
     _require_own_judgement(nodes, {*asked}, modules, task.entry_point)
     if not imported and not _INDIRECT.search(tests):
         _require_use(tree, asked, names)
-    common: dict[str, Any] = {"text": tests, "asked": asked, "modules": modules}
-    common["helpers"] = {name: form for name, form in _functions(given).items() if name in _globals(tests)[0]}
-    marks = MarkInserter()
+    helpers = {name: form for name, form in _functions(given).items() if name in _globals(tests)[0]}
+    suite, marks = Suite(kind, tests, asked=asked, helpers=helpers, modules=modules), MarkInserter()
     if kind == PYTEST:
         future = [node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"]
         head = parse_module(f"{given}\n" + f"from solution import {', '.join(asked)}" * bool(asked)).body
         tree.body = [*future, *head, *(node for node in tree.body if node not in future)]
         files = {_PYTEST_FILE: _marked_file(tree, _PYTEST_FILE, marks)}
-        common["steady"] = frozenset(marks.steady)
-        if tests != task.tests:
-            common["certain"] = frozenset(marks.certain)
-        return Suite(PYTEST, **common, path=_PYTEST_FILE, targets=(_PYTEST_FILE,), files=files)
+        suite = replace(suite, path=_PYTEST_FILE, targets=(_PYTEST_FILE,), files=files, steady=frozenset(marks.steady))
+        return suite if tests == task.tests else replace(suite, certain=frozenset(marks.certain))
     if kind == UNITTEST:
         tree.body = [node for node in tree.body if not _calls_main(node)]
-        tree = marks.visit(tree)
-        common["steady"] = frozenset(marks.steady)
-        return Suite(UNITTEST, **common, program=_compiled(tree), given=_compiled(parse_module(given)))
-    tree = marks.visit(tree)
-    return Suite(
-        ASSERTS, **common, program=_compiled(tree), given=_compiled(parse_module(given)), sites=marks.count,
-        steady=frozenset(marks.steady), certain=frozenset(marks.certain),
-    )  # fmt: skip
+    program = _compiled(marks.visit(tree))
+    suite = replace(suite, program=program, given=_compiled(parse_module(given)), steady=frozenset(marks.steady))
+    return suite if kind == UNITTEST else replace(suite, sites=marks.count, certain=frozenset(marks.certain))
 
 
 def is_plainly_usable(task: Task, kind: str | None) -> bool:
@@ -187,7 +179,7 @@ _INDIRECT = re.compile(r"\b(?:solution|eval|exec|globals|importlib|__import__|mo
 
 def _require_use(tree: ast.Module, asked: Sequence[str], names: Sequence[str]) -> None:
     """Raises UnusableTests where every answer would pass, because the tests take nothing from it."""
-    own = [node.name for node in tree.body if isinstance(node, (*FUNCTION_NODES, ast.ClassDef))]
+    own = [node.name for node in tree.body if isinstance(node, DEFINITION_NODES)]
     own = [name for name in own if not name.lower().startswith(("test", "check"))]
     if not asked or ({*own} & {*names} and all(hasattr(builtins, name) for name in asked)):
         why = f"they define {', '.join(own)} themselves and " if own else "they "
@@ -204,8 +196,7 @@ def _checks_at_once(tests: str) -> bool:
 def _explain_no_checks(tree: ast.Module, kind: str) -> str:
     """Return why a runner of that kind would execute no check at all; "" where it would."""
     if kind == ASSERTS:
-        idle = (*FUNCTION_NODES, ast.ClassDef, ast.Import, ast.ImportFrom)
-        runs = any(not isinstance(node, idle) and not _is_text(node) for node in tree.body)
+        runs = any(not isinstance(node, DEFINITION_NODES) and not assembling.says_nothing(node) for node in tree.body)
         return "" if runs else "no statement calls the functions that they define"
     if any(isinstance(node, ast.ClassDef) for node in tree.body):
         return ""
@@ -213,10 +204,6 @@ def _explain_no_checks(tree: ast.Module, kind: str) -> str:
         return "they have no TestCase class"
     tests = any(isinstance(node, FUNCTION_NODES) and node.name.startswith("test") for node in ast.walk(tree))
     return "" if tests else "they have no function whose name begins with test"
-
-
-def _is_text(node: ast.stmt) -> bool:
-    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
 
 
 def _compiled(tree: ast.Module, path: str = _TESTS_FILE) -> bytes:
@@ -239,25 +226,21 @@ def _names(
     """Return the code that runs before the tests, and the names that the tests take from the answer."""
     used, bound = _globals(tests)
     wanted = used - bound
-    right = parse_python(reference or "")
-    defined = (
-        {name for node in right.body if not _is_import(node) for name in assembling.find_bound_names(node)}
-        if right
-        else set()
-    )
+    right = tree.body if (tree := parse_python(reference or "")) else []
+    imports = [node for node in right if isinstance(node, ast.Import | ast.ImportFrom)]
+    defined = {name for node in right if node not in imports for name in assembling.find_bound_names(node)}
     ours = {name for name in wanted if name in names or (name in defined and hasattr(builtins, name))}
     wanted = {name for name in wanted if not hasattr(builtins, name)} | ours
     parts: list[str] = []
     given: set[str] = set()
-    for node in [
-        *assembling.find_given_code(task, names),
-        *(n for n in (right.body if right else ()) if _is_import(n)),
-    ]:
+    for node in [*assembling.find_given_code(task, names), *imports]:
         found = assembling.find_bound_names(node) - given - set(names)
         if found:
             given |= found
             text = ast.unparse(node)
-            parts.append(f"try: {text}\nexcept ImportError: pass" if _is_import(node) else text)
+            parts.append(
+                f"try: {text}\nexcept ImportError: pass" if isinstance(node, ast.Import | ast.ImportFrom) else text
+            )
     for name in sorted(_modules_used(nodes) & wanted - given - set(names)):
         given.add(name)
         parts.append(f"import {name}")
@@ -298,10 +281,6 @@ def _globals(source: str) -> tuple[set[str], set[str]]:
             if symbol.is_referenced() and (symbol.is_global() or table is top):
                 used.add(symbol.get_name())
     return used, {s.get_name() for s in top.get_symbols() if s.is_assigned() or s.is_imported() or s.is_namespace()}
-
-
-def _is_import(node: ast.stmt) -> bool:
-    return isinstance(node, ast.Import | ast.ImportFrom)
 
 
 def _imported(nodes: Iterable[ast.AST], packages: frozenset[str]) -> tuple[str, ...]:
@@ -373,7 +352,7 @@ def _require_own_judgement(
             theirs |= {a.asname or a.name.partition(".")[0] for a in node.names if a.name in modules}
     judges = {name for name in theirs if name.startswith("assert") and name != entry_point}
     for node in nodes:
-        if isinstance(node, (*FUNCTION_NODES, ast.ClassDef)) and node.name.lower().startswith("test"):
+        if isinstance(node, DEFINITION_NODES) and node.name.lower().startswith("test"):
             for decorator in node.decorator_list:
                 judges |= theirs & {part.id for part in ast.walk(decorator) if isinstance(part, ast.Name)}
     if judges:
@@ -447,7 +426,7 @@ def _project(task: Task, packages: frozenset[str]) -> Suite:
     path = task.code_path or ""
     if not path.endswith(".py"):
         raise UnusableTests(f"its code_path is {path!r}, which is not a Python file")
-    words = shlex.split(task.cmd or "", comments=True)
+    kind, named = _parse_command(task.cmd)
     modules = tuple(name for name in _module_names(path) if not _is_package(name, path, task.files))
     tests = {name: text for name, text in task.files.items() if name != path}
     beside = {name: text for name, text in tests.items() if not _is_test(name, text)}
@@ -460,24 +439,27 @@ def _project(task: Task, packages: frozenset[str]) -> Suite:
         text for text in tests.values() if parse_python(text) and re.search(r"^\s*from .+ import \*", text, re.M)
     ]
     asked = {name for text in starred for used, bound in [_globals(text)] for name in used - bound - {*dir(builtins)}}
-    common: dict[str, Any] = {"modules": modules, "code_path": path, "files": {**tests, **marked}, "beside": beside}
-    common["steady"] = frozenset(marks.steady)
-    common["asked"] = tuple(sorted(name for name in asked if not name.startswith("__")))
-    python = bool(words) and words[0].startswith("python") and words[1:2] == ["-m"]
-    runner, rest = (words[2] if python else words[0], words[3:] if python else words[1:]) if words else ("", [])
-    named = [word for word in rest if not word.startswith("-")]
+    public = tuple(sorted(name for name in asked if not name.startswith("__")))
     trees = [tree for name, text in tests.items() if name not in beside and (tree := parse_python(text))]
-    _require_packages(
-        [list(ast.walk(tree)) for tree in trees], PYTEST if runner in ("pytest", "py.test") else UNITTEST, packages
-    )
-    if runner == "unittest":
-        if named[:1] == ["discover"] or not named:
-            return Suite(UNITTEST, **common, discover=named[1] if len(named) > 1 else ".")
-        targets = [word.removesuffix(".py").replace("/", ".") if word.endswith(".py") else word for word in named]
-        return Suite(UNITTEST, **common, targets=tuple(targets))
-    if runner in ("pytest", "py.test"):
-        return Suite(PYTEST, **common, targets=tuple(named or ["."]))
-    raise UnusableTests(f"its cmd is {task.cmd!r}; expected python -m unittest or pytest, with modules or paths")
+    _require_packages([list(ast.walk(tree)) for tree in trees], kind, packages)
+    suite = Suite(kind, asked=public, modules=modules, code_path=path, steady=frozenset(marks.steady))
+    suite = replace(suite, files=tests | marked, beside=beside)
+    if kind == PYTEST:
+        return replace(suite, targets=tuple(named or ["."]))
+    if named[:1] == ["discover"] or not named:
+        return replace(suite, discover=named[1] if len(named) > 1 else ".")
+    targets = [word.removesuffix(".py").replace("/", ".") if word.endswith(".py") else word for word in named]
+    return replace(suite, targets=tuple(targets))
+
+
+def _parse_command(cmd: str | None) -> tuple[str, list[str]]:
+    """Return the kind of a project's tests, and the modules or paths that its command names. Raises UnusableTests."""
+    with suppress(ValueError):  # an open quote, or no words
+        words = shlex.split(cmd or "", comments=True)
+        runner, *rest = words[2:] if words[1:2] == ["-m"] and words[0].startswith("python") else words
+        if runner in ("unittest", "pytest", "py.test"):
+            return UNITTEST if runner == "unittest" else PYTEST, [word for word in rest if not word.startswith("-")]
+    raise UnusableTests(f"its cmd is {cmd!r}; expected python -m unittest or pytest, with modules or paths")
 
 
 def _module_names(path: str) -> tuple[str, ...]:

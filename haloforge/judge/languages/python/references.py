@@ -7,7 +7,7 @@ refused, because the answer's own process would have to say what comes out.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from haloforge.judge.languages.python.wire import CONVERSIONS
 
@@ -135,9 +135,11 @@ for _dunder in {*_REFUSED.split()} - {*CONVERSIONS}:
 
 
 class Function(Reference):
+    """Stands for a function, or another object that can be called."""
+
     __slots__ = ()
 
-    def __call__(self, *arguments: Any, **keywords: Any) -> Any:
+    def __call__(self, /, *arguments: Any, **keywords: Any) -> Any:
         solution, number, label = unwrap_reference(self)
         return solution.call(number, label, arguments, keywords)
 
@@ -145,18 +147,16 @@ class Function(Reference):
 class Class(ReferenceType):
     """The metaclass of proxies for the answer's classes."""
 
-    _making: ClassVar[bool] = False
+    __call__: Any = Function.__call__
+    __setattr__: Any = Reference.__setattr__
+    __delattr__: Any = Reference.__delattr__
 
     @staticmethod
     def make(
         name: str, base: type, solution: RemoteSolution, names: frozenset[str], conversions: frozenset[str]
     ) -> type:
         refused = {f"__{each}__": _refusing(each) for each in conversions}
-        Class._making = True
-        try:
-            made = Class(name, (base,), {"__slots__": (), "__module__": "solution", **refused})
-        finally:
-            Class._making = False
+        made = Class(name, (base,), {"__slots__": (), "__module__": "solution", **refused})
         type.__setattr__(made, "_names", names)
         Class.point(made, solution, -1, name)
         return made
@@ -167,12 +167,11 @@ class Class(ReferenceType):
         type.__setattr__(kind, _OF_CLASS, (solution, number, label))
 
     def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any], **_: Any) -> Class:
-        if not Class._making:
-            held = next((base for base in bases if isinstance(base, Class)), None)
-            if held is not None:
-                unwrap_reference(held)[0].fail(
-                    f"the tests derive a class from the answer's class {held.__name__}; that needs one process for both"
-                )
+        held = next((base for base in bases if isinstance(base, Class)), None)
+        if held is not None:
+            unwrap_reference(held)[0].fail(
+                f"the tests derive a class from the answer's class {held.__name__}; that needs one process for both"
+            )
         return super().__new__(cls, name, bases, members)
 
     @staticmethod
@@ -181,12 +180,8 @@ class Class(ReferenceType):
         object.__setattr__(reference, _SLOT, (solution, number, label))
         return reference
 
-    def __call__(cls, *arguments: Any, **keywords: Any) -> Any:
-        solution, number, label = unwrap_reference(cls)
-        return solution.call(number, label, arguments, keywords)
-
     def __getattr__(cls, name: str) -> Any:
-        if name.startswith("__") or name.startswith("_pytest"):
+        if name.startswith(("__", "_pytest")):
             raise AttributeError(name)
         solution, number, label = unwrap_reference(cls)
         own_name = label.rpartition(".")[2]
@@ -199,14 +194,6 @@ class Class(ReferenceType):
             return ReferenceType.__getattribute__(cls, name)
         return type(cls).__getattr__(cls, name)
 
-    def __setattr__(cls, name: str, value: Any) -> None:
-        solution, number, _ = unwrap_reference(cls)
-        solution.assign(number, name, value)
-
-    def __delattr__(cls, name: str) -> None:
-        solution, number, _ = unwrap_reference(cls)
-        solution.delete(number, name)
-
     def __instancecheck__(cls, instance: Any) -> bool:
         return Class.__subclasscheck__(cls, type(instance))
 
@@ -216,15 +203,3 @@ class Class(ReferenceType):
 
 for _dunder in ("bool", "len", "contains", "iter", "getitem", "lt", "le", "gt", "ge", "add", "sub", "reversed"):
     setattr(Class, f"__{_dunder}__", _refusing(_dunder))
-
-
-class Object(Reference):
-    __slots__ = ()
-
-
-class CallableObject(Object):
-    __slots__ = ()
-
-    def __call__(self, *arguments: Any, **keywords: Any) -> Any:
-        solution, number, label = unwrap_reference(self)
-        return solution.call(number, label, arguments, keywords)

@@ -95,13 +95,12 @@ def judge_two_sandboxes(
         raise SandboxFault(f"the tests' process ended without a report{ending and f': {ending}'}")
     if report["reason"] == "gone":
         ending = classify_ending(answered, answers_limits)[1] or "ended with exit code 0"
-        return _add_report(
-            report, SuiteRun(r.TESTS_FAILED, f"the answer's process ended before all tests had run: {ending}")
-        )
-    if report["failure"]:
-        failed = SuiteRun(r.TESTS_FAILED, report["failure"], refused=report["reason"] == "refused")
-        return _add_report(report, failed)
-    return _judge_report(report, mode)
+        run = SuiteRun(r.TESTS_FAILED, f"the answer's process ended before all tests had run: {ending}")
+    elif report["failure"]:
+        run = SuiteRun(r.TESTS_FAILED, report["failure"], refused=report["reason"] == "refused")
+    else:
+        run = _judge_report(report, mode)
+    return _add_report(report, run)
 
 
 def judge_one_process(outcome: Outcome, report: dict[str, Any] | None, mode: JudgingMode, limits: Limits) -> SuiteRun:
@@ -111,34 +110,30 @@ def judge_one_process(outcome: Outcome, report: dict[str, Any] | None, mode: Jud
         return SuiteRun(status, details)
     if report is None:
         return SuiteRun(r.TESTS_FAILED, f"the program ended before all tests had run{details and f': {details}'}")
-    return _judge_report(report, mode)
+    return _add_report(report, _judge_report(report, mode))
 
 
 def _judge_report(report: dict[str, Any], mode: JudgingMode) -> SuiteRun:
     """Return the verdict that follows from the tests' report."""
     if "load_error" in report:
-        status = r.COMPILE_ERROR if report.get("syntax") else r.TESTS_FAILED
-        details = (
-            "does not compile" if report.get("syntax") else "the answer fails when it is imported, before any test"
-        )
-        return _add_report(report, SuiteRun(status, details, report["load_error"]))
+        if report.get("syntax"):
+            return SuiteRun(r.COMPILE_ERROR, "does not compile", report["load_error"])
+        return SuiteRun(r.TESTS_FAILED, "the answer fails when it is imported, before any test", report["load_error"])
     failed, passed = report["failed"], report["passed"]
     missing = mode.required_marks - {*report.get("reached", ())}
     if not failed and mode.hidden is not None and {*report.get("hidden", ())} - mode.hidden:
         failed = [["tests", "a check failed, but the tests caught its error and went on"]]
     if failed:
         name, error = failed[0]
-        run = SuiteRun(r.MEMORY_LIMIT if report.get("out_of_memory") else r.TESTS_FAILED, str(name), str(error))
-    elif missing:
+        return SuiteRun(r.MEMORY_LIMIT if report.get("out_of_memory") else r.TESTS_FAILED, str(name), str(error))
+    if missing:
         reached = f"{len(mode.required_marks - missing)} of {len(mode.required_marks)}"
-        run = SuiteRun(r.TESTS_FAILED, f"only {reached} checks were reached")
-    elif len(passed) < mode.min_checks:
-        run = SuiteRun(r.TESTS_FAILED, f"only {len(passed)} of {mode.min_checks} checks were reached")
-    elif mode.suite and mode.suite.steady and not report.get("reached"):  # loops over nothing
-        run = SuiteRun(r.TESTS_FAILED, "none of the tests' checks was reached")
-    else:
-        run = SuiteRun(r.PASSED, f"{len(passed)} of {len(passed)} checks")
-    return _add_report(report, run)
+        return SuiteRun(r.TESTS_FAILED, f"only {reached} checks were reached")
+    if len(passed) < mode.min_checks:
+        return SuiteRun(r.TESTS_FAILED, f"only {len(passed)} of {mode.min_checks} checks were reached")
+    if mode.suite and mode.suite.steady and not report.get("reached"):  # loops over nothing
+        return SuiteRun(r.TESTS_FAILED, "none of the tests' checks was reached")
+    return SuiteRun(r.PASSED, f"{len(passed)} of {len(passed)} checks")
 
 
 def _add_report(report: dict[str, Any], run: SuiteRun) -> SuiteRun:

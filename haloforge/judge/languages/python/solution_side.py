@@ -28,6 +28,7 @@ from haloforge.judge.languages.python.wire import (
     PeerGone,
     Reader,
     Wire,
+    describe_family,
     encode,
     to_plain_base,
 )
@@ -86,7 +87,7 @@ class Serving:
         sys.stdout, sys.stderr = self.out, self.err
         answer: dict[str, Any] = {}
         try:
-            answer = {"v": _OPERATIONS[request["op"]](self, request, answer), **answer}
+            answer = {"v": getattr(self, request["op"])(request, answer), **answer}
         except PeerGone:
             raise
         except BaseException as e:
@@ -106,9 +107,9 @@ class Serving:
         except (NotPlainData, ValueError, TypeError, RecursionError) as e:
             self.wire.send({"x": self._exception(e)})
 
-    # -- requests --
+    # -- requests: each names its method as "op" --
 
-    def load(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
+    def load(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
         linecache.cache[self.path] = (len(self.code), None, self.code.splitlines(True), self.path)
         try:
             code = compile(self.code, self.path, "exec", dont_inherit=True)
@@ -116,7 +117,6 @@ class Serving:
             answer["syntax"] = f"{type(e).__name__}: {e}"[:_MOST_TEXT]
             raise
         load_module(self.module, code, self.code, self.path, self.modules)
-        return None
 
     def get(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
         return self._written(getattr(self.objects[request["r"]], request["n"]))
@@ -209,11 +209,11 @@ class Serving:
             return {"r": [0, "module", [], False, []]}
         if isinstance(value, type):
             called = hasattr(value, "__call__")  # noqa: B004
-            return {"r": [self._id(value), "class", self._family(value), called, _list_conversions(value)]}
+            return {"r": [self._id(value), "class", describe_family(value), called, _list_conversions(value)]}
         if isinstance(value, _FUNCTIONS):
             return {"r": [self._id(value), "function", [], True, []]}
         kind = type(value)
-        return {"r": [self._id(value), "object", self._family(kind), callable(value), _list_conversions(kind)]}
+        return {"r": [self._id(value), "object", describe_family(kind), callable(value), _list_conversions(kind)]}
 
     def _as_it_came(self, value: Any, depth: int) -> Any:
         """Encode a value as the tests' side did, if it came from there."""
@@ -229,10 +229,6 @@ class Serving:
             self.ids[id(value)] = number = len(self.objects)
             self.objects[number] = value  # kept, so that no other gets its id
         return self.ids[id(value)]
-
-    def _family(self, kind: type) -> list[Any]:
-        """Return [name, module, families of the bases]."""
-        return [kind.__name__, kind.__module__, [self._family(base) for base in kind.__bases__ if base is not object]]
 
     def _read_special(self, value: dict[str, Any], depth: int) -> Any:
         ((tag, inner),) = value.items()
@@ -276,7 +272,7 @@ class Serving:
         return of_the_tests
 
     def _exception(self, error: BaseException) -> dict[str, Any]:
-        told: dict[str, Any] = {"f": self._family(type(error))}
+        told: dict[str, Any] = {"f": describe_family(type(error))}
         for name, value in (("a", error.args), ("d", {k: v for k, v in vars(error).items() if k[:1] != "_"})):
             try:
                 told[name] = encode(value, self._not_in_an_exception)
@@ -334,10 +330,3 @@ class _Printed(io.BytesIO):
 
 async def _collected(values: Any) -> list[Any]:
     return [value async for value in values]
-
-
-_OPERATIONS: dict[str, Callable[[Serving, dict[str, Any], dict[str, Any]], Any]] = {
-    "load": Serving.load, "get": Serving.get, "set": Serving.set, "del": Serving.delete, "call": Serving.call,
-    "text": Serving.text, "enter": Serving.enter, "leave": Serving.leave,
-    "next": Serving.next,
-}  # fmt: skip

@@ -26,6 +26,7 @@ from typing import Any
 from haloforge.judge.languages.python import tests_side
 from haloforge.judge.languages.python.loading import load_module, show_sources
 from haloforge.judge.languages.python.wire import Wire
+from haloforge.judge.sandbox.protocol import send_message
 
 _MAX_MESSAGE_CHARACTERS = 400
 
@@ -54,8 +55,8 @@ def split(argument: bytes) -> None:
     except tests_side.Refused as e:
         result["load_error"] = str(e)
     else:
-        with tests_side.make_importable(solution, suite["modules"], suite["public"]):
-            result = run(suite, lambda name: solution.get(0, name, name))
+        sys.meta_path.insert(0, tests_side.SolutionFinder(solution, suite["modules"], suite["asked"]))
+        result = run(suite, lambda name: solution.get(0, name, name))
     result |= {
         "failure": solution.failure,
         "reason": solution.reason,
@@ -66,7 +67,7 @@ def split(argument: bytes) -> None:
         result["kinds"] = {label: sorted(kinds) for label, kinds in solution.kinds.items()}
     for folder in folders:
         _clear(folder)
-    _write(report, result)
+    send_message(report, json.dumps(result).encode())
 
 
 def in_process(argument: bytes) -> None:
@@ -128,12 +129,6 @@ def _clear(folder: str) -> None:
                 (os.remove if os.path.islink(f"{path}/{name}") else os.rmdir)(f"{path}/{name}")
 
 
-def _write(report: int, result: dict[str, Any]) -> None:
-    data = json.dumps(result).encode()
-    while data:
-        data = data[os.write(report, data) :]
-
-
 def run(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any]:
     """Run a suite.
 
@@ -189,12 +184,8 @@ def _asserts(suite: dict[str, Any], ask: Callable[[str], Any], reached: dict[int
     try:
         _bind(suite, ask, names)
         exec(_code(suite["program"]), names)
-        reached[suite["end"]] = None
     except BaseException as e:
         failed.append([_where(e, suite), _describe_error(e)])
-    ended = reached.pop(suite["end"], 0) is None
-    if not ended and not failed:
-        failed.append(["end", "the tests did not come to their end"])
     return {"ran": len(reached), "passed": sorted(reached), "failed": failed}
 
 
@@ -234,8 +225,7 @@ class _Result(unittest.TestResult):
     def addError(self, test: Any, err: Any) -> None:
         self._add(test, _describe_error(err[1]))
 
-    def addFailure(self, test: Any, err: Any) -> None:
-        self._add(test, _describe_error(err[1]))
+    addFailure = addError
 
     def addSubTest(self, test: Any, subtest: Any, err: Any) -> None:
         if err is not None:
@@ -250,7 +240,7 @@ class _Result(unittest.TestResult):
 
 def _unittest(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any]:
     loader = unittest.TestLoader()
-    tests = unittest.TestSuite()
+    tests, result = unittest.TestSuite(), _Result()
     failed: list[list[str]] = []
     try:
         if suite["program"]:
@@ -264,15 +254,9 @@ def _unittest(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any
             tests.addTest(loader.loadTestsFromModule(importlib.import_module(name)))
         if suite["discover"]:
             tests.addTest(loader.discover(suite["discover"]))
+        tests.run(result)
     except BaseException as e:
         failed.append(["tests", _describe_error(e)])
-    result = _Result()
-    result.buffer = False
-    if not failed:
-        try:
-            tests.run(result)
-        except BaseException as e:
-            failed.append(["tests", _describe_error(e)])
     failed += [[name, message] for name, message in result.bad.items()]
     passed = [name for name in result.names if name not in result.bad and name not in result.skips]
     return {"ran": len(result.names) - len(result.skips), "passed": passed, "failed": failed}

@@ -20,14 +20,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NoReturn
 
 from haloforge.judge.languages.python import sharing
-from haloforge.judge.languages.python.references import (
-    CallableObject,
-    Class,
-    Function,
-    Object,
-    Reference,
-    unwrap_reference,
-)
+from haloforge.judge.languages.python.references import Class, Function, Reference, unwrap_reference
 from haloforge.judge.languages.python.wire import (
     CONVERSIONS,
     MUTABLE,
@@ -36,6 +29,7 @@ from haloforge.judge.languages.python.wire import (
     PeerGone,
     Reader,
     Wire,
+    describe_family,
     encode,
     to_plain_base,
 )
@@ -54,6 +48,8 @@ _ONE_BY_ONE = 50
 _MOST_ITEMS = 1_000_000
 _OURS_ALONE = (KeyboardInterrupt, GeneratorExit, StopIteration, StopAsyncIteration)
 """If an answer could raise these in the tests' process, they would end a loop or the whole run and fail no test."""
+_MALFORMED = (InvalidMessage, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError, MemoryError)
+"""What reading a reply of the wrong shape raises."""
 _WITH_EXCEPTIONS = frozenset((
     "json.decoder", "decimal", "zlib", "struct", "binascii", "_csv", "re", "sre_constants", "statistics",
     "dataclasses", "configparser", "queue", "_queue", "ipaddress", "zoneinfo", "copy", "shutil", "subprocess",
@@ -154,7 +150,7 @@ class RemoteSolution:
         self._asked({"op": "set", "r": number, "n": name, "v": self._sent(value)}, f"set {name}", ())
 
     def delete(self, number: int, name: str) -> None:
-        self._asked({"op": "del", "r": number, "n": name}, f"del {name}", ())
+        self._asked({"op": "delete", "r": number, "n": name}, f"del {name}", ())
 
     def call(self, number: int, label: str, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> Any:
         request = {
@@ -173,12 +169,10 @@ class RemoteSolution:
         return self._asked({"op": "enter", "r": number}, f"with {label}", ())
 
     def leave(self, number: int, label: str, error: BaseException | None) -> None:
-        told = self._told(error) if error else None
-        if error is None:
-            self._asked({"op": "leave", "r": number, "x": told}, f"end of with {label}", ())
-        else:  # whatever the answer makes of it, the test's own error goes on
-            with contextlib.suppress(Exception):
-                self._asked({"op": "leave", "r": number, "x": told}, f"end of with {label}", ())
+        request = {"op": "leave", "r": number, "x": self._told(error) if error else None}
+        # Whatever the answer makes of an error of the test, that error goes on.
+        with contextlib.nullcontext() if error is None else contextlib.suppress(Exception):
+            self._asked(request, f"end of with {label}", ())
 
     def _asked(self, request: dict[str, Any], label: str, changeable: tuple[Any, ...], name: str = "") -> Any:
         with self.lock:
@@ -217,16 +211,7 @@ class RemoteSolution:
                 return value
         except PeerGone:
             self.fail("the answer's process ended before all tests had run", GONE)
-        except (
-            InvalidMessage,
-            KeyError,
-            TypeError,
-            ValueError,
-            IndexError,
-            AttributeError,
-            RecursionError,
-            MemoryError,
-        ) as e:
+        except _MALFORMED as e:
             self.fail(f"the answer's process sent an invalid message: {e}", BROKEN)
         raise error
 
@@ -287,12 +272,7 @@ class RemoteSolution:
         try:
             value = self.callables[number](*given, **named)
         except AssertionError as e:  # the answer must not swallow it
-            if self.failure is None:
-                self.failure, self.reason = (
-                    f"a check failed in a function that the tests gave to the answer: {e}",
-                    "check",
-                )
-            raise Refused(self.failure) from e
+            self.fail(f"a check failed in a function that the tests gave to the answer: {e}", "check")
         except Exception as e:
             reply = {"x": self._told(e)}
         else:
@@ -339,7 +319,7 @@ class RemoteSolution:
         if key not in self.classes:
             if len(self.classes) >= _MOST_CLASSES:
                 raise InvalidMessage(f"more than {_MOST_CLASSES} classes")
-            base = CallableObject if callable_too else Object
+            base = Function if callable_too else Reference
             self.classes[key] = Class.make(name, base, self, names | {name}, conversions)
         return self.classes[key]
 
@@ -405,13 +385,8 @@ class RemoteSolution:
         if told.get("d"):
             attributes = self.reader.read(told["d"])
             for name, value in attributes.items() if type(attributes) is dict else ():
-                if (
-                    type(name) is str
-                    and name.isidentifier()
-                    and name[0] != "_"
-                    and not hasattr(Exception, name)
-                    and not callable(value)
-                ):
+                is_public = type(name) is str and name.isidentifier() and name[0] != "_"
+                if is_public and not hasattr(Exception, name) and not callable(value):
                     with contextlib.suppress(AttributeError, TypeError):
                         setattr(error, name, value)
         with contextlib.suppress(AttributeError):
@@ -455,9 +430,7 @@ class RemoteSolution:
             self.fail(f"the tests give the answer {e}; they can only give it plain data and functions")
 
     def _write_special(self, value: Any, depth: int) -> Any:
-        if isinstance(value, Reference):
-            return {"R": unwrap_reference(value)[1]}
-        if isinstance(value, Class):
+        if isinstance(value, (Reference, Class)):
             return {"R": unwrap_reference(value)[1]}
         if isinstance(value, _NAMED) and (path := _path(value)):
             return {"G": path}  # a function of the tests' process would run there with whatever the answer gives it
@@ -465,7 +438,7 @@ class RemoteSolution:
             if value.__module__ == "solution" and value.__name__ in self.exceptions:
                 return {"G": ["solution", value.__name__]}
             self._may_come_back(value)
-            return {"E": _family(value)}
+            return {"E": describe_family(value)}
         if isinstance(value, BaseException):
             return {"X": self._told(value)}
         if type(value) is object:
@@ -488,7 +461,7 @@ class RemoteSolution:
             arguments = encode(error.args, self._write_special)
         except NotPlainData:
             arguments = None
-        return {"f": _family(type(error)), "a": arguments}
+        return {"f": describe_family(type(error)), "a": arguments}
 
     def _may_come_back(self, kind: type[BaseException]) -> None:
         """Lets the answer raise an exception that the tests define; none of a test framework: one skips a test."""
@@ -507,10 +480,6 @@ def _argument(where: Any, changeable: tuple[Any, ...]) -> Any:
 def _longer(label: str, more: str) -> str:
     """Append `more` to a label unless it is too long already, as after walking a linked list."""
     return label + more if len(label) < _LONGEST_LABEL else label
-
-
-def _family(kind: type) -> list[Any]:
-    return [kind.__name__, kind.__module__, [_family(base) for base in kind.__bases__ if base is not object]]
 
 
 def _name(value: Any) -> str:
@@ -537,11 +506,8 @@ _NAMED = (type, types.BuiltinFunctionType, types.MethodDescriptorType, types.Fun
 def _path(value: Any) -> list[str] | None:
     """Return [module, name] of something of the standard library or numpy that the other side has too."""
     module = getattr(value, "__module__", None) or getattr(getattr(value, "__objclass__", None), "__module__", "")
-    if (
-        not isinstance(module, str)
-        or module.partition(".")[0] not in {*sys.stdlib_module_names, "numpy"}
-        or module not in sys.modules
-    ):
+    is_shared = isinstance(module, str) and module.partition(".")[0] in {*sys.stdlib_module_names, "numpy"}
+    if not is_shared or module not in sys.modules:
         return None
     found: Any = sys.modules[module]
     for name in value.__qualname__.split("."):
@@ -582,7 +548,7 @@ class SolutionModule(types.ModuleType):
     def __getattr__(self, name: str) -> Any:
         if name == "__all__":
             return [each for each in self.__dict__["_public"] if hasattr(self, each)]
-        if name.startswith("__") or name.startswith("_pytest"):
+        if name.startswith(("__", "_pytest")):
             raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
         return self.__dict__["_solution"].get(0, name, name)
 
@@ -597,7 +563,7 @@ class SolutionModule(types.ModuleType):
 
 
 class SolutionFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """Gives the answer's module under the names that the tests import it by."""
+    """Gives the answer's module under the names that the tests import it by. `public` is what `import *` takes."""
 
     def __init__(self, solution: RemoteSolution, names: Sequence[str], public: Sequence[str]) -> None:
         self.solution, self.names, self.public = solution, names, public
@@ -610,14 +576,3 @@ class SolutionFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
 
     def exec_module(self, module: types.ModuleType) -> None:
         """Does nothing: the answer's module has already run."""
-
-
-@contextlib.contextmanager
-def make_importable(solution: RemoteSolution, names: Sequence[str], public: Sequence[str]) -> Iterator[None]:
-    """Make the answer importable by each of `names` within the block. `public` lists what `import *` takes."""
-    finder = SolutionFinder(solution, names, public)
-    sys.meta_path.insert(0, finder)
-    try:
-        yield
-    finally:
-        sys.meta_path.remove(finder)

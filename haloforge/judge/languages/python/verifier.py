@@ -4,25 +4,14 @@ How a task is judged is fixed before any sample is seen. If the task has a refer
 it passes in two sandboxes ("split"), answers are judged in two sandboxes too, else in one process, and `trust` in the
 verdict says which. Tasks without a reference are judged split. A sample never chooses how it is judged.
 
-Words that this file and haloforge/judge/languages/python/ use:
+Words that this package uses, besides the fields of plan.Suite and of the classes in runs.py:
 
     plan       finding out from the task alone how its tests are run (plan.py)
     suite      the task's tests, ready to run: the result of the plan
     mode       how answers to one task are judged: the suite, and what the reference solution showed
     run        what happened when one answer met its tests
     mark       the number of a check in the tests; code behind the check reports it (marks.py)
-    reached    the marks of the checks that were executed and passed
-    hidden     the marks of checks that failed, also where the tests caught the error
-    steady     the marks of checks that are under no condition: where the reference reaches one, every answer must
-    certain    the marks of checks that every answer must reach, with a reference or without
-    needed     the marks that an answer has to reach in order to pass
-    least      the smallest number of checks that have to pass
     label      what a value is called in messages, after the expression that gave it: `Stack().pop()`
-    kinds      label → what its values are with the reference: plain data, object, function, …
-    changed    the labels of calls that changed their arguments
-    given      code of the prompt and the reference that the tests use; the answer cannot replace it
-    asked      the names that the tests take from the answer
-    beside     the files of a project that are no tests; they lie in the answer's sandbox
 
 The tests' sandbox may be used again, the answer's never. A hostile program can leave more in a sandbox than files
 (flags of its streams, attributes, priorities of process 1), and that list is too long to keep complete.
@@ -43,9 +32,9 @@ import time
 import weakref
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from dataclasses import replace
 from functools import cache
+from importlib.metadata import PackageNotFoundError, version
 from typing import Any
 
 from haloforge.core import records as r
@@ -70,14 +59,7 @@ from haloforge.judge.languages.python.wire import parse_short_int
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.sandbox import MIB, Flavour, Limits
 from haloforge.judge.verifiers import rewards
-from haloforge.judge.verifiers.base import (
-    Verifier,
-    close_idle_sandboxes,
-    format_reasons,
-    make_printable,
-    refuse_answers,
-    take_idle_sandbox,
-)
+from haloforge.judge.verifiers.base import IdleSandboxes, Verifier, format_reasons, make_printable, refuse_answers
 from haloforge.judge.verifiers.limits import check_reference, compute_reference_limit, compute_wall_limit_s
 from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT, ProjectVerifier
 from haloforge.judge.verifiers.reference_runs import run_reference_once
@@ -129,9 +111,8 @@ class PythonTests(Verifier):
         self.trust = trust
         self.python_packages = tuple(python_packages)
         self.reference_multiple, self.reference_floor_s = reference_multiple, reference_floor_s
-        self._kept: list[tuple[sandbox.Sandbox, Any]] = []
-        """Empty sandboxes for tests, each with its level, mounts and flavour; the last one is used first."""
-        weakref.finalize(self, close_idle_sandboxes, self._kept)
+        self._kept = IdleSandboxes()
+        weakref.finalize(self, self._kept.close)
         self._projects = ProjectVerifier(self)
         self._held = False
         """Whether `prepare` has seen that sandboxes can import the packages."""
@@ -230,21 +211,18 @@ class PythonTests(Verifier):
         except UnusableTests as e:
             return JudgingMode(None, why_not=str(e))
         trial = JudgingMode(suite, required_marks=suite.certain)
-        if reference is not None:
-            trial = replace(trial, kinds=None, hidden=None)  # what it does is what right answers may do
-        why_not = "its row has in_process: true"
-        if not task.in_process and reference is None and grading.makes_own_nodes(task):
-            why_not = "its tests make nodes of their own classes, which are no plain data"
-        elif not task.in_process:
-            if reference is None:
-                return trial
+        why_not = "its row has in_process: true" if task.in_process else ""
+        if reference is None:
+            if not why_not and grading.makes_own_nodes(task):
+                why_not = "its tests make nodes of their own classes, which are no plain data"
+            return replace(trial, trust=IN_PROCESS, why_not=why_not) if why_not else trial
+        trial = replace(trial, kinds=None, hidden=None)  # what the reference does is what right answers may do
+        if not why_not:
             run = self._run_reference(reference, task, trial)
             if run.status == r.PASSED:
                 return self._calibrated(trial, run)
             why_not = f"its reference fails when the tests run in a separate sandbox ({_describe_failure(run)})"
         trial = replace(trial, trust=IN_PROCESS, why_not=why_not)
-        if reference is None:
-            return trial
         run = self._run_reference(reference, task, trial)
         if run.status == r.PASSED:
             return self._calibrated(trial, run)
@@ -332,7 +310,7 @@ class PythonTests(Verifier):
         }  # fmt: skip
 
     def cleanup(self) -> None:
-        close_idle_sandboxes(self._kept)
+        self._kept.close()
         self._projects.close()
         super().cleanup()
 
@@ -361,24 +339,6 @@ class PythonTests(Verifier):
         shown = self._flavours(plans.ASSERTS)[0].packages
         return frozenset(os.path.basename(path).partition(".")[0] for path in shown if not path.endswith("-info"))
 
-    @contextmanager
-    def _tests_sandbox(self, task: Task, flavour: Flavour) -> Iterator[sandbox.Sandbox]:
-        """Yield a sandbox for the tests of `task`. If no answer's code can run in it and it ends up empty, it serves
-        the next tests."""
-        kind = (self.level, self.shown(), flavour)
-        opened = take_idle_sandbox(self._kept, kind)
-        if opened is None:
-            opened = sandbox.box({}, level=self.level, mounts=self.shown(), flavour=flavour).__enter__()
-        try:
-            yield opened
-        except BaseException:
-            opened.close()
-            raise
-        if opened.empty and not any(map(_EXECUTING.search, (task.tests, *task.files.values()))):
-            self._kept.append((opened, kind))
-        else:
-            opened.close()
-
     def _split(
         self, code: str, task: Task, mode: JudgingMode, cpu_s: float, changing: Sequence[str] | None = None
     ) -> SuiteRun:
@@ -396,11 +356,12 @@ class PythonTests(Verifier):
         )  # fmt: skip
         ours, theirs = socket.socketpair()
         names = {"modules": suite.modules, "path": suite.code_path}
+        may_run_answers_text = any(map(_EXECUTING.search, (task.tests, *task.files.values())))
         with (
             ours,
             theirs,
             self.box(suite.beside, answers_limits, flavour=answers) as there,
-            self._tests_sandbox(task, tests) as here,
+            self._kept.borrow(self.level, self.shown(), tests, once=may_run_answers_text) as here,
         ):
             there.begin(f"{_HERE}.solution_side:main", json.dumps({"code": code, **names}).encode(), channel=theirs)
             asked = {"suite": suite.spec(), "files": suite.files, "expected": mode.kinds, "changing": changing}
@@ -454,7 +415,7 @@ def _describe_failure(run: SuiteRun) -> str:
 def has_python_tests(task: Task) -> bool:
     """Whether these are tests in Python, and not only stdin/stdout cases of a Python program."""
     if task.tests_kind == "files":
-        return (parse_language(task.language or "") or "") == "python" or (task.code_path or "").endswith(".py")
+        return parse_language(task.language or "") == "python" or (task.code_path or "").endswith(".py")
     return task.tests_kind == "python"
 
 
@@ -471,7 +432,7 @@ def _talk(ours: socket.socket, nonce: str, suite: Suite, wall_s: float) -> dict[
         ours.sendall(json.dumps(suite.spec()).encode() + b"\n")
         ours.settimeout(0.1)
         report = json.loads(next(lines), parse_int=parse_short_int)  # the answer may have written it
-    except (StopIteration, ValueError, OSError):
+    except (StopIteration, ValueError, RecursionError, OSError):
         return None
     shapely = (
         isinstance(report, dict) and isinstance(report.get("failed"), list) and isinstance(report.get("passed"), list)
@@ -508,11 +469,9 @@ def _flavours(with_pytest: bool, packages: tuple[str, ...]) -> tuple[Flavour, Fl
 
 @cache
 def pytest_version() -> str:
-    from importlib import metadata
-
     try:
-        return metadata.version("pytest")
-    except metadata.PackageNotFoundError:
+        return version("pytest")
+    except PackageNotFoundError:
         return ""
 
 

@@ -84,7 +84,7 @@ class Wire:
 
     def _constant(self, name: str) -> float:
         self.nan = self.nan or name == "NaN"
-        return float(name.replace("inity", ""))
+        return float(name)
 
     def quiet(self) -> bool:
         """Whether there is no unread message from the other side."""
@@ -176,6 +176,11 @@ def to_plain_base(value: Any) -> Any:
             if isinstance(value, base):
                 return _AS_BASE[base](value)
     return value
+
+
+def describe_family(kind: type) -> list[Any]:
+    """Return a class as [name, module, families of its bases]."""
+    return [kind.__name__, kind.__module__, [describe_family(base) for base in kind.__bases__ if base is not object]]
 
 
 def _items(values: Any, special: Special, depth: int) -> list[Any]:
@@ -292,14 +297,13 @@ class Reader:
         return reader(self, inner, depth + 1)
 
     def _items(self, values: Any, depth: int) -> list[Any]:
-        if type(values) is not list:
-            raise InvalidMessage("an invalid list")
-        return self._read(values, depth)
+        return self._read(_expect(list, values), depth)
+
+    def _integers(self, values: Any, depth: int) -> list[int]:
+        return [_expect(int, value) for value in self._items(values, depth)]
 
     def _pairs(self, values: Any, depth: int) -> list[tuple[Any, Any]]:
         flat = self._items(values, depth)
-        if len(flat) % 2:
-            raise InvalidMessage("a key without a value")
         return list(zip(flat[::2], flat[1::2], strict=True))
 
     def _plain_dict(self, value: Any, depth: int) -> dict[str, Any]:
@@ -307,22 +311,11 @@ class Reader:
             raise InvalidMessage("an invalid dict")
         return value
 
-    def _big(self, value: Any, depth: int) -> int:
-        return int(value, 16)
-
     def _complex(self, value: Any, depth: int) -> complex:
         real, imaginary = value
         found = complex(float(real), float(imaginary))
         self.nan = self.nan or found != found
         return found
-
-    def _range(self, value: Any, depth: int) -> range:
-        return range(*(self._whole(x) for x in self._items(value, depth)))
-
-    def _whole(self, value: Any) -> int:
-        if type(value) is not int:
-            raise InvalidMessage("an invalid whole number")
-        return value
 
     def _default(self, value: Any, depth: int) -> Any:
         made, pairs = value
@@ -331,15 +324,10 @@ class Reader:
 
     def _deque(self, value: Any, depth: int) -> Any:
         most, items = value
-        return collections.deque(self._items(items, depth), most if most is None else self._whole(most))
-
-    def _fraction(self, value: Any, depth: int) -> fractions.Fraction:
-        return fractions.Fraction(*(self._whole(x) for x in self._items(value, depth)))
+        return collections.deque(self._items(items, depth), most if most is None else _expect(int, most))
 
     def _decimal(self, value: Any, depth: int) -> decimal.Decimal:
-        if type(value) is not str:
-            raise InvalidMessage("an invalid Decimal")
-        found = decimal.Decimal(value)
+        found = decimal.Decimal(_expect(str, value))
         self.nan = self.nan or found.is_nan()
         return found
 
@@ -368,32 +356,29 @@ class Reader:
 
     def _iterator(self, value: Any, depth: int) -> Iterator[Any]:
         (items,) = value
-        found = self._items(items, depth)
-        return self.iterator(found) if len(found) <= MAX_ITEMS else self.iterator(found[:MAX_ITEMS], self.too_long)
+        return self._replay(self._items(items, depth))
+
+    def _replay(self, items: list[Any]) -> Iterator[Any]:
+        yield from items[:MAX_ITEMS]
+        if len(items) > MAX_ITEMS:
+            self.too_long()
 
     def too_long(self) -> None:
         """Called when somebody asks an iterator for more than has crossed."""
         raise InvalidMessage(f"more than {MAX_ITEMS} items of an iterator")
 
-    @staticmethod
-    def iterator(items: list[Any], behind: Callable[[], None] | None = None) -> Iterator[Any]:
-        """Yield `items`, then call `behind`."""
-        yield from items
-        if behind:
-            behind()
-
 
 _SINGLES = {"NotImplemented": NotImplemented, "Ellipsis": ...}
 
 
-def _text(value: Any) -> str:
-    if type(value) is not str:
-        raise InvalidMessage("an invalid text")
+def _expect(kind: type, value: Any) -> Any:
+    if type(value) is not kind:
+        raise InvalidMessage(f"an invalid {kind.__name__}")
     return value
 
 
 _READERS: dict[str, Callable[[Reader, Any, int], Any]] = {
-    "z": Reader._big,
+    "z": lambda r, v, d: int(v, 16),
     "t": lambda r, v, d: tuple(r._items(v, d)),
     "o": Reader._plain_dict,
     "d": lambda r, v, d: dict(r._pairs(v, d)),
@@ -402,19 +387,19 @@ _READERS: dict[str, Callable[[Reader, Any, int], Any]] = {
     "b": lambda r, v, d: bytes.fromhex(v),
     "B": lambda r, v, d: bytearray.fromhex(v),
     "c": Reader._complex,
-    "g": Reader._range,
+    "g": lambda r, v, d: range(*r._integers(v, d)),
     "C": lambda r, v, d: collections.Counter(dict(r._pairs(v, d))),
     "O": lambda r, v, d: collections.OrderedDict(r._pairs(v, d)),
     "D": Reader._default,
     "q": Reader._deque,
-    "F": Reader._fraction,
+    "F": lambda r, v, d: fractions.Fraction(*r._integers(v, d)),
     "M": Reader._decimal,
-    "P": lambda r, v, d: pathlib.PosixPath(_text(v)),
-    "p": lambda r, v, d: re.compile(r._read(v[0], d), r._whole(v[1])),
-    "T": lambda r, v, d: datetime.datetime.fromisoformat(_text(v)),
-    "Y": lambda r, v, d: datetime.date.fromisoformat(_text(v)),
-    "h": lambda r, v, d: datetime.time.fromisoformat(_text(v)),
-    "l": lambda r, v, d: datetime.timedelta(*(r._whole(x) for x in r._items(v, d))),
+    "P": lambda r, v, d: pathlib.PosixPath(_expect(str, v)),
+    "p": lambda r, v, d: re.compile(r._read(v[0], d), _expect(int, v[1])),
+    "T": lambda r, v, d: datetime.datetime.fromisoformat(_expect(str, v)),
+    "Y": lambda r, v, d: datetime.date.fromisoformat(_expect(str, v)),
+    "h": lambda r, v, d: datetime.time.fromisoformat(_expect(str, v)),
+    "l": lambda r, v, d: datetime.timedelta(*r._integers(v, d)),
     "n": Reader._named,
     "v": Reader._view,
     "i": Reader._iterator,

@@ -66,15 +66,9 @@ class _Report:
             self.passed[report.nodeid] = None
 
 
-def _start_session() -> tuple[pytest.Session, _Report]:
-    """Return a session that has started and collected nothing yet."""
-    report = _Report()
-    os.environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
-    words = [*_WORDS, *(word for name in _OFF for word in ("-p", f"no:{name}"))]
-    return start_session(words, report), report
-
-
-_SESSION, _REPORT = _start_session()
+os.environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+_REPORT = _Report()
+_SESSION = start_session([*_WORDS, *(word for name in _OFF for word in ("-p", f"no:{name}"))], _REPORT)
 
 
 def run(suite: dict[str, Any], describe_error: Callable[[BaseException], str]) -> dict[str, Any]:

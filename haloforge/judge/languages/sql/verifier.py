@@ -7,9 +7,8 @@ import logging
 import sqlite3
 import time
 import weakref
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
@@ -18,7 +17,6 @@ from typing import Any
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task, VerifyResult
-from haloforge.judge import sandbox
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.languages.sql import databases, inside, text
 from haloforge.judge.languages.sql.comparing import SPIDER, Expected, Rows, Rule, asks_for_order, find_rule, is_empty
@@ -26,14 +24,7 @@ from haloforge.judge.languages.sql.copies import RENAMED, SAMPLE, THINNED
 from haloforge.judge.languages.sql.extract import extract_query
 from haloforge.judge.sandbox import MIB, WALL_LIMIT, Limits, Sandbox
 from haloforge.judge.verifiers import rewards
-from haloforge.judge.verifiers.base import (
-    Verifier,
-    classify_ending,
-    close_idle_sandboxes,
-    format_reasons,
-    make_printable,
-    take_idle_sandbox,
-)
+from haloforge.judge.verifiers.base import IdleSandboxes, Verifier, classify_ending, format_reasons, make_printable
 from haloforge.judge.verifiers.limits import (
     check_reference,
     compute_reference_limit,
@@ -114,9 +105,9 @@ class SqlVerifier(Verifier):
         check_reference(reference_multiple, reference_floor_s)
         self.copies, self.reference_multiple, self.reference_floor_s = copies, reference_multiple, reference_floor_s
         self._remember_checks = lru_cache(REMEMBERED_TASKS)(self._make_checks)
-        self._idle: list[tuple[Sandbox, Path]] = []
-        """Open sandboxes, each with the folder of snapshots that it sees."""
-        weakref.finalize(self, close_idle_sandboxes, self._idle)
+        self._idle = IdleSandboxes()
+        """Each query has a process of its own, so a sandbox serves again if its last run left no trace."""
+        weakref.finalize(self, self._idle.close)
 
     def check(self, prompts: Sequence[Task]) -> None:
         if lacking := {prompt.id: 'has no "database"' for prompt in prompts if not prompt.database}:
@@ -136,7 +127,7 @@ class SqlVerifier(Verifier):
         tasks = [prompt for prompt in prompts if prompt.database]
         with ThreadPoolExecutor(self.max_workers) as pool:
             reasons = list(pool.map(explain, tasks))
-        close_idle_sandboxes(self._idle)
+        self._idle.close()
         return {task.id: why for task, why in zip(tasks, reasons, strict=True) if why}
 
     def drop_unusable(self, prompts: Sequence[Task], source: object) -> list[Task]:
@@ -149,7 +140,7 @@ class SqlVerifier(Verifier):
         return [prompt for prompt in prompts if prompt.id not in unusable]
 
     def cleanup(self) -> None:
-        close_idle_sandboxes(self._idle)
+        self._idle.close()
         super().cleanup()
 
     def judge(self, answer: Answer) -> VerifyResult:
@@ -175,7 +166,7 @@ class SqlVerifier(Verifier):
         keeps_names = text.names_differently(query, task.reference or "", task.subject)
         judging = {path: one for path, one in checks.expected.items() if not (keeps_names and RENAMED in path.name)}
         jobs = [(path, run, len(expected.rows)) for path, expected in judging.items()]
-        with self._borrow_sandbox(snapshot.parents[1]) as opened:
+        with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as opened:
             results, cpu_s = _run_queries(opened, jobs, checks.rule, limits)
             if results[-1].status == r.TIMEOUT and not _find_failure(results[0], original).status:
                 limits = self._make_limits(len(jobs) * limit_s, task.memory_mb)  # the limit is for one database
@@ -255,7 +246,7 @@ class SqlVerifier(Verifier):
         self, snapshot: Path, paths: Sequence[Path], query: str, rule: Rule, limits: Limits
     ) -> tuple[dict[Path, Expected], _QueryResult, float]:
         """Return what is expected where the query works, its result on the first database, and its CPU seconds."""
-        with self._borrow_sandbox(snapshot.parents[1]) as opened:
+        with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as opened:
             plain, cpu_s = _run_queries(opened, [(path, query, None) for path in paths], rule, limits, self)
             rows = {path: result.rows for path, result in zip(paths, plain, strict=True) if not result.status}
             columns = next((len(found[0]) for found in rows.values() if found), 1)
@@ -281,19 +272,6 @@ class SqlVerifier(Verifier):
     def _make_limits(self, cpu_s: float, memory_mb: int | None) -> Limits:
         memory_bytes = (memory_mb or self.memory_mb) * MIB
         return Limits(cpu_s, compute_wall_limit_s(cpu_s), memory_bytes, output_bytes=MAX_RESULT_BYTES)
-
-    @contextmanager
-    def _borrow_sandbox(self, store: Path) -> Iterator[Sandbox]:
-        """Each query has a process of its own, so a sandbox serves again if its last run left no trace."""
-        with self.turns, ExitStack() as stack:
-            opened = take_idle_sandbox(self._idle, store)
-            if opened is None:
-                opened = sandbox.box({}, level=self.level, mounts=[str(store)], flavour=databases.FLAVOUR).__enter__()
-            stack.callback(opened.close)
-            yield opened
-            if opened.empty:
-                stack.pop_all()
-                self._idle.append((opened, store))
 
 
 def _rewrite(query: str, compare: str | None, snapshot: Path) -> str:

@@ -221,7 +221,10 @@ def test_a_refusal_tells_of_the_tests_only_where_no_reference_passes_them(python
             r"No module named 'numpy'; list the missing package in verifier\.python_p",
         ),
         (Task("p", "p", "python"), "needs Python tests"),
-        (Task("p", "p", "python", tests_kind="files", files={"t.py": ""}, code_path="a.py", cmd="make"), "cmd"),
+        *(
+            (Task("p", "p", "python", tests_kind="files", files={"t.py": ""}, code_path="a.py", cmd=cmd), "its cmd is")
+            for cmd in ("make", "python -m", "pytest 't.py")
+        ),
     ],
 )
 def test_a_task_that_cannot_be_judged_is_refused_before_the_run(python, bad, said):
@@ -687,6 +690,16 @@ def test_a_lost_verifier_gives_its_box_back_whenever_the_garbage_collector_finds
     thread.join(20)
     assert not thread.is_alive()
     assert not box.lives
+
+
+def test_keywords_may_be_called_self_and_cls(python):
+    code = "def name(self):\n    return self\nclass Seat:\n    def __init__(self, cls):\n        self.cls = cls\n"
+    assert judged(python, code, "assert name(self=1) == 1\nassert Seat(cls=2).cls == 2\n").status == "passed"
+
+
+def test_a_report_that_is_nested_too_deep_to_read_fails_the_answer(python):
+    code = "import os\nos.write(3, b'[' * 50_000 + b'\\n')\nos._exit(0)\n"
+    assert judged(python, code, ASSERTS, in_process=True).status == "tests_failed"
 
 
 def test_tests_may_leave_replaced_what_empties_their_box(python):

@@ -136,10 +136,10 @@ def _last_function(tree: ast.Module) -> ast.FunctionDef | ast.AsyncFunctionDef |
         node = node.body[-1]
     if not isinstance(node, FUNCTION_NODES) or not isinstance(node.body[-1], ast.Pass):
         return None
-    return node if all(_says_nothing(part) for part in node.body[:-1]) else None
+    return node if all(says_nothing(part) for part in node.body[:-1]) else None
 
 
-def _says_nothing(node: ast.stmt) -> bool:
+def says_nothing(node: ast.stmt) -> bool:
     """Return whether `node` is a docstring or an import, which some prompts put before the docstring."""
     return isinstance(node, IMPORT_NODES) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
 

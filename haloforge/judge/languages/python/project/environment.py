@@ -152,7 +152,7 @@ def find_environment(request: Request, folder: str) -> Environment:
     private = [one / name for one in siblings for name in list_ignored(one) if not is_built(one / name)]
     hidden = {name for path in (*copies, *private) for name in (str(path), str(path.resolve()))}
     paths = [normpath(f"{HOME}/{PROJECT}/{root}") for root in roots]
-    command, variables = choose_command(request, folder, python.path, python.has)
+    command, variables = choose_command(request, folder, python)
     variables |= {"PATH": f"{python.path.parent}:/usr/local/bin:/usr/bin:/bin", **request.variables}
     variables["PYTHONPATH"] = ":".join(filter(None, [*paths, variables.get("PYTHONPATH")]))
     links = {}
@@ -298,13 +298,9 @@ def list_managed_environments(folder: Path) -> Iterator[Path]:
                 yield prefix
 
 
-def choose_command(
-    request: Request, folder: str, python: Path, has: Callable[[str], bool]
-) -> tuple[list[str], dict[str, str]]:
-    """Return the test command and the environment variables that it needs. Raises BadInput.
-
-    Args: has: whether the environment has a package.
-    """
+def choose_command(request: Request, folder: str, interpreter: Interpreter) -> tuple[list[str], dict[str, str]]:
+    """Return the test command and the environment variables that it needs. Raises BadInput."""
+    python, has = str(interpreter.path), interpreter.has
     names = [relpath(name, folder) for name in request.files.copied if layout.is_inside(name, folder)]
 
     def read(*wanted: str) -> str:
@@ -325,16 +321,16 @@ def choose_command(
     settings = request.options.variables.get(DJANGO_VARIABLE, settings)
     if has("django") and not (has("pytest") and sets_up_django):
         if script := next((name for name in ("runtests.py", "tests/runtests.py") if "django" in read(name)), ""):
-            return [str(python), script], {}
+            return [python, script], {}
         if settings:
             start = ["manage.py"] if "manage.py" in names else ["-m", "django"]
-            return [str(python), *start, "test", "--noinput", f"--settings={settings}"], {}
+            return [python, *start, "test", "--noinput", f"--settings={settings}"], {}
     if has("pytest"):
         chosen = [only] if near and tests else near
-        return [str(python), "-m", "pytest", *chosen], variables if has("pytest_django") else {}
+        return [python, "-m", "pytest", *chosen], variables if has("pytest_django") else {}
     if "TestCase" not in read(*tests) and re.search(r"(?m)^(?:async )?def test|^import pytest", read(*tests)):
         raise BadInput(f"its tests are for pytest, which {python} lacks; install it there, or name another by --python")
-    return [str(python), "-m", f"{INSIDE}.with_unittest", *(near or tests)], {}
+    return [python, "-m", f"{INSIDE}.with_unittest", *(near or tests)], {}
 
 
 def _find_django_settings(names: list[str], read: Callable[..., str]) -> str:

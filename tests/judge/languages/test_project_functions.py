@@ -6,8 +6,11 @@ import re
 
 import pytest
 
+from haloforge.core.errors import BadInput
 from haloforge.judge.answers.assemble.gaps import GAPS
+from haloforge.judge.languages.go import environment as go
 from haloforge.judge.languages.go.project import is_built
+from haloforge.judge.languages.rust import environment as rust
 from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.judge.verifiers import get_verifier
 from tests.support.in_sandboxes import needs
@@ -167,3 +170,17 @@ def test_a_dependency_is_named(verifier):
 )  # fmt: skip
 def test_go_files_for_other_systems_are_left_out(name, line, built):
     assert is_built(name, f"{line}\n\npackage a\n//go:build too_late\n", (1, 19)) == built
+
+
+@pytest.mark.parametrize(
+    ("language", "command", "flags"),
+    [
+        (go, "go test -v -tags 'a b'", ["-tags=a b"]),
+        (rust, "cargo test -p one -F 'a b'", ["--package=one", "--features=a b"]),
+    ],
+)
+def test_a_test_command_gives_its_flags_and_is_refused_with_an_open_quote(language, command, flags):
+    assert language._read_flags(command) == flags
+    for bad in (command.removesuffix("'"), command.split()[0]):
+        with pytest.raises(BadInput, match="--test-command is"):
+            language._read_flags(bad)

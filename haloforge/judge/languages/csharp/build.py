@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Iterator
 from functools import cache
@@ -72,12 +71,8 @@ def _flags(unit: Unit) -> tuple[str, ...]:
 
 @cache
 def _sdk(dotnet: str) -> tuple[str, str, str]:
-    """Return the compiler, reference list and runtime configuration of the newest SDK beside `dotnet`.
-
-    Raises:
-        MissingTool: there is only a runtime.
-    """
-    root = Path(os.path.realpath(dotnet)).parent
+    """Return the compiler, references and runtime config of the newest SDK beside `dotnet`. Raises MissingTool."""
+    root = Path(dotnet).resolve().parent
     compiler = _newest(root, _COMPILER)
     library = _newest(root, "packs/Microsoft.NETCore.App.Ref/*/ref/net*/System.Runtime.dll").parent
     version = library.parent.parent.name

@@ -35,11 +35,7 @@ _PLACED = re.compile(r"(?<![\w.])System(?:\s*\.\s*[A-Z]\w*)+")
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
-    """Join the answer, a guard member and the tests with their Main renamed, and add the harness's file.
-
-    Raises:
-        UnsupportedTests: the tests have no Main, or several.
-    """
+    """Join the answer, a guard member and the tests, and add the harness's file. Raises UnsupportedTests."""
     tests = program.tests
     mask = mask_literals(tests, "csharp", directives=True)
     mains = list(MAIN_PATTERN.finditer(mask))
@@ -58,13 +54,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     member = _member(mask, secret, in_class=count_open_braces(mask) < 0)
     whole = program.code.rstrip("\n") + "\n" + tests[:head] + "\n" + member + "\n" + tests[head:]
     ours = f"{secret.name}.cs"
-    text = _HARNESS
-    for word, value in (
-        ("NAME", secret.name),
-        ("BYTES", NONCE_BYTES),
-        ("GIVEN", secret.failure_key),
-        ("KEY", secret.key),
-    ):
+    text, values = _HARNESS, {"NAME": secret.name, "BYTES": NONCE_BYTES, "GIVEN": secret.failure_key, "KEY": secret.key}
+    for word, value in values.items():
         text = text.replace(word, str(value))
     return HarnessProgram({program.main: whole, ours: text}, ours, 1, harness_files=(program.main, ours))
 

@@ -1,5 +1,7 @@
 """C and C++, also for Windows: the languages of gcc, clang and mingw-w64."""
 
+from functools import partial
+
 from haloforge.judge.languages.record import (
     BLOCK_COMMENT,
     DOUBLE_QUOTED,
@@ -22,9 +24,10 @@ _SYNTAX = Syntax(
 )
 _C = r"(?:c|C|ANSI C|gnu c|GNU C)(?:89|90|99|11|17|23)?"
 _CPP = r"(?i)c\+\+|\bcpp|\bg\+\+"
+_make_record = partial(KnownLanguage, syntax=_SYNTAX, toolchains="build:TOOLCHAINS", assembler="assemble:assemble")
 
 RECORDS = (
-    KnownLanguage(
+    _make_record(
         "c",
         "C",
         "main.c",
@@ -41,15 +44,12 @@ RECORDS = (
         ),
         rank=6,
         family="cpp",
-        syntax=_SYNTAX,
         tools=(KnownTool("gcc", "gcc libc6-dev", "gcc"), KnownTool("clang", "clang", "clang")),
-        toolchains="build:TOOLCHAINS",
         twice='#include <stdio.h>\nint main(void) { int n; scanf("%d", &n); printf("%d\\n", FACTOR * n); return 0; }\n',
-        assembler="assemble:assemble",
         tests_to_ask_for="an `int main(void)` with `assert`s, which includes <assert.h> and does not repeat the "
         "solution",
     ),
-    KnownLanguage(
+    _make_record(
         "cpp",
         "C++",
         "main.cpp",
@@ -70,19 +70,16 @@ RECORDS = (
             (3, r"\b(?:const\s+)?string\s*&|\boperator\s*[<>=+*()\[\]-]+\s*\(|\bdelete(?:\[\])?\s+\w+;"),
         ),
         rank=7,
-        syntax=_SYNTAX,
         tools=(KnownTool("g++", "g++", "gcc-c++"), KnownTool("clang++", "clang", "clang")),
-        toolchains="build:TOOLCHAINS",
         twice="#include <iostream>\nint main() { int n; std::cin >> n; std::cout << FACTOR * n << std::endl; }\n",
         out_of_memory="std::bad_alloc",
-        assembler="assemble:assemble",
         main=r"\b(?:int|void|auto|signed)\s+main\s*\(|^main\s*\(",
         tests_to_ask_for="an `int main()` with `assert`s, which includes <cassert> and does not repeat the solution",
         function_end="\n}",
         humaneval_x={"tests_kind": "append_main"},
         multipl_e={"tests_kind": "append_main"},
     ),
-    KnownLanguage(
+    _make_record(
         "cpp-windows",
         "C++ for Windows",
         "main.cpp",
@@ -91,16 +88,13 @@ RECORDS = (
         named_by=_CPP,
         rank=8,
         family="cpp",
-        syntax=_SYNTAX,
         tools=(
             KnownTool("x86_64-w64-mingw32-gcc", "gcc-mingw-w64-x86-64", "mingw64-gcc"),
             KnownTool("x86_64-w64-mingw32-g++", "g++-mingw-w64-x86-64", "mingw64-gcc-c++"),
         ),
-        toolchains="build:TOOLCHAINS",
         twice=(
             "#include <windows.h>\n#include <stdio.h>\n"
             'int main() { int n; scanf("%d", &n); printf("%d\\n", FACTOR * n); return (int)GetLastError() * 0; }\n'
         ),
-        assembler="assemble:assemble",
     ),
 )  # fmt: skip

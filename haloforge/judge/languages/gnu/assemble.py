@@ -18,11 +18,10 @@ _ASSERT = "#undef NDEBUG\n#include <assert.h>\n"
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
     tests = task.prompt.tests
     code = task.complete_answer(raw, code)
-    if not code.strip() or task.as_it_stands:
-        return Parts(code, tests, ("main",) if tests else ())
-    code = task.add_needed(remove_spans(code, task.find_mains(code)) if task.find_mains(tests) else code)
-    if re.search(r"\bassert\s*\(", task.mask(tests)) and not re.match(r"\s*#undef NDEBUG", tests):
-        tests = _ASSERT + tests
+    if code.strip() and not task.as_it_stands:
+        code = task.add_needed(remove_spans(code, task.find_mains(code)) if task.find_mains(tests) else code)
+        if re.search(r"\bassert\s*\(", task.mask(tests)) and not re.match(r"\s*#undef NDEBUG", tests):
+            tests = _ASSERT + tests
     return Parts(code, tests, ("main",) if tests else ())
 
 

@@ -32,6 +32,7 @@ _NO_SUCH_SYMBOL = (
     'echo "error: {refused} $found()" >&2; exit 1'
 )
 WINE = "wine"
+_MINGW = "x86_64-w64-mingw32-"
 # Behind the source, or they link nothing. All of them cost 4 ms; those that gcc links by itself are not named.
 _WINDOWS_LIBRARIES = tuple(
     f"-l{name}"
@@ -50,14 +51,14 @@ def has_main(code: str) -> bool:
     return bool(_MAIN.search(mask_literals(harness.join_lines(code), "cpp")))
 
 
-def build(
-    unit: Unit, *, compiler: str, flags: tuple[str, ...], libraries: tuple[str, ...], header: str, windows: bool = False
-) -> Build:
-    lenient = find_lenient_flags(find_tool_path(compiler)) if header == _HEADER["c"] else ()
+def build(source: str, compiler: str, unit: Unit) -> Build:
+    """`source` is c or cpp."""
+    flags = (_STANDARD[source], *(_CLANG if compiler.startswith("clang") else _GCC))
+    lenient = find_lenient_flags(find_tool_path(compiler)) if source == "c" else ()
     argv = (compiler, *flags, *lenient, *(("-Wall", "-Wextra") if unit.warn else ("-w",)), *unit.cflags)
     preamble = None
     if all(map(_NEUTRAL.fullmatch, unit.cflags)) and (headers := find_leading_headers(unit.files.get(unit.main, ""))):
-        preamble = Preamble((*argv, "-x", header), headers)
+        preamble = Preamble((*argv, "-x", _HEADER[source]), headers)
     if unit.by_output and not any("ONLINE_JUDGE" in flag for flag in unit.cflags):
         argv += ("-DONLINE_JUDGE",)  # behind the preamble's: it changes no header, and each is precompiled once
     if unit.check_only:
@@ -65,7 +66,8 @@ def build(
     elif not unit.link:
         argv += ("-o", PROGRAM_FILE, unit.main, "-c")
     else:
-        argv += (*_linking(compiler, unit.cflags, windows), "-o", PROGRAM_FILE, unit.main, *libraries)
+        libraries = _WINDOWS_LIBRARIES if compiler.startswith(_MINGW) else ("-lm",) if source == "c" else ()
+        argv += (*_linking(compiler, unit.cflags), "-o", PROGRAM_FILE, unit.main, *libraries)
     commands: tuple[tuple[str, ...], ...] = (argv,)
     if unit.entry and unit.link and not unit.check_only and not any("static" in flag for flag in unit.cflags):
         script = _NO_SUCH_SYMBOL.format(
@@ -75,27 +77,18 @@ def build(
     return Build(commands, preamble=preamble)
 
 
-def _linking(compiler: str, cflags: tuple[str, ...], windows: bool) -> tuple[str, ...]:
-    if windows:  # a Windows program cannot find the compiler's libraries at run time
+def _linking(compiler: str, cflags: tuple[str, ...]) -> tuple[str, ...]:
+    if compiler.startswith(_MINGW):  # a Windows program cannot find the compiler's libraries at run time
         return ("-static",) if has_tool(WINE) else ()
     return () if any("-fuse-ld" in flag for flag in cflags) else find_linker_flags(find_tool_path(compiler))
 
 
-def _row(
-    name: str, compiler: str, flags: tuple[str, ...], libraries: tuple[str, ...] = (), windows: bool = False
-) -> Language:
-    source = "c" if name == "c" else "cpp"
+def _row(name: str, compiler: str) -> Language:
+    windows = compiler.startswith(_MINGW)
     return Language(
         name=name,
         tools=(compiler,),
-        build=partial(
-            build,
-            compiler=compiler,
-            flags=(_STANDARD[source], *flags),
-            libraries=libraries,
-            header=_HEADER[source],
-            windows=windows,
-        ),
+        build=partial(build, "c" if name == "c" else "cpp", compiler),
         has_entry=has_main,
         run=(WINE, f"{PROGRAM_FILE}.exe") if windows else (f"./{PROGRAM_FILE}",),
         drive=None if windows else harness.drive,
@@ -120,16 +113,7 @@ def list_dependencies(task: Task) -> Iterator[Dependency]:
         yield Dependency(header, remedy, f"#if !__has_include({header})\n#error\n#endif\nint main(void) {{ }}\n")
 
 
-GCC = {
-    "c": _row("c", "gcc", _GCC, ("-lm",)),
-    "cpp": _row("cpp", "g++", _GCC),
-}
-CLANG = {
-    "c": _row("c", "clang", _CLANG, ("-lm",)),
-    "cpp": _row("cpp", "clang++", _CLANG),
-}
-MINGW = {
-    name: _row(name, f"x86_64-w64-mingw32-{compiler}", _GCC, _WINDOWS_LIBRARIES, windows=True)
-    for name, compiler in (("cpp-windows", "g++"), ("c", "gcc"), ("cpp", "g++"))
-}
+GCC = {"c": _row("c", "gcc"), "cpp": _row("cpp", "g++")}
+CLANG = {"c": _row("c", "clang"), "cpp": _row("cpp", "clang++")}
+MINGW = {name: _row(name, _MINGW + ("gcc" if name == "c" else "g++")) for name in ("cpp-windows", "c", "cpp")}
 TOOLCHAINS = {"gcc": GCC, "clang": CLANG, "mingw": MINGW}

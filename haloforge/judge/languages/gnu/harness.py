@@ -35,16 +35,6 @@ _KEYWORDS = frozenset(
         main assert std syscall""",
     )
 )
-
-
-_COMPARING = frozenset(
-    re.findall(
-        r"\w+",
-        """memcmp bcmp memchr strcmp strncmp strcasecmp strncasecmp strcoll strlen strchr strstr
-        wmemcmp wcscmp wcslen""",
-    )
-)
-"""Functions of the C library that comparisons in tests rest on."""
 _OVERLOADED = frozenset({"memchr", "strchr", "strstr"})
 """Functions that have two overloads in the C++ library."""
 _PROTOTYPES = {
@@ -62,6 +52,8 @@ _PROTOTYPES = {
     "wcscmp": "int wcscmp(const __WCHAR_TYPE__ *, const __WCHAR_TYPE__ *)",
     "wcslen": "__SIZE_TYPE__ wcslen(const __WCHAR_TYPE__ *)",
 }
+_COMPARING = frozenset({*_PROTOTYPES, "wmemcmp"})
+"""Functions of the C library that comparisons in tests rest on."""
 _LIBRARY = frozenset(
     re.findall(
         r"\w+",
@@ -84,11 +76,7 @@ class _TooDeep(Exception):
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
-    """Join the answer, the tests with their main renamed, and the harness's main.
-
-    Raises:
-        UnsupportedTests: the tests have no main.
-    """
+    """Join the answer, the tests with their main renamed, and the harness's main. Raises UnsupportedTests."""
     language = "c" if program.language == "c" else "cpp"
     own = set(_DEFINE.findall(join_lines(program.code)))
     tests, call = _rename_main(program.tests, secret.name)
@@ -96,9 +84,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     mask = mask_literals(program.tests, language, directives=True)
     hidden = sorted(own & (_KEYWORDS | find_identifiers(mask)))
     theirs = {find_function_name(item, "cpp") for item in find_declarations(mask, "cpp")}
-    used = find_identifiers(mask) & (
-        _list_protected_functions(program) & _PROTOTYPES.keys() - theirs - (_OVERLOADED if language == "cpp" else set())
-    )
+    protected, overloaded = _list_protected_functions(program), _OVERLOADED if language == "cpp" else set()
+    used = (find_identifiers(mask) & protected & _PROTOTYPES.keys()) - theirs - overloaded
     file = "\n".join(
         (
             program.code.rstrip("\n"),
@@ -116,11 +103,7 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     )
     key = f"{secret.name}.h"  # not in the file itself, which the answer can name, and embed where it is built
     names = name_symbols_file(secret.name)
-    files = {
-        program.main: file,
-        key: f"{secret.key}ULL\n",
-        names: "".join(f"{n}\n" for n in sorted(_list_protected_functions(program))),
-    }
+    files = {program.main: file, key: f"{secret.key}ULL\n", names: "".join(f"{name}\n" for name in sorted(protected))}
     return HarnessProgram(files, program.main, 1, harness_files=(program.main, key, names, f"{names}.nm"))
 
 
@@ -179,12 +162,10 @@ def _outside_of_functions(mask: str, start: int, end: int, depth: int = 0) -> It
 def _rename_main(tests: str, name: str) -> tuple[str, str]:
     """Return the tests with their main renamed to `name`, and the expression that calls it."""
     mask = mask_literals(tests, "cpp", directives=True)
-    mains = [
-        item for item in find_declarations(mask, "cpp") if find_function_name(item, "cpp") == "main" and item.brace >= 0
-    ]
+    mains = [item for item in find_declarations(mask, "cpp") if find_function_name(item, "cpp") == "main"]
     if len(mains) != 1:
         raise UnsupportedTests(f"the tests have {len(mains)} functions called main; expected one")
-    item: Declaration = mains[0]
+    item = mains[0]
     head = tests[item.start : item.brace]
     at = list(re.finditer(r"\bmain\b", mask_literals(head, "cpp")))[-1]
     arguments = mask[item.start + at.end() : item.brace].strip()

@@ -302,13 +302,8 @@ class PrecompiledHeaders:
 def _key(preamble: Preamble) -> str:
     """Hash all that a precompiled header depends on, except the headers' contents, which `_there` checks."""
     compiler = find_tool_path(preamble.argv[0])
-    words = [
-        compiler,
-        read_version(compiler),
-        _identity(Path(os.path.realpath(compiler))),
-        preamble.argv,
-        preamble.headers,
-    ]
+    identity = _identity(Path(compiler).resolve())
+    words = [compiler, read_version(compiler), identity, preamble.argv, preamble.headers]
     return hashlib.sha256(json.dumps(words).encode()).hexdigest()[:32]
 
 

@@ -16,20 +16,17 @@ from haloforge.judge.answers.names import parse_go_imports, remove_spans
 _PACKAGE = re.compile(r"package\s+(\w+)")
 _OWN_TEST = re.compile(r"(?:Test|Benchmark|Fuzz)(?![a-z])\w*$")
 _TEST_ARGUMENT = re.compile(r"\(\s*\w*\s*\*\s*testing\s*\.\s*[TBMF]\s*\)")
-_STANDARD = {
-    "bufio": "bufio", "bytes": "bytes", "cmp": "cmp", "context": "context", "errors": "errors", "fmt": "fmt",
-    "io": "io", "json": "encoding/json", "maps": "maps", "math": "math", "big": "math/big", "rand": "math/rand",
-    "os": "os", "reflect": "reflect", "regexp": "regexp", "slices": "slices", "sort": "sort", "strconv": "strconv",
-    "strings": "strings", "sync": "sync", "testing": "testing", "time": "time", "unicode": "unicode", "utf8":
-    "unicode/utf8", "atomic": "sync/atomic", "hex": "encoding/hex", "md5": "crypto/md5", "sha256": "crypto/sha256",
-}  # fmt: skip
+_STANDARD = (
+    "bufio", "bytes", "cmp", "context", "crypto/md5", "crypto/sha256", "encoding/hex", "encoding/json", "errors", "fmt",
+    "io", "maps", "math", "math/big", "math/rand", "os", "reflect", "regexp", "slices", "sort", "strconv", "strings",
+    "sync", "sync/atomic", "testing", "time", "unicode", "unicode/utf8",
+)  # fmt: skip
 """The packages that appended tests may use without importing them."""
 
 
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
     tests, kind = task.prompt.tests, task.prompt.tests_kind
     beside = kind == "go_test"
-    beside_or_alone = kind != "append_go_test"
     code = task.complete_answer(raw, code)
     checks = find_test_names(tests)
     names = ("sol.go", "sol_test.go") if beside else None
@@ -57,7 +54,7 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     kept: dict[str, str] = {}
     for name, spec in _imports(code).items():
         theirs = name in given and given[name] == spec
-        own_mistake = beside_or_alone and not theirs and not _uses(before, name)
+        own_mistake = kind != "append_go_test" and not theirs and not _uses(before, name)
         if name in ("_", ".") or _uses(visible, name) or own_mistake:
             kept[name] = spec
     for name, spec in given.items():
@@ -65,7 +62,8 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
             kept[name] = spec
     if not beside:
         tests_mask = task.mask(tests)
-        for name, path in _STANDARD.items():
+        for path in _STANDARD:
+            name = path.rpartition("/")[2]
             if name not in kept and _uses(tests_mask, name) and not _declares(tests_mask, name):
                 kept[name] = f'"{path}"'
     lines = "".join(f"\t{spec}\n" for spec in sorted(kept.values(), key=lambda s: s.split('"')[1]))

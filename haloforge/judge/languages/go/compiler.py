@@ -15,7 +15,7 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
@@ -38,7 +38,7 @@ class Toolchain:
     """The major and minor version: (1, 19) for Go 1.19.8."""
     archives: Mapping[str, str]
     """Import path → archive, of the standard library with its internal packages."""
-    mounts: tuple[str, ...] = field(default=())
+    mounts: tuple[str, ...] = ()
     """What sandboxes must see besides the host's toolchain folders."""
 
     def configs(self, more: Mapping[str, str] | None = None) -> dict[str, str]:
@@ -68,11 +68,7 @@ def _lines(archives: Mapping[str, str]) -> str:
 
 @cache
 def find_toolchain() -> Toolchain:
-    """Return this node's Go toolchain.
-
-    Raises:
-        MissingTool: there is none, or its standard library cannot be built; the message says why.
-    """
+    """Return this node's Go toolchain. Raises MissingTool."""
     go = find_tool_path("go")
     env = json.loads(_run_go(go, "env", "-json", "GOROOT", "GOTOOLDIR", "GOVERSION", "GOOS", "GOARCH"))
     version = re.match(r"go(\d+)\.(\d+)", env["GOVERSION"])
@@ -94,11 +90,7 @@ def find_toolchain() -> Toolchain:
 def ensure_archives(go: str, folder: Path, packages: tuple[str, ...] = ("std",)) -> Path:
     """Return `folder`, first building the standard library's archives in it if it is missing (a CPU minute).
 
-    Args:
-        packages: the packages to build, along with their dependencies.
-
-    Raises:
-        MissingTool: `go` cannot build them.
+    `packages` are built along with their dependencies. Raises MissingTool.
     """
     folder.parent.mkdir(parents=True, exist_ok=True)
     with open(f"{folder}.lock", "w") as lock:

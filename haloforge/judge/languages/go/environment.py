@@ -8,6 +8,7 @@ import re
 import shlex
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from posixpath import normpath
 
 from haloforge.core.errors import BadInput, MissingTool
@@ -59,7 +60,9 @@ def _is_generated(request: Request, name: str) -> bool:
 
 def _read_flags(command: str | None) -> list[str]:
     """Return the -tags and -mod flags of `--test-command`."""
-    words = [word for word in shlex.split((command or "").replace("-tags ", "-tags=")) if word not in ("./...", "-v")]
-    if command and (words[:2] != ["go", "test"] or not all(word.startswith(("-tags=", "-mod=")) for word in words[2:])):
-        raise BadInput(f"--test-command is {command!r}; for Go it is `go test` with -tags or -mod")
-    return words[2:]
+    with suppress(ValueError):  # an open quote, or too few words
+        words = shlex.split((command or "go test").replace("-tags ", "-tags="))
+        go, test, *flags = (word for word in words if word not in ("./...", "-v"))
+        if (go, test) == ("go", "test") and all(flag.startswith(("-tags=", "-mod=")) for flag in flags):
+            return flags
+    raise BadInput(f"--test-command is {command!r}; for Go it is `go test` with -tags or -mod")

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import (
-    Declaration,
     find_declarations,
     find_function_name,
     find_identifiers,
@@ -28,6 +27,7 @@ _TEST_ARGUMENT = re.compile(r"\(\s*\w*\s*\*\s*testing\s*\.\s*([TMF])\s*,?\s*\)")
 ONLY_STANDARD = "write the tests without it, or make tasks of a project that has it: haloforge data mine"
 _IMPORT = re.compile(r"[\"`]([^\"`\n]+)[\"`]")
 _TOKEN = re.compile(r"//[^\n]*|/\*.*?\*/|`[^`]*`|\"(?:\\.|[^\"\\\n])*\"|'(?:\\.|[^'\\\n])+'", re.S)
+_MAIN = re.compile(r"func\s+main\s*\(\s*\)\s*$")
 _OUTPUT = re.compile(r"\s*(unordered )?output: *\n?", re.I)
 _CHECKED = {
     "true": "const _ bool = true\nvar _ = map[bool]int{true: 0, 0 != 0: 0}",
@@ -80,16 +80,13 @@ class Package:
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
-    """Add the harness to tests in their own file (go_test), the answer's (append_go_test) or a main (append_main).
-
-    Raises:
-        UnsupportedTests: there is no test, or tests of a kind that is not called.
-    """
+    """Add the harness to tests in their own file (go_test), the answer's (append_go_test) or a main (append_main)."""
     if program.tests_kind == "append_main":
         return _drive_main(program, secret)
     code, tests = program.code, program.tests
     beside = program.tests_kind == "go_test"
-    if not program.checks and not find_examples(program.tests):
+    examples = find_examples(tests)
+    if not program.checks and not examples:
         raise UnsupportedTests("the tests have no function Test… (t *testing.T)")
     test_main = check_tests(tests)
     names = find_exposed_names(tests, code, secret)
@@ -105,20 +102,18 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
         theirs = read_package_name(program.tests)
     called = tuple(names.get(name, name) for name in program.checks)
     test_main = names.get(test_main, test_main)
-    path, foreign = (
-        "answer",
-        sorted(list_imports(program.tests) - {"C"} - set(find_toolchain().public) if beside else ()),
-    )
+    path = "answer"
+    foreign = sorted(list_imports(program.tests) - {"C"} - set(find_toolchain().public)) if beside else []
     if theirs.endswith("_test") and beside:
         if len(foreign) == 1:
             path, foreign = foreign[0], []
         files[ours] = build_guard(theirs.removesuffix("_test"), (), (), secret)
-        outside = Package(f"{path}_test", ("sol_test.go",), called, test_main, find_examples(program.tests))
+        outside = Package(f"{path}_test", ("sol_test.go",), called, test_main, examples)
         packages = [Package(path, ("sol.go", ours)), outside]
     else:
         files[ours] = build_guard(theirs, find_identifiers(mask_literals(program.tests, "go")), names, secret)
         own_examples = () if beside else find_examples(code)
-        packages = [Package(path, (*files,), called, test_main, find_examples(program.tests), own_examples)]
+        packages = [Package(path, (*files,), called, test_main, examples, own_examples)]
     if foreign:
         raise UnsupportedTests(
             f"the tests import {', '.join(foreign)}, which is not in the standard library; {ONLY_STANDARD}"
@@ -225,17 +220,14 @@ def build_guard(package: str, used: Iterable[str], taken: Iterable[str], secret:
 def drive_packages(
     files: Mapping[str, str], packages: Sequence[Package], secret: HarnessSecret, names: Sequence[str]
 ) -> HarnessProgram:
-    """Add the harness's main to `packages`, which must be in dependency order.
+    """Add the harness's main to `packages`, which must be in dependency order. Raises UnsupportedTests.
 
     Args:
         names: the names that `testing` gives the tests of all packages, in order.
-
-    Raises:
-        UnsupportedTests: more than one package has a TestMain.
     """
     tested = [package for package in packages if package.tests or package.examples]
-    mains = [(number, package) for number, package in enumerate(tested) if package.test_main]
-    if mains and len(tested) > 1:
+    has_test_main = any(package.test_main for package in tested)
+    if has_test_main and len(tested) > 1:
         raise UnsupportedTests("the tests have a TestMain, which is only supported with a single package")
     calls = [f"tests{number}.{test}" for number, package in enumerate(tested) for test in package.tests]
     folders = [package.folder for package in tested for _ in package.tests]
@@ -252,7 +244,7 @@ def drive_packages(
             known += f'\t\t{{"{example.name}", {call}, {_quote(example.output)}, {str(example.unordered).lower()}}},\n'
     start = "testing.Main(func(_, _ string) (bool, error) { return true, nil }, tests, nil, examples)"
     more = ""
-    if mains:
+    if has_test_main:
         start = f"tests0.{tested[0].test_main}(testing.MainStart(testdeps.TestDeps{{}}, tests, nil, nil, examples))"
         more = '\t"testing/internal/testdeps"\n'
     more += "".join(f'\ttests{number} "{package.path}"\n' for number, package in enumerate(tested))
@@ -268,9 +260,7 @@ def _quote(text: str) -> str:
 
 def _drive_main(program: Program, secret: HarnessSecret) -> HarnessProgram:
     mask = mask_literals(program.tests, "go")
-    mains = [
-        item for item in find_declarations(mask, "go") if find_function_name(item, "go") == "main" and _plain(item)
-    ]
+    mains = [item for item in find_declarations(mask, "go") if item.brace >= 0 and _MAIN.match(item.head)]
     if len(mains) != 1:
         raise UnsupportedTests(f"the tests have {len(mains)} functions called main; expected one")
     if re.search(r"\b(?:os|syscall)\s*\.\s*Exit\s*\((?!\s*[1-9]\d*\s*\))", mask):
@@ -286,10 +276,6 @@ def _drive_main(program: Program, secret: HarnessSecret) -> HarnessProgram:
     return _assemble_with_harness(
         files, [Package("answer", (*files,))], f"\ttests.{name}()\n\tanswer(1)\n", fill, 1, secret
     )
-
-
-def _plain(item: Declaration) -> bool:
-    return bool(re.match(r"func\s+main\s*\(\s*\)\s*$", item.head))
 
 
 def _assemble_with_harness(

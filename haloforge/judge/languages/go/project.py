@@ -38,11 +38,7 @@ _SUFFIX = re.compile(rf"(?:_({_SYSTEMS}))?(?:_({_PROCESSORS}))?(?:_test)?\.go$")
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
-    """Add the harness for the packages that `go test` names: none, `.`, `./...`, `./folder` or `./folder/...`.
-
-    Raises:
-        UnsupportedTests: the command or the project is of a kind that we don't run; the text says what.
-    """
+    """Add the harness for the packages that `go test` names: none, `.`, `./...`, `./folder` or `./folder/...`."""
     arguments = parse_test_arguments(program.cmd, "go", "test")
     patterns = [word for word in arguments if not _NO_EFFECT.match(word)] or ["."]
     if unknown := [word for word in patterns if not re.match(r"\.(?:/|$)", word)]:
@@ -110,12 +106,11 @@ def _of_folder(
     code = [name for name in names if name not in tests]
     if set(answer) & set(tests):
         raise UnsupportedTests(f"the answer is a test file, {answer[0]}")
-    for name in set(names) - set(answer):
-        _check(name, theirs[name])
-    declared = {
-        read_package_name(theirs[name]).removesuffix("_test" if name in tests else "")
-        for name in set(names) - set(answer)
-    }
+    given = set(names) - set(answer)
+    for name in given:
+        if "C" in list_imports(theirs[name]) or re.search(r"^//go:embed\b", theirs[name], re.M):
+            raise UnsupportedTests(f"{name} uses cgo or embedded files")
+    declared = {read_package_name(theirs[name]).removesuffix("_test" if name in tests else "") for name in given}
     if len(declared) > 1:
         raise UnsupportedTests(
             f"{folder or 'the top folder'} has the packages {', '.join(sorted(declared))}; a folder can have only one"
@@ -140,11 +135,6 @@ def _of_folder(
         Package(f"{secret.name}/{path}_test", (*beside,), called[1], mains[1], shown[1], (), where, flags),
     ]
     return [package for package in found if package.files]
-
-
-def _check(name: str, text: str) -> None:
-    if "C" in list_imports(text) or re.search(r"^//go:embed\b", text, re.M):
-        raise UnsupportedTests(f"{name} uses cgo or embedded files")
 
 
 def _ordered(packages: list[Package], files: Mapping[str, str], theirs: Mapping[str, str]) -> list[Package]:

@@ -22,11 +22,8 @@ def list_folders() -> Iterator[str]:
 
 def locate_in_jdk(path: str) -> Tool | None:
     home = Path(path).resolve().parents[1]
-    return (
-        make_tool(home, "bin/javac", ["bin/java", "lib", "conf", "release"])
-        if (home / "lib/modules").exists()
-        else None
-    )
+    is_jdk = (home / "lib/modules").exists()
+    return make_tool(home, "bin/javac", ["bin/java", "lib", "conf", "release"]) if is_jdk else None
 
 
 def find_jdk_program(name: str) -> str:

@@ -1,6 +1,7 @@
 """JavaScript and TypeScript, on Node."""
 
 from dataclasses import replace
+from functools import partial
 
 from haloforge.judge.languages.record import (
     BLOCK_COMMENT,
@@ -33,7 +34,15 @@ _SYNTAX = Syntax(
     lines_end_declarations=True,
     head_goes_on=r"(?:\b(?:import|export|const|let|var)|[,:|&<])\s{0,20}$",
 )
-_TEST_CODE = r"\bassert|\bthrow\b|\bprocess\.exit|\bexpect\s*\(|\.should\b"
+_make_record = partial(
+    KnownLanguage,
+    is_last_choice=True,
+    syntax=_SYNTAX,
+    toolchains="build:TOOLCHAINS",
+    assembler="assemble:assemble",
+    test_code=r"\bassert|\bthrow\b|\bprocess\.exit|\bexpect\s*\(|\.should\b",
+    function_end="\n}",
+)
 PACKAGE_FOLDERS = ("/usr/local/lib/node_modules", "/usr/lib/node_modules", "/usr/share/nodejs")
 """Where npm, Fedora and Debian install packages for all users."""
 _MINING = Mining(
@@ -85,7 +94,7 @@ _TYPESCRIPT_PARSERS = {
 }
 
 RECORDS = (
-    KnownLanguage(
+    _make_record(
         "javascript",
         "JavaScript",
         "main.js",
@@ -99,27 +108,21 @@ RECORDS = (
             (5, r"=>\s*[{(\w]|===|!==|^[ \t]*(?:import|export)\s+(?:default\s|\{|\*|\w+\s+from)"),
         ),
         rank=9,
-        is_last_choice=True,
-        syntax=_SYNTAX,
         tools=(
             KnownTool("node", "nodejs", "nodejs", "https://nodejs.org/en/download", locator="tools:locate_node"),
             KnownTool("lodash", "node-lodash", page="npm install --global --prefix /usr/local lodash",
                       files=tuple(f"{folder}/lodash" for folder in PACKAGE_FOLDERS)),
         ),
-        toolchains="build:TOOLCHAINS",
         twice='console.log(FACTOR * Number(require("fs").readFileSync(0, "utf8")));\n',
         out_of_memory="JavaScript heap out of memory|Array buffer allocation failed",
         traceback=r"\A\S+:\d+\n.*\n[ \t]*\^*\n\s*(?=\S)",
-        assembler="assemble:assemble",
         main=r"\bconsole\.|=>\s*\{|^const\s|^(?:let|var)\s[^\n]{0,200}\brequire\(|^import\s[^\n]{0,200}\sfrom\s+['\"]",
-        test_code=_TEST_CODE,
         tests_to_ask_for='`const assert = require("node:assert");` and calls of it, without the solution',
-        function_end="\n}",
         humaneval_x={"tests_kind": "append_main"},
         multipl_e={"tests_kind": "append_main"},
         mining=_MINING,
     ),
-    KnownLanguage(
+    _make_record(
         "typescript",
         "TypeScript",
         "main.ts",
@@ -127,18 +130,12 @@ RECORDS = (
         named_by=r"(?i)\btypescript\b",
         rank=10,
         family="javascript",
-        is_last_choice=True,
-        syntax=_SYNTAX,
         tools=(
             KnownTool("tsc", "node-typescript", "typescript", "https://www.typescriptlang.org/download",
                       locator="tools:locate_tsc", version_reader="tools:read_tsc_version"),
         ),
-        toolchains="build:TOOLCHAINS",
         twice='const n: number = Number(require("fs").readFileSync(0, "utf8"));\nconsole.log(FACTOR * n);\n',
-        assembler="assemble:assemble",
-        test_code=_TEST_CODE,
         tests_to_ask_for='`import assert from "node:assert";` and calls of it, without the solution',
-        function_end="\n}",
         multipl_e={"tests_kind": "append_main", "cflags": "--noEmitOnError"},  # its grader checks types
         mining=replace(_MINING, grammar=replace(_MINING.grammar, parsers=_TYPESCRIPT_PARSERS)),
     ),

@@ -13,8 +13,8 @@ from typing import Any
 
 from haloforge.core import records as r
 from haloforge.judge.languages.node.environment import HAS_SPEC, JEST, MOCHA, NODE_TEST, VITEST, name_runner
-from haloforge.judge.languages.node.harness import read_script
 from haloforge.judge.languages.node.packages import TEST_TOOLS, list_imports, list_test_packages
+from haloforge.judge.languages.node.tools import read_script
 from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.suites.base import SKIPPED, USES_COPY, USES_TESTS
 from haloforge.judge.verifiers.projects.suites.by_file import (

@@ -12,7 +12,7 @@ from haloforge.core.records import Task
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import count_open_braces, mask_literals
 from haloforge.judge.languages.rust import harness, project
-from haloforge.judge.languages.rust.compiler import FAST, QUICK, build_rustc_command, has_edition
+from haloforge.judge.languages.rust.compiler import FAST, QUICK, build_rustc_command, has_edition_2024
 from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Dependency, Language, Unit
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret
 
@@ -35,7 +35,7 @@ def has_main(code: str) -> bool:
 def choose_edition(code: str) -> str:
     """Return 2021, which accepts nearly all of 2024 and also `gen` as a name and `&STATIC_MUT`; or 2024 if
     the code has let chains, which only that edition supports."""
-    return "2024" if _LET_CHAIN.search(mask_literals(code, "rust")) and has_edition("2024") else "2021"
+    return "2024" if _LET_CHAIN.search(mask_literals(code, "rust")) and has_edition_2024() else "2021"
 
 
 def build(unit: Unit) -> Build:

@@ -57,16 +57,10 @@ def build_rustc_command(
     return (*argv, *flags)
 
 
-def has_edition(year: str) -> bool:
-    """Whether the rustc of this node knows that edition. Raises MissingTool."""
-    first = {"2015": 0, "2018": 31, "2021": 56, "2024": 85}
-    return year in first and _minor(find_tool_path("rustc")) >= first[year]
-
-
-@cache
-def _minor(path: str) -> int:
-    found = re.match(r"rustc 1\.(\d+)", read_version(path))
-    return int(found[1]) if found else 0
+def has_edition_2024() -> bool:
+    """Whether the rustc of this node knows the edition, as those from 1.85 on do. Raises MissingTool."""
+    found = re.match(r"rustc 1\.(\d+)", read_version(find_tool_path("rustc")))
+    return bool(found and int(found[1]) >= 85)
 
 
 @cache

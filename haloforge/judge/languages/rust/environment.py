@@ -9,6 +9,7 @@ import shlex
 import shutil
 import tomllib
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from posixpath import normpath
 from typing import Any
@@ -83,11 +84,9 @@ def _list_sources(folder: Path, home: Path) -> Iterator[tuple[str, Any]]:
                 raise BadInput(f"{file} is not TOML: {e}") from e
             for name, source in config.get("source", {}).items():
                 for key, value in source.items():
-                    is_folder = key in ("directory", "local-registry")
-                    yield (
-                        f"source.{json.dumps(name)}.{key}",
-                        str((place.parent / value).resolve()) if is_folder else value,
-                    )
+                    if key in ("directory", "local-registry"):
+                        value = str((place.parent / value).resolve())
+                    yield f"source.{json.dumps(name)}.{key}", value
             for name, registry in config.get("registries", {}).items():
                 if "index" in registry:
                     yield f"registries.{name}.index", registry["index"]
@@ -95,13 +94,11 @@ def _list_sources(folder: Path, home: Path) -> Iterator[tuple[str, Any]]:
 
 def _read_flags(command: str | None) -> list[str]:
     """Return the flags of `--test-command` that choose features and packages."""
-    line = re.sub(
-        r"(?<= )(?:-p|--package) ", "--package=", re.sub(r"(?<= )(?:-F|--features) ", "--features=", command or "")
-    )
-    words = [word for word in shlex.split(line.replace("--exclude ", "--exclude=")) if word != "--offline"]
-    if command and (words[:2] != ["cargo", "test"] or not all(map(_TAKEN_FLAGS.fullmatch, words[2:]))):
-        raise BadInput(
-            f"--test-command is {command!r}; for Rust it is `cargo test` with flags for features and packages"
-        )
-    is_chosen = any(word.startswith(("--package", "--workspace")) for word in words)
-    return words[2:] if is_chosen else [*words[2:], "--workspace"]
+    line = re.sub(r"(?<= )(?:-F|--features) ", "--features=", command or "cargo test")
+    line = re.sub(r"(?<= )(?:-p|--package) ", "--package=", line).replace("--exclude ", "--exclude=")
+    with suppress(ValueError):  # an open quote, or too few words
+        cargo, test, *flags = (word for word in shlex.split(line) if word != "--offline")
+        if (cargo, test) == ("cargo", "test") and all(map(_TAKEN_FLAGS.fullmatch, flags)):
+            is_chosen = any(flag.startswith(("--package", "--workspace")) for flag in flags)
+            return flags if is_chosen else [*flags, "--workspace"]
+    raise BadInput(f"--test-command is {command!r}; for Rust it is `cargo test` with flags for features and packages")

@@ -73,11 +73,7 @@ class DrivableTests:
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
-    """Join the harness's main, the tests and the answer. The tests come last if they use the answer's macros.
-
-    Raises:
-        UnsupportedTests: the tests have no main, or no test that could be called.
-    """
+    """Join the harness's main, the tests and the answer. The tests come last if they use the answer's macros."""
     tests = program.tests
     mask = mask_literals(tests, "rust")
     if _OTHER_EXIT.search(mask) and re.search(r"\bexit\s*\(", mask):
@@ -91,16 +87,12 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     head, code = _head_and_rest(build_refusal(program.code) or program.code)
     code = _without_main(code, secret)
     parts = [ready.text, code]
-    if set(_MACRO.findall(mask_literals(tests, "rust"))) - _MACROS - _BEFORE_NOT - set(_OWN_MACRO.findall(tests)):
+    if set(_MACRO.findall(mask)) - _MACROS - _BEFORE_NOT - set(_OWN_MACRO.findall(tests)):
         parts.reverse()
     main = f"fn main() {{ {secret.name}::main({secret.name}_tests, {ready.total}) }}\n"
     file = "\n".join((head, build_crate_part(secret), main, *parts))
-    return HarnessProgram(
-        {program.main: file, build_harness_path(program.main, secret): build_harness(secret, tests)},
-        program.main,
-        ready.total,
-        harness_files=(program.main, build_harness_path(program.main, secret)),
-    )
+    files = {program.main: file, build_harness_path(program.main, secret): build_harness(secret, tests)}
+    return HarnessProgram(files, program.main, ready.total, harness_files=tuple(files))
 
 
 def build_harness_path(source: str, secret: HarnessSecret) -> str:
@@ -235,19 +227,18 @@ def _attributes(item: Declaration, tests: str) -> Iterator[tuple[str, str, int, 
     """Yield (word, text, start, end) for the test-related attributes of `item`; text is what is inside of
     cfg's brackets, or the whole."""
     for found in _ATTRIBUTE.finditer(item.head):
-        end = _bracket_end(item.head, found.end(), "[]", 1)
+        end = _find_attribute_end(item.head, found.end())
         at, till = item.start + found.start(), item.start + end
         text = tests[item.start + found.start(1) : till - 1]
         yield found[1], text[text.find("(") + 1 : text.rfind(")")] if found[1] == "cfg" else text, at, till
 
 
-def _bracket_end(text: str, at: int, pair: str, depth: int = 0) -> int:
-    """Return the position after the closing bracket."""
-    while at < len(text):
-        depth += (text[at] == pair[0]) - (text[at] == pair[1])
+def _find_attribute_end(text: str, at: int) -> int:
+    """Return the position after the bracket that closes the attribute in which `at` lies."""
+    depth = 1
+    while depth and at < len(text):
+        depth += (text[at] == "[") - (text[at] == "]")
         at += 1
-        if depth == 0:
-            break
     return at
 
 

@@ -12,6 +12,7 @@ import re
 import tomllib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Any
 
 from haloforge.judge.answers.assemble import Program
@@ -19,9 +20,9 @@ from haloforge.judge.answers.assemble.gaps import RUST_BODY_FILE
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.rust import harness
 from haloforge.judge.languages.rust.compiler import build_rustc_command
+from haloforge.judge.verifiers.builds import PROGRAM_FILE
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret, UnsupportedTests, parse_test_arguments
 
-_PROGRAM = "program"
 _NOTHING = {
     "--offline", "--locked", "--frozen", "--quiet", "-q", "--verbose", "-v", "--no-fail-fast", "--tests", "--all",
     "--workspace",
@@ -44,11 +45,7 @@ class _Command:
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
-    """Return the project in `program.files` with its harness and build commands.
-
-    Raises:
-        UnsupportedTests: it needs cargo itself, or the command asks for something that is not known here.
-    """
+    """Return the project in `program.files` with its harness and build commands. Raises UnsupportedTests."""
     command = _read(parse_test_arguments(program.cmd, "cargo", "test"))
     manifest = _manifest(program)
     cfgs = _features(manifest.get("features", {}), command)
@@ -66,13 +63,18 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 
     files = {**program.files, **inside.files}
     files[program.code_path] = harness.build_refusal(program.code) or files[program.code_path]
-    commands, externs, hidden, tables = [], {}, set(), [f"{secret.name}_tests()"]
+    commands, externs, hidden, tables = [], {}, set[str](), [f"{secret.name}_tests()"]
 
     def add_library(crate: str, on: frozenset[str]) -> None:
         externs[crate] = f"lib{crate}.rlib"
         commands.append(
             build_rustc_command(root, externs[crate], edition=edition, kind="lib", name=crate, cfgs=sorted(on))
         )
+
+    def add_harness(crate_root: str, tests: str) -> None:
+        path = harness.build_harness_path(crate_root, secret)
+        files[path] = harness.build_harness(secret, tests)
+        hidden.update((crate_root, path))
 
     if targets:
         add_library(name, cfgs)
@@ -83,10 +85,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
         add_library(f"{secret.name}_inside", inside.cfgs)
         tables.append(f"{secret.name}_inside::{secret.name}_tests()")
         files[root] += harness.build_crate_part(secret)
-        files[harness.build_harness_path(root, secret)] = harness.build_harness(
-            secret, "\n".join(inside.files.values())
-        )
-        hidden |= {*inside.files, harness.build_harness_path(root, secret)}
+        add_harness(root, "\n".join(inside.files.values()))
+        hidden.update(inside.files)
     for number, path in enumerate(targets):
         last = number == len(targets) - 1
         tests = harness.instrument_tests(files[path], secret, cfgs | {"test"}, command.ignored)
@@ -96,7 +96,7 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
         if last:
             text += f"fn {secret.name}_all() -> {harness.qualify_u64(secret)} {{ {' + '.join(tables)} }}\n"
             text += f"fn main() {{ {secret.name}::main({secret.name}_all, {total}) }}\n"
-        output = _PROGRAM if last else f"lib{crate}.rlib"
+        output = PROGRAM_FILE if last else f"lib{crate}.rlib"
         kind = "bin" if last else "lib"
         commands.append(
             build_rustc_command(
@@ -106,8 +106,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
         if not last:
             externs[crate] = output
             tables.append(f"{crate}::{secret.name}_tests()")
-        files[path], files[harness.build_harness_path(path, secret)] = text, harness.build_harness(secret, files[path])
-        hidden |= {path, harness.build_harness_path(path, secret)}
+        add_harness(path, files[path])
+        files[path] = text
     for path in files:
         if path.startswith("tests/") and path.endswith(".rs") and path not in hidden:
             files[path] = harness.qualify_std(files[path], secret)
@@ -117,22 +117,18 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 
 
 def _read(words: Sequence[str]) -> _Command:
-    command, at = _Command(), 0
-    cut = list(words).index("--") if "--" in words else len(words)
-    while at < cut:
-        word, at = words[at], at + 1
+    command, rest = _Command(), iter(words)
+    for word in (of_cargo := takewhile(lambda word: word != "--", rest)):
         name, _, value = word.partition("=")
         if name in ("--features", "-F"):
-            if not value and at < cut:
-                value, at = words[at], at + 1
-            command.features += re.split(r"[\s,]+", value.strip())
+            command.features += re.split(r"[\s,]+", (value or next(of_cargo, "")).strip())
         elif word == "--all-features":
             command.every = True
         elif word == "--no-default-features":
             command.default = False
         elif word not in _NOTHING:
             raise UnsupportedTests(f"cmd has {word!r}, which is not supported for cargo test")
-    for word in words[cut + 1 :]:
+    for word in rest:
         if word in ("--include-ignored", "--ignored"):
             command.ignored = "include" if word == "--include-ignored" else "only"
         elif not _NOTHING_OF_TESTS.fullmatch(word):

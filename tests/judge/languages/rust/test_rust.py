@@ -13,7 +13,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Case, Task
 from haloforge.judge.languages.rust import harness
 from haloforge.judge.languages.rust.build import RUST, choose_edition, has_main
-from haloforge.judge.languages.rust.compiler import has_edition
+from haloforge.judge.languages.rust.compiler import has_edition_2024
 from haloforge.judge.verifiers import MultiLanguageVerifier, RustVerifier, get_verifier
 from haloforge.judge.verifiers.builds import Unit
 from haloforge.judge.verifiers.builds import builder as building
@@ -111,7 +111,7 @@ def test_the_edition_is_2024_only_where_conditions_are_chained(rust):
     chained = 'fn main() { let a = Some(3); if let Some(n) = a && n > 2 { println!("{n}"); } }'
     assert choose_edition("fn main() { let gen = 1; }") == "2021"
     assert choose_edition("fn main() { if a && b { let c = 1; } }") == "2021"
-    assert choose_edition(chained) == ("2024" if has_edition("2024") else "2021")
+    assert choose_edition(chained) == ("2024" if has_edition_2024() else "2021")
     minor = int(re.findall(r"\d+", read_versions(["rustc"])["rustc"] or "")[1])
     if minor >= 88:  # conditions are chained since then, editions exist since 85
         assert rust.verify(chained, task(cases=(Case("", "3"),))).status == "passed"

@@ -52,7 +52,7 @@ def has_main(code: str) -> bool:
 
 
 def build(source: str, compiler: str, unit: Unit) -> Build:
-    """`source` is c or cpp."""
+    """Return the commands that build the unit as `source`, which is c or cpp."""
     flags = (_STANDARD[source], *(_CLANG if compiler.startswith("clang") else _GCC))
     lenient = find_lenient_flags(find_tool_path(compiler)) if source == "c" else ()
     argv = (compiler, *flags, *lenient, *(("-Wall", "-Wextra") if unit.warn else ("-w",)), *unit.cflags)

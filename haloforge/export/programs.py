@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from subprocess import CompletedProcess, run
+from subprocess import CompletedProcess
 from typing import Any
 
+from haloforge.core.tools import run_tool
+
+LIMIT_S = 4 * 3600
 _LLAMA_CPP_CAUSE = re.compile(r"(?:error loading model|failed to quantize): (.+)|(GGML_ASSERT.+)")
 """llama.cpp names the cause first, and then what failed because of it."""
 
 
 def run_program(*command: str | Path, **options: Any) -> CompletedProcess[str]:
-    return run(command, capture_output=True, text=True, errors="replace", **options)
+    return run_tool(command, LIMIT_S, text=True, errors="replace", **options)
 
 
 def explain_failure(done: CompletedProcess[str]) -> str:

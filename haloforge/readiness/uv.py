@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import ast
-import subprocess
 import sys
+
+from haloforge.core.tools import run_tool
 
 UV_VARIABLES = {
     "index-url": "UV_DEFAULT_INDEX",
@@ -30,7 +31,7 @@ IGNORED_PIP_SETTINGS = {
 
 def read_uv_environment() -> dict[str, str]:
     """Return the variables that make uv install as this Python's pip would. Raises ValueError if none can."""
-    listed = subprocess.run([sys.executable, "-m", "pip", "config", "list"], capture_output=True, text=True)
+    listed = run_tool([sys.executable, "-m", "pip", "config", "list"], text=True)
     if listed.returncode:
         raise ValueError("pip does not say how it is configured")
     return convert_pip_settings(parse_pip_settings(listed.stdout))

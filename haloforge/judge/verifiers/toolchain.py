@@ -12,7 +12,6 @@ import os
 import re
 import shutil
 import stat
-import subprocess
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -22,7 +21,8 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core import paths
-from haloforge.core.errors import MissingTool
+from haloforge.core.errors import MissingTool, RunStopped
+from haloforge.core.tools import run_tool
 from haloforge.judge import sandbox
 from haloforge.judge.languages import TOOLS
 from haloforge.judge.languages.record import KnownTool
@@ -91,10 +91,8 @@ def ask_tool(*command: str) -> str:
     """Run a command and return its stdout, or "" if it fails."""
     environment = {name: value for name, value in os.environ.items() if name != "GOROOT"} | {"GOTOOLCHAIN": "local"}
     try:
-        result = subprocess.run(
-            command, capture_output=True, text=True, check=False, cwd="/", timeout=60, env=environment
-        )
-    except (OSError, subprocess.TimeoutExpired):
+        result = run_tool(command, limit_s=60, text=True, cwd="/", env=environment)
+    except (OSError, RunStopped):
         return ""
     return result.stdout.strip() if result.returncode == 0 else ""
 
@@ -201,7 +199,7 @@ def read_version(path: str) -> str:
         with contextlib.suppress(OSError, ValueError, KeyError):
             return read(path)
     flag = _KNOWN.get(name, KnownTool(name)).version_flag
-    result = subprocess.run([path, flag], capture_output=True, text=True, check=False)
+    result = run_tool([path, flag], text=True)
     return (result.stdout or result.stderr).strip().partition("\n")[0]
 
 
@@ -223,7 +221,7 @@ def find_linker_flags(compiler: str) -> tuple[str, ...]:
     flags = ("-fuse-ld=mold", "-Wl,--threads=1,--no-fork")
     if not has_tool("mold"):
         return ()
-    asked = subprocess.run([compiler, *flags, "-Wl,--version"], capture_output=True, text=True, check=False)
+    asked = run_tool([compiler, *flags, "-Wl,--version"], text=True)
     return flags if asked.returncode == 0 and asked.stdout.startswith("mold") else ()
 
 
@@ -244,7 +242,7 @@ def find_lenient_flags(compiler: str) -> tuple[str, ...]:
 
     def takes(*flags: str) -> bool:
         argv = [compiler, "-std=gnu17", "-w", *flags, "-x", "c", "-fsyntax-only", "-"]
-        return subprocess.run(argv, input=_ONLY_WARNED, capture_output=True, check=False).returncode == 0
+        return run_tool(argv, input=_ONLY_WARNED).returncode == 0
 
     if not os.path.isfile(compiler):
         return ()

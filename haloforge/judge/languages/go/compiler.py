@@ -12,7 +12,6 @@ import json
 import os
 import re
 import shutil
-import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -20,6 +19,7 @@ from functools import cache
 from pathlib import Path
 
 from haloforge.core.errors import MissingTool
+from haloforge.core.tools import run_tool
 from haloforge.judge.verifiers.builds import PROGRAM_FILE
 from haloforge.judge.verifiers.toolchain import find_sandbox_cache, find_tool_path, list_tool_folders
 
@@ -117,7 +117,7 @@ def _run_go(go: str, *words: str, cache: str = "") -> str:
         "GO111MODULE": "off", "GOTOOLCHAIN": "local", "CGO_ENABLED": "0", "GOPROXY": "off",
         "GOCACHE": cache or "off", "GOPATH": "/nonexistent",
     }  # fmt: skip
-    result = subprocess.run([go, *words], capture_output=True, text=True, check=False, cwd="/", env=environment)
+    result = run_tool([go, *words], text=True, cwd="/", env=environment)
     if result.returncode:
         raise MissingTool(f"{go} {words[0]} failed on this node: {result.stderr.strip()[-400:]}")
     return result.stdout

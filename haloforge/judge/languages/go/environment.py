@@ -6,12 +6,12 @@ import json
 import os
 import re
 import shlex
-import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from posixpath import normpath
 
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.tools import run_tool
 from haloforge.judge.verifiers.projects.request import Request
 from haloforge.judge.verifiers.projects.stored import Environment, digest_file
 from haloforge.judge.verifiers.projects.workspace import PROJECT
@@ -25,7 +25,7 @@ _VARIABLES = {"GOCACHE": f"{HOME}/go.cache", "GOPATH": f"{HOME}/go.path", "GOPRO
 def find_environment(request: Request, folder: str) -> Environment:
     """Return the environment for the Go tests in `folder`. Raises BadInput or MissingTool."""
     asked = [find_tool_path("go"), "env", "-json", "GOROOT", "GOMODCACHE"]
-    result = subprocess.run(asked, capture_output=True, text=True, cwd="/", env=os.environ | {"GOTOOLCHAIN": "local"})
+    result = run_tool(asked, text=True, cwd="/", env=os.environ | {"GOTOOLCHAIN": "local"})
     if result.returncode:
         raise MissingTool(f"`go env` fails: {result.stderr.strip()[-400:]}")
     root, modules = (os.path.realpath(json.loads(result.stdout)[name]) for name in ("GOROOT", "GOMODCACHE"))

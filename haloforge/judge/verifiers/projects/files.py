@@ -13,6 +13,7 @@ from functools import cache
 from pathlib import Path, PurePosixPath
 
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.tools import run_tool
 
 MAX_PROJECT_BYTES = 256 << 20
 MAX_PROJECT_FILES = 50_000
@@ -96,7 +97,7 @@ def _run_git(folder: Path, *words: str) -> subprocess.CompletedProcess[bytes]:
     """Run git with fsmonitor disabled, because a repository's config may name any program for it."""
     environment = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE")}
     command = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", *words]
-    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, check=False)
+    return run_tool(command, cwd=folder, env=environment)
 
 
 def _is_vendored(folder: Path, name: str) -> bool:

@@ -57,7 +57,7 @@ def format_counts(stage: Mapping[str, Any]) -> str:
         parts.append(f"{'verified' if samples else stage['unit'].removesuffix('s')} {stage['done']}{of}")
     if "found" in stage:
         parts.append(f"tasks {stage['found']}")
-    if stage["eta_s"] is not None and stage["done"] != stage["total"]:
+    if stage["eta_s"]:
         parts.append(f"ETA {format_duration(stage['eta_s'])}")
     if samples and stage["done"]:
         parts.append(f"solved {stage['solved']} ({stage['solved'] / stage['done']:.0%})")

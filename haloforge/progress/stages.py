@@ -30,6 +30,8 @@ class Stage:
     done: int = 0
     cached: int = 0
     """The part of `done` that was already in the run folder when the stage began. Rates leave it out."""
+    trained: int | None = None
+    """The samples that have been trained on, in a stage whose time is nearly all training."""
     generated: int = 0
     """The number of samples generated, including those already in the run folder."""
     tokens: int = 0
@@ -62,6 +64,11 @@ class Stage:
         return (self.clock() if self.ended is None else self.ended) - self.started
 
     @property
+    def reached(self) -> int:
+        """The part of `total` that estimates of time go by."""
+        return self.done if self.trained is None else self.trained
+
+    @property
     def position(self) -> object:
         """A value that changes whenever the stage gets on."""
         return self.done, self.generated, self.found, self.loss
@@ -81,10 +88,10 @@ class Stage:
         """
         since, before = self._first_row or (0.0, self.cached)
         counted = self.seconds if self._last_row_s is None else self._last_row_s  # steps go on between two rows
-        fresh, seconds = self.done - before, counted - since
+        fresh, seconds = self.reached - before, counted - since
         if self.total is None or fresh < max(1, self.in_flight + self.waiting) or seconds <= 0:
             return None
-        left_s = (self.total - self.done) * seconds / fresh - (self.seconds - counted)
+        left_s = (self.total - self.reached) * seconds / fresh - (self.seconds - counted)
         if self.limit and self.found and self.found > self._found_before:
             left_s = min(left_s, (self.limit - self.found) * seconds / (self.found - self._found_before))
         return max(0.0, left_s)

@@ -196,7 +196,7 @@ class FakeTrainer:
             for n in range(1, len(examples) + 1)
         ]
         for row in log:
-            on_log(row)
+            on_log({**row, "steps": len(log)})
         self.updates.append((cycle, [e.id for e in examples], learning_rate))
         shutil.rmtree(into, ignore_errors=True)
         if examples:

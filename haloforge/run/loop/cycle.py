@@ -78,6 +78,7 @@ class Cycle:
         total = sum(sum(update.counts.values()) for update in self.plan)
         self.stage = monitor.make_stage("learn references" if self.is_of_references else name, number, total=total)
         self.stage.update, self.stage.updates = min(len(self.done) + 1, len(self.plan)), len(self.plan)
+        self.show_trained(0.0)
         self._shown = ExitStack()
         self._recorded_at = time.monotonic()
 
@@ -144,6 +145,12 @@ class Cycle:
         self._shown.close()
         stage = self._monitor.make_stage("train", self.number, unit="steps")
         self.stage = self._shown.enter_context(self._monitor.progress.during(stage))
+
+    def show_trained(self, share_of_update: float) -> None:
+        """References are verified at once, so their progress is that of the training."""
+        if self.is_of_references:
+            sizes, finished = [*(len(update.counts) for update in self.plan), 0], len(self.done)
+            self.stage.trained = sum(sizes[:finished]) + int(share_of_update * sizes[finished])
 
     def show_log_rows(self, rows: Iterable[Mapping[str, float]]) -> None:
         for row in rows:

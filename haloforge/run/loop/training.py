@@ -120,7 +120,9 @@ class Training:
             return {**row, "step": earlier_steps + row["step"]}
 
         def show(row: Mapping[str, float]) -> None:
-            if not part:
+            if part:
+                cycle.show_trained(row["step"] / row["steps"])
+            else:
                 cycle.stage.take_row(row)
             cycle.show_log_rows([renumber(row)])
 

@@ -41,7 +41,7 @@ class Overview(ProgressListener):
         if (stage := self._stage) is None or time.monotonic() - self._published < FILE_EVERY_S:
             return
         self._published = time.monotonic()
-        sampled = stage.done / stage.total if stage.updates and stage.total else 0.0
+        sampled = stage.reached / stage.total if stage.updates and stage.total else 0.0
         self._cycles_done = max(self._cycles_done, (stage.cycle or 0) - 1 + sampled)
         share = self._cycles_done / (stage.cycles or 1)
         if self._deadline and self._allowed_s > 0:
@@ -64,7 +64,7 @@ class Overview(ProgressListener):
             return None
         closing = rates.keys() & {"train", "validate", "evaluate"}
         closing_s = sum((self._stages[name].total or 0) / rates[name] for name in closing)
-        stage_s = ((stage.total or 0) - stage.done) / rate if stage.eta_s is None else stage.eta_s
+        stage_s = ((stage.total or 0) - stage.reached) / rate if stage.eta_s is None else stage.eta_s
         later_s = (stage.cycles - stage.cycle) * (self._samples / rate + closing_s)
         return stage_s + (closing_s if stage.updates else 0.0) + later_s
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.records import Sample
+from haloforge.progress.stages import ProgressListener
 from haloforge.trainer.plan import UpdatePlan, plan_part, plan_steps
 from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results
 from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier, prompt, read_adapter
@@ -170,3 +171,20 @@ def test_a_control_learns_the_same_references_and_then_ignores_the_verdicts(tmp_
     assert list_kinds(play(control)) == ["kept", "dropped", "raft"]
     ours, theirs = ([read_adapter(tmp_path / name / f"cycle_{n}_final") for n in (1, 3)] for name in ("control", "run"))
     assert [one == other for one, other in zip(ours, theirs, strict=True)] == [True, False]
+
+
+def test_the_progress_of_references_is_that_of_their_training(tmp_path):
+    class Watching(ProgressListener):
+        def begin(self, stage):
+            self.stage = stage
+
+        def row(self, cycle, row):
+            if self.stage.name == "learn references":
+                seen.append((self.stage.reached, self.stage.done))
+
+    run, seen = make(tmp_path, (0.1, 0.6, 0.9)), []
+    run.progress = Watching()
+    play(run)
+    assert seen[0] == (1, 86), "the first update's references are all verified before its first step"
+    assert seen == sorted(seen)
+    assert seen[-1] == (256, 256)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Callable
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
@@ -44,7 +45,7 @@ def format_path(path: Path) -> str:
     return str(path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) and not is_in_job() else path)
 
 
-def find_input(path: str, what: str) -> Path:
+def find_input(path: str, what: str, fits: Callable[[Path], bool] = Path.exists) -> Path:
     """Find an existing input. A relative path is tried in the working directory, then under HALOFORGE_HOME.
 
     Raises BadInput that lists the places tried.
@@ -52,7 +53,7 @@ def find_input(path: str, what: str) -> Path:
     given = Path(path).expanduser()
     tried = [given] if given.is_absolute() else [Path.cwd() / given, home() / given]
     for candidate in tried:
-        if candidate.exists():
+        if fits(candidate):
             return candidate
     raise BadInput(f"{what} {path!r} not found; looked at {', '.join(map(str, tried))}")
 

@@ -267,7 +267,7 @@ def draw_arguments(head: str, rng: random.Random) -> list[Any]:
 
 
 def find_builtin_file(name: str, home: Path) -> Path:
-    """Return the path behind `builtin:functions/…`. The files that there are get written on first use."""
+    """Return the path behind `builtin:functions/…`, which may not exist. Built-in files are written on first use."""
     wanted = name.removeprefix(FUNCTIONS_PREFIX)
     if wanted == REPLAY_FILE:  # in a folder of its own, so that the paths of the others stay the same
         sets = {REPLAY_FILE: make_replay_tasks()}

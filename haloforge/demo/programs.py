@@ -169,7 +169,7 @@ def _write_solution(names: Sequence[str], answer: str, result: Any) -> str:
 
 
 def find_program_file(name: str, home: Path) -> Path:
-    """Return the path behind `builtin:programs/…`. The files that there are get written on first use."""
+    """Return the path behind `builtin:programs/…`, which may not exist. Built-in files are written on first use."""
     texts = {file: functions.format_tasks(make_program_tasks(file)) for file in PROGRAM_FILES[:-1]}
     examples = ({"prompt": prompt, "completion": f"```python\n{code}\n```"} for prompt, code in EXAMPLES)
     texts[PROGRAM_FILES[-1]] = "".join(map(format_json_line, examples))

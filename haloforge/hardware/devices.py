@@ -78,7 +78,7 @@ def choose_vendor(present: Collection[str], target: str | None) -> str | None:
     most often the small one inside of a Ryzen.
     """
     vendors = [vendor for vendor in BUILD_BY_VENDOR if vendor in present]
-    return min(vendors, key=lambda vendor: BUILD_BY_VENDOR[vendor] != target, default=None)
+    return min(vendors, key=lambda vendor: BUILD_BY_VENDOR[vendor] != target, default=None)  # the build's own first
 
 
 def detect_nvidia_gpus(root: Path) -> list[Gpu]:

@@ -12,6 +12,7 @@ import sys
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -86,9 +87,15 @@ def exit_on_error(debug: bool = False, quiet: bool = False) -> Iterator[None]:
         end_with(find_first_error(e), debug)
 
 
+_handles_sigterm = ContextVar("handles_sigterm", default=False)
+
+
 @contextmanager
 def cancel_on_sigterm() -> Iterator[None]:
-    """While the block runs, SIGTERM cancels the task as Ctrl-C does, and raises Terminated."""
+    """While the outermost such block runs, SIGTERM cancels the task as Ctrl-C does, and raises Terminated."""
+    if _handles_sigterm.get():
+        yield
+        return
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     assert task is not None
     received = False
@@ -99,6 +106,7 @@ def cancel_on_sigterm() -> Iterator[None]:
         task.cancel()
 
     loop.add_signal_handler(signal.SIGTERM, stop)
+    _handles_sigterm.set(True)
     try:
         yield
     except asyncio.CancelledError:
@@ -107,6 +115,7 @@ def cancel_on_sigterm() -> Iterator[None]:
         raise
     finally:
         loop.remove_signal_handler(signal.SIGTERM)
+        _handles_sigterm.set(False)
 
 
 def is_debug_on() -> bool:

@@ -133,7 +133,7 @@ def run_command(command: list[str], deadline: float) -> tuple[int | None, str, s
     except subprocess.TimeoutExpired as late:
         os.killpg(process.pid, signal.SIGKILL)
         with suppress(subprocess.TimeoutExpired):  # a process that is stuck in a GPU's driver cannot be killed
-            process.communicate(timeout=KILL_TIMEOUT_S)
+            return None, *process.communicate(timeout=KILL_TIMEOUT_S)
         return None, (late.stdout or b"").decode(errors="replace"), (late.stderr or b"").decode(errors="replace")
     except BaseException:
         os.killpg(process.pid, signal.SIGKILL)

@@ -39,7 +39,7 @@ _EDIT = re.compile(
     r"\s*(?:[\w./-]+\n)?(?:<{5,9} (?:SEARCH|ORIGINAL)|diff --git |--- \S.*\n\+\+\+ |@@ .*@@|\*\*\* Begin Patch)"
 )
 _NO_BODY = re.compile(r"(?:\{|\.\.\.|\bpass)[\s}]*\Z")
-_LONE_HEAD = re.compile(r"(?:def \w+\([^()]*\)[^:\n]*:?|\w[^\n;{}]*\{)\s*")
+_LONE_HEAD = re.compile(r"(?:def \w+\([^()]*\)[^:\n]*+:?|\w[^\n;{}]*\{)\s*")
 _MARGIN = re.compile(r"\n(?=[^\s(){}])")
 _LAST_CHOICES = {name for name, language in LANGUAGES.items() if language.is_last_choice}
 

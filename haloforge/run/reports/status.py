@@ -164,7 +164,7 @@ def find_run_folder(run: str | None) -> Path:
     Raises BadInput with the places tried.
     """
     if run is not None:
-        return paths.find_input(run, "run folder")
+        return paths.find_input(run, "run folder", Path.is_dir)
     places = [(root, pattern) for root in (Path.cwd(), paths.home()) for pattern in RUN_FOLDER_PATTERNS]
     folders = [folder for root, pattern in places for folder in root.glob(pattern) if is_run_folder(folder)]
     if not folders:

@@ -24,7 +24,7 @@ MAX_STARTS, MAX_SEARCHED_CHARACTERS = 400, 5000
 _QUERY, _OTHER_STATEMENT, _UNFINISHED, _INVALID = "query", "other statement", "unfinished", "invalid"
 _TAGGED = re.compile(r"<(sql|query|answer|solution)>(.*?)(?:</\1>|\Z)", re.S | re.I)
 _JSON_VALUE = re.compile(
-    r"""(?:(?<=":)|(?<=" :)|(?<=\w':)(?= .(?i:select|with)\b))\s*(["'])(?:\\.|(?!\1)[^\\])*\1""", re.S
+    r"""(?:(?:(?<=":)|(?<=" :))(?=\s*")|(?<=\w':)(?= .(?i:select|with)\b))\s*(["'])(?:\\.|(?!\1)[^\\])*\1""", re.S
 )
 """A text behind a key, in JSON or in a dict as Python prints it."""
 _WORD = re.compile(r"\w+")

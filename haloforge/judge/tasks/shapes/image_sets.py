@@ -7,7 +7,6 @@ which would make it another benchmark.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from string import ascii_uppercase
 from typing import Any
 
 from haloforge.core.errors import BadInput
@@ -67,7 +66,7 @@ def math_vista(row: Row) -> Row:
     """Read a MathVista row. Ask for the bare answer, which rules can compare; the official score uses an LLM."""
     choices, answer, kind = row.get("choices") or [], row.get("answer"), row.get("answer_type")
     question = _text(row, "question") + (f" (Unit: {row['unit']})" if row.get("unit") else "")
-    options = dict(zip(ascii_uppercase, choices, strict=False))
+    options = {chr(ord("A") + number): choice for number, choice in enumerate(choices)}
     answers = [answer]
     if choices:
         how = "Answer with the option's letter from the given choices directly."

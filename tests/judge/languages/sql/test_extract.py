@@ -139,3 +139,8 @@ def test_the_parser_runs_nothing(tmp_path):
     for statement in (f"ATTACH '{tmp_path}/a.db' AS a", f"VACUUM INTO '{tmp_path}/b.db'"):
         assert extract_query(f"```sql\n{statement}\n```") == statement
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_literal_that_ends_like_a_json_key_stays_as_it_is():
+    query = """SELECT instr(j, '"vip":') FROM t WHERE id IN (SELECT id FROM u WHERE k = 'x')"""
+    assert extract_query(f"```sql\n{query}\n```") == query

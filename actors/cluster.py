@@ -341,7 +341,8 @@ def check_port_free(port: int) -> None:
     try:
         socket.create_server(("127.0.0.1", port)).close()
     except OSError as e:
-        raise BadInput(f"cannot use cluster.dashboard_port {port}: {e.strerror}; choose another, or unset it") from e
+        reason = os.strerror(e.errno or 0)
+        raise BadInput(f"cannot use cluster.dashboard_port {port}: {reason}; choose another port, or unset it") from e
 
 
 def _build_code_environment() -> dict[str, Any]:

@@ -399,7 +399,7 @@ def test_a_go_that_does_not_work_is_our_fault(go, monkeypatch):
         return subprocess.CompletedProcess(words, 1, "", "go: cannot find GOROOT directory")
 
     find_toolchain.cache_clear()
-    monkeypatch.setattr("haloforge.judge.languages.go.compiler.subprocess.run", refuse)
+    monkeypatch.setattr("haloforge.judge.languages.go.compiler.run_tool", refuse)
     with pytest.raises(MissingTool, match="cannot find GOROOT"):
         go.prepare(["golang"])
     assert cased(go, "fmt.Println(5)").status == "infra_error"

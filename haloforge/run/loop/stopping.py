@@ -110,4 +110,4 @@ def stop_if_nothing_kept(folder: RunFolder, config: RaftConfig, cycle: int) -> N
     best = folder.statistics["best_cycle"]
     so_far = "the model was not changed" if best is None else f"final_model is still that of cycle {best}"
     advice = skip_reasons.suggest_changes(None if best is None else folder.path / "final_model")
-    raise RunStopped(f"nothing was kept in cycles {cycle - 1} and {cycle}; {so_far}. Their samples:{reasons}\n{advice}")
+    raise RunStopped(f"nothing was kept in cycles {cycle - 1} and {cycle}; {so_far}\nTheir samples:{reasons}\n{advice}")

@@ -142,7 +142,7 @@ class CutShort(FakeGenerator):
 def test_nothing_kept_leaves_the_model_as_it_is_and_twice_running_ends_the_run(tmp_path):
     run = make_run(tmp_path / "run", FakeGenerator(lambda request, n: "bad"))
     with pytest.raises(
-        RunStopped, match=r"cycles 1 and 2; the model was not changed. Their samples:\n  80 wrong output\n"
+        RunStopped, match=r"cycles 1 and 2; the model was not changed\nTheir samples:\n  80 wrong output\n"
     ):
         play(run)
     statistics = run.folder.statistics
@@ -193,7 +193,7 @@ def test_where_the_last_cycle_trained_nothing_the_one_before_is_the_best(tmp_pat
     assert statistics["best_cycle"] == 1
     assert (tmp_path / "run/final_model").resolve() == tmp_path / "run/cycle_1_final"
     with pytest.raises(
-        RunStopped, match=r"(?s)final_model is still that of cycle 1\..*--checkpoint \S*/run/final_model "
+        RunStopped, match=r"(?s)final_model is still that of cycle 1\n.*--checkpoint \S*/run/final_model "
     ):
         play(make_run(tmp_path / "run", generator, num_cycles=3))
 

@@ -351,7 +351,7 @@ class Pipeline:
 
 
 def _has_gained(run: RunFolder) -> bool:
-    """Whether the run's best model solves more validation tasks than its start point, as far as both were measured."""
+    """Whether the run chose a trained model. One that had no validation prompts must also show a higher rate."""
     rates = run.list_checkpoints()
     best, start = rates.get(run.best), rates.get(Checkpoint(0))
-    return run.best.cycle > 0 and (best is None or start is None or best > start)
+    return run.best.cycle > 0 and (bool(run.list_validation()) or best is None or start is None or best > start)

@@ -71,6 +71,7 @@ class FakeCommands:
         self.forecast = Forecast(30, 10, 4, 5, 1, 40, 0.0, 0.0, cycle_s=600)
         self.typed, self.fails, self.best, self.more, self.lines = [], None, 2, {}, {}
         self.references = {}
+        self.gain, self.validation = 1 / 4, []
         self.solved = {"before": 2, "few-shot": 4, "fine-tuned": 6, "after": 9, "validation-fine-tuned": 3}
         """How many of ten tasks each measurement solves; 1 if it is not listed."""
         self.exit_code, self.stops_after_cycles = 3, False
@@ -143,9 +144,9 @@ class FakeCommands:
             run.write_json("forecast.json", asdict(self.forecast))
             (run.path / "cycle_1_forecast_samples.jsonl").touch()
         else:
-            run.statistics["best_cycle"] = self.best
+            run.statistics["best_cycle"], run.statistics["run"]["validation"] = self.best, self.validation
             run.statistics["cycles"] = [
-                {"cycle": n, "complete": True, "trained": True, "eval": {"validation": {"greedy": n / 4}}}
+                {"cycle": n, "complete": True, "trained": True, "eval": {"validation": {"greedy": n * self.gain}}}
                 | (self.references if n == 1 else {})
                 for n in range(4)
             ]
@@ -237,6 +238,13 @@ def test_too_few_validation_tasks_do_not_choose_a_small_file(fake, monkeypatch):
 def test_a_model_that_llama_cpp_cannot_convert_or_measure_is_exported_all_the_same(fake, fails, use):
     fake.fails = fails
     assert re.search(f"The exported model was not measured.\nTo use the model.*{use}", fake.improve(), re.S)
+
+
+@pytest.mark.parametrize(("validation", "is_exported"), [(["one task"], True), ([], False)])
+def test_a_model_that_ties_is_exported_only_if_the_run_chose_it_by_validation(fake, validation, is_exported):
+    fake.gain, fake.validation = 0, validation
+    fake.improve()
+    assert ("export" in fake.typed) == is_exported
 
 
 @pytest.mark.parametrize(

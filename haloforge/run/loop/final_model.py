@@ -25,7 +25,7 @@ from haloforge.run.rollout.verified import solves
 log = logging.getLogger("haloforge")
 
 MIN_VALIDATION = 16
-"""The fewest validation prompts on which a gain must exceed its standard error."""
+"""Fewer validation prompts can show a loss, but often miss even a large gain."""
 
 Outcomes = Mapping[str, bool]
 """Whether the greedy answer solves a prompt, by the prompt's id."""
@@ -96,9 +96,9 @@ def is_improvement(later: Outcomes, earlier: Outcomes, is_new_stage: bool) -> bo
 
 
 def wins_validation(later: Outcomes, earlier: Outcomes) -> bool:
-    """Whether a new way of training has gained. A handful of prompts cannot show more than that it won one."""
+    """Whether a new way of training has gained, or, where the prompts are too few to show that, has not lost."""
     won, lost = count_changes(later, earlier)
-    return won > lost if len(later) < MIN_VALIDATION else is_improvement(later, earlier, is_new_stage=True)
+    return won >= lost if len(later) < MIN_VALIDATION else is_improvement(later, earlier, is_new_stage=True)
 
 
 def _is_clearly_better(one: Outcomes, other: Outcomes) -> bool:

@@ -109,10 +109,14 @@ def test_a_held_out_set_named_validation_spares_the_training_prompts_and_is_answ
     assert (len(asked), {request.prompt.text for request in asked}) == (60, {"other"})
 
 
-def test_a_handful_of_validation_prompts_keeps_what_wins_one(tmp_path):
-    run = make(tmp_path, (0.1, 0.6, 0.6))
+@pytest.mark.parametrize(
+    ("skills", "kind", "best"),
+    [((0.1, 0.6, 0.1), "kept", 1), ((0.6, 0.6, 0.1), "kept", 1), ((0.6, 0.1, 0.1), "dropped", 0)],
+)
+def test_a_handful_of_validation_prompts_drops_only_what_loses(tmp_path, skills, kind, best):
+    run = make(tmp_path, skills)
     run.held_out = {"validation": {id_: replace(prompt(id_), text="other") for id_ in ("0", "50", "99")}}
-    assert (list_kinds(statistics := play(run)), statistics["best_cycle"]) == (["kept", "raft"], 1)
+    assert (list_kinds(statistics := play(run)), statistics["best_cycle"]) == ([kind, "raft"], best)
 
 
 @pytest.mark.parametrize(("skills", "moment"), [((0.1, 0.6, 0.3), "after cycle 1"), ((0.3, 0.1, 0.3), "after cycle 2")])

@@ -64,13 +64,8 @@ def load_environment(
 def _with_taskset(prompts: str, settings: RewardSettings) -> Any:
     import verifiers.v1 as vf
 
-    judged = {
-        "verifier": settings.verifier,
-        "workers": settings.workers,
-        "status_rewards": settings.rewards,
-        "cache": settings.cache,
-        "arguments": settings.arguments,
-    }
+    judged = dict(vars(settings))
+    judged["status_rewards"] = judged.pop("rewards")
     taskset = {"id": "haloforge", "prompts": prompts, "task": judged}
     chat = {"harness": {"id": "null"}, "runtime": {"type": "subprocess"}}  # the model only answers, and runs nothing
     return vf.load_environment(vf.resolve_env_config({"taskset": taskset, "agent": chat}))

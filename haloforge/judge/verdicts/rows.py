@@ -46,7 +46,7 @@ def format_ascii_line(row: Mapping[str, Any]) -> str:
     return to_json(row) + "\n"
 
 
-class VerdictRows:
+class VerdictRows(RowFile):
     """The output file of one command; use it with `with`."""
 
     def __init__(self, path: Path, made_from: Mapping[str, Any]) -> None:
@@ -54,13 +54,12 @@ class VerdictRows:
         Args:
             made_from: everything that determines the verdicts, as JSON: answers, verifier and its settings.
         """
-        self.path = path
+        super().__init__(path, format_ascii_line)
         self.note = path.with_name(f"{path.name}.from.json")
         self.done: dict[str, dict[str, Any]] = {}
         """id → row of the answers that have a verdict already."""
         self._made_from = seal_secrets(made_from)
         self._lock: FileLock | None = None
-        self._rows = RowFile(path, format_ascii_line)
 
     def __enter__(self) -> VerdictRows:
         """Lock the file and load its rows. Those with `infra_error` are dropped, so that they are judged again.
@@ -86,7 +85,7 @@ class VerdictRows:
             self._lock.write(json.dumps(note, indent=1) + "\n")
             if begun:
                 self._take_over()
-            self._rows.open()
+            self.open()
         except OSError as e:
             self.__exit__()
             raise BadInput(f"cannot write the output {self.path}: {e.strerror}; choose another --output") from e
@@ -97,14 +96,10 @@ class VerdictRows:
 
     def __exit__(self, *_: object) -> None:
         with contextlib.suppress(OSError):
-            self._rows.close()
+            self.close()
         if self._lock is not None:
             self._lock.close()
             self._lock = None
-
-    def append(self, row: Mapping[str, Any]) -> None:
-        """Write one row at once. Raises RunStopped where the disk is full."""
-        self._rows.append(row)
 
     def _hold(self) -> FileLock:
         try:

@@ -102,17 +102,15 @@ class VerdictStore:
                 return
             self._database.execute("BEGIN IMMEDIATE")
             try:
-                key = self._make_key(self._database, answer, adds=True)
-                self._database.execute(
-                    "INSERT INTO verdicts (digest, task, circumstances, as_it_stands, answer, verdict) "
-                    f"SELECT ?, ?, ?, ?, ?, ? WHERE NOT EXISTS (SELECT 1 FROM verdicts WHERE {_IS})",
-                    (*key, verdict, *key),
-                )
-                self._database.execute("COMMIT")
+                with self._database:  # commits, or rolls back
+                    key = self._make_key(self._database, answer, adds=True)
+                    self._database.execute(
+                        "INSERT INTO verdicts (digest, task, circumstances, as_it_stands, answer, verdict) "
+                        f"SELECT ?, ?, ?, ?, ?, ? WHERE NOT EXISTS (SELECT 1 FROM verdicts WHERE {_IS})",
+                        (*key, verdict, *key),
+                    )
             except BaseException:
                 self._texts.clear()  # numbers given in this transaction are void
-                if self._database is not None and self._database.in_transaction:
-                    self._database.execute("ROLLBACK")
                 raise
 
     def close(self) -> None:

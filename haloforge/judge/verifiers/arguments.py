@@ -5,17 +5,17 @@ from __future__ import annotations
 import inspect
 import types
 import typing
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from haloforge.core.errors import BadInput
 
 _KINDS = {
-    bool: ("true or false", ()),
-    int: ("a whole number", (int,)),
-    float: ("a number", (int, float)),
-    str: ("a text", (str,)),
-    types.NoneType: ("nothing", (types.NoneType,)),
+    bool: "true or false",
+    int: "a whole number",
+    float: "a number",
+    str: "a text",
+    types.NoneType: "nothing",
 }
 
 _AMONG_VERIFIERS = ("turns",)
@@ -69,12 +69,8 @@ def _number(value: Any, hint: Any) -> Any:
     return value
 
 
-def _list_choices(hint: Any) -> Iterator[Any]:
-    if isinstance(hint, types.UnionType) or typing.get_origin(hint) is typing.Union:
-        for one in typing.get_args(hint):
-            yield from _list_choices(one)
-    else:
-        yield hint
+def _list_choices(hint: Any) -> tuple[Any, ...]:
+    return typing.get_args(hint) if typing.get_origin(hint) in (types.UnionType, typing.Union) else (hint,)
 
 
 def _fits(value: Any, hint: Any) -> bool:
@@ -89,14 +85,12 @@ def _fits_one(value: Any, hint: Any) -> bool:
         return value in typing.get_args(hint)
     if isinstance(value, bool) or hint is bool:  # a bool is an int in Python
         return hint is bool and isinstance(value, bool)
-    if hint in _KINDS:
-        return isinstance(value, _KINDS[hint][1])
     if origin is Sequence:  # a text is a sequence in Python
         (each,) = typing.get_args(hint)
         plain = each in _KINDS  # of others the constructor says which one is wrong, and how
         is_list = isinstance(value, Sequence) and not isinstance(value, str)
         return is_list and all(_fits(v, each) for v in value if plain)
-    return isinstance(value, origin or hint)
+    return isinstance(value, int | float if hint is float else origin or hint)
 
 
 def describe_type(hint: Any) -> str:
@@ -107,7 +101,7 @@ def describe_type(hint: Any) -> str:
 
 def _word(hint: Any) -> str:
     if hint in _KINDS:
-        return _KINDS[hint][0]
+        return _KINDS[hint]
     if typing.get_origin(hint) is typing.Literal:
         return " or ".join(typing.get_args(hint))
     if typing.get_origin(hint) is Sequence:

@@ -12,11 +12,6 @@ from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge.verifiers.base import Verifier, verdict
 
 
-def _merge_metadata(results: Sequence[VerifyResult]) -> dict[str, Any]:
-    """Merge the stages' metadata: if one stage only checked types or ran out of time, so did the chain."""
-    return {key: value for one in results for key, value in one.metadata.items()}
-
-
 class ChainedVerifier(Verifier):
     """The reward is the sum of weight × reward over the stages that ran; a stage that succeeds gives its whole weight.
 
@@ -88,25 +83,26 @@ class ChainedVerifier(Verifier):
 
     def judge_answer(self, answer: Answer) -> VerifyResult:
         results: list[VerifyResult] = []
-        reward, cpu_s, wall_s = 0.0, 0.0, 0.0
+        reward = 0.0
         for stage, weight in zip(self.stages, self.weights, strict=True):
             result = verdict(stage, answer)
             results.append(result)
-            cpu_s, wall_s = cpu_s + result.cpu_s, wall_s + result.wall_s
             reward += weight * (1.0 if result.success else result.reward or 0.0)
             if not result.success:
                 break
         last = results[-1]
         best = next((one for one in reversed(results) if one.status == r.PASSED), last) if last.success else last
         summary = "; ".join(f"{s.name}: {one.details}" for s, one in zip(self.stages, results, strict=False))
+        # If one stage only checked types or ran out of time, so did the chain.
+        metadata = {key: value for one in results for key, value in one.metadata.items()}
         return replace(
             best,
             reward=None if last.status in r.UNDECIDED else min(1.0, reward),
             details=f"stage {len(results)} of {len(self.stages)}: {summary}",
             error=last.error,
-            metadata=_merge_metadata(results) | {"stages": [one.status for one in results]},
-            cpu_s=cpu_s,
-            wall_s=wall_s,
+            metadata=metadata | {"stages": [one.status for one in results]},
+            cpu_s=sum((one.cpu_s for one in results), 0.0),
+            wall_s=sum((one.wall_s for one in results), 0.0),
             level=next((one.level for one in results if one.level != "ns"), "ns"),
         )
 

@@ -65,10 +65,9 @@ class Protocol:
     """How a checker is called and how it answers."""
 
     arguments: tuple[str, ...]
+    """If the file with the program's output is not among them, the checker reads that from stdin."""
     read: Callable[[Outcome, float | None], CheckerAnswer]
     """(how the checker ended, points of a right answer) → its answer. Not called after a crash or a limit."""
-    output_is_stdin: bool = False
-    """Whether the checker reads the program's output from stdin, and not from a file."""
     flags: bool = False
     """Whether the task's validator_flags are further arguments."""
     feedback: str = ""
@@ -142,17 +141,12 @@ def _number(text: bytes) -> float | None:
 
 PROTOCOLS = {
     # MikeMirzayanov/testlib: checker INPUT OUTPUT ANSWER. Uncaught failures end with 1 in mono, with 2 in Go.
-    "testlib": Protocol(
-        (_INPUT, _OUTPUT, _ANSWER), _testlib, languages=("c", "cpp", "python", "rust")
-    ),
+    "testlib": Protocol((_INPUT, _OUTPUT, _ANSWER), _testlib, languages=("c", "cpp", "python", "rust")),
     # Kattis problem package format, "Output Validators": validator INPUT ANSWER FEEDBACK_DIR/ [FLAGS] < OUTPUT
-    "kattis": Protocol(
-        (_INPUT, _ANSWER, "feedback/"), _kattis, output_is_stdin=True, flags=True,
-        feedback="feedback/judgemessage.txt",
-    ),
+    "kattis": Protocol((_INPUT, _ANSWER, "feedback/"), _kattis, flags=True, feedback="feedback/judgemessage.txt"),
     # open-r1/codeforces, generated_checker: checker.py INPUT ANSWER OUTPUT
     "open-r1": Protocol((_INPUT, _ANSWER, _OUTPUT), _open_r1),
-}  # fmt: skip
+}
 
 
 # ---- building ----------------------------------------------------------------------------------------------
@@ -190,11 +184,9 @@ def explain_refusal(checker: Checker, open_sandbox: OpenSandbox, mounts: Sequenc
         MissingTool: its compiler is absent.
         SandboxFault: our side failed.
     """
-    known = _reasons.get((checker, tuple(mounts)))
-    if known is None:
-        built = _get_checker(checker, open_sandbox, tuple(mounts))
-        known = built if isinstance(built, str) else ""
-    return known
+    if (checker, tuple(mounts)) not in _reasons:
+        _get_checker(checker, open_sandbox, tuple(mounts))
+    return _reasons[checker, tuple(mounts)]
 
 
 def _get_checker(checker: Checker, open_sandbox: OpenSandbox, mounts: tuple[str, ...]) -> _BuiltChecker | str:
@@ -389,7 +381,7 @@ def _run_in_sandbox(
         _INPUT: case.stdin.encode("utf-8", "surrogateescape"),
         _ANSWER: case.expected_stdout.encode("utf-8", "surrogateescape"),
     }
-    if not protocol.output_is_stdin:
+    if _OUTPUT in protocol.arguments:
         files[_OUTPUT] = output
     if protocol.feedback:
         files[protocol.feedback] = b""  # so that its folder is there
@@ -402,7 +394,7 @@ def _run_in_sandbox(
     with open_sandbox(files, limits, built.mounts) as opened:
         if built.command[0].startswith("./"):
             opened.run([find_tool_path("chmod"), "+x", built.name])  # if denied, the sandbox sets the mode itself
-        argv, stdin = [*built.command, *arguments], output if protocol.output_is_stdin else b""
+        argv, stdin = [*built.command, *arguments], b"" if _OUTPUT in protocol.arguments else output
         outcome = retry_if_idle(lambda: opened.run(argv, stdin))
         if outcome.ended_by or outcome.signal:  # by the clock: also what a busy machine does
             broke = outcome.ended_by != sandbox.WALL_LIMIT

@@ -162,8 +162,7 @@ def _read_code(place: str) -> CustomCode | None:
         top = importlib.util.find_spec(place.partition(".")[0])
         if top is None or top.name in _OURS:
             return None
-        where = top.origin if top.origin and not top.submodule_search_locations else None
-        origin = Path(where or next(iter(top.submodule_search_locations or [""])))
+        origin = Path(next(iter(top.submodule_search_locations or [top.origin or ""])))
         if any(origin.is_relative_to(sysconfig.get_path(name)) for name in ("stdlib", "platlib", "purelib")):
             return None
         root, first = origin.parent.absolute(), list(_list_python_files(origin))

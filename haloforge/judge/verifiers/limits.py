@@ -22,14 +22,9 @@ def retry_if_idle(attempt: Callable[[], Outcome]) -> Outcome:
 
 
 def compute_reference_limit(reference_s: float, multiple: float, floor_s: float) -> tuple[float, dict[str, Any]]:
-    """Return the limit of tasks that have a reference solution and no limit of their own.
+    """Return the CPU seconds of a task without a limit of its own, and how the verdict's metadata tells them.
 
-    Args:
-        reference_s: CPU seconds of the reference solution's longest run.
-        multiple, floor_s: so many times as long an answer may take, and at least so many CPU seconds.
-
-    Returns:
-        CPU seconds, and how the verdict's metadata tells them.
+    `reference_s` is the reference solution's longest run; ProgramVerifier describes the other two.
     """
     limit_s = max(floor_s, multiple * reference_s)
     return limit_s, {"cpu_limit": {"s": limit_s, "reference_s": reference_s, "multiple": multiple, "floor_s": floor_s}}

@@ -178,7 +178,7 @@ class RemoteMSVCVerifier(Verifier):
         return trial.result()
 
     def _compile_and_run(self, trial: _Trial, again: bool = False) -> None:
-        trial.folder = self.machine.put({SOURCE_FILES[trial.language]: trial.program.code})
+        trial.folder = self.machine.put(SOURCE_FILES[trial.language], trial.program.code)
         trial.level, trial.trust = self.level, "remote"
         try:
             linked, defines = has_main(trial.program.code), ["/DONLINE_JUDGE"] if trial.cases else []
@@ -249,7 +249,7 @@ class RemoteMSVCVerifier(Verifier):
 
     def _check_toolchain(self) -> None:
         """Raises SshFault where the smallest program does not compile there."""
-        folder = self.machine.put({"main.cpp": _SMALLEST})
+        folder = self.machine.put("main.cpp", _SMALLEST)
         try:
             result = self._cl(folder, "main.cpp", True)
         finally:

@@ -163,7 +163,7 @@ class ProgramVerifier(Verifier):
             trial.end(r.UNKNOWN, "the task has no test cases, so there is nothing to run the program on")
         elif reason := self.refusal(task, language):
             trial.end(r.UNKNOWN, f"verifier {self.name} cannot judge this task, which has {reason}")
-        elif reason := self._refused_flags(task, language):
+        elif reason := self.builder.explain_refused_flags(self.box, language, task):
             trial.end(r.UNKNOWN, f"the row has {reason}")
         else:
             self._set_limit(trial)
@@ -228,17 +228,16 @@ class ProgramVerifier(Verifier):
         with ThreadPoolExecutor(self.max_workers) as pool:  # `explain_refusal` then finds them built
             list(pool.map(lambda checker: checkers.explain_refusal(checker, self.box, self.mounts), found))
         for task in prompts:
-            languages = languages_of([task])
-            strange = [self._refused_flags(task, self.rows[name]) for name in languages if name in self.rows]
+            rows = {name: self.rows[name] for name in languages_of([task]) if name in self.rows}
+            strange = [self.builder.explain_refused_flags(self.box, row, task) for row in rows.values()]
             if strange and all(strange):  # where nothing names the language, one that takes them is enough
                 raise BadInput(f"prompt {task.id!r} has {strange[-1]}")
-            for language in languages:
-                row = self.rows.get(language)
-                reason = self.refusal(task, row) if row else ""
-                if row and not reason and (task.has_checks or self.cases(task)) and row.here().run is None:
+            for language, row in rows.items():
+                reason = self.refusal(task, row)
+                if not reason and (task.has_checks or self.cases(task)) and row.here().run is None:
                     lacks = f", because {row.run[0]} is not installed" if row.run else ""
                     reason = f"{task.tests_kind} tests in {language}; this machine can only build such programs{lacks}"
-                if row and not reason and task.tests_kind in ("files", "append_main", "append_cfg_test"):
+                if not reason and task.tests_kind in ("files", "append_main", "append_cfg_test"):
                     brought = (tuple(task.files.items()), task.code_path or "", task.cmd or "", task.tests)
                     reason = _explain_no_harness(row, task.tests_kind, *brought)
                 if reason:
@@ -276,11 +275,6 @@ class ProgramVerifier(Verifier):
         checker = self.checker(task)
         reason = checkers.explain_refusal(checker, self.box, self.mounts) if checker else ""
         return f"a checker {reason}" if reason else ""
-
-    def _refused_flags(self, task: Task, language: Language) -> str:
-        """Return a reason if nothing compiles with the task's `cflags`, else ""."""
-        message = self.builder.refused_flags(self.box, language, task.cflags or "")
-        return f"cflags {task.cflags!r}, which make every build fail: {message}" if message else ""
 
     def rule(self, task: Task) -> compare.CompareRule:
         """Return how outputs are compared where no checker decides."""

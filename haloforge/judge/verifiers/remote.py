@@ -64,10 +64,7 @@ class WindowsMachine:
     """One connection, made when it is first needed; threads may share it."""
 
     def __init__(self, host: str, user: str, port: int, ssh_key: str | None, known_hosts: str | None) -> None:
-        """
-        Args:
-            user, ssh_key, known_hosts: "" and None take what ssh's own config says.
-        """
+        """Where `user`, `ssh_key` or `known_hosts` is empty, ssh's own config decides."""
         self.host, self.user, self.port = host, user, port
         self.ssh_key, self.known_hosts = ssh_key, known_hosts
         self.scratch: Path | None = None
@@ -77,8 +74,8 @@ class WindowsMachine:
         self._left: set[str] = set()
         """Folders there that could not be removed yet."""
 
-    def put(self, files: dict[str, str]) -> str:
-        """Make a folder there with `files`; returns its name."""
+    def put(self, file_name: str, text: str) -> str:
+        """Make a folder there with one file, and return the folder's name."""
         self._connected()
         assert self.scratch is not None
         for name in tuple(self._left):
@@ -87,11 +84,9 @@ class WindowsMachine:
             f"haloforge-{_name_machine()}-{os.getpid()}-{_read_start_time('self')}-{int(time.time())}-{next(_numbers)}"
         )
         with tempfile.TemporaryDirectory(dir=self.scratch) as here:
-            for name, text in files.items():
-                (Path(here) / name).write_bytes(text.encode("utf-8", "replace"))
-            puts = "".join(f"put {name} {folder}/{name}\n" for name in files)
+            Path(here, file_name).write_bytes(text.encode("utf-8", "replace"))
             try:
-                self._sftp(f"mkdir {folder}\n{puts}", here)
+                self._sftp(f"mkdir {folder}\nput {file_name} {folder}/{file_name}\n", here)
             except SshFault:
                 self._left.add(folder)
                 raise

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 import shlex
 import signal
-import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
@@ -74,16 +73,10 @@ class Builder:
     """Builds for one verifier, which opens the sandboxes; safe to share between threads."""
 
     def __init__(self, cpu_s: float, *, warn: bool = False, allow_weak: bool = False) -> None:
-        """
-        Args:
-            cpu_s: CPU seconds of each command.
-            warn: whether warnings count.
-            allow_weak: see Verifier.
-        """
+        """`cpu_s` is the limit of each command; with `warn`, the compiler's warnings are collected."""
         self.limits = replace(_LIMITS, cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s))
         self.headers = PrecompiledHeaders()
         self._warn, self._allow_weak = warn, allow_weak
-        self._lock = threading.Lock()
         self._compile_servers: dict[object, CompileServerPool] = {}
         self._probes: dict[tuple[str, str, str], str] = {}
         """(language, program, cflags) → why it does not build, or ""."""
@@ -131,11 +124,9 @@ class Builder:
         self, server: ServerBuild, files: Mapping[str, str], built: BuildResult
     ) -> dict[str, str | bytes] | None:
         """Build on a compile server. Return the program's files, or None to fall back to the build commands."""
-        with self._lock:
-            if server.start not in self._compile_servers:
-                self._compile_servers[server.start] = CompileServerPool(server.start, sandbox.level(self._allow_weak))
+        new = CompileServerPool(server.start, sandbox.level(self._allow_weak))  # starts nothing until it is asked
         sources = {name: text for name, text in files.items() if name.endswith(server.sources)}
-        compiled = self._compile_servers[server.start].compile(server.arguments, sources)
+        compiled = self._compile_servers.setdefault(server.start, new).compile(server.arguments, sources)
         if compiled is None:
             return None
         built.cpu_s = compiled.cpu_s
@@ -143,11 +134,12 @@ class Builder:
             built.failed_run = Outcome(1, None, b"", compiled.error.encode(), compiled.cpu_s, 0.0, 0, None, "")
         return {**{name: text for name, text in files.items() if name not in sources}, **compiled.files}
 
-    def refused_flags(self, open_sandbox: OpenSandbox, language: Language, cflags: str) -> str:
-        """Return the compiler's message if the smallest program does not build with a task's `cflags`; else ""."""
-        if not cflags or not language.smallest or not all(map(has_tool, language.tools)):
+    def explain_refused_flags(self, open_sandbox: OpenSandbox, language: Language, task: Task) -> str:
+        """Return a reason if the smallest program does not build with the task's `cflags`; else ""."""
+        if not task.cflags or not language.smallest or not all(map(has_tool, language.tools)):
             return ""
-        return self._probe(open_sandbox, language, language.smallest, cflags)
+        message = self._probe(open_sandbox, language, language.smallest, task.cflags)
+        return f"cflags {task.cflags!r}, which make every build fail: {message}" if message else ""
 
     def explain_lacking(self, open_sandbox: OpenSandbox, language: Language, task: Task) -> str:
         """Describe the first dependency of the task's tests that is missing here, with a remedy; else return ""."""
@@ -162,8 +154,7 @@ class Builder:
         """Return the compiler's message if the program does not build with these flags; else "". It is built once."""
         key = (language.name, program, cflags)
         if key not in self._probes:
-            probing = replace(language, smallest=program)
-            if message := try_smallest_program(probing, open_sandbox, self.limits, tuple(shlex.split(cflags))):
+            if message := _try_program(language, program, cflags, open_sandbox, self.limits):
                 check_toolchain(language, open_sandbox, self.limits)  # which may be at fault instead
             self._probes[key] = message
         return self._probes[key]
@@ -186,20 +177,15 @@ def open_build_sandbox(
 
 def check_toolchain(language: Language, open_sandbox: OpenSandbox, limits: Limits) -> None:
     """Raise SandboxFault if the toolchain cannot build the smallest program, MissingTool if it is absent."""
-    if language.smallest and (message := try_smallest_program(language, open_sandbox, limits)):
+    if language.smallest and (message := _try_program(language, language.smallest, "", open_sandbox, limits)):
         raise SandboxFault(f"{language.tools[0]} is broken on this node: {message}")
 
 
-def try_smallest_program(
-    language: Language, open_sandbox: OpenSandbox, limits: Limits, cflags: tuple[str, ...] = ()
-) -> str:
-    """Return the compiler's message if it cannot build the smallest program with these flags; else "".
-
-    Raises MissingTool where it is absent.
-    """
+def _try_program(language: Language, program: str, cflags: str, open_sandbox: OpenSandbox, limits: Limits) -> str:
+    """Return the compiler's message if it cannot build the program with these flags; else "". Raises MissingTool."""
     name = SOURCE_FILES[language.name]
-    build = language.build(Unit(name, {name: language.smallest}, cflags=cflags))
-    with open_build_sandbox(language, build, {name: language.smallest, **build.files}, open_sandbox, limits) as opened:
+    build = language.build(Unit(name, {name: program}, cflags=tuple(shlex.split(cflags))))
+    with open_build_sandbox(language, build, {name: program, **build.files}, open_sandbox, limits) as opened:
         for argv in build.commands:
             done = run_in_sandbox(opened, argv)
             if not done.ok:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import queue
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 
 from haloforge.core.errors import MissingTool, SandboxFault
@@ -40,60 +41,40 @@ class CompileServerPool:
     """One server per program that is compiled at the same time; safe to share between threads."""
 
     def __init__(self, start: Callable[[str], CompilerServer], level: str) -> None:
-        self._start, self._level = start, level
-        self._idle: queue.SimpleQueue[_RunningServer] = queue.SimpleQueue()
+        self._describe, self._level = start, level
+        self._idle: queue.SimpleQueue[tuple[Sandbox, int]] = queue.SimpleQueue()
+        """Running servers, each with the number of programs that it may still compile."""
 
     def compile(self, arguments: Sequence[str], files: Mapping[str, str]) -> Compiled | None:
         """Compile on a server. Return None if it is unsure of the result, or anything went wrong."""
-        try:
-            server = self._idle.get_nowait()
-        except queue.Empty:
-            server = _RunningServer(self._start, self._level)
-        try:
-            answer = server.ask(arguments, files)
-        except (SandboxFault, MissingTool, ValueError):
-            server.end()
-            return None
-        self._idle.put(server)
-        return answer
+        with suppress(SandboxFault, MissingTool, ValueError), ExitStack() as unless_kept:
+            try:
+                (opened, left), limit_s = self._idle.get_nowait(), COMPILE_TIMEOUT_S
+                unless_kept.callback(opened.close)
+            except queue.Empty:
+                server = self._describe(self._level)
+                opened = sandbox.box(server.files, _ALWAYS, level=self._level, mounts=server.mounts, talks=True)
+                unless_kept.enter_context(opened).start(server.argv, _ALWAYS)
+                left, limit_s = server.most_programs, FIRST_MULTIPLE * COMPILE_TIMEOUT_S
+            compiled = _ask(opened, arguments, files, limit_s)
+            if left > 1:
+                unless_kept.pop_all()
+                self._idle.put((opened, left - 1))
+            return compiled
+        return None
 
     def close(self) -> None:
         """Stop the idle servers."""
         while not self._idle.empty():
-            self._idle.get().end()
+            self._idle.get()[0].close()
 
 
-class _RunningServer:
-    def __init__(self, start: Callable[[str], CompilerServer], level: str) -> None:
-        self._describe, self._level = start, level
-        self._sandbox: Sandbox | None = None
-        self._left = 0
-        """The number of programs left until a restart."""
-
-    def ask(self, arguments: Sequence[str], files: Mapping[str, str]) -> Compiled | None:
-        limit_s = COMPILE_TIMEOUT_S
-        if self._sandbox is None or not self._left:
-            self._start()
-            limit_s *= FIRST_MULTIPLE
-        assert self._sandbox is not None
-        self._left -= 1
-        fields = [str(len(arguments)), *arguments, *(part for item in files.items() for part in item)]
-        answer = self._sandbox.ask(b"".join(map(_pack_field, fields)), limit_s, MAX_ANSWER_BYTES)
-        microseconds, error, *made = _unpack_fields(answer)
-        outputs = {name.decode(): content for name, content in zip(made[::2], made[1::2], strict=True)}
-        return Compiled(outputs, error.decode(errors="replace"), int(microseconds) / 1e6) if error or made else None
-
-    def end(self) -> None:
-        opened, self._sandbox = self._sandbox, None
-        if opened is not None:
-            opened.close()
-
-    def _start(self) -> None:
-        self.end()
-        server = self._describe(self._level)
-        opened = sandbox.box(server.files, _ALWAYS, level=self._level, mounts=server.mounts, talks=True)
-        self._sandbox, self._left = opened.__enter__(), server.most_programs
-        opened.start(server.argv, _ALWAYS)
+def _ask(server: Sandbox, arguments: Sequence[str], files: Mapping[str, str], limit_s: float) -> Compiled | None:
+    fields = [str(len(arguments)), *arguments, *(part for item in files.items() for part in item)]
+    answer = server.ask(b"".join(map(_pack_field, fields)), limit_s, MAX_ANSWER_BYTES)
+    microseconds, error, *made = _unpack_fields(answer)
+    outputs = {name.decode(): content for name, content in zip(made[::2], made[1::2], strict=True)}
+    return Compiled(outputs, error.decode(errors="replace"), int(microseconds) / 1e6) if error or made else None
 
 
 def _pack_field(text: str) -> bytes:

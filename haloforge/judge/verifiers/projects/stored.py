@@ -52,10 +52,6 @@ class Environment:
     versions: dict[str, str] = field(default_factory=dict)
     """What `read_versions` returned when the tests were recorded. Format 1 has none."""
 
-    def list_needs(self) -> list[str]:
-        """Return the paths that a machine must have."""
-        return [*self.shown, *self.built.values(), self.command[0]]
-
 
 @dataclass(frozen=True)
 class Part:
@@ -108,7 +104,9 @@ class Project:
         raise BadInput(f"no test of the project {self.name} reaches {path}; mine it again")
 
     def list_needs(self) -> list[str]:
-        return [path for part in self.parts for path in part.environment.list_needs()]
+        """Return the paths that a machine must have."""
+        environments = (part.environment for part in self.parts)
+        return [path for one in environments for path in (*one.shown, *one.built.values(), one.command[0])]
 
     def require_environment(self) -> None:
         """Raises MissingTool if this machine cannot run its tests."""
@@ -184,13 +182,10 @@ def _read_archive(found: Path) -> Project:
         notes = manifest.pop("notes")
         if compute_digest(files, manifest) != found.stem:
             raise ValueError("its content does not fit its name")
-        return Project(manifest["name"], files, list(map(_parse_part, manifest["parts"])), notes)
+        parts = [Part(**{**row, "environment": Environment(**row["environment"])}) for row in manifest["parts"]]
+        return Project(manifest["name"], files, parts, notes)
     except (zipfile.BadZipFile, KeyError, ValueError, TypeError) as e:
         raise BadInput(f"{found} is damaged ({e}); mine the project again") from e
-
-
-def _parse_part(row: Mapping[str, Any]) -> Part:
-    return Part(**{**row, "environment": Environment(**row["environment"])})
 
 
 def read_versions(part: Part) -> dict[str, str]:

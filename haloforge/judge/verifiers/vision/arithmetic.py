@@ -7,7 +7,7 @@ In a chain `a = b = c` each `=` is a step, if one of its sides calculates someth
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from fractions import Fraction
 from itertools import pairwise
 
@@ -140,16 +140,13 @@ class _Side:
         return any(abs(a - b) <= min(most, _ROUNDING * max(abs(a), abs(b))) for a, b, most in readings)
 
 
-@dataclass
 class _Reader:
     """Calculates a text of numbers, brackets and + - * / × ÷ %. Raises ValueError where it is malformed."""
 
-    text: str
-    percent: Fraction
-    operands: list[Operand] = field(default_factory=list)
-
-    def __post_init__(self) -> None:
-        self._left = _TOKEN.findall(self.text)[::-1]
+    def __init__(self, text: str, percent: Fraction) -> None:
+        self.text, self.percent = text, percent
+        self.operands: list[Operand] = []
+        self._left = _TOKEN.findall(text)[::-1]
 
     def whole(self) -> Fraction:
         value = self._sum()

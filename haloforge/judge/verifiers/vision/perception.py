@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from fractions import Fraction
+from itertools import accumulate, takewhile
 
 from haloforge.judge.verifiers.vision.arithmetic import Operand, Step
 
@@ -68,15 +69,9 @@ class TextIndex:
         return self._known.issuperset(words) or self._has_row("".join(words))
 
     def _has_row(self, letters: str) -> bool:
-        for start in range(len(self._words)):
-            row = ""
-            for word in self._words[start:]:
-                row += word
-                if row == letters:
-                    return True
-                if not letters.startswith(row):
-                    break
-        return False
+        """Whether some words in a row spell these letters."""
+        rows = (accumulate(self._words[start:]) for start in range(len(self._words)))
+        return any(letters in takewhile(letters.startswith, growing) for growing in rows)
 
 
 def _words(text: str) -> list[str]:

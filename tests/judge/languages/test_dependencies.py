@@ -8,7 +8,7 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.languages.java import dependencies as java
-from haloforge.judge.languages.node.dependencies import find_package_folder
+from haloforge.judge.languages.node.tools import find_package_folder
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import get_verifier
 from tests.support.in_sandboxes import needs

@@ -20,7 +20,6 @@ _DECLARATION = re.compile(
     r"(?:global\s+)?using\b(?!\s*(?:var\b|\())|namespace\b|extern\b|\[|(?:\w+\s+)*(?:delegate|record)\b"
 )
 _COMPILER = "sdk/*/Roslyn/bincore/csc.dll"
-_NUMBERED = re.compile(r"\d+")
 RESERVED_BYTES = 16 << 30
 """Address space that .NET reserves for code and heap, with a heap limited as below."""
 # The runtime's second mapping of its code needs a call that sandboxes refuse; without a limit the heap reserves 256 GB.
@@ -84,7 +83,7 @@ def _sdk(dotnet: str) -> tuple[str, str, str]:
 
 
 def _newest(root: Path, pattern: str) -> Path:
-    found = sorted(root.glob(pattern), key=lambda path: [int(n) for n in _NUMBERED.findall(str(path))])
+    found = sorted(root.glob(pattern), key=lambda path: [int(n) for n in re.findall(r"\d+", str(path))])
     if not found:
         raise MissingTool(
             f"the verifier needs the .NET SDK, and {root} has no {pattern}; install the SDK, not a runtime"

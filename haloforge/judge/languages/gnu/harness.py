@@ -23,17 +23,14 @@ from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, Harne
 
 _DEFINE = re.compile(r"^[ \t]*(?:#|%:|\?\?=)[ \t]*define[ \t]+(\w+)", re.M)
 _INCLUDE_ASSERT = re.compile(r"^[ \t]*#[ \t]*include[ \t]*<(?:assert\.h|cassert)>[ \t]*$", re.M)
-_KEYWORDS = frozenset(
-    re.findall(
-        r"\w+",
-        """alignas alignof and and_eq asm auto bitand bitor bool break case catch char class co_await co_return co_yield
-        compl concept const const_cast consteval constexpr constinit continue decltype default delete do double
-        dynamic_cast else enum explicit export extern false float for friend goto if inline int long mutable namespace
-        new noexcept not not_eq nullptr operator or or_eq private protected public register reinterpret_cast requires
-        restrict return short signed sizeof static static_assert static_cast struct switch template this thread_local
-        throw true try typedef typeid typename union unsigned using virtual void volatile wchar_t while xor xor_eq
-        main assert std syscall""",
-    )
+_KEYWORDS = find_identifiers(
+    """alignas alignof and and_eq asm auto bitand bitor bool break case catch char class co_await co_return co_yield
+    compl concept const const_cast consteval constexpr constinit continue decltype default delete do double
+    dynamic_cast else enum explicit export extern false float for friend goto if inline int long mutable namespace
+    new noexcept not not_eq nullptr operator or or_eq private protected public register reinterpret_cast requires
+    restrict return short signed sizeof static static_assert static_cast struct switch template this thread_local
+    throw true try typedef typeid typename union unsigned using virtual void volatile wchar_t while xor xor_eq
+    main assert std syscall"""
 )
 _OVERLOADED = frozenset({"memchr", "strchr", "strstr"})
 """Functions that have two overloads in the C++ library."""
@@ -54,12 +51,9 @@ _PROTOTYPES = {
 }
 _COMPARING = frozenset({*_PROTOTYPES, "wmemcmp"})
 """Functions of the C library that comparisons in tests rest on."""
-_LIBRARY = frozenset(
-    re.findall(
-        r"\w+",
-        """abort calloc exit fflush fprintf free malloc memcpy memset printf putchar puts snprintf sprintf strcpy
-        strdup""",
-    )
+_LIBRARY = find_identifiers(
+    """abort calloc exit fflush fprintf free malloc memcpy memset printf putchar puts snprintf sprintf strcpy
+    strdup"""
 )
 """Library functions that tests call besides the function under test."""
 _OPERATOR = re.compile(r"\boperator\s*(?:==|!=|<=>|<=|>=|<|>)\s*\(([^()]*)\)\s*[^()\s]")
@@ -143,9 +137,8 @@ def _find_replaced(program: Program, macros: set[str]) -> list[str]:
 
 def _only_declares(item: Declaration, macros: set[str]) -> bool:
     """Return whether `item` is a prototype or variable that no macro or digraph turns into a function."""
-    return (
-        item.brace < 0 and "<%" not in item.head and not find_identifiers(item.head) & {*macros, "__attribute__", "asm"}
-    )
+    may_be_function = "<%" in item.head or find_identifiers(item.head) & {*macros, "__attribute__", "asm"}
+    return item.brace < 0 and not may_be_function
 
 
 def _outside_of_functions(mask: str, start: int, end: int, depth: int = 0) -> Iterator[Declaration]:

@@ -101,10 +101,9 @@ def find_leading_headers(code: str) -> tuple[str, ...]:
     found: dict[str, None] = {}
     at = 0
     while step := _STEP.match(code, at):
-        header = step["header"]
-        if header and header not in UNORDERED_HEADERS and header not in ORDERED_HEADERS:
-            break
-        if header:
+        if header := step["header"]:
+            if header not in UNORDERED_HEADERS and header not in ORDERED_HEADERS:
+                break
             found[header] = None
         at = step.end()
     if "??/" in code[:at]:  # a trigraph: a backslash in strict modes

@@ -145,8 +145,7 @@ def find_examples(tests: str) -> tuple[Example, ...]:
         name = find_function_name(item, "go") or ""
         if re.match(r"Example(?![a-z])", name) and re.search(r"\(\s*\)$", item.head) and item.head.startswith("func "):
             text = _last_comment(tests[item.brace : item.end])
-            marker = _OUTPUT.match(text)
-            if marker:
+            if marker := _OUTPUT.match(text):
                 found.append(Example(name, text[marker.end() :], bool(marker[1])))
     return tuple(found)
 

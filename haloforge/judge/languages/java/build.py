@@ -26,19 +26,9 @@ _JVM = (
 )
 """Few threads, whatever the machine has, and nothing that a sandbox refuses."""
 _COMPILER_JVM = (*_JVM, "-XX:TieredStopAtLevel=1", "-Xmx600m", "-Xss16m")
-_FLAGS = (
-    "-d",
-    ".",
-    "-sourcepath",
-    "none",
-    "-proc:none",
-    "-encoding",
-    "UTF-8",
-    "-Xmaxerrs",
-    "3",
-    "-XDstringConcat=inline",
-)
-"""Without the last flag, the first + of two strings costs a run 20 ms."""
+_FLAGS = ("-d", ".", "-sourcepath", "none", "-proc:none", "-encoding", "UTF-8", "-Xmaxerrs", "3")
+_INLINE_CONCAT = "-XDstringConcat=inline"
+"""Without this flag, the first + of two strings costs a run 20 ms."""
 _SOURCE = "Program.java"
 
 
@@ -50,7 +40,7 @@ def build(unit: Unit) -> Build:
     mounts = [jar for jar in jars if not jar.startswith("/usr/")]
     path = ("-cp", ":".join([".", *(list_junit_jars() if uses_junit else ()), *jars]))
     sources = [name for name in files or unit.files if name.endswith(".java")]
-    arguments = (*_FLAGS, "-Xlint:all" if unit.warn else "-nowarn", *path, *unit.cflags, *sources)
+    arguments = (*_FLAGS, _INLINE_CONCAT, "-Xlint:all" if unit.warn else "-nowarn", *path, *unit.cflags, *sources)
     heap = (f"-Xmx{MEMORY_MB}m", "-Xss64m", "-Dstdout.encoding=UTF-8")
     main = ("-ea", f"p{unit.entry}.{unit.entry}") if unit.entry else (find_main_class(code),)
     return Build(

@@ -1,27 +1,30 @@
 """JavaScript runs as it is. TypeScript is translated first, by a compile server (compile.js).
 
-Types are checked if the task has `cflags`, such as `--strict`, or no tests.
+Types are checked if the task has `cflags`, such as `--strict`, or no tests. Also finds the packages that tests import.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
-from haloforge.judge.languages.node import harness
-from haloforge.judge.languages.node.dependencies import list_dependencies
-from haloforge.judge.languages.node.modules import is_module
-from haloforge.judge.languages.node.tools import find_typescript, read_script
+from haloforge.core.records import Task
+from haloforge.judge.languages.node import harness, jest
+from haloforge.judge.languages.node.modules import is_module, list_package_imports, list_packages
+from haloforge.judge.languages.node.tools import find_package_folder, find_typescript, read_script
 from haloforge.judge.verifiers.builds import (
     MEMORY_MB,
     Build,
     CompilerServer,
+    Dependency,
     Language,
     ServerBuild,
     Unit,
+    find_begun_code,
     show_to_sandbox,
 )
-from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folders
+from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folders, suggest_installation
 
 _NO_CONFIG = "--openssl-config=/dev/null"
 """Without namespaces, the host's OpenSSL config is visible but unreadable, which Node treats as an error."""
@@ -65,6 +68,20 @@ def _add_packages(build: Build, unit: Unit) -> Build:
 def _describe_server(level: str) -> CompilerServer:
     argv = (find_tool_path("node"), _NO_CONFIG, "--max-old-space-size=700", "compile.js", find_typescript())
     return CompilerServer({"compile.js": read_script("compile.js")}, argv, list_tool_folders(("node", "tsc")), 2000)
+
+
+def list_dependencies(task: Task) -> Iterator[Dependency]:
+    given = "".join(list_package_imports(find_begun_code(task, "javascript"), task.tests))
+    for name in list_packages(given + task.tests):
+        if not find_package_folder(name):
+            remedy = f"npm install --global --prefix /usr/local {name}, or name its node_modules folder in NODE_PATH"
+            yield Dependency(f"the package {name}", suggest_installation(name) if name == "lodash" else remedy)
+    for name in jest.list_lacking(task.tests) if jest.uses_jest(task.tests) else ():
+        if name == "expect(…).to":
+            yield Dependency("chai's expect", 'import it in the tests: const { expect } = require("chai")')
+        else:
+            remedy = "check it in another way (docs/reference/languages.md), or make tasks of the project: data mine"
+            yield Dependency(f"their runner's {name}", remedy)
 
 
 _make_row = partial(

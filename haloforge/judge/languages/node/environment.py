@@ -96,25 +96,23 @@ def find_environment(request: Request, folder: str) -> Environment:
         command.append(str(entry.resolve()))
     shown = [*list_tool_folders(["node"]), *(str(store.resolve()) for store in stores)]
     hidden = [store.resolve() / name for store in stores for name in (*_CACHES, str(package.get("name") or ".cache"))]
-    members = [name for name in list_members(request.root) if name.endswith(".json") and is_inside(name, folder)]
-    own = [package, *(_read_package(request.root / name) for name in members)]
+    manifests = [name for name in list_members(request.root) if name.endswith(".json")]
+    members = {dirname(name): _read_package(request.root / name) for name in manifests}
+    own = [package, *(members[dirname(name)] for name in manifests if is_inside(name, folder))]
     hidden += list_copies([store.resolve() for store in stores], {str(one.get("name", "")) for one in own})
     hidden = [path for path in dict.fromkeys(hidden) if not set(hidden).intersection(path.parents)]
     variables = dict(word.split("=", 1) for word in words if re.match(r"[A-Z_][A-Z_\d]*=", word))
-    if runner == MOCHA and ("mocha" in package or "--config" in " ".join(flags) or _has_mocharc(request)):
+    has_mocharc = any(".mocharc" in name for name in request.files.copied)
+    if runner == MOCHA and ("mocha" in package or "--config" in " ".join(flags) or has_mocharc):
         variables[HAS_SPEC] = "1"
     return Environment(
         list(_drop_private_files([*command, *flags], request, folder)),
         {"PATH": f"{dirname(node)}:/usr/local/bin:/usr/bin:/bin", **variables, **request.variables},
         [path for path in shown if not is_visible(path)],
         [*(str(path) for path in hidden if path.exists() and not path.is_symlink()), *request.hide_project(shown)],
-        dict(_list_siblings_builds(request, folder)),
+        dict(_list_siblings_builds(request, folder, members)),
         dict(link for store in stores if store not in tracked for link in _list_links(store, request.root)),
     )
-
-
-def _has_mocharc(request: Request) -> bool:
-    return any(".mocharc" in name for name in request.files.copied)
 
 
 def _drop_private_files(command: list[str], request: Request, folder: str) -> Iterator[str]:
@@ -129,13 +127,9 @@ def _drop_private_files(command: list[str], request: Request, folder: str) -> It
 
 def name_runner(command: list[str]) -> str:
     """Return the test runner that an environment's command starts."""
-    entries = (
-        runner
-        for runner, ends in _ENTRIES.items()
-        for word in command
-        if word.endswith(tuple(end.partition("/")[2] for end in ends))
-    )
-    return NODE_TEST if NODE_TEST in command else next(entries, VITEST)
+    entries = [(runner, entry.partition("/")[2]) for runner, paths in _ENTRIES.items() for entry in paths]
+    started = (runner for runner, end in entries if any(word.endswith(end) for word in command))
+    return NODE_TEST if NODE_TEST in command else next(started, VITEST)
 
 
 def list_packages(environment: Environment) -> Iterator[tuple[str, str]]:
@@ -173,13 +167,8 @@ def has_runner(manifest: Path) -> bool:
         return False
 
 
-def _list_siblings_builds(request: Request, folder: str) -> Iterator[tuple[str, str]]:
+def _list_siblings_builds(request: Request, folder: str, packages: dict[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the built files of the workspace members that `folder` depends on. Its own would hold the answers."""
-    packages = {
-        dirname(name): _read_package(request.root / name)
-        for name in list_members(request.root)
-        if name.endswith(".json")
-    }
     folders, copied = {package.get("name"): one for one, package in packages.items()}, set(request.files.copied)
     needed = [folder] if folder in packages else []
     for one in needed:  # grows

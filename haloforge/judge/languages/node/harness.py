@@ -11,9 +11,8 @@ import re
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.node import jest
-from haloforge.judge.languages.node.dependencies import find_package_folder
 from haloforge.judge.languages.node.modules import JEST_MODULES, convert_to_commonjs, list_packages
-from haloforge.judge.languages.node.tools import read_script
+from haloforge.judge.languages.node.tools import find_package_folder, read_script
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret
 
 ANSWER = "answer.js"

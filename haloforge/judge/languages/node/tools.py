@@ -1,12 +1,15 @@
-"""Where Node, the TypeScript compiler and our scripts are. Sandboxes see no more of nvm's, conda's or npm's folders."""
+"""Where Node, TypeScript, packages and our scripts are. Sandboxes see no more of nvm's, conda's or npm's folders."""
 
 from __future__ import annotations
 
 import json
+import os
 from functools import cache
 from pathlib import Path
 
 from haloforge.core.errors import MissingTool
+from haloforge.judge.languages.node import PACKAGE_FOLDERS
+from haloforge.judge.verifiers.builds import list_search_path
 from haloforge.judge.verifiers.toolchain import Tool, ask_tool, find_tool_path, make_tool
 
 
@@ -34,6 +37,12 @@ def find_typescript() -> str:
     if not module.exists():
         raise MissingTool(f"the verifier needs {module}, which TypeScript 4 to 6 have; install one of them")
     return str(module)
+
+
+def find_package_folder(name: str) -> str:
+    """Return the NODE_PATH or system folder that has the package, or ""."""
+    folders = (*list_search_path("NODE_PATH"), *PACKAGE_FOLDERS)
+    return next((folder for folder in folders if os.path.isfile(f"{folder}/{name}/package.json")), "")
 
 
 def read_tsc_version(path: str) -> str:

@@ -40,6 +40,8 @@ _PARSING = Limits(cpu_s=5, wall_s=PARSE_TIMEOUT_S, memory_bytes=512 * MIB, outpu
 _SERVING = Limits(
     cpu_s=1e6, wall_s=1e6, memory_bytes=2048 * MIB, reserved_bytes=RESERVED_BYTES, disk_bytes=64 * MIB, processes=128
 )
+_VARIABLES = (*DOTNET_VARIABLES, "HOME=/tmp", "POWERSHELL_TELEMETRY_OPTOUT=1", "POWERSHELL_UPDATECHECK=Off")
+_GAVE_UP = "the parser did not finish"
 
 
 def locate_pwsh(path: str) -> Tool | None:
@@ -55,7 +57,9 @@ class PowerShellVerifier(Verifier):
     def __init__(self, max_workers: int = 8, **common: Any) -> None:
         super().__init__(max_workers, **common)
         self._lock = threading.Lock()
-        self._pwsh = _Pwsh(self)
+        self._pwsh: Sandbox | None = None
+        """The sandbox of one pwsh that parses one script after another; it never runs them."""
+        self._asked = 0
 
     def check(self, prompts: Sequence[Task]) -> None:
         refuse_answers(self.name, prompts)
@@ -129,21 +133,35 @@ class PowerShellVerifier(Verifier):
         with self._lock:
             for _ in range(2):
                 try:
-                    return self._pwsh.ask(script), 0.0
+                    return self._ask_pwsh(script), 0.0
                 except SandboxFault:
-                    alone = self._pwsh.asked == 1
-                    self._pwsh.close()
+                    alone = self._asked == 1
+                    self._end_pwsh()
                     if alone:
                         break
-            self._pwsh.ask("1")  # raises where pwsh itself does not work here
+            self._ask_pwsh("1")  # raises where pwsh itself does not work here
             return _GAVE_UP, 0.0
 
+    def _ask_pwsh(self, script: str) -> str:
+        """Return the script's first syntax errors, or "". Raises SandboxFault if no reply comes."""
+        if self._pwsh is None or self._asked >= MAX_SCRIPTS_PER_PARSER:
+            self._end_pwsh()
+            command = (find_tool_path(PWSH), "-NoLogo", "-NoProfile", "-NonInteractive", "-File", "parse.ps1")
+            files, mounts = {"parse.ps1": _SERVER}, list_tool_folders([PWSH])
+            self._pwsh = sandbox.box(files, _SERVING, level=self.level, mounts=mounts, talks=True).__enter__()
+            self._pwsh.start([find_tool_path("env"), *_VARIABLES, *command], _SERVING)
+        self._asked += 1
+        answer = self._pwsh.ask(script.encode("utf-8", "replace"), PARSE_TIMEOUT_S, MAX_ANSWER_BYTES)
+        return answer[1:].decode("utf-8", "replace")  # an empty message is none
+
+    def _end_pwsh(self) -> None:
+        pwsh, self._pwsh, self._asked = self._pwsh, None, 0
+        if pwsh is not None:
+            pwsh.close()
+
     def cleanup(self) -> None:
-        self._pwsh.close()
+        self._end_pwsh()
         super().cleanup()
-
-
-_GAVE_UP = "the parser did not finish"
 
 
 def _parser() -> str:
@@ -201,41 +219,6 @@ while not message and cursor.node.has_error:  # down to the first node that is i
             message = f"line {node.start_point[0] + 1}: does not parse"
 print(json.dumps(message))
 """
-
-
-class _Pwsh:
-    """One pwsh that parses one script after another; it never runs them."""
-
-    def __init__(self, verifier: Verifier) -> None:
-        self._verifier = verifier
-        self._sandbox: Sandbox | None = None
-        self.asked = 0
-
-    def ask(self, script: str) -> str:
-        """Return the script's first syntax errors, or "". Raises SandboxFault if no reply comes."""
-        if self._sandbox is None or self.asked >= MAX_SCRIPTS_PER_PARSER:
-            self._start()
-        assert self._sandbox is not None
-        self.asked += 1
-        answer = self._sandbox.ask(script.encode("utf-8", "replace"), PARSE_TIMEOUT_S, MAX_ANSWER_BYTES)
-        return answer[1:].decode("utf-8", "replace")  # an empty message is none
-
-    def _start(self) -> None:
-        self.close()
-        program = find_tool_path(PWSH)
-        level = self._verifier.level
-        pwsh = sandbox.box({"parse.ps1": _SERVER}, _SERVING, level=level, mounts=list_tool_folders([PWSH]), talks=True)
-        self._sandbox = pwsh.__enter__()
-        variables = (*DOTNET_VARIABLES, "HOME=/tmp", "POWERSHELL_TELEMETRY_OPTOUT=1", "POWERSHELL_UPDATECHECK=Off")
-        command = (program, "-NoLogo", "-NoProfile", "-NonInteractive", "-File", "parse.ps1")
-        pwsh.start([find_tool_path("env"), *variables, *command], _SERVING)
-
-    def close(self) -> None:
-        pwsh, self._sandbox, self.asked = self._sandbox, None, 0
-        if pwsh is not None:
-            pwsh.close()
-
-
 _SERVER = r"""
 $source = [Console]::OpenStandardInput()
 $sink = [Console]::OpenStandardOutput()

@@ -58,11 +58,8 @@ class MarkInserter(ast.NodeTransformer):
         number, self.count = self.count, self.count + 1
         if not any(isinstance(above, _BRANCHES) for above in self.within):
             self.steady.add(number)
-            inner = self.within[1:]
-            named = [above for above in inner if isinstance(above, FUNCTION_NODES)]
-            if all(isinstance(above, FUNCTION_NODES) for above in inner) and all(
-                above.name == "check" or above.name.startswith("test") for above in named
-            ):
+            names = [above.name if isinstance(above, FUNCTION_NODES) else "" for above in self.within[1:]]
+            if all(name == "check" or name.startswith("test") for name in names):
                 self.certain.add(number)
         return number
 
@@ -87,11 +84,8 @@ def _mark(number: int, name: str = "__reached__") -> ast.stmt:
 def _may_fail(above: ast.AST) -> bool:
     """Whether checks in here may fail: tests that are expected to, and what has another check in case one fails."""
     if isinstance(above, ast.Try):
-        return any(
-            isinstance(n, ast.Assert) or (isinstance(n, ast.Call) and _called(n).startswith("assert"))
-            for handler in above.handlers
-            for n in ast.walk(handler)
-        )
+        handling = (node for handler in above.handlers for node in ast.walk(handler))
+        return any(isinstance(node, ast.Assert) or _called(node).startswith("assert") for node in handling)
     if isinstance(above, ast.With):  # assertRaises(AssertionError)
         return is_check(above) and any("AssertionError" in ast.unparse(each.context_expr) for each in above.items)
     decorators = above.decorator_list if isinstance(above, DEFINITION_NODES) else []
@@ -105,17 +99,16 @@ def is_check(node: ast.stmt) -> bool:
     if isinstance(node, ast.If):
         return isinstance(node.body[-1], ast.Raise)
     if isinstance(node, ast.With):
-        return any(isinstance(i.context_expr, ast.Call) and _called(i.context_expr) in _RAISES for i in node.items)
-    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Call) and _called(node.value).startswith("assert")
+        return any(_called(each.context_expr) in _RAISES for each in node.items)
+    return isinstance(node, ast.Expr) and _called(node.value).startswith("assert")
 
 
-def _called(call: ast.Call) -> str:
-    return ast.unparse(call.func).rpartition(".")[2]
+def _called(node: ast.AST) -> str:
+    """Return the last part of the name that a call calls; "" for any other node."""
+    return ast.unparse(node.func).rpartition(".")[2] if isinstance(node, ast.Call) else ""
 
 
 def _always_fails(node: ast.stmt) -> bool:
     if isinstance(node, ast.Assert):
         return isinstance(node.test, ast.Constant) and not node.test.value
-    return isinstance(node, ast.Raise) or (
-        isinstance(node, ast.Expr) and isinstance(node.value, ast.Call) and _called(node.value) == "fail"
-    )
+    return isinstance(node, ast.Raise) or (isinstance(node, ast.Expr) and _called(node.value) == "fail")

@@ -11,7 +11,7 @@ import re
 import shlex
 import symtable
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
@@ -21,6 +21,7 @@ from haloforge.core.long_numbers import compile_python, in_hexadecimal, parse_mo
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import DEFINITION_NODES, FUNCTION_NODES, explain_syntax_error, parse_python
 from haloforge.judge.languages.python import assemble as assembling
+from haloforge.judge.languages.python.assemble.grading import find_used_globals
 from haloforge.judge.languages.python.marks import MarkInserter, is_check
 
 ASSERTS, UNITTEST, PYTEST = "asserts", "unittest", "pytest"
@@ -237,10 +238,8 @@ def _names(
         found = assembling.find_bound_names(node) - given - set(names)
         if found:
             given |= found
-            text = ast.unparse(node)
-            parts.append(
-                f"try: {text}\nexcept ImportError: pass" if isinstance(node, ast.Import | ast.ImportFrom) else text
-            )
+            text, is_import = ast.unparse(node), isinstance(node, ast.Import | ast.ImportFrom)
+            parts.append(f"try: {text}\nexcept ImportError: pass" if is_import else text)
     for name in sorted(_modules_used(nodes) & wanted - given - set(names)):
         given.add(name)
         parts.append(f"import {name}")
@@ -252,7 +251,8 @@ def _names(
         given, parts = set(), []
     asked = wanted - given
     if not asked and not imported:  # an answer that has the name of a builtin
-        asked = {n for n in _called_in_checks(nodes) if n in used - bound}
+        checked = {name for node in nodes if isinstance(node, ast.Assert) for name in assembling.list_callees(node)[:1]}
+        asked = checked & used - bound
     return "\n".join(parts), tuple(sorted(name for name in asked if not name.startswith("__")))
 
 
@@ -271,26 +271,14 @@ _JUDGES = {
 
 def _globals(source: str) -> tuple[set[str], set[str]]:
     """Return global names that a module uses, and those that it binds."""
-    used: set[str] = set()
     top = symtable.symtable(in_hexadecimal(source), _TESTS_FILE, "exec")
-    waiting = [top]
-    while waiting:
-        table = waiting.pop()
-        waiting += table.get_children()
-        for symbol in table.get_symbols():
-            if symbol.is_referenced() and (symbol.is_global() or table is top):
-                used.add(symbol.get_name())
-    return used, {s.get_name() for s in top.get_symbols() if s.is_assigned() or s.is_imported() or s.is_namespace()}
+    bound = {s.get_name() for s in top.get_symbols() if s.is_assigned() or s.is_imported() or s.is_namespace()}
+    return find_used_globals(top), bound
 
 
 def _imported(nodes: Iterable[ast.AST], packages: frozenset[str]) -> tuple[str, ...]:
     """Return modules that the tests import and that neither Python nor a package provides: they must be the answer."""
-    found = []
-    for node in nodes:
-        if isinstance(node, ast.Import):
-            found += [alias.name for alias in node.names]
-        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-            found.append(node.module)
+    found = [name for node in nodes if not getattr(node, "level", 0) for name in _list_imported(node)]
     return tuple(name for name in dict.fromkeys(found) if name.partition(".")[0] not in _KNOWN | packages)
 
 
@@ -368,15 +356,6 @@ def _modules_used(nodes: Iterable[ast.AST]) -> set[str]:
     return {base.id for base in dotted if isinstance(base, ast.Name)} & sys.stdlib_module_names
 
 
-def _called_in_checks(nodes: Iterable[ast.AST]) -> Iterator[str]:
-    for node in nodes:
-        if isinstance(node, ast.Assert):
-            for call in ast.walk(node):
-                if isinstance(call, ast.Call) and isinstance(call.func, ast.Name):
-                    yield call.func.id
-                    break
-
-
 # ---- kinds -----------------------------------------------------------------------------------------------
 
 
@@ -389,7 +368,7 @@ def _kind(tree: ast.Module, text: str) -> str:
     functions = [node for node in tree.body if isinstance(node, FUNCTION_NODES) and node.name.startswith("test")]
     if not functions and not classes:
         return ASSERTS
-    called = {n.func.id for n in ast.walk(tree) if isinstance(n, ast.Call) and isinstance(n.func, ast.Name)}
+    called = set(assembling.list_callees(tree))
     if any(node.args.args and node.name not in called for node in functions):
         return PYTEST  # fixtures
     if any(node.name.startswith("Test") for node in classes) and not called & {node.name for node in classes}:
@@ -397,10 +376,14 @@ def _kind(tree: ast.Module, text: str) -> str:
     return ASSERTS
 
 
-def _roots(node: ast.AST) -> list[str]:
+def _list_imported(node: ast.AST) -> list[str]:
     if isinstance(node, ast.Import):
-        return [alias.name.partition(".")[0] for alias in node.names]
-    return [node.module.partition(".")[0]] if isinstance(node, ast.ImportFrom) and node.module else []
+        return [alias.name for alias in node.names]
+    return [node.module] if isinstance(node, ast.ImportFrom) and node.module else []
+
+
+def _roots(node: ast.AST) -> list[str]:
+    return [name.partition(".")[0] for name in _list_imported(node)]
 
 
 def _calls_main(node: ast.stmt) -> bool:
@@ -411,9 +394,7 @@ def _calls_main(node: ast.stmt) -> bool:
 
 def _call_async_tests(tree: ast.Module) -> None:
     waiting = [node for node in tree.body if isinstance(node, ast.AsyncFunctionDef) and node.name.startswith("test")]
-    if not waiting:
-        return
-    called = {n.func.id for n in ast.walk(tree) if isinstance(n, ast.Call) and isinstance(n.func, ast.Name)}
+    called = assembling.list_callees(tree) if waiting else []
     for node in waiting:
         if node.name not in called:
             tree.body += parse_module(f"import asyncio\nasyncio.run({node.name}())").body

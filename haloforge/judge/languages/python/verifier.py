@@ -204,8 +204,9 @@ class PythonTests(Verifier):
     def _found(self, task: Task) -> JudgingMode:
         reference = assemble_answer(Answer(task.reference, task), "python").code if task.reference else None
         program = assemble_answer(Answer("", task, True), "python")
+        modules = frozenset(name.partition(".")[0] for name in self._list_shown() if not name.endswith("-info"))
         try:
-            suite = plans.plan_suite(task, program.tests, program.names, reference, self.kind, self._modules())
+            suite = plans.plan_suite(task, program.tests, program.names, reference, self.kind, modules)
             if task.tests_kind != "files":
                 _check_entry_point(task, program.tests, reference)
         except UnusableTests as e:
@@ -288,7 +289,7 @@ class PythonTests(Verifier):
     def prepare(self, languages: Sequence[str] = ()) -> str:
         """See Verifier.prepare; also imports the listed packages in a sandbox, to see that they are there."""
         level = super().prepare(languages)
-        flavours = self._flavours(PYTEST if self.kind == PYTEST else plans.ASSERTS)
+        flavours = _flavours(self.kind == PYTEST, self.python_packages)
         for flavour in flavours if self.python_packages and not self._held else ():
             with self.box({}, Limits(), flavour=flavour):
                 pass  # it is up, with all that it shall hold
@@ -303,10 +304,9 @@ class PythonTests(Verifier):
     def fingerprint(self) -> dict[str, Any] | None:
         if self.mounts or not type(self).__module__.startswith("haloforge."):
             return None
-        shown = [os.path.basename(path) for path in self._flavours(plans.ASSERTS)[0].packages]
         return {
             "level": self.level, "machine": platform.machine(), "python": sys.version, "pytest": pytest_version(),
-            "packages": [name for name in shown if name.endswith(".dist-info")],
+            "packages": [name for name in self._list_shown() if name.endswith(".dist-info")],
         }  # fmt: skip
 
     def cleanup(self) -> None:
@@ -330,14 +330,9 @@ class PythonTests(Verifier):
             run = replace(again, cpu_s=run.cpu_s + again.cpu_s)
         return run
 
-    def _flavours(self, kind: str) -> tuple[Flavour, Flavour]:
-        """Return the flavours of the answer's sandbox and of the tests' sandbox."""
-        return _flavours(kind == PYTEST, self.python_packages)
-
-    def _modules(self) -> frozenset[str]:
-        """Return what sandboxes can import besides Python's own modules."""
-        shown = self._flavours(plans.ASSERTS)[0].packages
-        return frozenset(os.path.basename(path).partition(".")[0] for path in shown if not path.endswith("-info"))
+    def _list_shown(self) -> list[str]:
+        """Return the entries of site-packages that the answer's sandbox sees."""
+        return [os.path.basename(path) for path in _flavours(False, self.python_packages)[0].packages]
 
     def _split(
         self, code: str, task: Task, mode: JudgingMode, cpu_s: float, changing: Sequence[str] | None = None
@@ -345,7 +340,7 @@ class PythonTests(Verifier):
         """Run tests and answer in separate sandboxes. For `changing`, see tests_side.RemoteSolution."""
         suite = mode.suite
         assert suite
-        answers, tests = self._flavours(suite.kind)
+        answers, tests = _flavours(suite.kind == PYTEST, self.python_packages)
         limits = self._limits(cpu_s, task)
         tests_cpu_s = max(cpu_s, self.reference_multiple * mode.tests_s) + _TESTS_SPARE_CPU_S
         # Each waits while the other works, and does not count as idle for that.
@@ -382,7 +377,7 @@ class PythonTests(Verifier):
         limits = self._limits(cpu_s, task)
         nonce = secrets.token_hex(16)
         ours, theirs = socket.socketpair()
-        flavour = self._flavours(suite.kind)[1]
+        flavour = _flavours(suite.kind == PYTEST, self.python_packages)[1]
         argument = {"nonce": nonce, "code": code, "modules": suite.modules, "path": suite.code_path}
         files = {**suite.beside, **suite.files}
         with ours, theirs, self.box(files, limits, flavour=flavour) as opened:
@@ -434,9 +429,7 @@ def _talk(ours: socket.socket, nonce: str, suite: Suite, wall_s: float) -> dict[
         report = json.loads(next(lines), parse_int=parse_short_int)  # the answer may have written it
     except (StopIteration, ValueError, RecursionError, OSError):
         return None
-    shapely = (
-        isinstance(report, dict) and isinstance(report.get("failed"), list) and isinstance(report.get("passed"), list)
-    )
+    shapely = isinstance(report, dict) and all(isinstance(report.get(name), list) for name in ("failed", "passed"))
     return report if shapely and report.get("nonce") == nonce else None
 
 

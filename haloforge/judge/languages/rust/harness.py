@@ -21,18 +21,16 @@ from haloforge.judge.answers.lexing import (
     Declaration,
     find_declarations,
     find_function_name,
+    find_identifiers,
     mask_literals,
     replace_spans,
 )
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
-_MACROS = frozenset(
-    re.findall(
-        r"\w+",
-        """assert assert_eq assert_ne cfg column compile_error concat dbg debug_assert debug_assert_eq debug_assert_ne
-        env eprint eprintln file format format_args include include_bytes include_str line matches module_path
-        option_env panic print println stringify thread_local todo unimplemented unreachable vec write writeln""",
-    )
+_MACROS = find_identifiers(
+    """assert assert_eq assert_ne cfg column compile_error concat dbg debug_assert debug_assert_eq debug_assert_ne
+    env eprint eprintln file format format_args include include_bytes include_str line matches module_path
+    option_env panic print println stringify thread_local todo unimplemented unreachable vec write writeln"""
 )
 """The standard library's macros."""
 _BEFORE_NOT = {"as", "break", "else", "if", "in", "let", "macro_rules", "match", "move", "return", "unsafe", "while"}

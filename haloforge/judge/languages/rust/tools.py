@@ -34,8 +34,5 @@ def _rustup_toolchains() -> Iterator[str]:
         default = str(tomllib.loads((home / "settings.toml").read_text()).get("default_toolchain", ""))
     except (OSError, ValueError):
         default = ""
-    names = sorted(path.name for path in (home / "toolchains").glob("*"))
-    wanted = os.environ.get("RUSTUP_TOOLCHAIN") or default
-    yield from (
-        str(home / "toolchains" / n) for n in sorted(names, key=lambda n: not (wanted and n.startswith(wanted)))
-    )
+    wanted, folders = os.environ.get("RUSTUP_TOOLCHAIN") or default, sorted((home / "toolchains").glob("*"))
+    yield from map(str, sorted(folders, key=lambda folder: not folder.name.startswith(wanted)))

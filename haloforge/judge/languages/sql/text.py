@@ -77,18 +77,14 @@ def quote_names_strictly(query: str) -> str:
     return query
 
 
-def is_random(query: str) -> bool:
-    return bool(re.search(r"\brandom(?:blob)?\s*\(", mask(query), re.I))
+def calls(query: str, *functions: str) -> bool:
+    """Whether the query calls one of these functions."""
+    return bool(re.search(rf"\b(?:{'|'.join(functions)})\s*\(", mask(query), re.I))
 
 
 def has_order(query: str) -> bool:
     """Whether the outermost query has an ORDER BY."""
     return any(depth == 0 for _, depth in _find_sort_ends(query))
-
-
-def has_extreme(query: str) -> bool:
-    """Whether the query uses MAX or MIN, so that a tie can give it more rows."""
-    return bool(re.search(r"\b(?:max|min)\s*\(", mask(query), re.I))
 
 
 def break_ties(query: str, columns: int) -> list[str]:

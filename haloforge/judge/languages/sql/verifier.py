@@ -10,7 +10,7 @@ import weakref
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -222,7 +222,7 @@ class SqlVerifier(Verifier):
         rule = find_rule(compare, query)
         if not reference:
             return _Checks(rule, {snapshot: Expected(_parse_rows(json.loads(listed)), rule)}, must_read=True)
-        if text.is_random(query):
+        if text.calls(query, "random", "randomblob"):
             return _Checks(rule, fault="its reference gives random rows")
         limits = self._make_limits(r.REFERENCE_CPU_S, memory_mb)
         query = query if rule.is_official else text.quote_names_strictly(query)
@@ -247,15 +247,14 @@ class SqlVerifier(Verifier):
     ) -> tuple[dict[Path, Expected], _QueryResult, float]:
         """Return what is expected where the query works, its result on the first database, and its CPU seconds."""
         with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as opened:
-            plain, cpu_s = _run_queries(opened, [(path, query, None) for path in paths], rule, limits, self)
+            run = partial(_run_queries, opened, rule=rule, limits=limits, reference_of=self)
+            plain, cpu_s = run([(path, query, None) for path in paths])
             rows = {path: result.rows for path, result in zip(paths, plain, strict=True) if not result.status}
             columns = next((len(found[0]) for found in rows.values() if found), 1)
             variants = [] if rule.is_official else text.break_ties(query, columns)
-            tied, _ = _run_queries(opened, [(path, one, None) for path in rows for one in variants], rule, limits, self)
+            tied, _ = run([(path, one, None) for path in rows for one in variants])
             copies = [path for path in rows if path != snapshot]
-            turned, _ = _run_queries(
-                opened, [(path, query, None) for path in copies], rule, limits, self, backwards=True
-            )
+            turned, _ = run([(path, query, None) for path in copies], backwards=True)
         expected, backwards = {}, {path: result.rows for path, result in zip(copies, turned, strict=True)}
         for number, (path, found) in enumerate(rows.items()):
             pair = [one.rows for one in tied[2 * number : 2 * number + 2] if not one.status]
@@ -282,7 +281,7 @@ def _rewrite(query: str, compare: str | None, snapshot: Path) -> str:
 
 def _choose_copies(original: Expected, copies: dict[Path, Expected], reference: str) -> dict[Path, Expected]:
     """Leave out the copies on which the reference's result is not determined, or the question has a new tie."""
-    finds_one_extreme = len(original.rows) == 1 and text.has_extreme(reference)
+    finds_one_extreme = len(original.rows) == 1 and text.calls(reference, "max", "min")  # a tie gives it more rows
     return {
         at: one for at, one in copies.items() if not (one.is_arbitrary or (finds_one_extreme and len(one.rows) > 1))
     }

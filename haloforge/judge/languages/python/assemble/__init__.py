@@ -152,16 +152,10 @@ def _defines(code: str, names: tuple[str, ...]) -> bool:
         return bool(re.search(rf"^(?:(?:async\s+)?def|class)\s+(?:{one})\b", code, re.M))
     if explain_syntax_error(textwrap.dedent(code)).endswith("'return' outside function"):
         return False  # a function's body at the margin
-    wanted = {*names, "Solution"}
-    return any(
-        (isinstance(node, DEFINITION_NODES) and (not names or node.name in wanted))
-        or (
-            isinstance(node, ast.Assign | ast.ImportFrom)
-            and not code[:1].isspace()
-            and bool(find_bound_names(node) & wanted)
-        )
-        for node in tree.body
-    )
+    if not names and any(isinstance(node, DEFINITION_NODES) for node in tree.body):
+        return True
+    kinds = DEFINITION_NODES if code[:1].isspace() else (*DEFINITION_NODES, ast.Assign, ast.ImportFrom)
+    return any(isinstance(node, kinds) and find_bound_names(node) & {*names, "Solution"} for node in tree.body)
 
 
 def _continued(began: _OpenPrompt, raw: str, code: str) -> str:
@@ -174,18 +168,11 @@ def _continued(began: _OpenPrompt, raw: str, code: str) -> str:
     if not bodies or not (code.strip() or is_indented(text)):
         return ""
     lines = began.code if began.code.endswith("\n") else f"{began.code}\n"
-    plain = [began.code + body for body in bodies]
-    mended = [
-        way
-        for body in bodies
-        for way in (
-            lines + body,
-            lines + began.indent + body.lstrip(" "),
-            lines + _fit_indent(body, began),
-            began.code.rstrip(" \t") + body,
-        )
-    ]
-    return next((way for way in (*plain, *mended) if is_python(way)), plain[0])
+    ways = [began.code + body for body in bodies]
+    for body in bodies:
+        ways += [lines + one for one in (body, began.indent + body.lstrip(" "), _fit_indent(body, began))]
+        ways.append(began.code.rstrip(" \t") + body)
+    return next(filter(is_python, ways), ways[0])
 
 
 def _fit_indent(body: str, began: _OpenPrompt) -> str:
@@ -230,12 +217,9 @@ def _is_main_guard(node: ast.stmt) -> bool:
 def _called(tests: str, names: tuple[str, ...]) -> str:
     """Append calls of `check` and of `test…` functions that the tests define but never call."""
     tree = parse_python(tests)
-    if tree is None:
+    if tree is None or not (defined := [node for node in tree.body if isinstance(node, ast.FunctionDef)]):
         return tests
-    defined = [node for node in tree.body if isinstance(node, ast.FunctionDef)]
-    if not defined:
-        return tests
-    called = {n.func.id for n in ast.walk(tree) if isinstance(n, ast.Call) and isinstance(n.func, ast.Name)}
+    called = list_callees(tree)
     extra: list[str] = []
     for node in defined:
         if node.name == "check" and "check" not in called and names:
@@ -243,6 +227,11 @@ def _called(tests: str, names: tuple[str, ...]) -> str:
         elif node.name.startswith("test") and node.name not in called and not node.args.args:
             extra.append(f"{node.name}()")
     return tests.rstrip("\n") + "\n\n" + "\n".join(extra) + "\n" if extra else tests
+
+
+def list_callees(tree: ast.AST) -> list[str]:
+    """Return the plain names that the code calls, from the outside in."""
+    return [node.func.id for node in ast.walk(tree) if isinstance(node, ast.Call) and isinstance(node.func, ast.Name)]
 
 
 @lru_cache(1024)

@@ -93,15 +93,18 @@ def _find_unbound_names(code: str) -> set[str]:
         top = symtable.symtable(code, "answer", "exec")
     except (SyntaxError, ValueError, RecursionError, MemoryError):  # running it will say so
         return set()
-    scopes = [top]
-    for scope in scopes:
-        scopes += scope.get_children()
-    used = {
-        one.get_name() for scope in scopes for one in scope.get_symbols() if one.is_referenced() and one.is_global()
-    }
     own = {one.get_name() for one in top.get_symbols() if one.is_imported() or one.is_namespace()}
     variables = {one.get_name() for one in top.get_symbols() if one.is_assigned()}
-    return used - own - (variables & {"np", "pd"})  # `stdin = stdin.buffer` needs its import; these may be absent
+    # `stdin = stdin.buffer` needs its import; np and pd may be absent.
+    return find_used_globals(top) - own - (variables & {"np", "pd"})
+
+
+def find_used_globals(scope: symtable.SymbolTable) -> set[str]:
+    """Return the global names that a scope, or one inside it, reads."""
+    scopes = [scope]
+    for outer in scopes:  # grows
+        scopes += outer.get_children()
+    return {one.get_name() for each in scopes for one in each.get_symbols() if one.is_referenced() and one.is_global()}
 
 
 def _adapt_entry_point(tree: ast.Module, task: Task) -> str:
@@ -146,16 +149,12 @@ def find_missing_lines(tree: ast.Module, lacking: frozenset[str], tests: ast.Mod
     used |= {name for text in classes for name in find_read_names(parse_module(text))}
     lines = list_imports(STAR_IMPORTS, used - bound)
     lines += classes
-    if any(map(_recurses, ast.walk(tree))):
+    if any(_recurses(node) for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)):
         lines.append(f"__import__('sys').setrecursionlimit({RECURSION_LIMIT})")
     return lines
 
 
-def _recurses(node: ast.AST) -> bool:
-    """Return whether `node` is a function that refers to itself."""
-    return isinstance(node, ast.FunctionDef) and any(
-        (isinstance(inner, ast.Name) and inner.id == node.name)
-        or (isinstance(inner, ast.Attribute) and inner.attr == node.name)
-        for part in node.body
-        for inner in ast.walk(part)
-    )
+def _recurses(function: ast.FunctionDef) -> bool:
+    """Return whether the function refers to itself, as a name or as an attribute."""
+    nodes = (node for part in function.body for node in ast.walk(part))
+    return any(function.name in (getattr(node, "id", ""), getattr(node, "attr", "")) for node in nodes)

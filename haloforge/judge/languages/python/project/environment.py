@@ -18,7 +18,8 @@ from functools import cache
 from pathlib import Path
 from posixpath import basename, dirname, normpath, relpath
 
-from haloforge.core.errors import BadInput
+from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.tools import run_tool
 from haloforge.judge.languages.python.project.suite import INSIDE
 from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.files import list_ignored
@@ -33,6 +34,8 @@ log = logging.getLogger("haloforge")
 _PARTS_OF_PREFIX, _PARTS_OF_CONDA = ("bin", "lib", "lib64", "include", "pyvenv.cfg"), ("share", "ssl")
 """No more is shown: a conda installation also holds other environments, and ~/.local holds anything."""
 _SITES = ("lib*/python3*/*-packages", "lib*/pypy3*/site-packages")
+_SEES_SYSTEM = re.compile(r"(?i)system-site-packages\s*=\s*true")
+_VENDOR_FOLDERS = ("_vendor", "vendor", "vendored", "_vendored", "extern", "externals")
 _NO_NAMESPACES = ("tests", "build", "node_modules")
 _GENERATED_NAME = re.compile(r"_*version_*\.py|.*_pb2(?:_grpc)?\.py|.*(?:parse|lex)tab\.py|.*\.so(?:\.[\d.]+)?")
 _GENERATED_WORDS = re.compile(rb"(?im)^\W*(?:\w+ ){0,4}(?:auto-?)?generated (?:by|from|with|code)\b(?!.*startproject)")
@@ -66,9 +69,7 @@ class Interpreter:
     def sites(self) -> list[Path]:
         """The folders whose packages it imports."""
         config = self.prefixes[0] / "pyvenv.cfg"
-        if config.exists() and not re.search(
-            r"(?i)system-site-packages\s*=\s*true", config.read_text(errors="replace")
-        ):
+        if config.exists() and not _SEES_SYSTEM.search(config.read_text(errors="replace")):
             return _list_sites(self.prefixes[:1])
         return _list_sites([*self.prefixes, *([Path("/usr/local")] if Path("/usr") in self.prefixes else [])])
 
@@ -93,9 +94,8 @@ def find_interpreter(request: Request, folder: str) -> Interpreter:
     path = Path(tool.path) if tool else path
     prefixes = [path.parent.parent, *map(Path, tool.folders if tool else ()), path.resolve().parent.parent]
     if (config := prefixes[0] / "pyvenv.cfg").exists():
-        prefixes += [
-            Path(home).parent for home in re.findall(r"(?m)^home\s*=\s*(/.*)$", config.read_text(errors="replace"))
-        ]
+        homes = re.findall(r"(?m)^home\s*=\s*(/.*)$", config.read_text(errors="replace"))
+        prefixes += [Path(home).parent for home in homes]
     prefixes = [one for one in dict.fromkeys(prefixes) if one != Path("/") and not Path.home().is_relative_to(one)]
     if not prefixes or not _list_sites(prefixes):
         raise BadInput(f"{path} belongs to no environment of Python 3; name one by --python")
@@ -127,9 +127,8 @@ def find_environment(request: Request, folder: str) -> Environment:
             "environment, or name it by --python",
             request.root / folder,
         )
-    if lacking := [
-        name for name in request.options.packages if not python.has(name) and name not in sys.stdlib_module_names
-    ]:
+    wanted = [name for name in request.options.packages if name not in sys.stdlib_module_names]
+    if lacking := [name for name in wanted if not python.has(name)]:
         raise BadInput(
             f"--packages names {lacking[0]}, which {python.path} lacks; install it there, or choose another by --python"
         )
@@ -229,11 +228,7 @@ def _list_copies(site: Path, name: str) -> Iterator[Path]:
 
 @cache
 def _list_vendor_folders(site: Path) -> list[Path]:
-    return [
-        folder
-        for name in ("_vendor", "vendor", "vendored", "_vendored", "extern", "externals")
-        for folder in site.glob(f"*/{name}")
-    ]
+    return [folder for name in _VENDOR_FOLDERS for folder in site.glob(f"*/{name}")]
 
 
 def _list_built_files(request: Request, python: Interpreter, modules: dict[str, str]) -> Iterator[tuple[str, str]]:
@@ -257,11 +252,8 @@ def is_built(file: Path) -> bool:
         return False
     if _GENERATED_NAME.fullmatch(file.name):
         return True
-    return (
-        file.suffix == ".py"
-        and not _SETTINGS.search(file.name)
-        and bool(_GENERATED_WORDS.search(file.read_bytes()[:600]))
-    )
+    is_candidate = file.suffix == ".py" and not _SETTINGS.search(file.name)
+    return is_candidate and bool(_GENERATED_WORDS.search(file.read_bytes()[:600]))
 
 
 def list_doctest_modules(request: Request, folder: str, environment: Environment) -> Iterator[str]:
@@ -286,10 +278,8 @@ def list_managed_environments(folder: Path) -> Iterator[Path]:
         if not ((folder / file).exists() or (words and words in text)) or not shutil.which(command[0]):
             continue
         try:
-            result = subprocess.run(
-                command, cwd=folder, env=variables, stdin=subprocess.DEVNULL, capture_output=True, timeout=ANSWER_S
-            )
-        except (OSError, subprocess.TimeoutExpired) as e:
+            result = run_tool(command, ANSWER_S, cwd=folder, env=variables, stdin=subprocess.DEVNULL)
+        except (OSError, RunStopped) as e:
             log.warning("%s does not tell the environment of %s: %s", command[0], folder, e)
             continue
         for path in map(Path, os.fsdecode(result.stdout).splitlines()):

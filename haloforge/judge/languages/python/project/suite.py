@@ -166,10 +166,8 @@ class PythonSuite(Suite):
 
     def _start(self) -> list[Event]:
         environment = self.part.environment
-        workspace = Workspace(
-            self.level, self.list_files() | self._list_own_files(), environment.shown, environment.hidden
-        )
-        self._workspace = workspace
+        files = self.list_files() | self._list_own_files()
+        workspace = self._workspace = Workspace(self.level, files, environment.shown, environment.hidden)
         if "processes" in self.part.setup:
             return []
         try:
@@ -190,17 +188,9 @@ class PythonSuite(Suite):
         return self.part.environment.command, self.folder, variables
 
     def _list_own_files(self) -> Files:
-        settings = {
-            "doctests": [],
-            "preload": [],
-            "broken": [],
-            "test_files": self.list_test_paths(),
-            **self.part.setup,
-        }
-        texts = {
-            "settings.json": json.dumps(settings | {"project": PROJECT, "records": self._records}),
-            "sitecustomize.py": _SITE,
-        }
+        defaults = {"doctests": [], "preload": [], "broken": [], "test_files": self.list_test_paths()}
+        settings = {**defaults, **self.part.setup, "project": PROJECT, "records": self._records}
+        texts = {"settings.json": json.dumps(settings), "sitecustomize.py": _SITE}
         for file in Path(inside.__file__).parent.glob("*.py"):
             texts[f"{INSIDE}/{file.name}"] = file.read_text("utf-8").replace(inside.__name__, INSIDE)
         return {f"inside/{name}": (stat.S_IFREG | 0o644, text.encode()) for name, text in texts.items()}

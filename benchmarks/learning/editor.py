@@ -60,7 +60,7 @@ def open_trials(project: Path, store: Path, prompt_tokens: int) -> Iterator[tupl
             recorded = preparing.record_project(request, found, suites, ListenerGroup(), journal, workers=1)
         store.mkdir(parents=True, exist_ok=True)
         stored, (part,) = str(write_project(recorded, store)), recorded.parts
-        sources = preparing.read_sources(request, recorded, part)
+        sources = Sources(request, recorded, part)
         with suites.borrow(recorded, part, sandbox.level()) as suite:
             yield Trials(suite, sources, request.options.test_seconds, stored, Findings()), sources
 

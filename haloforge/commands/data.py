@@ -79,7 +79,7 @@ def prepare(
             all_tests=all_tests,
         )
         show(f"{done.rows} rows for {'raft' if done.format == 'prompts' else 'sft'} train: {paths.format_path(file)}")
-        show(*format_reasons("left out", done.left_out, done.left_out.first))
+        show(*format_reasons("left out", done.left_out.counts, done.left_out.first))
         if done.incomplete:
             show(f"{done.incomplete} of these tasks lack their longest tests; --all-tests fetches them")
 

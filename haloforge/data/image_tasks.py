@@ -17,7 +17,7 @@ from haloforge.data.sets import SETS
 from haloforge.judge.tasks.files import is_row_file, read_rows
 from haloforge.judge.tasks.image_files import parse_images
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
-from haloforge.judge.tasks.shapes import normalise_row
+from haloforge.judge.tasks.shapes import find_set_format, translate_row
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)
 """The public sets with images."""
@@ -49,7 +49,7 @@ def _require_images(file: Path) -> None:
     """Raise BadInput, naming the row, at the first row without a usable image."""
     for place, row in read_rows(file, "prompts"):
         try:
-            if not parse_images(normalise_row(row), file.parent):
+            if not parse_images(translate_row(row, find_set_format(row)), file.parent):
                 raise BadInput('the row names no image; expected "image": the path of a file')
         except BadInput as e:
             raise BadInput(f"{file}, {place}: {e}") from e

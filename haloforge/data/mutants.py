@@ -56,21 +56,15 @@ class Mutant:
 def list_mutants(code: str, language: str) -> list[Mutant]:
     """Return every mutant that changes one operator, number or condition, in source order."""
     mask = mask_literals(code, language) if language in LEXED_LANGUAGES else code
-    found: list[tuple[int, Mutant]] = []
-
-    def add(start: int, end: int, new: str) -> None:
+    edits = [(*match.span(), new) for pattern, new in _SWAPS for match in pattern.finditer(mask)]
+    for match in _NUMBER.finditer(mask):
+        edits += [(*match.span(), str(near)) for near in (int(match[0]) + 1, int(match[0]) - 1) if near >= 0]
+    mutants = []
+    for start, end, new in sorted(edits, key=lambda edit: edit[0]):
         line = code.count("\n", 0, start) + 1
         words = f"line {line}: {code[start:end].strip() or 'nothing'} → {new.strip() or 'nothing'}"
-        found.append((start, Mutant(code[:start] + new + code[end:], words)))
-
-    for pattern, new in _SWAPS:
-        for match in pattern.finditer(mask):
-            add(match.start(), match.end(), new)
-    for match in _NUMBER.finditer(mask):
-        add(match.start(), match.end(), str(int(match[0]) + 1))
-        if int(match[0]) > 0:
-            add(match.start(), match.end(), str(int(match[0]) - 1))
-    return [change for _, change in sorted(found, key=lambda one: one[0])]
+        mutants.append(Mutant(code[:start] + new + code[end:], words))
+    return mutants
 
 
 def list_stub_bodies(head: str, language: str) -> list[tuple[str, str]]:

@@ -10,19 +10,18 @@ import difflib
 import logging
 import os
 import re
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice
 from pathlib import Path
-from typing import Any, Literal
+from typing import Literal
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line, replace_file
 from haloforge.core.records import Task, Turn
-from haloforge.data.hub import fetch_file, fetch_files
-from haloforge.data.sets import SETS, DataSet, SetRows
+from haloforge.data.hub import HubSource, fetch_file, fetch_files
+from haloforge.data.reasons import Reasons
+from haloforge.data.sets import SETS, DataSet
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.tasks.files import Row, is_row_file, read_rows
 from haloforge.judge.tasks.image_files import rebase_paths
@@ -37,25 +36,11 @@ QWEN_SYSTEM = "You are Qwen, created by Alibaba Cloud. You are a helpful assista
 _KEPT_FIELDS = ("category", "difficulty", "tags", "rating", "platform", "contest_date")
 
 
-class LeftOutRows(Counter[str]):
-    """Counts the rows that were left out, by reason."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.first: dict[str, str] = {}
-        """Reason → place of the first row."""
-
-    def add(self, reason: str, place: str) -> None:
-        self[reason] += 1
-        self.first.setdefault(reason, place)
-        log.debug("%s left out: %s", place, reason)
-
-
 @dataclass(frozen=True, slots=True)
 class PreparedData:
     rows: int
     """The number of rows that were written."""
-    left_out: LeftOutRows
+    left_out: Reasons
     format: Format
     incomplete: int = 0
     """Tasks for which the set has more tests than were written."""
@@ -99,34 +84,37 @@ def prepare_data(
     format = format or ("sft" if may_learn_answers else "prompts")
     if data.has_images and format == "sft":
         raise BadInput(f"{name} has questions about images, which sft train does not read: use --format prompts")
-    rows = data.sft_rows if format == "sft" and data.sft_rows and split in data.sft_rows.splits else data.tasks
-    left_out = LeftOutRows()
+    rows = data.sft_rows if format == "sft" and data.sft_rows and split in data.sft_rows.splits else data
+    left_out = Reasons()
     about = _describe_set(name, data, split)
     tests = FurtherTests(rows, split, input, all_tests)
-
-    def make_row(row: Row, folder: Path) -> Row:
-        if format == "prompts":
-            return _make_prompt_row(tests.add_tests(row), data, about, system_prompt, folder, output)
-        return _make_sft_row(row, data, about, template, system_prompt)
-
-    made = _make_rows(_read_usable_rows(rows, split, input, left_out), make_row, left_out)
-    count = 0
+    written: set[str] = set()
     output.parent.mkdir(parents=True, exist_ok=True)
     with replace_file(output) as file:
-        for row in islice(made, limit):
-            file.write(format_json_line(row))
-            count += 1
-        if not count:
-            reason = left_out.most_common(1)[0][0] if left_out else ""
-            why = f": {reason} ({left_out.first[reason]})" if reason else ""
+        for place, folder, row in _read_usable_rows(rows, split, input, left_out):
+            try:
+                if format == "prompts":
+                    made = _make_prompt_row(tests.add_tests(row), data, about, system_prompt, folder, output)
+                else:
+                    made = _make_sft_row(row, data, about, template, system_prompt)
+                if (key := made.get("text") or made["id"]) in written:  # a row for SFT has no id
+                    raise BadInput("there already")
+                written.add(key)
+                file.write(format_json_line(made))
+            except BadInput as e:
+                left_out.add(str(e), place)
+            if len(written) == limit:
+                break
+        if not written:
+            why = "".join(f": {reason} ({left_out.first[reason]})" for reason, _ in left_out.counts.most_common(1))
             raise BadInput(f"nothing of {name} ({split}) can be used{why}")
-    return PreparedData(count, left_out, format, tests.missing)
+    return PreparedData(len(written), left_out, format, tests.missing)
 
 
 class FurtherTests:
     """Adds the tests that a set keeps in files of their own, or counts the rows that lack them."""
 
-    def __init__(self, rows: SetRows, split: str, input: str | None, wanted: bool) -> None:
+    def __init__(self, rows: DataSet, split: str, input: str | None, wanted: bool) -> None:
         self.missing = 0
         self._rows, self._split, self._input, self._wanted = rows, split, input, wanted
         self._open = ""
@@ -149,13 +137,14 @@ class FurtherTests:
         return {**row, "official_tests": [*(row["official_tests"] or []), *self._found.get(str(row["id"]), [])]}
 
     def _file(self, name: str) -> Path:
+        source = self._rows.source(self._split)
         if self._input is None:
-            return fetch_file(replace(self._rows.source(self._split), files=(name,)), name)
+            return fetch_file(replace(source, files=(name,)), name)
         given = paths.find_input(self._input, "input")
         folder = given if given.is_dir() else given.parent
         file = next((above / name for above in (folder, folder.parent) if (above / name).is_file()), None)
         if file is None:
-            raise BadInput(f"{folder} has no {name}, which --all-tests needs: download it from {self._rows.repo}")
+            raise BadInput(f"{folder} has no {name}, which --all-tests needs: download it from {source.repo}")
         return file
 
 
@@ -168,18 +157,18 @@ def tasks(
         unread: gets the place and the reason of each task that is left out. For the others see `prepare_data`.
     """
     data, split = _find_set_and_split(name, split)
-    left_out = LeftOutRows()
-    for place, folder, changed in _read_usable_rows(data.tasks, split, input, left_out):
+    left_out = Reasons()
+    for place, folder, changed in _read_usable_rows(data, split, input, left_out):
         try:
             yield _make_task(changed, data, _describe_set(name, data, split), None, folder)
         except BadInput as e:
             left_out.add(str(e), place)
             if unread is not None:
                 unread[place] = str(e)
-    if data.has_images and left_out:
-        reason, count = left_out.most_common(1)[0]
+    if data.has_images and left_out.counts:
+        reason, count = left_out.counts.most_common(1)[0]
         commonest = f"{count} of them: {reason} ({left_out.first[reason]})"
-        log.warning("%d rows of %s are left out; %s", left_out.total(), name, commonest)
+        log.warning("%d rows of %s are left out; %s", left_out.counts.total(), name, commonest)
 
 
 def list_questions(name: str) -> Iterator[tuple[str, str]]:
@@ -195,7 +184,7 @@ def _find_set_and_split(name: str, split: str | None) -> tuple[DataSet, str]:
         raise BadInput(f"the right answers of {name}'s split {split} are not public; use {' or '.join(data.splits)}")
     if split is not None and split not in data.splits:
         raise BadInput(f"{name} has no split {split!r}; its splits are {', '.join(data.splits)}")
-    return data, split or data.splits[0]
+    return data, split or next(iter(data.splits))
 
 
 def is_for_evaluation(name: str, split: str | None = None) -> bool:
@@ -211,7 +200,7 @@ def _describe_set(name: str, data: DataSet, split: str) -> Row:
 
 
 def _read_usable_rows(
-    rows: SetRows, split: str, input: str | None, left_out: LeftOutRows
+    rows: DataSet, split: str, input: str | None, left_out: Reasons
 ) -> Iterator[tuple[str, Path, Row]]:
     """Yield the rows that can be used, each with its place and the folder of its file."""
     for place, file, row in _read_rows(rows, split, input):
@@ -219,37 +208,18 @@ def _read_usable_rows(
             left_out.add(f"of the split {other}, and --split is {split}", place)
             continue
         try:
-            changed = rows.convert_row(row)
+            if (changed := rows.convert_row(row)) is None:
+                left_out.add("not of a form that can be judged, or without an answer", place)
+            else:
+                yield place, file.parent, changed
         except BadInput as e:
             left_out.add(str(e), place)
-            continue
-        if changed is None:
-            left_out.add("not of a form that can be judged, or without an answer", place)
-        else:
-            yield place, file.parent, changed
 
 
-def _find_split(rows: SetRows, row: Row, file: Path) -> str | None:
+def _find_split(rows: DataSet, row: Row, file: Path) -> str | None:
     """Find the split of a row from --input: by the set's own rule, the row's `split`, or the file's name."""
     named = (row.get("split"), re.split(r"[-.]", file.name)[0]) if "train" in rows.splits else ()
     return rows.find_split(row) or next((name for name in named if name in (*rows.splits,)), None)
-
-
-def _make_rows(
-    usable: Iterable[tuple[str, Path, Row]], make_row: Callable[[Row, Path], Row], left_out: LeftOutRows
-) -> Iterator[Row]:
-    """Yield each row that can be made, once: a row for SFT is known by its text, and a task by its id."""
-    seen: set[str] = set()
-    for place, folder, row in usable:
-        try:
-            made = make_row(row, folder)
-            if (name := made.get("text") or made["id"]) in seen:
-                raise BadInput("there already")
-        except BadInput as e:
-            left_out.add(str(e), place)
-            continue
-        seen.add(name)
-        yield made
 
 
 def _make_prompt_row(row: Row, data: DataSet, about: Row, system_prompt: str | None, folder: Path, output: Path) -> Row:
@@ -261,23 +231,23 @@ def _make_prompt_row(row: Row, data: DataSet, about: Row, system_prompt: str | N
     return made
 
 
-def _read_rows(rows: SetRows, split: str, input: str | None) -> Iterator[tuple[str, Path, Row]]:
+def _read_rows(rows: DataSet, split: str, input: str | None) -> Iterator[tuple[str, Path, Row]]:
     if rows.read_split:
         for row in rows.read_split(split, paths.find_input(input, "input") if input else None):
             yield str(row["id"]), Path(split), row
         return
     source = rows.source(split)
-    for file in _list_local_files(paths.find_input(input, "input"), source.in_order) if input else fetch_files(source):
+    for file in _list_local_files(paths.find_input(input, "input"), source) if input else fetch_files(source):
         for place, row in read_rows(file, "data set"):
             yield f"{file.name}, {place}", file, row
 
 
-def _list_local_files(given: Path, in_order: Any) -> Sequence[Path]:
+def _list_local_files(given: Path, source: HubSource) -> Sequence[Path]:
     """Return the given file, or a folder's files that are named as on the hub, or else all that hold rows."""
     if given.is_file():
         return [given]
     names = [file.relative_to(given).as_posix() for file in given.rglob("*") if file.is_file()]
-    chosen = in_order(names) or sorted(name for name in names if is_row_file(name))
+    chosen = source.in_order(names) or sorted(name for name in names if is_row_file(name))
     if not chosen:
         raise BadInput(f"the folder {given} has no files with rows; expected parquet, JSON or CSV files")
     return [given / name for name in chosen]

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from haloforge.data import geoquery, structured_regex
 from haloforge.data.hub import HubSource
 from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.languages import LANGUAGES, get_title
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.shapes import image_sets
 from haloforge.judge.tasks.shapes.common import add_starter
@@ -21,13 +22,15 @@ from haloforge.judge.tasks.shapes.functions import find_mbpp_head, find_mbpp_spl
 
 
 @dataclass(frozen=True, slots=True)
-class SetRows:
-    """Rows of one kind in a set."""
+class DataSet:
+    """A public set of tasks."""
 
-    repo: str
-    revision: str
+    description: str
+    licence: str
+    origin: str
+    """Its repository and revision on the hub, as "owner/name@commit"; "" if it has `read_split` instead."""
     splits: Mapping[str, tuple[str, ...]]
-    """Name of each split → patterns of its files."""
+    """Name of each split → patterns of its files. The first split is the default."""
     convert_row: Callable[[Row], Row | None] = lambda row: row
     """Applies the set's own changes to a row, or returns None to leave it out."""
     further_tests: Callable[[Row], str | None] = lambda row: None
@@ -36,18 +39,7 @@ class SetRows:
     """Returns the split of a row from a file that mixes splits, or None if the file decides."""
     read_split: Callable[[str, Path | None], list[Row]] | None = None
     """For a set that is not on the hub: returns the rows of a split, from the folder of --input if there is one."""
-
-    def source(self, split: str) -> HubSource:
-        return HubSource(self.repo, self.revision, self.splits[split])
-
-
-@dataclass(frozen=True, slots=True)
-class DataSet:
-    description: str
-    licence: str
-    tasks: SetRows
-    """Prompts with tests."""
-    sft_rows: SetRows | None = None
+    sft_rows: DataSet | None = None
     """Questions with answers, where they are other rows than the tasks; unset: tasks with a right answer."""
     for_evaluation: tuple[str, ...] = ("test",)
     """Splits of the tasks that nothing may be trained on."""
@@ -60,9 +52,9 @@ class DataSet:
     splits_without_answers: tuple[str, ...] = ()
     """Further splits, whose right answers are not public."""
 
-    @property
-    def splits(self) -> tuple[str, ...]:
-        return tuple(self.tasks.splits)
+    def source(self, split: str) -> HubSource:
+        repo, revision = self.origin.split("@")
+        return HubSource(repo, revision, self.splits[split])
 
 
 # ---- what is peculiar to a set ---------------------------------------------------------------------------
@@ -76,17 +68,13 @@ def _mbpp(row: Row) -> Row | None:
     return {**row, **asked, "reference": row.get("code")}
 
 
-def _open_r1(language: str) -> Callable[[Row], Row | None]:
-    """Return a converter of Codeforces rows to one language. Time limits are for C++, so Python's are tripled."""
-
-    def change(row: Row) -> Row | None:
-        is_plain = row.get("input_mode") in (None, "stdio") and not row.get("interaction_format")
-        if not is_plain or not row.get("official_tests"):
-            return None
-        slow = 3.0 if language == "python" else 1.0
-        return {**row, "language": language, "time_limit": float(row.get("time_limit") or 2.0) * slow}
-
-    return change
+def _open_r1(language: str, row: Row) -> Row | None:
+    """Convert a Codeforces row to one language. Time limits are for C++, so Python's are tripled."""
+    is_plain = row.get("input_mode") in (None, "stdio") and not row.get("interaction_format")
+    if not is_plain or not row.get("official_tests"):
+        return None
+    slow = 3.0 if language == "python" else 1.0
+    return {**row, "language": language, "time_limit": float(row.get("time_limit") or 2.0) * slow}
 
 
 def _long_tests(row: Row) -> str | None:
@@ -95,17 +83,29 @@ def _long_tests(row: Row) -> str | None:
     return None if complete else f"generated_tests/test_cases_{int(row['contest_id']):04}.parquet"
 
 
-def _thoughts(language: str) -> Callable[[Row], Row | None]:
-    """Return a converter of Codeforces reasoning traces that drops answers that are truncated or have no program."""
+def _thoughts(language: str, row: Row) -> Row | None:
+    """Convert a Codeforces reasoning trace, unless its answer is truncated or has no program."""
+    answer = str(row.get("generation") or "")
+    if row.get("finish_reason") not in (None, "stop") or not extract_code(answer, language).code:
+        return None
+    kept = ("messages", "prompt", "generation", "id", "rating", "tags")
+    return {key: value for key, value in row.items() if key in kept}
 
-    def change(row: Row) -> Row | None:
-        answer = str(row.get("generation") or "")
-        if row.get("finish_reason") not in (None, "stop") or not extract_code(answer, language).code:
-            return None
-        kept = ("messages", "prompt", "generation", "id", "rating", "tags")
-        return {key: value for key, value in row.items() if key in kept}
 
-    return change
+def _make_codeforces(language: str, folder: str = "") -> DataSet:
+    """Return the set for one language. `folder` has the reasoning traces in that language, if there are any."""
+    files, convert = {"train": (f"{folder}/train-*.parquet",)}, partial(_thoughts, language)
+    traces = DataSet("reasoning traces", "CC-BY-4.0", "open-r1/codeforces-cots@main", files, convert)
+    return DataSet(
+        f"contest problems with tests; answers in {get_title(language)}",
+        "CC-BY-4.0",
+        "open-r1/codeforces@fbe3f6e903ee854eec2e69e9d96d0306cde59baf",
+        {name: (f"verifiable/{name}-*.parquet",) for name in ("train", "test")},
+        partial(_open_r1, language),
+        _long_tests,
+        sft_rows=traces if folder else None,
+        language=language,
+    )
 
 
 def _without_image(row: Row) -> Row | None:
@@ -115,142 +115,100 @@ def _without_image(row: Row) -> Row | None:
 
 # ---- the sets --------------------------------------------------------------------------------------------
 
-_CODEFORCES = ("open-r1/codeforces", "fbe3f6e903ee854eec2e69e9d96d0306cde59baf")
-_THOUGHTS = ("open-r1/codeforces-cots", "main")
-_PROBLEMS = {"train": ("verifiable/train-*.parquet",), "test": ("verifiable/test-*.parquet",)}
 _MULTIPL_E = tuple(sorted({one.file.rpartition(".")[2] for one in LANGUAGES.values() if one.multipl_e} - {"py"}))
 """The set names its languages by the suffixes of their files. The first is the default."""
 _LIVE = tuple(f"test{number}.jsonl" for number in ("", 2, 3, 4, 5, 6))
 
 SETS: dict[str, DataSet] = {
-    **{
-        f"codeforces_{language}": DataSet(
-            f"contest problems with tests; answers in {name}",
-            "CC-BY-4.0",
-            SetRows(*_CODEFORCES, _PROBLEMS, _open_r1(language), _long_tests),
-            SetRows(*_THOUGHTS, {"train": (f"{folder}/train-*.parquet",)}, _thoughts(language)) if folder else None,
-            language=language,
-        )
-        for language, name, folder in (
-            ("cpp", "C++", "solutions"),
-            ("python", "Python", "solutions_py"),
-            ("rust", "Rust", ""),
-            ("go", "Go", ""),
-        )
-    },
+    "codeforces_cpp": _make_codeforces("cpp", "solutions"),
+    "codeforces_python": _make_codeforces("python", "solutions_py"),
+    "codeforces_rust": _make_codeforces("rust"),
+    "codeforces_go": _make_codeforces("go"),
     "mbpp": DataSet(
         "short Python functions with three asserts",
         "CC-BY-4.0",
-        SetRows(
-            "google-research-datasets/mbpp",
-            "4bb6404fdc6cacfda99d4ac4205087b89d32030c",
-            {name: (f"full/{name}-*.parquet",) for name in ("train", "validation", "test")},
-            _mbpp,
-            find_split=find_mbpp_split,
-        ),
+        "google-research-datasets/mbpp@4bb6404fdc6cacfda99d4ac4205087b89d32030c",
+        {name: (f"full/{name}-*.parquet",) for name in ("train", "validation", "test")},
+        _mbpp,
+        find_split=find_mbpp_split,
         language="python",
         has_answers=True,
     ),
     "mbpp_plus": DataSet(
         "MBPP with many more tests",
         "Apache-2.0",
-        SetRows(
-            "evalplus/mbppplus",
-            "b2d74c91837c3f2a20c1299ae98133cbe7cfa077",
-            {"test": ("data/test-*.parquet",)},
-            _mbpp,
-        ),
+        "evalplus/mbppplus@b2d74c91837c3f2a20c1299ae98133cbe7cfa077",
+        {"test": ("data/test-*.parquet",)},
+        _mbpp,
         language="python",
     ),
     "humaneval": DataSet(
         "Python functions to complete",
         "MIT",
-        SetRows(
-            "openai/openai_humaneval",
-            "7dce6050a7d6d172f3cc5c32aa97f52fa1a2e544",
-            {"test": ("openai_humaneval/test-*.parquet",)},
-        ),
+        "openai/openai_humaneval@7dce6050a7d6d172f3cc5c32aa97f52fa1a2e544",
+        {"test": ("openai_humaneval/test-*.parquet",)},
         language="python",
     ),
     "humaneval_plus": DataSet(
         "HumanEval with many more tests",
         "Apache-2.0",
-        SetRows(
-            "evalplus/humanevalplus", "d32357cf319e50e9c8d8dab5ea876c72b0fd321b", {"test": ("data/test-*.parquet",)}
-        ),
+        "evalplus/humanevalplus@d32357cf319e50e9c8d8dab5ea876c72b0fd321b",
+        {"test": ("data/test-*.parquet",)},
         language="python",
     ),
     "livecodebench": DataSet(
         "contest problems since 2023, in six files by date",
         "unclear: the set says both cc and MIT",
-        SetRows(
-            "livecodebench/code_generation_lite",
-            "0fe84c3912ea0c4d4a78037083943e8f0c4dd505",
-            {"test": _LIVE, **{f"v{number}": (file,) for number, file in enumerate(_LIVE, start=1)}},
-        ),
+        "livecodebench/code_generation_lite@0fe84c3912ea0c4d4a78037083943e8f0c4dd505",
+        {"test": _LIVE, **{f"v{number}": (file,) for number, file in enumerate(_LIVE, start=1)}},
         for_evaluation=("test", *(f"v{number}" for number in range(1, 7))),
         language="python",
     ),
     "deepcoder": DataSet(
         "problems of TACO, PrimeIntellect and others, with tests, for RL",
         "MIT",
-        SetRows(
-            "agentica-org/DeepCoder-Preview-Dataset",
-            "177913a7bd43791646ef6a43645caa3c871ab3db",
-            {"train": ("primeintellect/train-*.parquet", "taco/train-*.parquet")},
-        ),
+        "agentica-org/DeepCoder-Preview-Dataset@177913a7bd43791646ef6a43645caa3c871ab3db",
+        {"train": ("primeintellect/train-*.parquet", "taco/train-*.parquet")},
         for_evaluation=(),
         language="python",
     ),
     "code_contests": DataSet(
         "contest problems of five sites, with many tests",
         "CC-BY-4.0",
-        SetRows(
-            "deepmind/code_contests",
-            "802411c3010cb00d1b05bad57ca77365a3c699d6",
-            {name: (f"data/{name}-*.parquet",) for name in ("train", "valid", "test")},
-            _without_image,
-        ),
+        "deepmind/code_contests@802411c3010cb00d1b05bad57ca77365a3c699d6",
+        {name: (f"data/{name}-*.parquet",) for name in ("train", "valid", "test")},
+        _without_image,
         for_evaluation=("valid", "test"),
     ),
     "apps": DataSet(
         "Python problems from interviews to contests",
         "MIT",
-        SetRows(
-            "codeparrot/apps",
-            "21e74ddf8de1a21436da12e3e653065c5213e9d1",
-            {"train": ("train.jsonl",), "test": ("test.jsonl",)},
-        ),
+        "codeparrot/apps@21e74ddf8de1a21436da12e3e653065c5213e9d1",
+        {"train": ("train.jsonl",), "test": ("test.jsonl",)},
         language="python",
         has_answers=True,
     ),
     "taco": DataSet(
         "Python problems of contests, sorted by algorithm",
         "Apache-2.0",
-        SetRows(
-            "BAAI/TACO",
-            "d593ed0a2becbbc952230bb89be09189bf1056dc",
-            {"train": ("ALL/train-*.parquet",), "test": ("ALL/test-*.parquet",)},
-        ),
+        "BAAI/TACO@d593ed0a2becbbc952230bb89be09189bf1056dc",
+        {"train": ("ALL/train-*.parquet",), "test": ("ALL/test-*.parquet",)},
         language="python",
         has_answers=True,
     ),
     "multipl_e": DataSet(
         "HumanEval in other languages; a split for each",
         "MIT",
-        SetRows(
-            "nuprl/MultiPL-E",
-            "28441b6024e71d4a1c1c0f6bf171c935cd5a43f2",
-            {name: (f"humaneval-{name}/test-*.parquet",) for name in _MULTIPL_E},
-        ),
+        "nuprl/MultiPL-E@28441b6024e71d4a1c1c0f6bf171c935cd5a43f2",
+        {name: (f"humaneval-{name}/test-*.parquet",) for name in _MULTIPL_E},
         for_evaluation=_MULTIPL_E,
     ),
     "geoquery": DataSet(
         "people's questions to one SQLite database",
         "unclear: the set names none",
-        SetRows(
-            geoquery.REPOSITORY, geoquery.COMMIT, dict.fromkeys(geoquery.SPLITS, ()), read_split=geoquery.read_split
-        ),
+        "",
+        dict.fromkeys(geoquery.SPLITS, ()),
+        read_split=geoquery.read_split,
         for_evaluation=("dev", "test"),
         language="sql",
         has_answers=True,
@@ -258,12 +216,9 @@ SETS: dict[str, DataSet] = {
     "structuredregex": DataSet(
         "people's descriptions of regular expressions",
         "MIT",
-        SetRows(
-            structured_regex.REPOSITORY,
-            structured_regex.COMMIT,
-            dict.fromkeys(structured_regex.FILES, ()),
-            read_split=structured_regex.read_split,
-        ),
+        "",
+        dict.fromkeys(structured_regex.FILES, ()),
+        read_split=structured_regex.read_split,
         for_evaluation=("dev", "test"),
         language="python",
         has_answers=True,
@@ -271,12 +226,9 @@ SETS: dict[str, DataSet] = {
     "textvqa": DataSet(
         "questions on texts in photographs",
         "CC-BY-4.0",
-        SetRows(
-            "lmms-lab-encoder/textvqa",
-            "9c0699cd19768ac5ab97568f6b3cbac4c0062884",
-            {name: (f"data/{name}-*.parquet",) for name in ("train", "validation")},
-            image_sets.text_vqa,
-        ),
+        "lmms-lab-encoder/textvqa@9c0699cd19768ac5ab97568f6b3cbac4c0062884",
+        {name: (f"data/{name}-*.parquet",) for name in ("train", "validation")},
+        image_sets.text_vqa,
         for_evaluation=("validation",),
         has_images=True,
         splits_without_answers=("test",),
@@ -284,12 +236,9 @@ SETS: dict[str, DataSet] = {
     "docvqa": DataSet(
         "questions on scanned documents",
         "unclear: the set names none",
-        SetRows(
-            "HuggingFaceM4/DocumentVQA",
-            "a44195f8f989c10d06ab4ccc98ffe9cdb6d928e4",
-            {name: (f"data/{name}-*.parquet",) for name in ("train", "validation")},
-            image_sets.doc_vqa,
-        ),
+        "HuggingFaceM4/DocumentVQA@a44195f8f989c10d06ab4ccc98ffe9cdb6d928e4",
+        {name: (f"data/{name}-*.parquet",) for name in ("train", "validation")},
+        image_sets.doc_vqa,
         for_evaluation=("validation",),
         has_images=True,
         splits_without_answers=("test",),
@@ -297,34 +246,25 @@ SETS: dict[str, DataSet] = {
     "chartqa": DataSet(
         "questions on charts",
         "GPL-3.0",
-        SetRows(
-            "HuggingFaceM4/ChartQA",
-            "b605b6e08b57faf4359aeb2fe6a3ca595f99b6c5",
-            {name: (f"data/{name}-*.parquet",) for name in ("train", "val", "test")},
-            image_sets.chart_qa,
-        ),
+        "HuggingFaceM4/ChartQA@b605b6e08b57faf4359aeb2fe6a3ca595f99b6c5",
+        {name: (f"data/{name}-*.parquet",) for name in ("train", "val", "test")},
+        image_sets.chart_qa,
         has_images=True,
     ),
     "realworldqa": DataSet(
         "questions on photographs, many taken from cars",
         "CC-BY-ND-4.0",
-        SetRows(
-            "xai-org/RealworldQA",
-            "17e7f75e092e47169732462ea3cdfebe911105dd",
-            {"test": ("data/test-*.parquet",)},
-            image_sets.real_world_qa,
-        ),
+        "xai-org/RealworldQA@17e7f75e092e47169732462ea3cdfebe911105dd",
+        {"test": ("data/test-*.parquet",)},
+        image_sets.real_world_qa,
         has_images=True,
     ),
     "mathvista": DataSet(
         "mathematics in figures, charts and photographs",
         "CC-BY-SA-4.0",
-        SetRows(
-            "AI4Math/MathVista",
-            "2b6ad69445fbb5695c9b165475e8decdbeb97747",
-            {"testmini": ("data/testmini-*.parquet",)},
-            image_sets.math_vista,
-        ),
+        "AI4Math/MathVista@2b6ad69445fbb5695c9b165475e8decdbeb97747",
+        {"testmini": ("data/testmini-*.parquet",)},
+        image_sets.math_vista,
         for_evaluation=("testmini",),
         has_images=True,
         splits_without_answers=("test",),

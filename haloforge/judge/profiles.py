@@ -81,7 +81,7 @@ class Profile:
     tests: tuple[str, ...] = ()
     """Fields that hold tests, in one of the forms of `tasks/shapes/cases.py`. All of them are read."""
     reader: str = ""
-    """The function of `tasks/shapes/` that reads what is peculiar to the set's rows."""
+    """The "module:function" of `tasks/shapes/` that returns further changes of a row, whose question is `prompt`."""
     solutions: str = ""
     """The field with answers to learn from or to audit tests with. Some are wrong, so they decide no verdict."""
     is_checked: bool = False
@@ -176,7 +176,7 @@ PROFILES = {profile.name: profile for profile in (
         "google-deepmind/gbench@5c3baf12c5 in its codeforces.md",
         marks=("official_tests",),
         tests=("official_tests",),
-        reader="codeforces",
+        reader="cases:codeforces",
         unused=("generated_checker", "examples"),
         refused={"interaction_format": "an interactive problem"},
         compare=CompareRule(caseless=(b"yes", b"no")),
@@ -211,11 +211,13 @@ PROFILES = {profile.name: profile for profile in (
         "EvalPlus",
         "evalplus/evalplus@26d6d00bb1 evalplus/eval/__init__.py, evalplus/provider/utility.py",
         marks=("base_input",),
-        reader="evalplus",
+        reader="evalplus:read_task",
         language="python",
         stop={"python": _NEXT_ITEM},
     ),
-    Profile("LeetCodeDataset", "", marks=("test entry_point query prompt",), reader="leetcode", language="python"),
+    Profile(
+        "LeetCodeDataset", "", marks=("test entry_point query prompt",), reader="functions:leetcode", language="python"
+    ),
     replace(
         _APPS,
         name="TACO",
@@ -260,13 +262,15 @@ PROFILES = {profile.name: profile for profile in (
         python=_LIVE_CODE_BENCH,
         calls=CallRule(wrapped=False, tolerance=1e-5),
     ),
-    Profile("MBPP", "", marks=("test_list",), reader="mbpp", solutions="code", is_checked=True, language="python"),
+    Profile(
+        "MBPP", "", marks=("test_list",), reader="functions:mbpp", solutions="code", is_checked=True, language="python"
+    ),
     Profile(
         "HumanEval-X",
         "",
         marks=("test task_id",),
         where={"task_id": "(?:CPP|Rust|Go|Python|Java|JavaScript|JS)/.*"},
-        reader="human_eval_x",
+        reader="functions:human_eval_x",
         stop={"python": PYTHON_STOP, **FUNCTION_ENDS},
     ),
     Profile(
@@ -274,7 +278,7 @@ PROFILES = {profile.name: profile for profile in (
         "bigcode-project/bigcodebench@47eff25a99 bigcodebench/eval/__init__.py, bigcodebench/provider/utility.py",
         marks=("test entry_point complete_prompt",),
         question=("prompt", "complete_prompt"),
-        reader="test_code",
+        reader="functions:read_test_code",
         unused=("instruct_prompt", "code_prompt", "doc_struct", "libs"),
         language="python",
         python=PythonSetup(("sys", "os", "os: environ")),
@@ -285,7 +289,7 @@ PROFILES = {profile.name: profile for profile in (
         "amazon-science/mxeval@e09974f990 mxeval/execution.py",
         marks=("test entry_point prompt language",),
         where={"language": f"(?i){'|'.join(map(re.escape, _MBXP_LANGUAGES.split()))}"},
-        reader="mbxp",
+        reader="functions:mbxp",
         solutions="canonical_solution",
         stop=FUNCTION_ENDS,
     ),
@@ -293,7 +297,7 @@ PROFILES = {profile.name: profile for profile in (
         "HumanEval",
         "openai/human-eval@6d43fb980f human_eval/execution.py",
         marks=("test entry_point prompt",),
-        reader="test_code",
+        reader="functions:read_test_code",
         language="python",
     ),
     Profile(
@@ -313,7 +317,7 @@ PROFILES = {profile.name: profile for profile in (
         "KodCode-AI/kodcode@1d3515baeb pipeline/run_test.sh",
         marks=("question test test_info",),
         question=("prompt", "question"),
-        reader="kod_code",
+        reader="functions:kod_code",
         reference="solution",
         id=("question_id",),
         language="python",
@@ -332,7 +336,7 @@ PROFILES = {profile.name: profile for profile in (
         "MultiPL-E",
         "nuprl/MultiPL-E@0adb7a42f9 multipl_e/completions.py",
         marks=("tests stop_tokens name",),
-        reader="multipl_e",
+        reader="functions:multipl_e",
         id=("name",),
         unused=("stop_tokens", "doctests", "original", "prompt_terminology"),
         stop={"python": ("\ndef", "\n#", "\nif", "\nclass"), **FUNCTION_ENDS},

@@ -125,7 +125,7 @@ def test_every_set_is_read_through_the_hubs_protocol_and_from_a_local_copy(data,
     )
     served: dict[str, dict[str, bytes]] = {}
     for name, (path, row, _) in ROWS.items():
-        served.setdefault(SETS[name].tasks.repo, {})[path] = as_file(path, row)
+        served.setdefault(SETS[name].origin.partition("@")[0], {})[path] = as_file(path, row)
     with hub(served) as server:
         env = {**os.environ, "HF_ENDPOINT": server.url, "HF_HOME": str(tmp_path / "hf"), "HF_HUB_DISABLE_XET": "1"}
         env.pop("HF_HUB_OFFLINE", None)
@@ -134,7 +134,8 @@ def test_every_set_is_read_through_the_hubs_protocol_and_from_a_local_copy(data,
         (prompt,) = read_prompts(tmp_path / "hub" / name, "refuse")
         assert read_prompts(tmp_path / "local" / name) == [prompt]
         assert (prompt.tests_kind, prompt.metadata["source"]) == (kind, name)
-        assert prompt.metadata.get("evaluation_only", False) == (SETS[name].splits[0] in SETS[name].for_evaluation)
+        first, *_ = SETS[name].splits
+        assert prompt.metadata.get("evaluation_only", False) == (first in SETS[name].for_evaluation)
         assert [*tasks(name, input=str(tmp_path / name))] == [prompt]
     assert HumanEvalPlusLoader(input=str(tmp_path / "humaneval_plus")).load()[0].id == "HumanEval/0"
 
@@ -180,7 +181,7 @@ def test_no_problem_of_a_contest_is_written_if_the_file_of_its_long_tests_is_mis
     given, output = tmp_path / "rows.jsonl", tmp_path / "out.jsonl"
     given.write_text("".join(json.dumps(row) + "\n" for row in rows))
     done = prepare_data("codeforces_rust", output, input=str(given), all_tests=True)
-    assert (done.rows, done.left_out.total()) == (1, 2)
+    assert (done.rows, done.left_out.counts.total()) == (1, 2)
 
 
 def test_most_lengths_lie_between_the_shortest_and_the_longest(tmp_path):

@@ -118,7 +118,8 @@ def test_each_set_asks_as_its_usual_program_does(tmp_path):
         assert (task.text, task.solution.metric, task.tests_kind) == (text, metric, "answers")
         assert open_image(task.images[0]).size == (40, 30)
         assert "ocr_tokens" not in task.metadata
-        assert task.metadata.get("evaluation_only", False) == (SETS[name].splits[0] in SETS[name].for_evaluation)
+        first, *_ = SETS[name].splits
+        assert task.metadata.get("evaluation_only", False) == (first in SETS[name].for_evaluation)
     assert next(tasks("textvqa", input="textvqa")).solution.answers.count("dakota") == 7
 
 
@@ -141,7 +142,7 @@ def test_the_right_answers_of_mathvista_are_a_letter_or_a_value(tmp_path, change
 def test_a_prepared_set_and_its_pictures_can_be_moved(haloforge, tmp_path):
     path, row, *_ = ROWS["textvqa"]
     rows = [row, {**row, "question_id": 2, "question": "who?"}, {**row, "question_id": 3, "image": picture("blue")}]
-    with hub({SETS["textvqa"].tasks.repo: {path: parquet(*rows)}}) as server:
+    with hub({SETS["textvqa"].source("train").repo: {path: parquet(*rows)}}) as server:
         said = haloforge("data", "prepare", "--dataset", "textvqa", "--output", "a/set.jsonl", endpoint=server.url)
     assert "3 rows for raft train: a/set.jsonl" in said
     assert not (tmp_path / "home/pictures").exists()

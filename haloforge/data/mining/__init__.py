@@ -89,7 +89,7 @@ def mine_project(
             with output.open_journal(found.notes["request"]) as journal:
                 project = preparing.record_project(request, found, suites, listeners, journal, workers)
             output.store(project)
-        by_part = [_list_batches(part, preparing.read_sources(request, project, part)) for part in project.parts]
+        by_part = [_list_batches(part, Sources(request, project, part)) for part in project.parts]
         batches = _interleave(by_part, 1 if len(by_part) <= IDLE_PER_WORKER else BATCHES_PER_TURN)
         search = _Search(project, output, suites, verifier, options.test_seconds, limit)
         for number in range(LAST_ROUND if not limit else EASY_ROUND if is_easy else 0, len(ROUNDS)):

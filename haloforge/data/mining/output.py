@@ -17,8 +17,8 @@ from haloforge.core.paths import format_path
 from haloforge.core.records import Task
 from haloforge.data.mining.kinds import EASY_ROUND, KIND_NAMES, LAST_ROUND
 from haloforge.data.mining.preparing import name_part
-from haloforge.data.mining.recording import Reasons
 from haloforge.data.mining.trials import Refusal
+from haloforge.data.reasons import Reasons
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.places import rebase_project
 from haloforge.judge.tasks.prompts import format_prompt_row
@@ -118,7 +118,7 @@ class Output:
     def end_batch(self, batch: str, last_round: int, refusals: Iterable[Refusal]) -> None:
         """Record how far a batch has come, and add the refusals to those of its earlier rounds."""
         refused = self.get_refused(batch)
-        reasons = Reasons(Counter(self.done[batch]["counts"]), self.done[batch]["first"]) if refused else Reasons()
+        reasons = _read_reasons(self.done[batch]) if refused else Reasons()
         for one in refusals:
             if one.id not in refused:
                 refused.add(one.id)
@@ -160,14 +160,14 @@ def describe_mining(project: Project, output: Output, file: Path) -> list[str]:
     for part in project.parts:
         lines += _describe_part(part, project.notes["dropped"][name_part(part.folder, part.language)])
     lines += [f"not taken: {name}: {why}" for name, why in project.notes["refused"].items()]
-    return lines + list(_list_reasons("left out:", left_out.counts, left_out.first))
+    return lines + [f"left out: {line}" for line in left_out.describe()]
 
 
 def _describe_part(part: Part, dropped: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
     environment, by_file = part.environment, part.setup.get("passing")
     count = sum(len(by_file[file]) for file in part.tests) if by_file else len(part.tests)
     yield f"taken: {name_part(part.folder, part.language)}, with {count} tests"
-    yield from _list_reasons("  tests dropped:", dropped["counts"], dropped["first"])
+    yield from (f"  tests dropped: {line}" for line in _read_reasons(dropped).describe())
     prefixes: dict[str, list[str]] = {}
     for path in environment.shown:
         prefixes.setdefault(dirname(path), []).append(path)
@@ -179,9 +179,8 @@ def _describe_part(part: Part, dropped: Mapping[str, Mapping[str, Any]]) -> Iter
         yield f"  hidden from answers: {_name_paths(hidden)}"
 
 
-def _list_reasons(what: str, counts: Mapping[str, int], first: Mapping[str, str]) -> Iterator[str]:
-    for reason in sorted(counts, key=lambda reason: -counts[reason]):
-        yield f"{what} {counts[reason]} {reason} (first: {first[reason]})"
+def _read_reasons(stored: Mapping[str, Any]) -> Reasons:
+    return Reasons(Counter(stored["counts"]), stored["first"])
 
 
 def _name_paths(paths: Sequence[str]) -> str:

@@ -92,10 +92,6 @@ def open_project(request: Request) -> Project:
     return Project(request.root.name, files, parts, {"request": asked, "refused": refused, "dropped": {}})
 
 
-def read_sources(request: Request, project: Project, part: Part) -> Sources:
-    return Sources(project, part.folder, part.language, request.parts, request.only, request.options.prompt_tokens)
-
-
 def record_project(
     request: Request, project: Project, suites: SuitePool, listeners: ListenerGroup, journal: RowFile, workers: int
 ) -> Project:
@@ -108,7 +104,7 @@ def record_project(
     for part in project.parts:
         name = name_part(part.folder, part.language)
         stage = Stage(f"run the tests{f' of {name}' if len(project.parts) > 1 else ''}, twice", unit="tests")
-        sources = read_sources(request, project, part)
+        sources = Sources(request, project, part)
         try:
             with listeners.during(stage), suites.borrow(project, part, sandbox.level()) as suite:
                 with closing(Passes(suite, journal, name, workers)) as passes:
@@ -152,8 +148,7 @@ def _require_reach(part: Part, recording: Recording) -> None:
             f"its {len(part.tests)} tests that pass call none of its functions in their own process. If they start it "
             "as a command, add tests that import it and call its functions, such as its `main`"
         )
-    dropped = recording.dropped
-    if reasons := [f"{count} {reason} (first: {dropped.first[reason]})" for reason, count in dropped.counts.items()]:
+    if reasons := recording.dropped.describe():
         raise SuiteBroken(f"none of its tests passes: {'; '.join(reasons)}")
     raise SuiteBroken(f"it has no tests: {MINED[part.language].where_tests_are}")
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import accumulate, takewhile
+from itertools import takewhile
 from textwrap import dedent, indent
 from typing import Any
 
 from haloforge.data.mining.kinds import Candidate
 from haloforge.data.mining.syntax import Declaration, Function, SourceFile
-from haloforge.judge.answers.lexing import find_identifiers, mask_literals, measure_nesting
+from haloforge.judge.answers.lexing import find_closing_bracket, find_identifiers, mask_literals
 from haloforge.judge.languages import MINED, get_title
 
 CHARACTERS_PER_TOKEN = 3
@@ -253,11 +253,9 @@ def _find_call(test: str, name: str, language: str) -> str:
     """Return the first call of a function in a test's body, with its arguments; "" if there is none."""
     mask = mask_literals(test, language)
     call = re.compile(rf"(?:[\w$]+(?:\.|::))*(?<![\w$]){re.escape(name)}\(").search(mask, mask.find("\n") + 1)
-    if call is None:
+    if call is None or (end := find_closing_bracket(mask, call.end() - 1, len(mask))) == len(mask):
         return ""
-    depths = accumulate(measure_nesting(char, "(", ")") for char in mask[call.end() - 1 :])
-    length = next((at for at, depth in enumerate(depths) if not depth), 0)
-    return test[call.start() : call.end() + length] if length else ""
+    return test[call.start() : end + 1]
 
 
 def _drop_doctest_outputs(head: list[str]) -> list[str]:

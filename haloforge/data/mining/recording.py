@@ -12,7 +12,7 @@ import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from haloforge.core import records as r
@@ -20,6 +20,7 @@ from haloforge.core.files import RowFile
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.switches import REACHED_VARIABLE, Switches
 from haloforge.data.mining.syntax import Function
+from haloforge.data.reasons import Reasons
 from haloforge.judge.languages.python.project.inside import HANGS
 from haloforge.judge.languages.python.project.suite import TESTS_PER_JOB, WHOLE_COMMAND, Event, PythonSuite
 from haloforge.judge.verifiers.projects.stored import Part
@@ -105,18 +106,6 @@ def _choose_size(seconds: list[float], before: int) -> int:
         return before
     each_s = max(1e-6, sum(seconds[1:]) / len(seconds[1:]))
     return max(2, int(max(JOB_S, SET_UP_MULTIPLE * seconds[0]) / each_s))
-
-
-@dataclass
-class Reasons:
-    """Why things were left out: how many for each reason, and the first of them."""
-
-    counts: Counter[str] = field(default_factory=Counter)
-    first: dict[str, str] = field(default_factory=dict)
-
-    def add(self, reason: str, example: str) -> None:
-        self.counts[reason] += 1
-        self.first.setdefault(reason, " ".join(example.split())[:240])
 
 
 @dataclass(frozen=True)

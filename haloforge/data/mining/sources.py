@@ -10,7 +10,8 @@ from posixpath import relpath
 from haloforge.data.mining.prompts import Context
 from haloforge.data.mining.syntax import Function, SourceFile
 from haloforge.judge.verifiers.projects import layout
-from haloforge.judge.verifiers.projects.stored import Project
+from haloforge.judge.verifiers.projects.request import Request
+from haloforge.judge.verifiers.projects.stored import Part, Project
 
 log = logging.getLogger("haloforge")
 
@@ -19,14 +20,13 @@ MAX_SOURCE_BYTES = 2 << 20
 
 
 class Sources:
-    """A part's source files. `only` is the folder to mine, and `parts` has (folder, language) of every part."""
+    """The source files of a part. Only those in the folder that `request` asks for give tasks."""
 
-    def __init__(
-        self, project: Project, folder: str, language: str, parts: list[tuple[str, str]], only: str, tokens: int
-    ) -> None:
+    def __init__(self, request: Request, project: Project, part: Part) -> None:
+        folder, language, parts, only = part.folder, part.language, request.parts, request.only
         self._project, self._language = project, language
         self.parse = lru_cache(maxsize=16)(self._parse)
-        self.context = Context(project.name, language, tokens)
+        self.context = Context(project.name, language, request.options.prompt_tokens)
         self.paths: list[str] = []
         self.functions: list[Function] = []
         inner = [one for one, other in parts if other == language and one != folder and layout.is_inside(one, folder)]

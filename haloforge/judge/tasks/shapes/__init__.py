@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any
 
 from haloforge.core.errors import BadInput
@@ -23,7 +24,7 @@ from haloforge.judge.tasks.checks import says_no_tests
 from haloforge.judge.tasks.fields import read_bool_field
 from haloforge.judge.tasks.files import Row, parse_structure
 from haloforge.judge.tasks.messages import is_conversation
-from haloforge.judge.tasks.shapes import cases, evalplus, functions, image_questions, image_sets
+from haloforge.judge.tasks.shapes import cases, functions, image_questions, image_sets
 from haloforge.judge.tasks.shapes.cases import unpack_json
 from haloforge.judge.tasks.shapes.common import add_starter, drop_fields, has_fields, parse_limits, read_text_field
 
@@ -31,18 +32,6 @@ _log = logging.getLogger(__name__)
 
 OWN_KEY = "own_fields"
 """True in a row that only looks like one of a public set."""
-_READERS: dict[str, Callable[[Row], Row]] = {
-    "codeforces": cases.codeforces,
-    "evalplus": evalplus.read_task,
-    "human_eval_x": functions.human_eval_x,
-    "kod_code": functions.kod_code,
-    "leetcode": functions.leetcode,
-    "mbpp": functions.mbpp,
-    "mbxp": functions.mbxp,
-    "multipl_e": functions.multipl_e,
-    "test_code": functions.read_test_code,
-}
-"""The readers by name. Each returns the new and changed fields of a row whose question is under `prompt`."""
 _SOLUTION_LANGUAGES = {3: "python", 2: "cpp", "PYTHON3": "python", "CPP": "cpp"}
 """CodeContests' codes for the solution languages that can be judged."""
 
@@ -82,11 +71,6 @@ def report_sets(path: Path, names: Counter[str]) -> None:
             '%s: %d of %d rows are read as %s%s; "%s": true in a row prevents that',
             *(path, names[name], names.total(), name, f" (tests in {tests})" if tests else "", OWN_KEY),
         )
-
-
-def normalise_row(row: Row) -> Row:
-    """Return `row` in haloforge's own fields. Raises what `translate_row` raises."""
-    return translate_row(row, find_set_format(row))
 
 
 def translate_row(row: Row, shape: RowFormat | None) -> Row:
@@ -184,7 +168,7 @@ def translate_set_row(profile: Profile, row: Row) -> Row:
     if profile.time_limit_s and "time_limit_s" not in row:
         found["time_limit_s"] = profile.time_limit_s
     if profile.reader:
-        found |= _READERS[profile.reader]({**row, "prompt": asked})
+        found |= resolve_name(f"{__name__}.{profile.reader}")({**row, "prompt": asked})
     return found
 
 

@@ -14,19 +14,20 @@ VERIFIER_PARTS = (
     *("core/records.py", "core/long_numbers.py"),
 )
 """The parts of haloforge that decide a verdict."""
+_ROOT = Path(__file__).parents[1]
 
 
 @cache
 def digest_code() -> str:
     """Return the hexadecimal SHA-256 of the names and contents of haloforge's source files."""
     # In a checkout haloforge/actors is a link, which rglob does not enter; where Ray carried the code it is a folder.
-    return _digest({*_root().rglob("*.py"), *_list_sources(_root() / "judge"), *(_root() / "actors").rglob("*.py")})
+    return _digest({*_ROOT.rglob("*.py"), *_list_sources(_ROOT / "judge"), *(_ROOT / "actors").rglob("*.py")})
 
 
 @cache
 def digest_verifier_code() -> str:
     """Return the SHA-256 of the parts of haloforge that decide a verdict."""
-    parts = [_root() / name for name in VERIFIER_PARTS]
+    parts = [_ROOT / name for name in VERIFIER_PARTS]
     return _digest(file for part in parts for file in ([part] if part.is_file() else _list_sources(part)))
 
 
@@ -36,13 +37,9 @@ def _list_sources(folder: Path) -> list[Path]:
     return [file for file in folder.rglob("*") if file.suffix in suffixes]
 
 
-def _root() -> Path:
-    return Path(__file__).parents[1]
-
-
 def _digest(files: Iterable[Path]) -> str:
     digest = hashlib.sha256()
     for file in sorted(files):
         content = file.read_bytes()
-        digest.update(f"{file.relative_to(_root())}\0{len(content)}\0".encode() + content)
+        digest.update(f"{file.relative_to(_ROOT)}\0{len(content)}\0".encode() + content)
     return digest.hexdigest()

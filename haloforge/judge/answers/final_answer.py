@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import NamedTuple
 
+from haloforge.judge.answers.lexing import find_closing_bracket
 from haloforge.judge.answers.turns import remove_thoughts
 
 HEDGE_WORDS = r"\b(?:or|maybe|perhaps|possibly|alternatively|otherwise|oder|vielleicht|ou|или)\b|或"
@@ -168,12 +169,8 @@ def _find_boxes(text: str) -> list[_Mark]:
 
 def _find_closing_brace(text: str) -> int:
     """Return the place of the brace that closes one before `text`; its length if there is none."""
-    depth = 1
-    for found in re.finditer(r"(?<!\\)[{}]", text):
-        depth += 1 if found[0] == "{" else -1
-        if depth == 0:
-            return found.start()
-    return len(text)
+    mask = "{" + re.sub(r"\\[{}]", "  ", text)
+    return find_closing_bracket(mask, 0, len(mask)) - 1
 
 
 def _find_labels(text: str) -> list[_Mark]:

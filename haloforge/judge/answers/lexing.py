@@ -16,15 +16,14 @@ from typing import TypeVar
 
 from haloforge.core.long_numbers import MAX_NUMBER_DIGITS, in_hexadecimal, parse_module
 from haloforge.judge.languages import LANGUAGES
-from haloforge.judge.languages.record import Syntax
 
-_SYNTAX = {name: language.syntax for name, language in LANGUAGES.items() if language.syntax}
+SYNTAX = {name: language.syntax for name, language in LANGUAGES.items() if language.syntax}
 _NESTED_COMMENT = re.compile(r"/\*|\*/")
 _DIRECTIVE = re.compile(r"^[ \t]*#(?:\\\n|[^\n])*", re.M)
 FUNCTION_NODES = (ast.FunctionDef, ast.AsyncFunctionDef)
 DEFINITION_NODES = (*FUNCTION_NODES, ast.ClassDef)
 IMPORT_NODES = (ast.Import, ast.ImportFrom)
-LEXED_LANGUAGES = tuple(_SYNTAX)
+LEXED_LANGUAGES = tuple(SYNTAX)
 """The languages whose comments and literals are known."""
 MAX_NESTING = 100
 """The deepest nesting of scopes that is examined, because an answer may nest them without limit."""
@@ -52,13 +51,13 @@ def mask_literals(code: str, language: str, directives: bool = False, filler: st
         masked = _blank(text) if filler == " " or text.startswith(("//", "/*")) else filler * len(text)
         pieces += [code[at : match.start()], text if match.lastgroup == "keep" else masked]
         at = end
-    mask, hides_directives = "".join([*pieces, code[at:]]), directives and _SYNTAX[language].has_directives
+    mask, hides_directives = "".join([*pieces, code[at:]]), directives and SYNTAX[language].has_directives
     return _DIRECTIVE.sub(lambda line: _blank(line[0]), mask) if hides_directives else mask
 
 
 @cache
 def _compile_literals(language: str) -> re.Pattern[str]:
-    return re.compile("|".join(_SYNTAX[language].literals), re.S)
+    return re.compile("|".join(SYNTAX[language].literals), re.S)
 
 
 def _blank(text: str) -> str:
@@ -83,7 +82,7 @@ class Declaration:
 def find_declarations(mask: str, language: str, start: int = 0, end: int | None = None) -> Iterator[Declaration]:
     """Yield the declarations in `mask[start:end]`, in order. `mask` comes from `mask_literals(…, directives=True)`."""
     end = len(mask) if end is None else end
-    head, brackets, at, syntax = start, 0, start, _SYNTAX[language]
+    head, brackets, at, syntax = start, 0, start, SYNTAX[language]
     first, last = start, ""  # where the head's words begin; its last character that is no blank
     while at < end:
         ch = mask[at]
@@ -173,7 +172,7 @@ _TYPE_HEAD = re.compile(r"\b(?:class|struct|namespace|enum|union|interface)\s+\w
 
 def find_function_name(item: Declaration, language: str) -> str | None:
     """Return the name of the function that `item` defines, or None if it is not a function."""
-    syntax = _SYNTAX[language]
+    syntax = SYNTAX[language]
     head = re.sub(rf"^(?:{syntax.attributes}\s*)+", "", item.head) if syntax.attributes else item.head
     if syntax.function:
         found = [*re.finditer(syntax.function, head)] if item.brace >= 0 else []
@@ -190,13 +189,9 @@ def find_function_name(item: Declaration, language: str) -> str | None:
     return None
 
 
-def get_syntax(language: str) -> Syntax:
-    return _SYNTAX[language]
-
-
 def has_other_definition(mask: str, names: Iterable[str], language: str | None) -> bool:
     """Whether one of the names is defined in a way that only this language has."""
-    pattern = _SYNTAX[language].defines if language in _SYNTAX else ""
+    pattern = SYNTAX[language].defines if language in SYNTAX else ""
     return bool(pattern and re.search(pattern.replace("NAME", f"(?:{'|'.join(map(re.escape, names))})"), mask))
 
 

@@ -16,13 +16,13 @@ from functools import lru_cache
 from haloforge.judge.answers.lexing import (
     DEFINITION_NODES,
     IMPORT_NODES,
+    SYNTAX,
     Declaration,
     find_closing_bracket,
     find_declarations,
     find_function_name,
     find_identifiers,
     find_scope_name,
-    get_syntax,
     mask_literals,
     parse_python,
 )
@@ -127,7 +127,7 @@ def _read_scope(code: str, mask: str, language: str, start: int, end: int, depth
         inside = (item.brace + 1, item.end - item.closed, depth + 1)
         members = [*_read_scope(code, mask, language, *inside)] if has_members else []
         names, uses = _find_names(item, masked, language, members), _find_uses(masked, text)
-        header = get_syntax(language).header
+        header = SYNTAX[language].header
         if not (header and re.match(header, item.head)) or re.search(r'\bfrom\s*"', item.head):
             yield Declared(text, frozenset(names), uses, item.start, members)
         elif language == "rust":  # other imports are left to the assembler of their language
@@ -171,7 +171,7 @@ def _find_names(item: Declaration, mask: str, language: str, members: Sequence[D
     kind, name = ("=" not in head and find_scope_name(replace(item, head=head))) or ("", "")
     if kind == "impl":
         return {f"{''.join(head.split())}::{member}" for member in list_names(members)}
-    if not get_syntax(language).function:  # the name stands behind the type
+    if not SYNTAX[language].function:  # the name stands behind the type
         lists = [mask.rpartition("}")[2], _flatten(mask.partition("{")[2]) * (kind == "enum")] if kind else [flat]
         is_unnamed = re.match(r"using\s+namespace\b|static\s*$|[^=]*\boperator\b", head)
         is_prototype = _PROTOTYPE.search(item.head) and not re.search(r"=|typedef|\(\s*\*", item.head)
@@ -267,7 +267,7 @@ def _powershell(code: str) -> Piece:
 def _braced(code: str, language: str) -> Piece:
     mask = mask_literals(code, language, directives=True)
     own, heads = list(find_declarations(mask, language)), []
-    if header := get_syntax(language).header:
+    if header := SYNTAX[language].header:
         heads = [item for item in own if item.brace < 0 and re.match(header, item.head)]
         headers = [_header(code[item.start : item.end].strip(), language) for item in heads]
         body = remove_spans(code, [(item.start, item.end) for item in heads])

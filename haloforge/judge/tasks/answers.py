@@ -116,11 +116,8 @@ def read_answers(
         misspelt.add(place, row, unread)
         expected = "answer" if answer.task.solution else ""
         for other in {*unread, "code"} - {answer.field, expected}:
-            if (
-                (other in ANSWER_FIELDS or _MAY_BE_ANSWER.fullmatch(other))
-                and row.get(other)
-                and row[other] != answer.text
-            ):
+            may_be_answer = other in ANSWER_FIELDS or _MAY_BE_ANSWER.fullmatch(other)
+            if may_be_answer and row.get(other) and row[other] != answer.text:
                 passed_over.setdefault((answer.field, other), place)
         if not tasks:
             without.add(place, row, answer.task)

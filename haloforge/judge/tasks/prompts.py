@@ -26,7 +26,6 @@ from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
 from haloforge.judge.tasks import checks, compare, exercism, fields, final_answers, image_files, places, shapes
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.checks import parse_case as parse_case
 from haloforge.judge.tasks.files import Row, parse_structure, read_rows
 from haloforge.judge.tasks.messages import (
     CONVERSATION_FIELDS,

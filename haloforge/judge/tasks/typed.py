@@ -61,14 +61,12 @@ def read_cases(inputs: Sequence[str], outputs: Sequence[str]) -> Row:
             f"{len(inputs)} --stdin and {len(outputs)} --expect: the first --expect belongs to the first --stdin, and "
             'so on; give as many of one as of the other (--stdin "" is empty input)'
         )
-    read_inputs = [_typed_text(text, "--stdin") for text in inputs or [""]]
-    cases = [
-        {"input": given, "output": _typed_text(wanted, "--expect")}
-        for given, wanted in zip(read_inputs, outputs, strict=True)
-    ]
-    for case, typed in zip(cases, inputs, strict=False):
-        if case["input"] and not typed.startswith("@") and not case["input"].endswith("\n"):
-            case["input"] += "\n"  # as `echo` gives it; some programs read whole lines only
+    cases = []
+    for typed, wanted in zip(inputs or [""], outputs, strict=True):
+        given = _typed_text(typed, "--stdin")
+        if given and not typed.startswith("@") and not given.endswith("\n"):
+            given += "\n"  # as `echo` gives it; some programs read whole lines only
+        cases.append({"input": given, "output": _typed_text(wanted, "--expect")})
     return {"tests": cases}
 
 

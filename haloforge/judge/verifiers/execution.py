@@ -9,7 +9,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import PASSED, Answer, Case, Task
 from haloforge.judge.sandbox import Sandbox
 from haloforge.judge.tasks import compare
-from haloforge.judge.tasks.prompts import parse_case
+from haloforge.judge.tasks.checks import parse_case
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from haloforge.judge.verifiers.programs import ProgramVerifier

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 
 from haloforge.judge.answers.assemble.parts import Assembly, Parts
-from haloforge.judge.answers.lexing import count_open_braces, find_scope_name, get_syntax
+from haloforge.judge.answers.lexing import SYNTAX, count_open_braces, find_scope_name
 from haloforge.judge.answers.names import remove_spans
 
 _SYSTEM = re.compile(r"^using\s+(?:static\s+)?System\b[\w.]*\s*;$")
@@ -52,6 +52,6 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
 
 def _usings(code: str, task: Assembly) -> tuple[list[str], str]:
     """Return the `using` lines, including those inside a namespace, and the code without them."""
-    header = get_syntax("csharp").header
+    header = SYNTAX["csharp"].header
     spans = [(item.start, item.end) for item, _ in task.walk(code) if re.match(header, item.head)]
     return [" ".join(code[start:end].split()) for start, end in spans], remove_spans(code, spans)

@@ -38,9 +38,13 @@ class TopicSpec:
         language = parse_language(self.language or self.name.split("_")[0])
         if language is None:
             raise BadInput(f'topic {self.name!r} names no language; give it "language", such as python')
+        for key in ("categories", "complexity_levels", "required_patterns", "forbidden_patterns"):
+            if isinstance(value := getattr(self, key), str) and value:
+                raise BadInput(f"topic {self.name!r}: {key} is {value!r}; expected a list")
+            object.__setattr__(self, key, value or ())  # YAML has None for a key without a value
         if not self.categories or not self.complexity_levels:
             raise BadInput(f"topic {self.name!r} has no {'complexity_levels' if self.categories else 'categories'}")
-        for pattern in (*(self.required_patterns or ()), *(self.forbidden_patterns or ())):
+        for pattern in (*self.required_patterns, *self.forbidden_patterns):
             try:
                 re.compile(pattern)
             except (re.error, TypeError) as e:

@@ -189,12 +189,14 @@ def test_bad_input_is_named_before_anything_is_asked(tmp_path, monkeypatch):
         (lambda: TopicSpec("x", "d", ("a",)), "names no language"),
         (lambda: TopicSpec("go_x", "d", ("a",), required_patterns=["chan("]), "has the pattern .*, which is not valid"),
         (lambda: TopicSpec("go_x", "d", ("a",), complexity_levels=[]), "has no complexity_levels"),
+        (lambda: TopicSpec("go_x", "d", "channels"), "categories is 'channels'; expected a list"),
+        (lambda: TopicSpec("go_x", "d", ("a",), forbidden_patterns="unsafe"), "forbidden_patterns is 'unsafe'"),
         (lambda: TrainingDataGenerator(get_backend("vllm", "m"), SPEC, max_cost=1.0), "needs the price of tokens"),
     ):
         with pytest.raises(BadInput, match=words):
             attempt()
-    (tmp_path / "topic.yaml").write_text("name: go_x\ndescription: d\ncategories: [a, b]\nexamples_per_category: 1\n")
-    assert find_topic(str(tmp_path / "topic.yaml")).language == "go"
+    (tmp_path / "topic.yaml").write_text("name: go_x\ndescription: d\ncategories: [a, b]\nrequired_patterns:\n")
+    assert find_topic(str(tmp_path / "topic.yaml")) == TopicSpec("go_x", "d", ["a", "b"], language="go")
 
 
 @pytest.fixture

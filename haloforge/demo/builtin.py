@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
@@ -23,7 +23,6 @@ DEMO_LANGUAGES: dict[str, Language] = {
 VISION_PREFIX = paths.BUILTIN_PREFIX + "practice_vision/"
 TASK_PREFIXES = (functions.FUNCTIONS_PREFIX, programs.PROGRAMS_PREFIX)
 """The name prefixes of the tasks for real models."""
-_Demo = TypeVar("_Demo", bound=DemoFolder)
 
 
 def find_builtin_demo(names: Iterable[str | None], begun_with: str | None = None) -> DemoFolder | None:
@@ -46,22 +45,24 @@ def find_builtin_demo(names: Iterable[str | None], begun_with: str | None = None
             "base"
         )
     if VISION_PREFIX in used:
-        return _write(VisionDemo(paths.home()))
+        with _writing_home() as home:
+            return VisionDemo(home).write_data()
     return ensure_practice(DEMO_LANGUAGES[used.pop()], begun_with) if used else None
 
 
 def ensure_practice(language: Language, begun_with: str | None = None) -> LanguageDemo:
     """Return a language's demo, writing its data if needed. The arguments are those of `choose_demo`."""
-    return _write(choose_demo(paths.home(), language, begun_with))
+    with _writing_home() as home:
+        return choose_demo(home, language, begun_with).write_data()
 
 
-def _write(demo: _Demo) -> _Demo:
+@contextmanager
+def _writing_home() -> Iterator[Path]:
     try:
-        demo.write_data()
+        yield paths.home()
     except OSError as e:
         remedy = "set it to another folder"
         raise BadInput(f"cannot write to HALOFORGE_HOME ({paths.home()}): {e.strerror}; {remedy}") from e
-    return demo
 
 
 def find_builtin_file(name: str, what: str, demo: DemoFolder | None = None) -> Path:
@@ -72,10 +73,12 @@ def find_builtin_file(name: str, what: str, demo: DemoFolder | None = None) -> P
         demo: where the demo's tasks are; unset: they are written.
     """
     if name.startswith(functions.FUNCTIONS_PREFIX):
-        file = functions.find_builtin_file(name, paths.home())
+        with _writing_home() as home:
+            file = functions.find_builtin_file(name, home)
         known = [functions.FUNCTIONS_PREFIX + each for each in functions.FUNCTION_FILES]
     elif name.startswith(programs.PROGRAMS_PREFIX):
-        file = programs.find_program_file(name, paths.home())
+        with _writing_home() as home:
+            file = programs.find_program_file(name, home)
         known = [programs.PROGRAMS_PREFIX + each for each in programs.PROGRAM_FILES]
     else:
         demo = demo or find_builtin_demo([name])

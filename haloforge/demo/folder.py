@@ -11,6 +11,7 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
+from typing import Self
 
 from haloforge.core.files import make_folder
 from haloforge.model.checkpoint import StartPoint
@@ -54,14 +55,14 @@ class DemoFolder(ABC):
     def is_built(self) -> bool:
         return (self.base / "config.json").is_file()
 
-    def write_data(self) -> None:
+    def write_data(self) -> Self:
         """Write all but the base, where it is not there yet: written aside and renamed, it is whole or absent."""
-        if self.folder.is_dir():
-            return
-        with make_folder(self.folder, shared=True) as aside:
-            (aside / "random").mkdir(parents=True)
-            (aside / "recipe.json").write_text(json.dumps(self.record, indent=2) + "\n", encoding="utf-8")
-            self.fill(aside)
+        if not self.folder.is_dir():
+            with make_folder(self.folder, shared=True) as aside:
+                (aside / "random").mkdir(parents=True)
+                (aside / "recipe.json").write_text(json.dumps(self.record, indent=2) + "\n", encoding="utf-8")
+                self.fill(aside)
+        return self
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

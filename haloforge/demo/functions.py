@@ -21,7 +21,7 @@ from haloforge.judge.tasks.prompts import format_prompt_row
 
 FUNCTIONS_PREFIX = "builtin:functions/"
 FUNCTION_FILES = TRAIN_FILE, HELD_OUT_FILE, REPLAY_FILE = "train.jsonl", "heldout.jsonl", "replay.jsonl"
-ASSERTS_PER_TASK = 5
+CASES_PER_TASK = 5
 PROMPT_FORMS = (
     "Write a Python function $head that returns $what.",
     "Define $head in Python. It returns $what.",
@@ -225,45 +225,41 @@ def _expand(kinds: Iterable[Kind]) -> list[Task]:
 
 
 def _task(kind: Kind, number: int, form: str, rng: random.Random) -> Task:
-    while True:  # until the sampled numbers tell a constant from a right answer
-        parts = draw_parts(rng)
-        head, what, answer = (Template(text.replace("$A_", "${A}_")).substitute(parts) for text in kind[1:])
-        name = head.partition("(")[0]
-        solution = f"def {head}:\n    return {answer}\n"
-        names: dict[str, Any] = {}
-        exec(solution, names)  # our own text, from the tables above
-        cases: dict[str, Any] = {}
-        for _ in range(20):
-            arguments = draw_arguments(head, rng)
-            cases[", ".join(map(repr, arguments))] = names[name](*arguments)
-            if len(cases) >= ASSERTS_PER_TASK and len({repr(result) for result in cases.values()}) > 1:
-                return Task(
-                    f"{kind.head.partition('(')[0].replace('$', '')}-{number}",
-                    Template(form).substitute(head=head, what=what),
-                    "python",
-                    tests="".join(f"assert {name}({given}) == {result!r}\n" for given, result in cases.items()),
-                    tests_kind="python",
-                    entry_point=name,
-                    reference=solution,
-                    metadata={"category": kind.family, "source": "haloforge functions"},
-                )
+    filled, cases = draw_cases(kind, rng, tries=20)
+    name = filled.head.partition("(")[0]
+    return Task(
+        f"{kind.head.partition('(')[0].replace('$', '')}-{number}",
+        Template(form).substitute(head=filled.head, what=filled.what),
+        "python",
+        tests="".join(f"assert {name}({', '.join(map(repr, given))}) == {result!r}\n" for given, result in cases),
+        tests_kind="python",
+        entry_point=name,
+        reference=f"def {filled.head}:\n    return {filled.answer}\n",
+        metadata={"category": kind.family, "source": "haloforge functions"},
+    )
 
 
-def draw_parts(rng: random.Random) -> dict[str, object]:
-    """Sample the numbers and letters of a kind's template."""
-    a, (c, d) = rng.randint(2, 9), rng.sample(_LETTERS, 2)
-    return {"A": a, "B": a + rng.randint(5, 20), "C": c, "D": d}
+def draw_cases(kind: Kind, rng: random.Random, tries: int) -> tuple[Kind, list[tuple[list[Any], Any]]]:
+    """Return the kind with sampled numbers and letters in its template, and distinct arguments with their results.
+
+    If so many `tries` give no cases that tell a constant from a right answer, the template is filled anew.
+    """
+    while True:
+        a, (c, d) = rng.randint(2, 9), rng.sample(_LETTERS, 2)
+        parts = {"A": a, "B": a + rng.randint(5, 20), "C": c, "D": d}
+        filled = Kind(*(Template(text.replace("$A_", "${A}_")).substitute(parts) for text in kind))
+        cases: dict[str, tuple[list[Any], Any]] = {}
+        for _ in range(tries):
+            given: dict[str, Any] = {}
+            for name in list_arguments(kind.head):
+                given[name] = rng.choice(given["numbers"]) if name == "element" else ARGUMENT_DRAWS[name](rng)
+            cases[repr(given)] = [*given.values()], eval(filled.answer, {**given})  # our own text, from the tables
+            if len(cases) >= CASES_PER_TASK and len({repr(result) for _, result in cases.values()}) > 1:
+                return filled, list(cases.values())
 
 
 def list_arguments(head: str) -> list[str]:
     return head.partition("(")[2].rstrip(")").split(", ")
-
-
-def draw_arguments(head: str, rng: random.Random) -> list[Any]:
-    given: dict[str, Any] = {}
-    for name in list_arguments(head):
-        given[name] = rng.choice(given["numbers"]) if name == "element" else ARGUMENT_DRAWS[name](rng)
-    return list(given.values())
 
 
 def find_builtin_file(name: str, home: Path) -> Path:

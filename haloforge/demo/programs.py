@@ -9,7 +9,7 @@ cycle by, `new.jsonl` to measure. `harder.jsonl` and `other.jsonl` have kinds th
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from string import Template
 from typing import Any
@@ -17,11 +17,10 @@ from typing import Any
 from haloforge.core.files import format_json_line
 from haloforge.core.records import Case, Task
 from haloforge.demo import functions
-from haloforge.demo.functions import HELD_OUT_KINDS, TRAINED_KINDS, Kind, draw_arguments, draw_parts, list_arguments
+from haloforge.demo.functions import HELD_OUT_KINDS, TRAINED_KINDS, Kind, draw_cases, list_arguments
 from haloforge.engine.seeds import derive_seed
 
 PROGRAMS_PREFIX = "builtin:programs/"
-CASES_PER_TASK = 5
 PROMPT_FORMS = (
     "Write a Python program that reads $reads and prints $what.",
     "Read $reads from standard input, and print $what. Use Python.",
@@ -102,39 +101,28 @@ def select_kinds(kinds: Iterable[Kind]) -> list[Kind]:
 
 def make_program_tasks(file: str) -> list[Task]:
     """Return the tasks of one of the files; always the same ones."""
-    if file in FORMS_BY_FILE:
-        return list(_make_tasks(select_kinds(TRAINED_KINDS), file, FORMS_BY_FILE[file]))
-    kinds = {"harder.jsonl": HARDER_KINDS, "other.jsonl": HELD_OUT_KINDS}[file]
-    return list(_make_tasks(select_kinds(kinds), file, (0, 1)))
-
-
-def _make_tasks(kinds: Sequence[Kind], file: str, forms: Sequence[int]) -> Iterator[Task]:
-    for place, kind in enumerate(kinds):
+    kinds = {"harder.jsonl": HARDER_KINDS, "other.jsonl": HELD_OUT_KINDS}.get(file, TRAINED_KINDS)
+    tasks = []
+    for place, kind in enumerate(select_kinds(kinds)):
         rng = random.Random(derive_seed(0, "programs", file, kind.head, kind.what))
         name = kind.family.replace(" ", "_")
-        for number, form in enumerate(forms):
-            yield _make_task(kind, f"{file.partition('.')[0]}-{name}-{place}-{number}", PROMPT_FORMS[form], rng)
+        for number, form in enumerate(FORMS_BY_FILE.get(file, (0, 1))):
+            tasks.append(_make_task(kind, f"{file.partition('.')[0]}-{name}-{place}-{number}", PROMPT_FORMS[form], rng))
+    return tasks
 
 
 def _make_task(kind: Kind, id_: str, form: str, rng: random.Random) -> Task:
-    names = list_arguments(kind.head)
-    while True:  # until the sampled numbers tell a constant from a right answer
-        parts = draw_parts(rng)
-        what, answer = (Template(text).substitute(parts) for text in kind[2:])
-        cases: dict[str, str] = {}
-        for _ in range(40):
-            arguments = draw_arguments(kind.head, rng)
-            result = eval(answer, dict(zip(names, arguments, strict=True)))  # our own text, from the tables
-            cases["".join(f"{_format(value, ' ')}\n" for value in arguments)] = f"{_format(result)}\n"
-            if len(cases) >= CASES_PER_TASK and len(set(cases.values())) > 1:
-                return Task(
-                    id_,
-                    Template(form).substitute(reads=_describe(names), what=_say(what, result)),
-                    "python",
-                    cases=tuple(Case(*case) for case in cases.items()),
-                    reference=_write_solution(names, answer, result),
-                    metadata={"category": kind.family, "source": "haloforge programs"},
-                )
+    filled, cases = draw_cases(kind, rng, tries=40)
+    names, (_, example) = list_arguments(kind.head), cases[0]
+    texts = (("".join(f"{_format(value, ' ')}\n" for value in given), _format(result)) for given, result in cases)
+    return Task(
+        id_,
+        Template(form).substitute(reads=_describe(names), what=_say(filled.what, example)),
+        "python",
+        cases=tuple(Case(stdin, f"{stdout}\n") for stdin, stdout in texts),
+        reference=_write_solution(names, filled.answer, example),
+        metadata={"category": kind.family, "source": "haloforge programs"},
+    )
 
 
 def _describe(names: Sequence[str]) -> str:

@@ -39,3 +39,11 @@ def test_the_files_are_found_by_their_names_and_the_examples_tell_no_answer(home
     refuse_leaked_answers([Task("x", "x", few_shot=help)], [task for tasks in TASKS.values() for task in tasks])
     with pytest.raises(BadInput, match=r"use one of builtin:programs/train\.jsonl"):
         find_builtin_file("builtin:programs/nothing.jsonl", "prompts")
+
+
+@pytest.mark.parametrize("name", ["builtin:functions/train.jsonl", "builtin:programs/new.jsonl"])
+def test_a_home_that_cannot_be_written_is_bad_input(name, tmp_path, monkeypatch):
+    (tmp_path / "file").touch()
+    monkeypatch.setenv("HALOFORGE_HOME", str(tmp_path / "file"))
+    with pytest.raises(BadInput, match="cannot write to HALOFORGE_HOME"):
+        find_builtin_file(name, "prompts")

@@ -18,7 +18,7 @@ from haloforge.hardware.devices import read_memory_bytes
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.hardware.packages import read_pins, require_kernel_compiler, require_libnuma
 from haloforge.model.architectures import SUPPORT, Support, name_architecture
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.checkpoint import read_config
 from haloforge.model.shape import read_model_shape
 from haloforge.processes.tuning import THREAD_WAITING, limit_pinned_rounding
 
@@ -70,7 +70,7 @@ def build_common_arguments(s: EngineSettings) -> dict[str, Any]:
     }
     if s.images:
         chosen |= {"limit_mm_per_prompt": {"image": s.images, "video": 0, "audio": 0}, "mm_processor_cache_gb": 1}
-    elif text_class := TEXT_ARCHITECTURES.get(_read_architecture(s)):
+    elif text_class := TEXT_ARCHITECTURES.get(name_architecture(read_config(s.model_dir))):
         chosen["hf_overrides"] = {"architectures": [text_class]}
     if s.lora:
         # With two slots, running requests finish on the previous adapter while new ones use the new adapter.
@@ -123,7 +123,7 @@ def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
 
 def _require_cpu_needs(s: EngineSettings) -> None:
     """Name what an architecture lacks here. vLLM would hide the cause, or die at the first request."""
-    needs = SUPPORT.get(_read_architecture(s), Support()).cpu_needs
+    needs = SUPPORT.get(name_architecture(read_config(s.model_dir)), Support()).cpu_needs
     if "torchvision" in needs and importlib.util.find_spec("torchvision") is None:
         raise MissingTool(
             f"vLLM needs torchvision for {s.model_dir}, even without images: pip install --no-deps "
@@ -133,10 +133,6 @@ def _require_cpu_needs(s: EngineSettings) -> None:
         raise BadInput(f"vLLM runs the 4-bit experts of {s.model_dir} only on a GPU, or on a CPU with AMX")
     if "bfloat16" in needs and s.dtype != "bfloat16":
         raise BadInput(f"vLLM on a CPU cannot run {s.model_dir} in {s.dtype}: set generation.dtype to bfloat16")
-
-
-def _read_architecture(s: EngineSettings) -> str:
-    return name_architecture(read_json_object(Path(s.model_dir, "config.json")))
 
 
 def build_cpu_variables(settings: EngineSettings) -> dict[str, str]:

@@ -10,7 +10,7 @@ from typing import Any, Literal
 from haloforge.config.blocks import Method
 from haloforge.core.errors import BadInput
 from haloforge.hardware.budgets import SleepMode
-from haloforge.model.checkpoint import read_json_object, read_text_config
+from haloforge.model.checkpoint import read_adapter_config, read_text_config
 from haloforge.model.shape import EXPERT_COUNT_KEYS, PROJECTIONS
 
 VLLM_RANKS = (1, 8, 16, 32, 64, 128, 256, 320, 512)
@@ -34,7 +34,7 @@ def serves_adapters(
     if not on_gpu and any((config.get(key) or 0) > 1 for key in EXPERT_COUNT_KEYS):
         return False
     if adapter_dir:
-        return not read_json_object(Path(adapter_dir) / "adapter_config.json").get("use_dora")
+        return not read_adapter_config(adapter_dir).get("use_dora")
     return method != "dora"
 
 

@@ -132,7 +132,7 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
             f"{start} is not a complete adapter: adapter_config.json or adapter_model.safetensors is missing, empty "
             "or cut short; copy or train it again"
         )
-    config = read_json_object(folder / "adapter_config.json")
+    config = read_adapter_config(folder)
     recorded = str(config.get("base_model_name_or_path") or "")
     base = next((p for p in (Path(recorded), folder / recorded) if recorded and is_model(p)), None)
     if base is None and not model and (hub.is_hub_id(recorded) or hub.find_hub_id(Path(recorded))):
@@ -165,7 +165,7 @@ def require_model(folder: Path) -> Path:
         lacks = "it does not exist" if not folder.exists() else "it is a file"
     elif not (folder / "config.json").is_file():
         lacks = "it has no config.json"
-    elif not read_json_object(folder / "config.json"):
+    elif not read_config(folder):
         lacks = "its config.json is not a JSON object"
     elif bad := find_faulty_weights(folder):
         lacks = f"of its weights, {', '.join(bad[:3])}{', …' if len(bad) > 3 else ''} missing or damaged"
@@ -198,9 +198,8 @@ def is_model(folder: str | Path) -> bool:
 
 def is_complete_adapter(folder: str | Path) -> bool:
     """Whether the folder holds a PEFT adapter whose weight file is whole; empty or half-written ones do not."""
-    folder = Path(folder)
-    config = read_json_object(folder / "adapter_config.json")
-    return bool(config.get("peft_type")) and _is_whole_safetensors(folder / "adapter_model.safetensors")
+    weights = Path(folder, "adapter_model.safetensors")
+    return bool(read_adapter_config(folder).get("peft_type")) and _is_whole_file(weights)
 
 
 def read_adapter_shape(folder: str | Path) -> tuple[int, tuple[str, ...]]:
@@ -209,7 +208,7 @@ def read_adapter_shape(folder: str | Path) -> tuple[int, tuple[str, ...]]:
     Raises:
         BadInput: it is no LoRA adapter, or names its modules by a pattern.
     """
-    config = read_json_object(Path(folder) / "adapter_config.json")
+    config = read_adapter_config(folder)
     rank, modules = config.get("r"), config.get("target_modules")
     if not isinstance(rank, int) or not isinstance(modules, list):
         raise BadInput(f"{folder} is not a LoRA adapter with r and a list of target_modules in adapter_config.json")
@@ -228,10 +227,9 @@ def require_fit(adapter: Path, base: Path) -> None:
     Raises:
         BadInput: names the first module that the base lacks or has in another size.
     """
-    if "quantization_config" in read_json_object(base / "config.json"):  # packed weights have shapes of their own
+    if "quantization_config" in read_config(base):  # packed weights have shapes of their own
         return
-    shapes = {name: shape for file in list_weight_files(base) for name, shape in read_tensor_shapes(file).items()}
-    shapes = {_TEXT_PART.sub("model.", name): shape for name, shape in shapes.items()}
+    shapes = {_TEXT_PART.sub("model.", name): shape for name, shape in read_weight_shapes(base).items()}
     shapes |= {f"transformer.{name}": shape for name, shape in shapes.items() if name.startswith("h.")}  # GPT-2's files
     for name, shape in sorted(read_tensor_shapes(adapter / "adapter_model.safetensors").items()):
         module, _, side = name.removeprefix("base_model.model.").partition(".lora_")
@@ -263,17 +261,20 @@ def require_fit(adapter: Path, base: Path) -> None:
 
 def count_parameters(folder: str | Path) -> int:
     """Count a full model's parameters from its safetensors headers; without any, as file size ÷ 2 (16 bit)."""
-    folder = Path(folder)
-    shapes = [shape for file in list_weight_files(folder) for shape in read_tensor_shapes(file).values()]
-    if shapes:
-        return sum(math.prod(shape) for shape in shapes)
-    return sum(file.stat().st_size for file in folder.glob("*.bin")) // 2
+    if shapes := read_weight_shapes(folder):
+        return sum(map(math.prod, shapes.values()))
+    return sum(file.stat().st_size for file in Path(folder).glob("*.bin")) // 2
 
 
 def list_weight_files(folder: Path) -> list[Path]:
     """Return the safetensors files that transformers loads, whether they are there or not."""
     shards = read_json_object(folder / "model.safetensors.index.json").get("weight_map") or {"": "model.safetensors"}
     return [folder / file for file in sorted({*shards.values()})]
+
+
+def read_weight_shapes(folder: str | Path) -> dict[str, list[int]]:
+    """Return the shapes of a full model's tensors by name; empty if its weights are not safetensors."""
+    return {name: shape for file in list_weight_files(Path(folder)) for name, shape in read_tensor_shapes(file).items()}
 
 
 def read_tensor_shapes(file: Path) -> dict[str, list[int]]:
@@ -303,16 +304,24 @@ def find_cached_copy(digest: str) -> Path | None:
     return kept if kept.is_dir() else None
 
 
+def read_config(model_dir: str | Path) -> dict[str, Any]:
+    return read_json_object(Path(model_dir, "config.json"))
+
+
+def read_adapter_config(adapter_dir: str | Path) -> dict[str, Any]:
+    return read_json_object(Path(adapter_dir, "adapter_config.json"))
+
+
 def read_text_config(model_dir: str | Path) -> dict[str, Any]:
     """Read the model's config.json. For a multimodal model, `text_config` is merged into the top level."""
-    config = read_json_object(Path(model_dir) / "config.json")
+    config = read_config(model_dir)
     text = config.get("text_config")
     return {**config, **text} if isinstance(text, dict) else config
 
 
 def read_context_length(model_dir: str | Path) -> int | None:
     """Return the longest sequence, in tokens, that the model's config.json allows; None where it names no limit."""
-    config = read_json_object(Path(model_dir) / "config.json")
+    config = read_config(model_dir)
     text = config.get("text_config")
     for source in (config, text if isinstance(text, dict) else {}):
         for key in _CONTEXT_KEYS:
@@ -336,12 +345,8 @@ def find_faulty_weights(folder: Path) -> list[str]:
 
 
 def _is_whole_file(file: Path) -> bool:
-    if file.suffix == ".safetensors":
-        return _is_whole_safetensors(file)
-    return file.is_file() and file.stat().st_size > 0
-
-
-def _is_whole_safetensors(file: Path) -> bool:
+    if file.suffix != ".safetensors":
+        return file.is_file() and file.stat().st_size > 0
     tensors, start = _read_header(file)
     ends = [tensor["data_offsets"][1] for tensor in tensors.values()]
     return bool(ends) and start + max(ends) == file.stat().st_size

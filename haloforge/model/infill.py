@@ -54,8 +54,3 @@ def list_middle_ends(tokenizer: PreTrainedTokenizerBase) -> tuple[int, ...]:
     known = tokenizer.get_added_vocab()
     end = known.get(_DOCUMENT_END, tokenizer.eos_token_id)
     return (int(end), *(known[mark] for mark in _OTHER_ENDS if mark in known))
-
-
-def list_infill_ends(tokenizer: PreTrainedTokenizerBase) -> list[int]:
-    """Return the ids beside EOS that end any answer of a base model."""
-    return [*list_middle_ends(tokenizer)[1:]] if find_infill_format(tokenizer) else []

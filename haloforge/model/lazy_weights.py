@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from copy import deepcopy
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -97,6 +98,17 @@ class LazyWeights:
     def _convert(self, converter: Any, name: str) -> dict[str, Tensor]:
         made = converter.convert(name, model=self._model, config=self._model.config)
         return {key: one[0] if isinstance(one, list) else one for key, one in made.items()}
+
+
+def build_on_meta_device(folder: str | Path, trust_remote_code: bool, multimodal: bool = False) -> Any:
+    """Build the model of a folder's config.json in float32, without any weights."""
+    import torch
+    from transformers import AutoConfig, AutoModelForCausalLM, AutoModelForImageTextToText
+
+    config = AutoConfig.from_pretrained(folder, trust_remote_code=trust_remote_code)
+    kind = AutoModelForImageTextToText if multimodal else AutoModelForCausalLM
+    with torch.device("meta"):
+        return kind.from_config(config, trust_remote_code=trust_remote_code).float().eval()
 
 
 def _explain_missing(name: str) -> ValueError:

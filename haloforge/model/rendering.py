@@ -31,8 +31,8 @@ from haloforge.core.errors import BadInput
 from haloforge.core.gaps import find_gap
 from haloforge.core.records import Form, Task, Turn
 from haloforge.judge.tasks.messages import format_messages
-from haloforge.model.checkpoint import read_json_object
-from haloforge.model.infill import find_infill_format, find_infill_tokens, list_infill_ends, list_middle_ends
+from haloforge.model.checkpoint import read_config, read_json_object
+from haloforge.model.infill import find_infill_format, find_infill_tokens, list_middle_ends
 
 if TYPE_CHECKING:
     from transformers import PreTrainedTokenizerBase
@@ -137,7 +137,7 @@ def _tokenizer_class(folder: Path) -> Any:
     """Return the class that AutoTokenizer would choose, if the folder and our table agree; else AutoTokenizer."""
     import transformers
 
-    model, own = read_json_object(folder / "config.json"), read_json_object(folder / "tokenizer_config.json")
+    model, own = read_config(folder), read_json_object(folder / "tokenizer_config.json")
     kind, own_class = str(model.get("model_type")), str(own.get("tokenizer_class")).removesuffix("Fast")
     name = own_class if (kind, own_class) == ("llama", "GPT2Tokenizer") else TOKENIZER_CLASSES.get(kind)  # SmolLM2
     brings_code = "auto_map" in model or "auto_map" in own
@@ -382,7 +382,8 @@ def find_stop_token_ids(tokenizer: PreTrainedTokenizerBase, model_dir: str | Pat
     """Return the sorted stop token ids: EOS, the template's end-of-turn token, those of generation_config.json, and
     those that end a filled-in middle."""
     end_of_turn = _find_ending(tokenizer)[1][-1:] if tokenizer.chat_template else []
-    ids = {int(tokenizer.eos_token_id), *end_of_turn, *list_infill_ends(tokenizer)}
+    middle_ends = list_middle_ends(tokenizer)[1:] if find_infill_format(tokenizer) else ()  # of a base model
+    ids = {int(tokenizer.eos_token_id), *end_of_turn, *middle_ends}
     file = Path(model_dir) / "generation_config.json" if model_dir is not None else None
     if file is not None and file.is_file():
         try:

@@ -12,13 +12,14 @@ import inspect
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import ImageFile, Seen, Task
 from haloforge.judge.tasks.image_files import open_image, read_image_size
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.checkpoint import read_config
 
 MODELS_WITHOUT_TORCHVISION = {"idefics3", "smolvlm", "paligemma", "blip-2", "phi3_v", "molmo", "ovis", "keye"}
 """Model types that vLLM serves where torchvision is absent."""
@@ -37,13 +38,13 @@ def count_most_images(tasks: Iterable[Task]) -> int:
 
 def find_image_token_ids(model_dir: str | Path) -> list[int]:
     """Return the ids of the placeholder tokens for images and videos; none for a text-only model."""
-    config = read_json_object(Path(model_dir) / "config.json")
+    config = read_config(model_dir)
     return sorted({config[key] for key in _IMAGE_TOKEN_KEYS if isinstance(config.get(key), int)})
 
 
 def require_vision_model(model_dir: str | Path) -> None:
     """Raise BadInput if the model takes no images, or MissingTool if it needs torchvision and that is missing."""
-    config = read_json_object(Path(model_dir) / "config.json")
+    config = read_config(model_dir)
     if not find_image_token_ids(model_dir) or not isinstance(config.get("vision_config"), dict):
         raise BadInput(
             f"the prompts have images, but {model_dir} takes none: choose a model that sees, such as "
@@ -187,15 +188,11 @@ class ImageTokenCounter:
         except (OSError, ValueError, ImportError) as e:
             raise BadInput(f"the processor for images in {model_dir} does not load: {e}") from e
         self._most_pixels = most_pixels
-        self._known: dict[tuple[int, int], int] = {}
+        self._count = cache(self._count_anew)
 
     def count_extra_tokens(self, images: Sequence[ImageFile]) -> int:
         """Return how many tokens a prompt with these images has beyond one for each of them."""
-        return sum(self._of(read_image_size(image_file, self._most_pixels)) - 1 for image_file in images)
+        return sum(self._count(*read_image_size(image_file, self._most_pixels)) - 1 for image_file in images)
 
-    def _of(self, size: tuple[int, int]) -> int:
-        if size not in self._known:
-            width, height = size
-            counted = self._processor._get_num_multimodal_tokens(image_sizes=[(height, width)])
-            self._known[size] = int(counted["num_image_tokens"][0])
-        return self._known[size]
+    def _count_anew(self, width: int, height: int) -> int:
+        return int(self._processor._get_num_multimodal_tokens(image_sizes=[(height, width)])["num_image_tokens"][0])

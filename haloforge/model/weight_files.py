@@ -22,11 +22,60 @@ WEIGHT_ENDINGS = (
 """Endings of the files that hold or list weights, in any format."""
 
 
-def map_weight_files(folder: Path) -> dict[str, dict[str, Tensor]]:
-    """Return a full model's tensors by file name and tensor name. They are memory-mapped, and read only when used.
+class WeightFiles:
+    """The tensors of a full model's folder. They are memory-mapped, and read only when used."""
 
-    PyTorch's `.bin` files are listed under the names that they would have as safetensors.
-    """
+    def __init__(self, folder: Path) -> None:
+        self._folder, self._files = folder, _map_files(folder)
+        self.tensors = {name: tensor for tensors in self._files.values() for name, tensor in tensors.items()}
+
+    def write_copy(
+        self, out: Path, get: Callable[[str], Tensor], reshaped: Mapping[str, Tensor], dtype: str, **config: Any
+    ) -> None:
+        """Write the model with other weights, and copy the rest of it: configuration, tokenizer, code and licence.
+
+        Args:
+            get: returns the values for a tensor name. It is called once for each, so only one is in memory at a time.
+            reshaped: the tensors that may have new shapes or new names.
+            config: changes to its config.json.
+        """
+        layout = self._lay_out(reshaped, dtype)
+        out.mkdir(parents=True, exist_ok=True)
+        for name, tensors in layout.items():
+            _write_file(out / name, tensors, get)
+        if list(layout) != ["model.safetensors"]:
+            size = sum(tensor.nbytes for tensors in layout.values() for tensor in tensors.values())
+            index = {"metadata": {"total_size": size}, "weight_map": {n: name for name in layout for n in layout[name]}}
+            (out / INDEX_FILE).write_text(json.dumps(index, indent=2, sort_keys=True) + "\n", encoding="utf-8")
+        for file in self._folder.iterdir():
+            if file.is_file() and not file.name.startswith(".") and not file.name.endswith(WEIGHT_ENDINGS):
+                shutil.copyfile(file, out / file.name)
+        change_config(out / "config.json", {**config, "dtype": dtype})
+
+    def _lay_out(self, reshaped: Mapping[str, Tensor], dtype: str) -> dict[str, dict[str, Tensor]]:
+        """Return the shape and dtype of each tensor to write, by file.
+
+        New tensors join the last file. Quantised tensors keep their dtype, and so do the few that a 16-bit model
+        stores in float32 on purpose.
+        """
+        import torch
+
+        stored, target = self.tensors, getattr(torch, dtype)
+        floats = [tensor for tensor in stored.values() if tensor.is_floating_point() and tensor.element_size() > 1]
+        cast = {torch.float16, torch.bfloat16, max(floats, key=torch.numel).dtype}
+
+        def describe(name: str) -> Tensor:
+            old = stored.get(name)
+            kind = target if old is None or old.dtype in cast else old.dtype
+            return torch.empty(reshaped.get(name, old).shape, dtype=kind, device="meta")
+
+        layout = {file: {name: describe(name) for name in tensors} for file, tensors in self._files.items()}
+        layout[max(layout)] |= {name: describe(name) for name in reshaped if name not in stored}
+        return layout
+
+
+def _map_files(folder: Path) -> dict[str, dict[str, Tensor]]:
+    """Return the tensors by file and name. PyTorch's `.bin` files get the names that they would have as safetensors."""
     import torch
     from safetensors.torch import load_file
 
@@ -42,31 +91,6 @@ def map_weight_files(folder: Path) -> dict[str, dict[str, Tensor]]:
     }
 
 
-def lay_out_files(
-    files: Mapping[str, Mapping[str, Tensor]], changed: Mapping[str, Tensor], dtype: str
-) -> dict[str, dict[str, Tensor]]:
-    """Return the shape and dtype of each tensor to write, by file. `changed` may have new shapes and new names.
-
-    New tensors join the last file. Quantised tensors keep their dtype, and so do the few that a 16-bit model
-    stores in float32 on purpose.
-    """
-    import torch
-
-    stored = {name: tensor for tensors in files.values() for name, tensor in tensors.items()}
-    floats = [tensor for tensor in stored.values() if tensor.is_floating_point() and tensor.element_size() > 1]
-    cast = {torch.float16, torch.bfloat16, max(floats, key=torch.numel).dtype}
-    target = getattr(torch, dtype)
-
-    def describe(name: str) -> Tensor:
-        old = stored.get(name)
-        kind = target if old is None or old.dtype in cast else old.dtype
-        return torch.empty((changed.get(name, old)).shape, dtype=kind, device="meta")
-
-    layout = {file: {name: describe(name) for name in tensors} for file, tensors in files.items()}
-    layout[max(layout)] |= {name: describe(name) for name in changed if name not in stored}
-    return layout
-
-
 def change_config(file: Path, changes: dict[str, Any]) -> None:
     config = read_json_object(file) | changes
     parts = [config]
@@ -76,28 +100,6 @@ def change_config(file: Path, changes: dict[str, Any]) -> None:
     for part in parts:
         part.pop("torch_dtype", None)  # the old name of dtype
     file.write_text(json.dumps(config, indent=2) + "\n", encoding="utf-8")
-
-
-def copy_other_files(base: Path, folder: Path) -> None:
-    """Copy all of a model but its weights: configuration, tokenizer, code and licence."""
-    for file in base.iterdir():
-        if file.is_file() and not file.name.startswith(".") and not file.name.endswith(WEIGHT_ENDINGS):
-            shutil.copyfile(file, folder / file.name)
-
-
-def write_weight_files(folder: Path, layout: Mapping[str, Mapping[str, Tensor]], get: Callable[[str], Tensor]) -> None:
-    """Write safetensors files, and their index if they need one. Only one tensor is in memory at a time.
-
-    Args:
-        layout: by file name and tensor name, a tensor (it may be on the meta device) of the shape and dtype to write.
-        get: returns the values for a tensor name; it is called once for each.
-    """
-    for file, tensors in layout.items():
-        _write_file(folder / file, tensors, get)
-    if list(layout) != ["model.safetensors"]:
-        size = sum(tensor.nbytes for tensors in layout.values() for tensor in tensors.values())
-        index = {"metadata": {"total_size": size}, "weight_map": {n: file for file in layout for n in layout[file]}}
-        (folder / INDEX_FILE).write_text(json.dumps(index, indent=2, sort_keys=True) + "\n", encoding="utf-8")
 
 
 def _write_file(file: Path, layout: Mapping[str, Tensor], get: Callable[[str], Tensor]) -> None:

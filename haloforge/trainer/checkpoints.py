@@ -107,12 +107,8 @@ def explain_incomplete(checkpoint: Path) -> str | None:
 
 def list_complete_checkpoints(folder: Path) -> list[Path]:
     """List the complete checkpoints in an output folder, oldest first."""
-    complete = [
-        (step, path)
-        for path in folder.glob("checkpoint-*")
-        if (step := parse_step(path)) and not explain_incomplete(path)
-    ]
-    return [path for _, path in sorted(complete)]
+    complete = (path for path in folder.glob("checkpoint-*") if not explain_incomplete(path))
+    return sorted(complete, key=lambda path: parse_step(path) or 0)
 
 
 def require_complete(checkpoint: Path) -> Path:

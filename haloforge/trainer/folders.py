@@ -14,13 +14,7 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_disk_error
 from haloforge.model.lazy_weights import LazyWeights
-from haloforge.model.weight_files import (
-    change_config,
-    copy_other_files,
-    lay_out_files,
-    map_weight_files,
-    write_weight_files,
-)
+from haloforge.model.weight_files import WeightFiles
 
 
 def write_adapter(model: Any, folder: Path, base_dir: str) -> None:
@@ -43,9 +37,8 @@ def write_model(model: Any, folder: Path, base_dir: str, dtype: str) -> None:
 
     The rest includes the licence, and tensors that the trainer has not loaded, such as those of a vision tower.
     """
-    files = map_weight_files(Path(base_dir))
-    stored = {key: tensor for tensors in files.values() for key, tensor in tensors.items()}
-    weights, state = _map_names(model, stored), model.state_dict(keep_vars=True)
+    base = WeightFiles(Path(base_dir))
+    weights, state = _map_names(model, base.tensors), model.state_dict(keep_vars=True)
     names = {key: name for name in state for key in weights.list_stored_names(name)}
     known = {id(state[name]) for name in names.values()}  # a tied weight is stored under one of its names
     new = {name: weight for name, weight in model.named_parameters() if id(weight) not in known}
@@ -54,18 +47,14 @@ def write_model(model: Any, folder: Path, base_dir: str, dtype: str) -> None:
     def get(key: str) -> Any:
         if key not in ready and key in names:
             ready.update(weights.convert_to_stored(names[key], state[names[key]].detach()))
-        return ready.pop(key).cpu() if key in ready else stored[key]
+        return ready.pop(key).cpu() if key in ready else base.tensors[key]
 
-    folder.mkdir(parents=True, exist_ok=True)
-    write_weight_files(folder, lay_out_files(files, new, dtype), get)
-    copy_other_files(Path(base_dir), folder)
-    change_config(folder / "config.json", {"dtype": dtype})
+    base.write_copy(folder, get, new, dtype)
 
 
 def load_model_weights(model: Any, folder: Path) -> None:
     """Copy a full model's weights into the loaded model. Raises BadInput if some are missing or of another shape."""
-    stored = {key: tensor for tensors in map_weight_files(folder).values() for key, tensor in tensors.items()}
-    weights = _map_names(model, stored)
+    weights = _map_names(model, WeightFiles(folder).tensors)
     for name, weight in model.named_parameters():
         values = weights.read(name)
         if values is None or values.shape != weight.shape:

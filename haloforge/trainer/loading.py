@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import BadInput, MissingTool, RunStopped
@@ -141,3 +142,15 @@ def _linear_layers(model: Any) -> Iterator[Any]:
 def unwrap_adapter(model: Any) -> Any:
     """Return the transformers model inside a PEFT model, adapter layers included. Other models are returned as is."""
     return model.get_base_model() if hasattr(model, "get_base_model") else model
+
+
+@contextmanager
+def restore_attributes(owner: Any, *names: str) -> Iterator[None]:
+    """Undo the block's patches of these attributes of an object, so that the methods of its class show again."""
+    before = {name: vars(owner)[name] for name in names if name in vars(owner)}
+    try:
+        yield
+    finally:
+        for name in names:
+            vars(owner).pop(name, None)
+        vars(owner).update(before)

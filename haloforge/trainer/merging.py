@@ -18,17 +18,17 @@ from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import make_folder
-from haloforge.model.checkpoint import TOKEN_LAYERS, read_json_object, read_tensor_shapes
-from haloforge.model.foreign_adapters import count_token_rows
-from haloforge.model.lazy_weights import LazyWeights, make_placeholder
-from haloforge.model.rendering import find_stop_token_ids, load_tokenizer
-from haloforge.model.weight_files import (
-    change_config,
-    copy_other_files,
-    lay_out_files,
-    map_weight_files,
-    write_weight_files,
+from haloforge.model.checkpoint import (
+    TOKEN_LAYERS,
+    read_adapter_config,
+    read_config,
+    read_json_object,
+    read_tensor_shapes,
 )
+from haloforge.model.foreign_adapters import count_token_rows
+from haloforge.model.lazy_weights import LazyWeights, build_on_meta_device, make_placeholder
+from haloforge.model.rendering import find_stop_token_ids, load_tokenizer
+from haloforge.model.weight_files import WeightFiles, change_config
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -61,12 +61,11 @@ def merge_adapter(base_dir: str, adapter_dir: Path, out: Path, dtype: str, trust
     """
     import torch
 
-    base, loss = Path(base_dir), _RoundingLoss(dtype)
-    files = map_weight_files(base)
-    stored = {name: tensor for tensors in files.values() for name, tensor in tensors.items()}
+    base, loss = WeightFiles(Path(base_dir)), _RoundingLoss(dtype)
+    stored = base.tensors
     try:
         with torch.no_grad(), make_folder(out) as folder:
-            merge = _Merge(base, adapter_dir, stored, trust_remote_code)
+            merge = _Merge(base_dir, adapter_dir, stored, trust_remote_code)
 
             def get(name: str) -> Tensor:
                 _release_freed_memory()
@@ -76,10 +75,7 @@ def merge_adapter(base_dir: str, adapter_dir: Path, out: Path, dtype: str, trust
                     loss.add(stored[name], merged)
                 return merged
 
-            folder.mkdir()
-            write_weight_files(folder, lay_out_files(files, merge.token_tensors, dtype), get)
-            copy_other_files(base, folder)
-            change_config(folder / "config.json", {**merge.config_changes, "dtype": dtype})
+            base.write_copy(folder, get, merge.token_tensors, dtype, **merge.config_changes)
             if (adapter_dir / "tokenizer_config.json").is_file():
                 _take_tokenizer(adapter_dir, folder, trust_remote_code)
     except (ValueError, RuntimeError, KeyError, IndexError) as e:
@@ -90,12 +86,12 @@ def merge_adapter(base_dir: str, adapter_dir: Path, out: Path, dtype: str, trust
 class _Merge:
     """An adapter on a base model whose weights are loaded only while their module is merged."""
 
-    def __init__(self, base: Path, adapter: Path, stored: Mapping[str, Tensor], trust_remote_code: bool) -> None:
+    def __init__(self, base: str, adapter: Path, stored: Mapping[str, Tensor], trust_remote_code: bool) -> None:
         import torch
         from peft import PeftModel
 
         keys = read_tensor_shapes(adapter / "adapter_model.safetensors")
-        self._model = model = _build_on_meta_device(base, any(map(_MULTIMODAL_NAME.search, keys)), trust_remote_code)
+        self._model = model = build_on_meta_device(base, trust_remote_code, any(map(_MULTIMODAL_NAME.search, keys)))
         self._weights = LazyWeights(model, stored)
         self._ready: dict[str, Tensor] = {}
         self.token_tensors: dict[str, Tensor] = {}
@@ -132,7 +128,7 @@ class _Merge:
 
     def _load_overwritten(self, adapter: Path) -> set[str]:
         """Load the weights that PEFT may write to as it loads the adapter, and return their names."""
-        config = read_json_object(adapter / "adapter_config.json")
+        config = read_adapter_config(adapter)
         whole = [f"{module}." for module in config.get("modules_to_save") or ()]
         changes_base = str(config.get("init_lora_weights")).lower().startswith(_BASE_CHANGING_INITS)
         wanted = {
@@ -188,16 +184,6 @@ def _release_freed_memory() -> None:
         trim(0)
 
 
-def _build_on_meta_device(base: Path, multimodal: bool, trust_remote_code: bool) -> Any:
-    import torch
-    from transformers import AutoConfig, AutoModelForCausalLM, AutoModelForImageTextToText
-
-    config = AutoConfig.from_pretrained(base, trust_remote_code=trust_remote_code)
-    kind = AutoModelForImageTextToText if multimodal else AutoModelForCausalLM
-    with torch.device("meta"):
-        return kind.from_config(config, trust_remote_code=trust_remote_code).float().eval()
-
-
 def _find_adapted_modules(model: Any) -> list[str]:
     """Return the names of the outermost modules that PEFT has wrapped."""
     from peft.tuners.tuners_utils import BaseTunerLayer
@@ -226,7 +212,7 @@ def _take_tokenizer(adapter: Path, folder: Path, trust_remote_code: bool) -> Non
 
 def write_stop_tokens(folder: Path, trust_remote_code: bool) -> None:
     """Make other runtimes stop where haloforge does. A base model's files often lack its template's end of a turn."""
-    file, own = folder / "generation_config.json", read_json_object(folder / "config.json")
+    file, own = folder / "generation_config.json", read_config(folder)
     if not file.exists():  # transformers reads these from config.json only while there is no such file
         change_config(file, {name: value for name, value in own.items() if name.endswith("_token_id")})
     change_config(file, {"eos_token_id": find_stop_token_ids(load_tokenizer(folder, trust_remote_code), folder)})
@@ -260,23 +246,13 @@ class _RoundingLoss:
         return min(1.0, max(0.0, 1 - self.kept / self.whole)) if self.whole else 0.0
 
 
-def measure_rounding_loss(before: Path, after: Path | dict[str, Any], dtype: str) -> float:
-    """Return the share of a model's update, from 0 to 1, that is lost when its weights are rounded to `dtype`.
-
-    Args:
-        before: the folder of the model before the update.
-        after: the float32 weights after it, or the folder that holds them.
-    """
-    loss, new = _RoundingLoss(dtype), read_model_tensors(after) if isinstance(after, Path) else after
-    for name, old in read_model_tensors(before).items():
+def measure_rounding_loss(before: Path, after: Path, dtype: str) -> float:
+    """Return the share, from 0 to 1, of the update between two full models that rounding to `dtype` loses."""
+    loss, new = _RoundingLoss(dtype), WeightFiles(after).tensors
+    for name, old in WeightFiles(before).tensors.items():
         if name in new:
-            loss.add(old, new[name].cpu())
+            loss.add(old, new[name])
     return loss.share
-
-
-def read_model_tensors(folder: Path) -> dict[str, Any]:
-    """Return all weights of a full model by name, memory-mapped."""
-    return {name: tensor for tensors in map_weight_files(folder).values() for name, tensor in tensors.items()}
 
 
 @contextmanager

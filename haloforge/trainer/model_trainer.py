@@ -344,10 +344,11 @@ class ModelTrainer:
         self._set_threads()
         rows = [join_tokens(sequence) for sequence in sequences]
         tree = is_worthwhile([rows]) and self._probes.can_use_tree(max(map(len, rows)))
+        autocast = torch.autocast(self.device.type, torch.bfloat16, enabled=s.autocast)
         was_training = self._model.training
         self._model.eval()
         try:
-            with torch.no_grad(), self._select_weights(adapter), self._autocast(), self._skip_input_casts():
+            with torch.no_grad(), self._select_weights(adapter), autocast, self._skip_input_casts():
                 rounded_to = s.coarsest_dtype if adapter == "served" else None
                 pad_id = self.tokenizer.pad_token_id
                 return score_sequences(self._model, sequences, pad_id, rounded_to, self._image_encoder, s.shard, tree)
@@ -374,11 +375,6 @@ class ModelTrainer:
         threads = self.settings.threads and min(self.settings.threads, count_cpus())
         if threads and torch.get_num_threads() != threads:
             torch.set_num_threads(threads)
-
-    def _autocast(self) -> AbstractContextManager[Any]:
-        import torch
-
-        return torch.autocast(self.device.type, torch.bfloat16, enabled=self.settings.autocast)
 
     def _skip_input_casts(self) -> AbstractContextManager[Any]:
         """Stop PEFT from casting each input of a float32 adapter to float32, only for autocast to cast it back."""

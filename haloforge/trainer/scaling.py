@@ -7,19 +7,19 @@ import shutil
 from pathlib import Path
 
 from haloforge.core.files import make_folder
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.checkpoint import read_adapter_config
 from haloforge.trainer.model_trainer import TRAINING_STATE
 
 
 def is_scalable(adapter: Path) -> bool:
     """Whether it is a LoRA whose whole update is proportional to its alpha."""
-    config = read_json_object(adapter / "adapter_config.json")
+    config = read_adapter_config(adapter)
     return "lora_alpha" in config and not any(map(config.get, ("use_dora", "alpha_pattern", "modules_to_save")))
 
 
 def scale_adapter(adapter: Path, factor: float, into: Path) -> None:
     """Copy the adapter with its update multiplied by `factor`."""
-    config = read_json_object(adapter / "adapter_config.json")
+    config = read_adapter_config(adapter)
     config["lora_alpha"] *= factor
     with make_folder(into) as aside:
         shutil.copytree(adapter, aside, ignore=shutil.ignore_patterns(*TRAINING_STATE), dirs_exist_ok=True)

@@ -61,9 +61,7 @@ class EvalHistory:
         if schedule.patience is None:
             return False
         reference, waited = float("inf"), 0
-        for step, loss in self.rows:
-            if step == 0:
-                continue
+        for loss in (loss for step, loss in self.rows if step > 0):
             if loss <= reference - schedule.min_delta:
                 reference, waited = loss, 0
             else:

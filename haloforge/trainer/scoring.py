@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from haloforge.core.records import TrainingExample
 from haloforge.trainer.batches import Batch, collate, join_tokens
-from haloforge.trainer.loading import unwrap_adapter
+from haloforge.trainer.loading import restore_attributes, unwrap_adapter
 from haloforge.trainer.predictions import compute_logits, plan_predictions
 from haloforge.trainer.prefix_tree import count_common_tokens
 
@@ -62,7 +62,7 @@ def score_sequences(
 
     logprobs: list[tuple[float, ...]] = [()] * len(sequences)
     entropy = rounding = 0.0
-    waiting = list(_group_by_prefix(sequences) if tree else _group_by_length(sequences))
+    waiting = list(_group_into_batches(sequences, tree))
     while waiting:
         indices = waiting.pop()
         try:
@@ -118,21 +118,16 @@ def _decode_once(model: Any) -> Iterator[int | None]:
     if decoder is whole:
         yield None
         return
-    forward, known = decoder.forward, decoder.__dict__.get("forward")
-    outputs: list[Any] = []
+    forward, outputs = decoder.forward, list[Any]()
 
     def once(*args: Any, **kwargs: Any) -> Any:
         if not outputs:
             outputs.append(forward(*args, **kwargs))
         return outputs[0]
 
-    decoder.forward = once
-    try:
+    with restore_attributes(decoder, "forward"):
+        decoder.forward = once
         yield max(1, BLOCK_LOGITS // whole.config.get_text_config().vocab_size)
-    finally:
-        decoder.__dict__.pop("forward", None)
-        if known is not None:
-            decoder.forward = known
 
 
 def compute_rounding_variance(logits: Any, table: Any, targets: Any, dtype: str) -> Any:
@@ -155,32 +150,19 @@ def compute_rounding_variance(logits: Any, table: Any, targets: Any, dtype: str)
     return 2 * ((slope * unit / 2) ** 2).sum(dim=-1)
 
 
-def _group_by_length(sequences: Sequence[TrainingExample]) -> Iterator[list[int]]:
-    """Group the sequences' indices by length into batches of at most BATCH_TOKENS."""
-
-    def length(i: int) -> int:
-        return len(sequences[i].prompt_token_ids) + len(sequences[i].token_ids)
-
-    batch: list[int] = []
-    for i in sorted(range(len(sequences)), key=length):
-        if batch and (len(batch) + 1) * length(i) > BATCH_TOKENS:
-            yield batch
-            batch = []
-        batch.append(i)
-    if batch:
-        yield batch
-
-
-def _group_by_prefix(sequences: Sequence[TrainingExample]) -> Iterator[list[int]]:
-    """Group the sequences' indices, sorted by their tokens, into prefix trees of at most BATCH_TOKENS nodes."""
+def _group_into_batches(sequences: Sequence[TrainingExample], tree: bool) -> Iterator[list[int]]:
+    """Group the sequences' indices into batches of at most BATCH_TOKENS: by their tokens for trees, else by length."""
     rows = [join_tokens(sequence) for sequence in sequences]
     batch: list[int] = []
-    nodes = 0
-    for i in sorted(range(len(rows)), key=rows.__getitem__):
-        nodes += len(rows[i]) - (count_common_tokens(rows[batch[-1]], rows[i]) if batch else 0)
-        if batch and nodes > BATCH_TOKENS:
+    held = 0
+    for i in sorted(range(len(rows)), key=lambda i: rows[i] if tree else (len(rows[i]),)):
+        if tree:
+            held += len(rows[i]) - (count_common_tokens(rows[batch[-1]], rows[i]) if batch else 0)
+        else:
+            held = (len(batch) + 1) * len(rows[i])
+        if batch and held > BATCH_TOKENS:
             yield batch
-            batch, nodes = [], len(rows[i])
+            batch, held = [], len(rows[i])
         batch.append(i)
     if batch:
         yield batch

@@ -5,40 +5,15 @@ The config's dtypes (haloforge.hardware.formats) and target modules (haloforge.t
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import Any, Literal
+from dataclasses import dataclass, field, fields, replace
+from typing import Literal
 
 from haloforge.config import RaftConfig, SftConfig
-from haloforge.config.blocks import ADAPTER_METHODS, Method, OptimizerBlock
+from haloforge.config.blocks import ADAPTER_METHODS, Method, QloraBlock, SparseBlock
 from haloforge.trainer.plan import UpdatePlan
 
 MEASURED_TOKENS = 3000
 """`loss_before` and `loss_after` are measured on this many tokens. All tokens would cost two thirds of an epoch."""
-
-
-@dataclass(frozen=True, slots=True)
-class Quantisation:
-    """How the base's linear layers are quantised."""
-
-    quant_type: str = "nf4"
-    double_quant: bool = True
-    """Whether the scales are quantised too."""
-    bits: int = 4
-    """With 8 bits, `quant_type` and `double_quant` have no effect."""
-
-
-@dataclass(frozen=True, slots=True)
-class Sparsity:
-    """How method sparse chooses the weights of the linear layers that are trained."""
-
-    ratio: float = 0.5
-    """The share of the weights that stays frozen."""
-    interval: int = 100
-    """The optimizer steps between revisions of the mask."""
-    update_fraction: float = 0.3
-    """The share of the trained weights that each revision exchanges."""
-    use_rigl: bool = True
-    """With False, the mask of the first step is never revised."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,11 +30,11 @@ class TrainerSettings:
     lora_use_rslora: bool = False
     lora_target_modules: tuple[str, ...] | None = None
     """The modules that get an adapter. None means every linear layer except the output head."""
-    quantised: Quantisation = field(default_factory=Quantisation)
+    quantised: QloraBlock = field(default_factory=QloraBlock)
     """Only method qlora uses it."""
     shard: bool = False
     """Whether each rank holds only a shard of the base. The ranks must have joined, and make every call together."""
-    sparse: Sparsity = field(default_factory=Sparsity)
+    sparse: SparseBlock = field(default_factory=SparseBlock)
     """Only method sparse uses it."""
     rounds_to_q4_0: bool = False
     """Whether a LoRA adapter gets quantisation-aware training."""
@@ -124,52 +99,39 @@ def build_trainer_settings(
 ) -> TrainerSettings:
     """Build the settings of a RAFT run's trainer."""
     assert config.generation.dtype != "auto"
-    return TrainerSettings(
-        model_dir=base,
+    return replace(
+        _build_common_settings(config, base, threads),
         base_name=base,
-        **_method(config),
         merged=merged,
         images=images,
         max_pixels=config.model.max_pixels,
-        dtype=_dtype(config.hardware.bf16),
         served_dtype=config.generation.dtype,
         attn_implementation=config.attention,
-        gradient_checkpointing=config.hardware.gradient_checkpointing,
-        trust_remote_code=config.model.trust_remote_code,
         gpu_memory_bytes=gpu_memory_bytes,
-        threads=threads,
-        seed=config.seed,
-    )
-
-
-def build_raft_update(config: RaftConfig) -> UpdatePlan:
-    """Build the plan of a cycle's update. The loop replaces its learning rate and seed."""
-    training = config.training
-    return UpdatePlan(
-        learning_rate=training.learning_rate,
-        epochs=training.epochs,
-        batch_size=training.batch_size,
-        gradient_accumulation_steps=training.gradient_accumulation_steps,
-        min_steps=training.min_steps,
-        packing=training.packing,
-        logging_steps=1,
-        measured_tokens=MEASURED_TOKENS,
-        keeps_optimizer=training.keep_optimizer,
-        optimizer_warmup_steps=training.warmup_steps,
-        average_steps=training.average_steps,
-        seed=config.seed,
-        **_optimizer(training),
     )
 
 
 def build_sft_settings(config: SftConfig, base: str, threads: int | None) -> TrainerSettings:
     """Build the settings of the trainer that runs an SFT."""
-    training = config.training
+    return replace(_build_common_settings(config, base, threads), rounds_to_q4_0=config.training.quantize == "q4_0")
+
+
+def _build_common_settings(config: RaftConfig | SftConfig, base: str, threads: int | None) -> TrainerSettings:
+    lora = config.lora
+    assert lora.target_modules != "auto", "the names must be decided before a trainer is made"
+    assert isinstance(config.hardware.bf16, bool), "the format must be decided before a trainer is made"
     return TrainerSettings(
         model_dir=base,
-        **_method(config),
-        dtype=_dtype(config.hardware.bf16),
-        rounds_to_q4_0=training.quantize == "q4_0",
+        method=config.method,
+        lora_r=lora.r,
+        lora_alpha=lora.alpha,
+        lora_dropout=lora.dropout,
+        lora_use_rslora=lora.use_rslora,
+        lora_target_modules=lora.target_modules,
+        quantised=config.qlora,
+        shard=config.training.shard,
+        sparse=config.sparse,
+        dtype="bfloat16" if config.hardware.bf16 else "float32",
         attn_implementation=config.model.attn_implementation,
         gradient_checkpointing=config.hardware.gradient_checkpointing,
         trust_remote_code=config.model.trust_remote_code,
@@ -178,49 +140,22 @@ def build_sft_settings(config: SftConfig, base: str, threads: int | None) -> Tra
     )
 
 
-def build_sft_update(config: SftConfig) -> UpdatePlan:
-    """Build the plan of a whole SFT."""
-    training = config.training
-    return UpdatePlan(
-        learning_rate=training.learning_rate,
-        epochs=training.epochs,
-        batch_size=training.batch_size,
-        gradient_accumulation_steps=training.gradient_accumulation_steps,
-        scheduler="cosine",
-        min_steps=0,
-        logging_steps=training.logging_steps,
-        measured_tokens=MEASURED_TOKENS,
-        seed=config.seed,
-        **_optimizer(training),
+def build_raft_update(config: RaftConfig) -> UpdatePlan:
+    """Build the plan of a cycle's update. The loop replaces its learning rate and seed."""
+    return replace(
+        _build_common_plan(config),
+        logging_steps=1,
+        keeps_optimizer=config.training.keep_optimizer,
+        optimizer_warmup_steps=config.training.warmup_steps,
     )
 
 
-def _dtype(bf16: bool | str) -> Any:
-    assert isinstance(bf16, bool), "the format must be decided before a trainer is made"
-    return "bfloat16" if bf16 else "float32"
+def build_sft_update(config: SftConfig) -> UpdatePlan:
+    """Build the plan of a whole SFT."""
+    return replace(_build_common_plan(config), scheduler="cosine", min_steps=0)
 
 
-def _method(config: RaftConfig | SftConfig) -> dict[str, Any]:
-    lora, sparse = config.lora, config.sparse
-    assert lora.target_modules != "auto", "the names must be decided before a trainer is made"
-    return {
-        "method": config.method,
-        "lora_use_rslora": lora.use_rslora,
-        "quantised": Quantisation(config.qlora.quant_type, config.qlora.double_quant, config.qlora.bits),
-        "shard": config.training.shard,
-        "sparse": Sparsity(
-            ratio=sparse.sparsity_ratio,
-            interval=sparse.mask_update_interval,
-            update_fraction=sparse.mask_update_fraction,
-            use_rigl=sparse.use_rigl,
-        ),
-        "lora_r": lora.r,
-        "lora_alpha": lora.alpha,
-        "lora_dropout": lora.dropout,
-        "lora_target_modules": lora.target_modules,
-    }
-
-
-def _optimizer(block: OptimizerBlock) -> dict[str, Any]:
-    """Return the settings that have the same name in the config and in UpdatePlan."""
-    return {name: getattr(block, name) for name in OptimizerBlock.model_fields if name not in ("ranks", "shard")}
+def _build_common_plan(config: RaftConfig | SftConfig) -> UpdatePlan:
+    """Take over the settings that have the same name in the block `training` and in UpdatePlan."""
+    alike = config.training.model_dump(include={one.name for one in fields(UpdatePlan)})
+    return UpdatePlan(**alike, measured_tokens=MEASURED_TOKENS, seed=config.seed)

@@ -319,9 +319,8 @@ def _parse_conversation(row: Row) -> tuple[list[str], tuple[_Message, ...]]:
         others = [turn for turn in (*history, *asked) if turn not in systems]
         return [*used, "history"], (*(systems or preamble), *others, *messages)
     if plain := read_text_field(row, "text"):
-        if (name := read_first_field(row, ("prompt", "instruction", "question"))) and str(
-            row[name]
-        ).strip() not in plain:
+        name = read_first_field(row, ("prompt", "instruction", "question"))
+        if name and str(row[name]).strip() not in plain:
             raise BadInput(
                 f'the row has "{name}" and "text", but the text does not contain the {name}. If the text is the '
                 f'answer, call it "completion"; if it is all there is to learn, remove "{name}"'

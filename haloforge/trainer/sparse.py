@@ -14,7 +14,8 @@ import torch
 from safetensors.torch import load_file, save_file
 from transformers import TrainerCallback
 
-from haloforge.trainer.settings import Sparsity
+from haloforge.config.blocks import SparseBlock
+from haloforge.trainer.weights import copy_weights, get_trainable
 
 MASKS_FILE = "sparse_masks.safetensors"
 """The file in a checkpoint that holds the masks."""
@@ -23,10 +24,9 @@ MASKS_FILE = "sparse_masks.safetensors"
 class WeightMasks(TrainerCallback):
     """Keeps the weights outside the masks at the values that they had when this callback was created."""
 
-    def __init__(self, model: Any, settings: Sparsity, resume: Path | None = None) -> None:
+    def __init__(self, model: Any, settings: SparseBlock, resume: Path | None = None) -> None:
         self.settings = settings
-        self.weights = {name: p for name, p in model.named_parameters() if p.requires_grad}
-        self.initial = {name: p.detach().clone() for name, p in self.weights.items()}
+        self.weights, self.initial = get_trainable(model), copy_weights(model)
         self.masks: dict[str, torch.Tensor] = {}
         if resume:
             saved = load_file(resume / MASKS_FILE)
@@ -37,12 +37,12 @@ class WeightMasks(TrainerCallback):
         save_file({name: mask.contiguous() for name, mask in self.masks.items()}, folder / MASKS_FILE)
 
     def _revises(self, step: int) -> bool:
-        return self.settings.use_rigl and step > 0 and step % self.settings.interval == 0
+        return self.settings.use_rigl and step > 0 and step % self.settings.mask_update_interval == 0
 
     @torch.no_grad()
     def on_pre_optimizer_step(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if not self.masks:
-            share = 1 - self.settings.ratio
+            share = 1 - self.settings.sparsity_ratio
             self.masks = {
                 name: mask_largest(get_gradient(p).abs(), round(share * p.numel())) for name, p in self.weights.items()
             }
@@ -62,7 +62,7 @@ class WeightMasks(TrainerCallback):
     def _revise(self, optimizer: Any) -> None:
         for name, p in self.weights.items():
             mask, moved = self.masks[name], (p - self.initial[name]).abs()
-            count = round(self.settings.update_fraction * int(mask.sum()))
+            count = round(self.settings.mask_update_fraction * int(mask.sum()))
             back = mask_largest(torch.where(mask, -moved, -torch.inf), count)
             others = mask_largest(torch.where(mask, -torch.inf, self._gradients[name]), count)
             self.masks[name] = (mask & ~back) | others

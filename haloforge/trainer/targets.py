@@ -12,19 +12,19 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 from math import prod
-from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.model.checkpoint import (
     TOKEN_LAYERS,
     StartPoint,
-    list_weight_files,
-    read_json_object,
-    read_tensor_shapes,
+    read_adapter_config,
+    read_config,
     read_text_config,
+    read_weight_shapes,
 )
+from haloforge.model.lazy_weights import build_on_meta_device
 from haloforge.model.shape import PROJECTIONS
 
 log = logging.getLogger("haloforge")
@@ -75,7 +75,7 @@ def check_lora_settings(config: RaftConfig | SftConfig, start: StartPoint) -> No
 
 
 def _warn_of_overridden(config: RaftConfig | SftConfig, adapter: str) -> None:
-    own = {"use_rslora": False} | read_json_object(Path(adapter, "adapter_config.json"))
+    own = {"use_rslora": False} | read_adapter_config(adapter)
     for name, value in config.lora.model_dump(mode="json", exclude_unset=True).items():
         kept = own.get(name, own.get(f"lora_{name}"))
         is_same = {*value} == {*kept} if isinstance(value, list) and isinstance(kept, list) else value in (kept, "auto")
@@ -87,7 +87,7 @@ def _warn_of_overridden(config: RaftConfig | SftConfig, adapter: str) -> None:
 
 def _check_targets(wanted: tuple[str, ...], model_dir: str) -> None:
     """Of a model that is not downloaded yet, only the usual types can be checked."""
-    shapes = _shapes(model_dir)
+    shapes = read_weight_shapes(model_dir)
     modules = {f".{_WEIGHT.sub('', name)}" for name, shape in shapes.items() if _WEIGHT.search(name) and len(shape) > 1}
     if not (there := select_linear_layers(shapes).names):
         if read_text_config(model_dir).get("model_type") not in USUAL_MODEL_TYPES:
@@ -150,28 +150,11 @@ def find_linear_layers(model_dir: str, trust_remote_code: bool) -> Targets:
 
 
 def _find_servable_layers(model_dir: str, trust_remote_code: bool) -> Targets:
-    if (found := select_linear_layers(_shapes(model_dir))).names:
+    if (found := select_linear_layers(read_weight_shapes(model_dir))).names:
         return found
-    if read_json_object(Path(model_dir) / "config.json").get("model_type") in USUAL_MODEL_TYPES:
+    if read_config(model_dir).get("model_type") in USUAL_MODEL_TYPES:
         return Targets(PROJECTIONS)
-    if (found := select_linear_layers(_shapes_as_built(model_dir, trust_remote_code))).names:
+    tensors = build_on_meta_device(model_dir, trust_remote_code).state_dict()
+    if (found := select_linear_layers({name: list(tensor.shape) for name, tensor in tensors.items()})).names:
         return found
     raise BadInput(f"no linear layers are found in {model_dir}: name those to adapt in lora.target_modules")
-
-
-def _shapes(model_dir: str) -> dict[str, list[int]]:
-    """Read the tensor shapes from the weight files. The result is empty if they are not safetensors."""
-    return {
-        name: shape for file in list_weight_files(Path(model_dir)) for name, shape in read_tensor_shapes(file).items()
-    }
-
-
-def _shapes_as_built(model_dir: str, trust_remote_code: bool) -> dict[str, list[int]]:
-    """Get the tensor shapes by building the model on the meta device."""
-    import torch
-    from transformers import AutoConfig, AutoModelForCausalLM
-
-    config: Any = AutoConfig.from_pretrained(model_dir, trust_remote_code=trust_remote_code)
-    with torch.device("meta"):
-        model = AutoModelForCausalLM.from_config(config, trust_remote_code=trust_remote_code)
-    return {name: list(tensor.shape) for name, tensor in model.state_dict().items()}

@@ -19,7 +19,7 @@ from haloforge.core.errors import LossNotFinite
 from haloforge.hardware.needs import MAX_DENSE_LOGITS, MAX_DENSE_LOGITS_ON_GPU
 from haloforge.trainer.batches import IGNORED_LABEL
 from haloforge.trainer.folders import load_model_weights
-from haloforge.trainer.loading import unwrap_adapter
+from haloforge.trainer.loading import restore_attributes, unwrap_adapter
 from haloforge.trainer.loss import sum_losses
 from haloforge.trainer.memory import PassRunner
 from haloforge.trainer.predictions import Predictions, compute_logits, plan_predictions
@@ -150,13 +150,6 @@ def restore_model_after(model: Any) -> Iterator[None]:
 
     TRL's patches of `forward` would pile up, and a model marked as prepared would get no autocast the next time.
     """
-    owners = [model, model.get_base_model()] if hasattr(model, "get_base_model") else [model]
     names = ("forward", "_original_forward", "_is_accelerate_prepared")
-    found = [(owner, name, owner.__dict__.get(name)) for owner in owners for name in names]
-    try:
+    with restore_attributes(model, *names), restore_attributes(unwrap_adapter(model), *names):
         yield
-    finally:
-        for owner, name, value in found:
-            owner.__dict__.pop(name, None)
-            if value is not None:
-                owner.__dict__[name] = value

@@ -28,8 +28,9 @@ from haloforge.model.architectures import SUPPORT, name_architecture
 from haloforge.model.checkpoint import read_json_object
 from haloforge.model.known import list_models
 from haloforge.model.rendering import find_stop_token_ids, load_tokenizer, render_example, render_prompt
+from haloforge.model.weight_files import WeightFiles
 from haloforge.trainer import prefix_tree
-from haloforge.trainer.merging import merge_adapter, read_model_tensors
+from haloforge.trainer.merging import merge_adapter
 from haloforge.trainer.model_trainer import ModelTrainer
 from haloforge.trainer.plan import UpdatePlan
 from haloforge.trainer.targets import find_linear_layers
@@ -181,7 +182,7 @@ def test_gradients_are_the_same_plain_packed_and_with_shared_prefixes(family, tm
 
 
 def test_the_merge_has_the_bases_tensors_and_the_adapters_logits(family):
-    before, after = read_model_tensors(family.base), read_model_tensors(family.merged)
+    before, after = WeightFiles(family.base).tensors, WeightFiles(family.merged).tensors
     assert {name: one.shape for name, one in after.items()} == {name: one.shape for name, one in before.items()}
     assert (family.merged / "LICENSE").read_text() == (family.base / "LICENSE").read_text()
     family.trainer.start_adapter(family.adapter)

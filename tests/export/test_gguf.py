@@ -122,7 +122,8 @@ def test_llama_cpp_rounds_as_the_training_did_and_fills_in_the_middle(tmp_path, 
     import torch
     import xllamacpp
 
-    from haloforge.trainer.merging import merge_adapter, read_model_tensors
+    from haloforge.model.weight_files import WeightFiles
+    from haloforge.trainer.merging import merge_adapter
     from haloforge.trainer.rounding import round_to_q4_0
 
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", False)
@@ -141,7 +142,7 @@ def test_llama_cpp_rounds_as_the_training_did_and_fills_in_the_middle(tmp_path, 
     from gguf import GGUFReader, dequantize
 
     merge_adapter(str(model), adapter, tmp_path / "merged", "float32")
-    merged, stored = read_model_tensors(tmp_path / "merged"), {one.name: one for one in GGUFReader(file).tensors}
+    merged, stored = WeightFiles(tmp_path / "merged").tensors, {one.name: one for one in GGUFReader(file).tensors}
     names = {"embed_tokens": "token_embd", "layers.0.mlp.down_proj": "blk.0.ffn_down"}
     for ours, theirs in (names | {"layers.1.self_attn.v_proj": "blk.1.attn_v"}).items():
         read = dequantize(stored[f"{theirs}.weight"].data, stored[f"{theirs}.weight"].tensor_type)

@@ -10,7 +10,8 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.model.checkpoint import is_model, require_fit
-from haloforge.trainer.merging import merge_adapter, read_model_tensors
+from haloforge.model.weight_files import WeightFiles
+from haloforge.trainer.merging import merge_adapter
 from haloforge.trainer.targets import find_linear_layers
 from tests.support.published_layouts import build_published_model
 from tests.support.tiny_models import build_adapter, build_model, build_tokenizer
@@ -75,7 +76,7 @@ def test_a_merged_model_has_the_bases_tensors_and_files_and_the_adapters_logits(
     assert {file.name for file in out.iterdir()} == {file.name for file in base.iterdir()}
 
     merge_adapter(str(base), tmp_path / "adapter", out, "bfloat16")
-    before, after = read_model_tensors(base), read_model_tensors(out)
+    before, after = WeightFiles(base).tensors, WeightFiles(out).tensors
     assert {n: (t.shape, t.dtype) for n, t in after.items()} == {n: (t.shape, t.dtype) for n, t in before.items()}
     changed = {name for name in before if not torch.equal(before[name], after[name])}
     assert len(changed) == sum("lora_A" in name for name in read_adapter(tmp_path / "adapter"))
@@ -112,7 +113,7 @@ def test_other_kinds_of_adapters_are_merged_too(tmp_path, tokenizer, family, set
     expected = train_at_random(load(base), adapter, **more)
     merge_adapter(str(base), adapter, tmp_path / "out", "float32")
     torch.testing.assert_close(compute_logits(load(tmp_path / "out")), expected, atol=1e-4, rtol=0)
-    assert {*read_model_tensors(tmp_path / "out")} - {"lm_head.weight"} <= {*read_model_tensors(base)}
+    assert {*WeightFiles(tmp_path / "out").tensors} - {"lm_head.weight"} <= {*WeightFiles(base).tensors}
 
 
 @pytest.mark.parametrize("form", ["shards", "bin"])

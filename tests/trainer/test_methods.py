@@ -7,17 +7,19 @@ from dataclasses import replace
 
 import pytest
 
+from haloforge.config.blocks import QloraBlock, SparseBlock
 from haloforge.core.errors import WeightSyncFailed
 from haloforge.core.records import TrainingExample
 from haloforge.engine.settings import serves_adapters
 from haloforge.engine.sync_check import MergedModel, check_tensors
 from haloforge.model.checkpoint import is_whole
 from haloforge.model.rendering import render_example
-from haloforge.trainer.merging import measure_rounding_loss, merge_adapter, read_model_tensors
+from haloforge.model.weight_files import WeightFiles
+from haloforge.trainer.merging import measure_rounding_loss, merge_adapter
 from haloforge.trainer.model_trainer import ModelTrainer
 from haloforge.trainer.plan import UpdatePlan
 from haloforge.trainer.schedule import CheckpointSchedule
-from haloforge.trainer.settings import Quantisation, Sparsity, TrainerSettings
+from haloforge.trainer.settings import TrainerSettings
 from haloforge.trainer.sft import SftJob, run_sft
 from tests.support.published_layouts import build_published_model
 from tests.support.tiny_models import build_model, build_tokenizer
@@ -97,13 +99,13 @@ def test_small_steps_move_the_whole_adapter_and_its_file_has_them(method, model,
 
 def test_a_base_in_8_bits_learns_and_is_nearer_to_the_whole_one_than_in_4(model, tmp_path):
     whole = flat(trainer(model, "lora").score(EXAMPLES))
-    four, eight = (trainer(model, "qlora", quantised=Quantisation(bits=bits)) for bits in (4, 8))
+    four, eight = (trainer(model, "qlora", quantised=QloraBlock(bits=bits)) for bits in (4, 8))
     assert str(eight._base.model.layers[0].mlp.up_proj.base_layer.weight.dtype) == "torch.int8"
     off = [max(abs(a - b) for a, b in zip(flat(one.score(EXAMPLES)), whole, strict=True)) for one in (four, eight)]
     assert 0 < 2 * off[1] < off[0]
     report = eight.update(EXAMPLES, PLAN, tmp_path / "one")
     assert report.loss_after < 0.9 * report.loss_before
-    again = trainer(model, "qlora", quantised=Quantisation(bits=8))
+    again = trainer(model, "qlora", quantised=QloraBlock(bits=8))
     again.restore(tmp_path / "one", None)
     assert again.score(EXAMPLES).mean_loss == pytest.approx(report.loss_after, abs=0.02)
 
@@ -117,12 +119,12 @@ def test_gradients_pass_through_a_base_in_4_bits(model, tmp_path):
 
 
 def test_only_the_chosen_part_of_the_weights_moves_and_the_choice_is_revised(model, tmp_path):
-    before = read_model_tensors(model)
+    before = WeightFiles(model).tensors
     ratio, moved = 0.9, {}
     for name, revised in (("fixed", False), ("revised", True)):
-        block = Sparsity(ratio, interval=4, update_fraction=0.5, use_rigl=revised)
+        block = SparseBlock(sparsity_ratio=ratio, mask_update_interval=4, mask_update_fraction=0.5, use_rigl=revised)
         trainer(model, "sparse", sparse=block).update(EXAMPLES, PLAN, tmp_path / name)
-        after = read_model_tensors(tmp_path / name)
+        after = WeightFiles(tmp_path / name).tensors
         moved[name] = {key: after[key] != before[key] for key in before}
     for mask in moved.values():
         assert not mask["model.embed_tokens.weight"].any()
@@ -148,11 +150,13 @@ def test_a_merged_model_scores_like_the_adapter_and_says_what_rounding_lost(stor
     assert ours.score(EXAMPLES).logprobs[0] == pytest.approx(whole[0], abs=1e-4), "the base is as it was"
 
 
-def test_steps_that_are_too_small_for_the_engines_format_are_counted_as_lost(stored_in_bf16):
-    before = {name: tensor.float() for name, tensor in read_model_tensors(stored_in_bf16).items()}
+def test_steps_that_are_too_small_for_the_engines_format_are_counted_as_lost(stored_in_bf16, tmp_path):
+    from safetensors.torch import save_file
+
+    before = {name: tensor.float() for name, tensor in WeightFiles(stored_in_bf16).tensors.items()}
     for change, least, most in ((2**-12, 0.99, 1), (0.3, 0, 0.05)):
-        after = {name: tensor * (1 + change) for name, tensor in before.items()}
-        assert least <= measure_rounding_loss(stored_in_bf16, after, "bfloat16") <= most
+        save_file({name: tensor * (1 + change) for name, tensor in before.items()}, tmp_path / "model.safetensors")
+        assert least <= measure_rounding_loss(stored_in_bf16, tmp_path, "bfloat16") <= most
     with pytest.raises(WeightSyncFailed, match="80% of what was trained is lost by rounding"):
         check_tensors(MergedModel("cycle_1", "bfloat16", 0.8))
 
@@ -178,7 +182,7 @@ def test_a_fully_trained_model_has_the_bases_tensors_and_licence_and_resumes(tmp
     final = tmp_path / "a/final_model"
     assert (final / "model.safetensors").read_bytes() == (tmp_path / "b/final_model/model.safetensors").read_bytes()
     assert (final / "LICENSE").read_text() == (base / "LICENSE").read_text()
-    before, after = read_model_tensors(base), read_model_tensors(final)
+    before, after = WeightFiles(base).tensors, WeightFiles(final).tensors
     assert {name: one.shape for name, one in after.items()} == {name: one.shape for name, one in before.items()}
     assert all(before[name].float().equal(after[name]) for name in before if "visual" in name or "mtp" in name)
     trainer = ModelTrainer(settings(final, method="full"))

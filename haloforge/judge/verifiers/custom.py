@@ -45,8 +45,8 @@ class CustomCode:
 
     place: str
     """A file in `files`, or a module's name."""
-    files: dict[str, str]
-    """Relative path → text."""
+    files: dict[str, bytes]
+    """Relative path → content, in whatever encoding Python reads it."""
 
 
 _installed_code: dict[str, tuple[Path, str]] = {}
@@ -166,14 +166,14 @@ def _read_code(place: str) -> CustomCode | None:
         if any(origin.is_relative_to(sysconfig.get_path(name)) for name in ("stdlib", "platlib", "purelib")):
             return None
         root, first = origin.parent.absolute(), list(_list_python_files(origin))
-    files: dict[str, str] = {}
+    files: dict[str, bytes] = {}
     size = 0
     while first:
         file = first.pop()
         name = file.relative_to(root).as_posix()
         if name in files:
             continue
-        files[name] = file.read_text(encoding="utf-8")
+        files[name] = file.read_bytes()
         size += len(files[name])
         if size > MAX_CODE_BYTES:
             raise BadInput(
@@ -193,10 +193,10 @@ def _list_python_files(path: Path) -> Iterator[Path]:
         yield path
 
 
-def _list_imports(text: str) -> Iterator[str]:
+def _list_imports(source: bytes) -> Iterator[str]:
     """Yield the top-level names of the modules that a file imports."""
     try:
-        tree = ast.parse(text)
+        tree = ast.parse(source)
     except (SyntaxError, ValueError):
         return
     for node in ast.walk(tree):
@@ -213,12 +213,10 @@ def install_code(code: Mapping[str, CustomCode]) -> None:
         MissingTool: it cannot be written.
     """
     for named, one in code.items():
-        digest = hashlib.sha256()
-        for name, text in sorted(one.files.items()):
-            digest.update(f"{len(name)} {name} {len(text)} {text}".encode("utf-8", "surrogatepass"))
+        digest = hashlib.sha256(repr(sorted(one.files.items())).encode())
         folder = paths.home() / "cache" / "verifiers" / digest.hexdigest()[:32]
         try:
-            write_shared_folder(folder, {name: text.encode() for name, text in one.files.items()})
+            write_shared_folder(folder, one.files)
         except OSError as e:
             raise MissingTool(f"cannot write {folder}, which verifier.class {named!r} needs: {e.strerror}") from e
         _installed_code[named] = (folder, one.place)

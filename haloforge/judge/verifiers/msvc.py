@@ -205,6 +205,7 @@ class RemoteMSVCVerifier(Verifier):
         if result.timed_out or (blamed and time.monotonic() - self._good_at > RECHECK_AFTER_S):
             self._check_toolchain()  # it works, so it was the sample, or a fault that has passed
             trial.end("", "")
+            trial.metadata.pop("ended_by", None)
             self._compile_and_run(trial, again=True)
 
     def _after_build(self, trial: _Trial, linked: bool) -> None:

@@ -141,6 +141,13 @@ def test_what_travels_is_the_file_or_package_and_what_it_imports_from_beside_it(
         custom.collect_code("package.short:Short", {})
 
 
+@pytest.mark.parametrize(("encoding", "first_line"), [("utf-8-sig", "# é"), ("latin-1", "# coding: latin-1, é")])
+def test_a_file_travels_with_its_imports_in_any_encoding_that_python_reads(place, encoding, first_line):
+    (file := place / "checks/short.py").write_text(f"{first_line}\n{SHORT}", encoding=encoding)
+    (code,) = custom.collect_code("checks/short.py:Short", {}).values()
+    assert (set(code.files), code.files["short.py"]) == ({"short.py", "words.py"}, file.read_bytes())
+
+
 def test_what_arrived_is_what_is_imported_also_after_a_change(place, home):
     for most, expected in ((3, [1.0, 0.0, 0.0]), (4, [1.0, 1.0, 0.0])):
         (place / "checks/short.py").write_text(SHORT.replace("most=3", f"most={most}"))

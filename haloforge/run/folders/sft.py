@@ -61,14 +61,8 @@ class SftFolder(OutputFolder):
             )
 
     def close(self) -> None:
-        self._close_metrics()
-        super().close()
-
-    def _close_metrics(self) -> None:
         self._metrics.close()
-        if self._board is not None:
-            self._board.close()
-            self._board = None
+        super().close()
 
     @property
     def final_model(self) -> Path:
@@ -137,7 +131,7 @@ class SftFolder(OutputFolder):
 
     def _open_metrics(self, step: int) -> None:
         """Keep the rows up to a step, in metrics.jsonl and in logs/, and append from there on."""
-        self._close_metrics()  # they are open after a restart
+        self._metrics.close()  # it is open after a restart
         kept = [row for row in self._metrics.read() if row["step"] <= step] if step else []
         self.write_text(METRICS_FILE, "".join(map(format_json_line, kept)))
         shutil.rmtree(self.path / LOGS_FOLDER, ignore_errors=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
 
 
 class TensorBoardLog:
@@ -14,12 +13,9 @@ class TensorBoardLog:
     """
 
     def __init__(self, folder: Path) -> None:
-        """Raises ImportError where tensorboard is not installed. No file is made before the first scalar."""
-        import tensorboard.summary.writer.record_writer  # noqa: F401
-
-        self.folder = folder
+        """No file is made before the first scalar, and none stays open."""
+        self._file = folder / f"events.out.tfevents.{time.time():.6f}"
         self._written = set(_scalars(folder))
-        self._writer: Any = None
 
     def add(self, step: int, values: Mapping[str, float]) -> None:
         """Write the scalars {tag: value} of a step, except those that are stored already."""
@@ -30,19 +26,14 @@ class TensorBoardLog:
         fresh = {tag: value for tag, value in values.items() if (tag, step) not in self._written}
         if not fresh:
             return
-        if self._writer is None:  # not an EventFileWriter, whose thread meets a full disk with a traceback
-            self.folder.mkdir(parents=True, exist_ok=True)
-            file = self.folder / f"events.out.tfevents.{time.time():.6f}"
-            self._writer = RecordWriter(file.open("ab", buffering=0))
-            self._writer.write(Event(wall_time=time.time(), file_version="brain.Event:2").SerializeToString())
         summary = Summary(value=[Summary.Value(tag=tag, simple_value=value) for tag, value in fresh.items()])
-        self._writer.write(Event(wall_time=time.time(), step=step, summary=summary).SerializeToString())
+        self._file.parent.mkdir(parents=True, exist_ok=True)
+        with self._file.open("ab", buffering=0) as file:
+            writer = RecordWriter(file)  # not an EventFileWriter, whose thread meets a full disk with a traceback
+            if not file.tell():
+                writer.write(Event(wall_time=time.time(), file_version="brain.Event:2").SerializeToString())
+            writer.write(Event(wall_time=time.time(), step=step, summary=summary).SerializeToString())
         self._written |= {(tag, step) for tag in fresh}
-
-    def close(self) -> None:
-        if self._writer is not None:
-            self._writer.close()
-            self._writer = None
 
 
 def _scalars(folder: Path) -> Iterator[tuple[str, int]]:

@@ -47,7 +47,7 @@ class Curves(ProgressListener):
         self._folder = folder
         self._rows = RowFile(folder / METRICS_FILE)
         self._run = TensorBoardLog(folder / LOGS_FOLDER)
-        self._update: TensorBoardLog | None = None
+        self._cycles: dict[int, TensorBoardLog] = {}
 
     def begin(self, stage: Stage) -> None:
         if stage.name == "train" and stage.cycle is not None:
@@ -55,7 +55,7 @@ class Curves(ProgressListener):
 
     def row(self, cycle: int, row: Mapping[str, float]) -> None:
         self._rows.append(make_metrics_row(cycle, row))
-        self._add(cycle, row)
+        self._add(cycle, int(row["step"]), select_step_scalars(row))
 
     def trained(self, cycle: int, rows: list[dict[str, float]]) -> None:
         """Write the update's rows again if the driver ended before it had the last one."""
@@ -64,36 +64,27 @@ class Curves(ProgressListener):
             self._restart(cycle)
             for row in rows:
                 self.row(cycle, row)
-        elif self._update is None:  # reported again after a resume: a killed driver may not have flushed the event file
+        else:  # after a resume, the event file may lack some
             for row in rows:
-                self._add(cycle, row)
-        self._close_update()
+                self._add(cycle, int(row["step"]), select_step_scalars(row))
 
     def cycle(self, entry: Mapping[str, Any]) -> None:
         self._run.add(entry["cycle"], select_cycle_scalars(entry))
         if "entropy" in entry and entry.get("optimizer_steps"):
-            update = TensorBoardLog(self._folder / f"cycle_{entry['cycle']}" / LOGS_FOLDER)
-            update.add(entry["optimizer_steps"], {"entropy": entry["entropy"]})
-            update.close()
+            self._add(entry["cycle"], entry["optimizer_steps"], {"entropy": entry["entropy"]})
 
     def close(self, how: str) -> None:
-        self._close_update()
-        self._run.close()
+        self._rows.close()
 
     def _restart(self, cycle: int) -> None:
         """Drop the rows of a training that was interrupted."""
-        self._close_update()
+        self._rows.close()
+        self._cycles.pop(cycle, None)
         shutil.rmtree(self._folder / f"cycle_{cycle}" / LOGS_FOLDER, ignore_errors=True)
         kept = [row for row in self._rows.read() if row["cycle"] != cycle]
         write_text(self._rows.path, "".join(map(format_json_line, kept)))
 
-    def _add(self, cycle: int, row: Mapping[str, float]) -> None:
-        if self._update is None:
-            self._update = TensorBoardLog(self._folder / f"cycle_{cycle}" / LOGS_FOLDER)
-        self._update.add(int(row["step"]), select_step_scalars(row))
-
-    def _close_update(self) -> None:
-        self._rows.close()
-        if self._update is not None:
-            self._update.close()
-            self._update = None
+    def _add(self, cycle: int, step: int, scalars: Mapping[str, float]) -> None:
+        if cycle not in self._cycles:
+            self._cycles[cycle] = TensorBoardLog(self._folder / f"cycle_{cycle}" / LOGS_FOLDER)
+        self._cycles[cycle].add(step, scalars)

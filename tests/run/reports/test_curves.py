@@ -128,7 +128,6 @@ def test_a_scalar_that_is_there_is_not_written_again(tmp_path):
         log = TensorBoardLog(tmp_path)
         log.add(1, {"a": value})
         log.add(1, {"a": value, "b": value})
-        log.close()
     assert scalars(tmp_path) == {"a": [(1, 1.0)], "b": [(1, 1.0)]}
 
 
@@ -136,16 +135,14 @@ def test_a_torn_event_file_is_read_up_to_the_tear_and_completed(tmp_path):
     log = TensorBoardLog(tmp_path)
     for step in range(1, 6):
         log.add(step, {"a": float(step)})
-    log.close()
     (file,) = tmp_path.iterdir()
     file.write_bytes(file.read_bytes()[:-3])
     log = TensorBoardLog(tmp_path)
     for step in range(1, 6):
         log.add(step, {"a": float(step)})
-    log.close()
     assert scalars(tmp_path)["a"] == [(step, float(step)) for step in range(1, 6)]
 
 
 def test_nothing_is_made_where_nothing_is_written(tmp_path):
-    TensorBoardLog(tmp_path / "logs").close()
+    TensorBoardLog(tmp_path / "logs").add(1, {})
     assert not (tmp_path / "logs").exists()

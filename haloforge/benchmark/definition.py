@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
@@ -70,16 +69,6 @@ class Benchmark:
         refused = check_ready(self.config.verifier.type, arguments, [*self.tasks.values()], bad=bad)
         tasks = {id_: task for id_, task in self.tasks.items() if id_ not in refused}
         return replace(self, tasks=tasks, left_out=bad.reasons)
-
-    @contextmanager
-    def open_folder(self, fresh: bool) -> Iterator[OutputFolder]:
-        """Lock the folder of samples; if `fresh`, an earlier one is moved aside. Raises BadInput."""
-        folder = self.folder
-        if fresh:
-            folder.set_aside()
-        folder.open()
-        with closing(folder):
-            yield folder
 
 
 @dataclass(frozen=True)

@@ -56,7 +56,8 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     start = find_start_point(model)
     require_usable_adapter(start, is_served=True)
     config = fit_to_context(benchmark.config, start.base_dir)
-    stored = {} if fresh else read_json_object(benchmark.folder.path / IDENTITY_FILE)
+    folder = benchmark.folder
+    stored = {} if fresh else read_json_object(folder.path / IDENTITY_FILE)
     if "generation" in stored:
         begun_with = schema.fill_defaults(stored, blocks=False)["generation"]
         if config.generation.project_form == "auto":
@@ -76,7 +77,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     prompts, forms = zip(*asked.values(), strict=True)
     first = check_lengths(config, start.base_dir, prompts, forms)
     start.fetch_weights()
-    with benchmark.open_folder(fresh) as folder:
+    with folder.hold(fresh):
         before = None
         if (folder.path / IDENTITY_FILE).exists():
             if "served" in (stored := read_json_object(folder.path / IDENTITY_FILE)):

@@ -93,7 +93,7 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
     if server.form == "completion" and any(task.images for task in benchmark.tasks.values()):
         raise BadInput("tasks with images are asked by chat: leave --form out")
     benchmark.check()
-    with benchmark.open_folder(fresh) as folder:
+    with (folder := benchmark.folder).hold(fresh):
         return asyncio.run(_measure(benchmark, client, server, folder, quiet))
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Mapping
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -85,10 +85,12 @@ def run_job(
                     show(*(await forecast(run, forecast_s)).lines())
 
     prepared.start.fetch_weights()
-    if fresh and (aside := folder.set_aside()):
-        log.info("--fresh: the earlier run is now %s", aside)
-    folder.open()
-    with closing(folder), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE), ExitStack() as at_end:
+    with (
+        folder.hold(fresh),
+        stop_on_disk_error(folder.path),
+        log_to_file(folder.path / LOG_FILE),
+        ExitStack() as at_end,
+    ):
         at_end.callback(lambda: pinned.write(f"ended, as the last lines say · {format_rates(folder)}"))
         log.info("run folder: %s", folder.path)
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))

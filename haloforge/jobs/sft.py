@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -79,10 +78,7 @@ def run_job(
     config, prepared, folder = _check_inputs(resolved.config, checkpoint)
     warn_of_idle_settings(config, (deadline is None, "training.deadline_decay", "without --hours"))
     prepared.start.fetch_weights()
-    if fresh and (aside := folder.set_aside()):
-        log.info("--fresh: the earlier output folder is now %s", aside)
-    folder.open()
-    with closing(folder), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE):
+    with folder.hold(fresh), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE):
         log.info("output folder: %s", folder.path)
         _require_same_training(folder, config, prepared)
         if checkpoint is not None:

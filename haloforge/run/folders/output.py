@@ -9,9 +9,10 @@ from __future__ import annotations
 import contextlib
 import errno
 import json
+import logging
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -27,6 +28,8 @@ from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import suggest_upload
 from haloforge.core.sealing import seal_secrets
+
+log = logging.getLogger("haloforge")
 
 CONFIG_FILE = "resolved_config.yaml"
 LOCK_FILE = ".lock"
@@ -56,15 +59,24 @@ class OutputFolder:
         self.path = path
         self._lock: files.FileLock | None = None
 
+    @contextlib.contextmanager
+    def hold(self, fresh: bool) -> Iterator[None]:
+        """Keep the folder open while the block runs. If `fresh`, an earlier one is moved aside first."""
+        if fresh and (aside := self.set_aside()):
+            log.info("--fresh: the earlier run is now %s", aside)
+        with contextlib.closing(self):
+            self.open()
+            yield
+
     def open(self) -> None:
-        """Create the folder and lock it. Raises BadInput where another driver writes it, or it cannot be written."""
+        """Create, lock and load the folder. Raises BadInput if another driver writes it, or it cannot be written."""
         probe = self.path / ".room"
         try:
             self.path.mkdir(parents=True, exist_ok=True)
             probe.write_bytes(bytes(ROOM_BYTES))
             probe.unlink()
-            lock = files.FileLock(self.path / LOCK_FILE)
-            lock.write(files.name_this_process())
+            self._lock = files.FileLock(self.path / LOCK_FILE)
+            self._lock.write(files.name_this_process())
         except files.LockHeld as holder:
             raise BadInput(
                 f"{self.path} is being written by {holder}; stop that run or choose another --output"
@@ -77,7 +89,10 @@ class OutputFolder:
                 f"cannot write {ROOM_BYTES >> 20} MiB to the output folder {self.path}: {e.strerror}; {remedy} another "
                 "output_dir (--output)"
             ) from e
-        self._lock = lock
+        self.load()
+
+    def load(self) -> None:
+        """Read the stored statistics, in a kind of folder that has any."""
 
     def require_place(self) -> None:
         """Raises BadInput if the folder cannot be created or written. This check writes nothing."""

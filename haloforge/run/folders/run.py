@@ -240,10 +240,6 @@ class RunFolder(OutputFolder):
         folder.load()
         return folder
 
-    def open(self) -> None:
-        super().open()
-        self.load()
-
     def load(self) -> None:
         """Read the stored statistics, if there are any."""
         if (self.path / STATISTICS_FILE).exists():

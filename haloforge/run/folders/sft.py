@@ -42,14 +42,6 @@ class SftFolder(OutputFolder):
         self._metrics = RowFile(path / METRICS_FILE)
         self._board: TensorBoardLog | None = None
 
-    def open(self) -> None:
-        super().open()
-        try:
-            self.load()
-        except BadInput:
-            self.close()
-            raise
-
     def load(self) -> None:
         """Read the statistics, if the folder exists. Raises BadInput if another program wrote it."""
         if (self.path / STATISTICS).exists():

@@ -28,12 +28,11 @@ from haloforge.judge.tasks.plain import convert_types, drop_table_nulls
 from haloforge.judge.verifiers import Verifier
 from haloforge.judge.verifiers.pickled import CLASS_NAME, digest_behaviour, format_verifier_module
 from haloforge.judge.verifiers.registry import VERIFIERS
-from haloforge.run.folders.output import resolve_config
+from haloforge.run.folders.output import ConfigT, resolve_config
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | RaftConfig | SftConfig | None
 Tasks = str | os.PathLike[str] | Iterable[Mapping[str, Any] | str]
 VerifierLike = str | Mapping[str, Any] | Verifier | type[Verifier] | Callable[..., Any]
-ConfigT = TypeVar("ConfigT", bound=RaftConfig | SftConfig)
 
 SOURCE = "Python arguments"
 PATH_FIELDS = ("database", "image", "images")

@@ -14,7 +14,7 @@ from haloforge.benchmark.results import COST_COLUMNS, format_cost, get_cost, lis
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, write_text
 from haloforge.core.secrecy import hide_secrets
-from haloforge.page.curves import compute_wilson_interval
+from haloforge.page.curves import compute_interval
 from haloforge.page.document import STATIC
 
 SHOWN_TASKS = 200
@@ -92,10 +92,7 @@ def _render_chart(title: str, figure: str, results: Results) -> str:
         if figure not in (shares := _list_shares(figures)):
             continue
         (share, half), tasks = shares[figure], figures.get("tasks")
-        low, high = share - (half or 0), share + (half or 0)
-        if tasks and not half:
-            low, high = compute_wilson_interval(share, figures.get("functions") or tasks)
-        low, high = max(0.0, low), min(1.0, high)
+        low, high = compute_interval(share, half, figures.get("functions") or tasks)
         lines.append(
             f'<span>{escape(name)}</span><span class="track" style="color: var(--series-{number % SERIES})">'
             f'<i style="left: {low:.1%}; width: {high - low:.1%}"></i><b style="left: {share:.1%}"></b></span>'

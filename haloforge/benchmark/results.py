@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import read_text
+from haloforge.run.reports.report import format_share
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -37,13 +38,6 @@ def count_solved(result: Result, by: str = "greedy") -> int:
 def get_families(result: Result) -> dict[str, str]:
     """The family of each task. A task without one is its own."""
     return {id_: one.get("family") or id_ for id_, one in result["problems"].items()}
-
-
-def format_share(value: float | None, half: float | None = None) -> str:
-    """A figure with half of its interval."""
-    if value is None:
-        return "–"
-    return f"{value:.3f}" + (f" ±{half:.3f}" if half is not None else "")
 
 
 def get_cost(result: Mapping[str, Any], key: str) -> float | None:

@@ -10,7 +10,6 @@ exact already, and plans anew with the nodes that are left.
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
@@ -20,6 +19,7 @@ from typing import Any, TypeVar
 
 from haloforge.core import errors
 from haloforge.core.errors import find_first_error
+from haloforge.model.checkpoint import read_json_object
 from haloforge.processes.children import run_child
 from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, format_duration, log_to_file
 from haloforge.progress.stages import ProgressListener, Stage
@@ -109,7 +109,7 @@ class RunWatch(ProgressListener):
     def __init__(self, folder: Path, clock: Callable[[], float] = time.monotonic, patience: int = 1) -> None:
         self._patience = self._usual_patience = patience
         self._file, self._clock = folder / PROGRESS_FILE, clock
-        self._earlier_start = self._read().get("started_at")
+        self._earlier_start = read_json_object(self._file).get("started_at")
         self._longest_pause_s, self._first_pause_s = 0.0, FIRST_PAUSE_S
         self._work = 0
         self._stall: str | None = None
@@ -153,11 +153,11 @@ class RunWatch(ProgressListener):
             self._timeout.reschedule(0)
 
     def has_begun(self) -> bool:
-        return self._read().get("started_at") not in (None, self._earlier_start)
+        return read_json_object(self._file).get("started_at") not in (None, self._earlier_start)
 
     def hangs(self, pid: int) -> bool:
         """Whether that driver has stood still for too long. Before its first report it may be downloading a model."""
-        progress = self._read()
+        progress = read_json_object(self._file)
         if progress.get("pid") != pid:
             self._begin_attempt()
             return False
@@ -199,11 +199,5 @@ class RunWatch(ProgressListener):
         stall = self.take_stall()
         if code < 0:
             return stall or f"the driver was killed by signal {-code}"
-        reported = self._read().get("how") if self.has_begun() else None
+        reported = read_json_object(self._file).get("how") if self.has_begun() else None
         return reported or f"the driver ended with exit code {code}"
-
-    def _read(self) -> dict[str, Any]:
-        try:
-            return dict(json.loads(self._file.read_text(encoding="utf-8")))
-        except (OSError, ValueError):
-            return {}

@@ -14,22 +14,25 @@ Point = tuple[int, float, float, float]
 """Cycle, share, and the two ends of its interval."""
 
 
+def compute_interval(share: float, half: float | None, tasks: int | None) -> tuple[float, float]:
+    """Return the ends of a share's 95% interval: by its stored half width, or else Wilson's if the tasks are known."""
+    half = half or 0.0
+    low, high = compute_wilson_interval(share, tasks) if tasks and not half else (share - half, share + half)
+    return max(0.0, low), min(1.0, high)
+
+
 def list_held_out_curves(cycles: Sequence[CycleEntry]) -> dict[str, dict[str, list[Point]]]:
     """Return the points of each curve, by held-out set and then by metric."""
     sets: dict[str, dict[str, list[Point]]] = {}
     for entry in cycles:
         for name, figures in entry.get("eval", {}).items():
             curves = sets.setdefault(name, {"greedy": [], "pass@1": []})
-            shares = (
-                ("greedy", figures.get("greedy"), None),
-                ("pass@1", figures.get("pass_at_1"), figures.get("pass_at_1_ci")),
-            )
-            for figure, share, half in shares:
+            shares = {"greedy": figures.get("greedy"), "pass@1": figures.get("pass_at_1")}
+            halves = {"pass@1": figures.get("pass_at_1_ci")}
+            for figure, share in shares.items():
                 if share is not None:
-                    low, high = (
-                        (share - half, share + half) if half else compute_wilson_interval(share, figures["prompts"])
-                    )
-                    curves[figure].append((entry["cycle"], share, max(0.0, low), min(1.0, high)))
+                    low, high = compute_interval(share, halves.get(figure), figures.get("prompts"))
+                    curves[figure].append((entry["cycle"], share, low, high))
     return sets
 
 

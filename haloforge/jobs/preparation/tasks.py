@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import random
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -14,6 +14,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.launch import suggest_upload
 from haloforge.core.records import Task
 from haloforge.data.overlap import assign_groups
+from haloforge.demo.builtin import find_builtin_demo, find_builtin_file
 from haloforge.demo.folder import DemoFolder
 from haloforge.engine.seeds import derive_seed
 from haloforge.jobs.preparation.few_shot import add_few_shot, read_few_shot, refuse_leaked_answers
@@ -24,16 +25,6 @@ from haloforge.judge.verifiers.custom import is_custom
 log = logging.getLogger("haloforge")
 
 HELD_OUT_SHARE, MAX_HELD_OUT = 0.05, 256
-
-
-def find_demo(names: Iterable[str | None], begun_with: str | None = None) -> DemoFolder | None:
-    """Return the demo's data and base model if one of these names begins with `builtin:`."""
-    builtin = [name for name in names if name and name.startswith(paths.BUILTIN_PREFIX)]
-    if not builtin:
-        return None
-    from haloforge.demo.builtin import find_builtin_demo
-
-    return find_builtin_demo(builtin, begun_with)
 
 
 def read_tasks(
@@ -59,8 +50,6 @@ def read_tasks(
 def find_task_file(name: str, what: str, demo: DemoFolder | None = None) -> Path:
     """Find a user's file or a built-in one. The arguments are those of `read_tasks`."""
     if name.startswith(paths.BUILTIN_PREFIX):
-        from haloforge.demo.builtin import find_builtin_file
-
         return find_builtin_file(name, what, demo)
     with suggest_upload(name):
         return paths.find_input(name, what)
@@ -80,7 +69,7 @@ def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: 
     """Read the config's training and held-out tasks. `stored_identity` is empty unless a run is resumed."""
     assert config.prompts is not None
     names = [config.start_point, config.prompts, *_name_held_out_files(config).values()]
-    demo = find_demo(names, stored_identity.get("start_digest"))
+    demo = find_builtin_demo(names, stored_identity.get("start_digest"))
     may_be_custom = is_custom(config.verifier.type) or config.verifier.type == "chain"
     bad = bad or make_bad_rows(config)
     prompts = read_tasks(config.prompts, "prompts", config.verifier.untested, demo, may_be_custom, bad)

@@ -75,8 +75,8 @@ def markdown(statistics: Statistics, only_held_out: bool = False) -> str:
 
 def _collect_training(cycles: Sequence[CycleEntry]) -> Columns:
     return {
-        "pass rate": [_share(entry.get("pass_rate")) for entry in cycles],
-        "compiles": [_share(entry.get("compile_rate")) for entry in cycles],
+        "pass rate": [format_share(entry.get("pass_rate")) for entry in cycles],
+        "compiles": [format_share(entry.get("compile_rate")) for entry in cycles],
         "always/some/never": ["/".join(map(str, entry.get("outcomes", {}).values())) or "–" for entry in cycles],
         "kept": [_count(entry.get("kept")) for entry in cycles],
         "distinct": [_count(entry.get("distinct_solutions")) for entry in cycles],
@@ -93,14 +93,14 @@ def _collect_seconds(cycles: Sequence[CycleEntry]) -> Columns:
 def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
     """Yield the columns of the validation prompts, and of each held-out set."""
     if any("validation" in entry for entry in statistics["cycles"]):
-        yield {"validation": [_share(entry.get("validation")) for entry in statistics["cycles"]]}
+        yield {"validation": [format_share(entry.get("validation")) for entry in statistics["cycles"]]}
     for name in _sets(statistics):
         figures = [entry.get("eval", {}).get(name, {}) for entry in statistics["cycles"]]
-        columns = {f"{name} greedy": [_share(one.get("greedy"), one.get("greedy_ci")) for one in figures]}
+        columns = {f"{name} greedy": [format_share(one.get("greedy"), one.get("greedy_ci")) for one in figures]}
         if any("greedy_lenient" in one for one in figures):
-            columns[f"{name} lenient"] = [_share(one.get("greedy_lenient")) for one in figures]
+            columns[f"{name} lenient"] = [format_share(one.get("greedy_lenient")) for one in figures]
         if _has_pass_at_1(statistics):
-            columns[f"{name} pass@1"] = [_share(one.get("pass_at_1"), one.get("pass_at_1_ci")) for one in figures]
+            columns[f"{name} pass@1"] = [format_share(one.get("pass_at_1"), one.get("pass_at_1_ci")) for one in figures]
         yield columns
 
 
@@ -135,9 +135,9 @@ def list_notes(statistics: Statistics) -> list[str]:
     lines = []
     for name in _sets(statistics):
         figures = statistics["cycles"][0].get("eval", {}).get(name, {})
-        others = ", ".join(f"T = {t}: {_share(v)}" for t, v in figures.get("temperatures", {}).items())
-        if "greedy_with_help" in figures:
-            lines.append(f"start point on {name} with few-shot context: {_share(figures['greedy_with_help'])} greedy")
+        others = ", ".join(f"T = {t}: {format_share(v)}" for t, v in figures.get("temperatures", {}).items())
+        if (helped := figures.get("greedy_with_help")) is not None:
+            lines.append(f"start point on {name} with few-shot context: {format_share(helped)} greedy")
         if others:
             lines.append(f"start point on {name} ({figures['prompts']} prompts) at other temperatures: {others}")
     if len(statistics["cycles"]) > 1:
@@ -187,15 +187,10 @@ def name_best(statistics: Statistics) -> str:
 def describe_references(statistics: Statistics) -> str:
     """Say whether `final_model` was trained on references."""
     tried = [entry for entry in statistics["cycles"] if "references" in entry]
-    used = [str(entry["cycle"]) for entry in tried if has_taught(entry, statistics)]
-    if used:
+    best = statistics["best_cycle"] or 0
+    if used := [str(entry["cycle"]) for entry in tried if not is_dropped(entry) and entry["cycle"] <= best]:
         return f"the model was trained on the tasks' references, in cycle{'s' * (len(used) > 1)} {', '.join(used)}"
     return "the run trained on no references" if not tried else "references were tried, and are not in the model"
-
-
-def has_taught(entry: CycleEntry, statistics: Statistics) -> bool:
-    """Whether this is a cycle on references that `final_model` has learned from."""
-    return "references" in entry and not is_dropped(entry) and entry["cycle"] <= (statistics["best_cycle"] or 0)
 
 
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
@@ -208,8 +203,8 @@ def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
     if not cycle:
         return []
     return [
-        f"{name} after cycle {cycle}, greedy: {_share(figures.get('greedy'))} with the verifier, "
-        f"{_share(unverified[cycle][name].get('greedy'))} in this control without it"
+        f"{name} after cycle {cycle}, greedy: {format_share(figures.get('greedy'))} with the verifier, "
+        f"{format_share(unverified[cycle][name].get('greedy'))} in this control without it"
         for name, figures in verified[cycle].items()
         if name in unverified[cycle]
     ]
@@ -273,7 +268,8 @@ def _sets(statistics: Statistics) -> Sequence[str]:
     return next((list(entry["eval"]) for entry in statistics["cycles"] if "eval" in entry), [])
 
 
-def _share(value: float | None, half: float | None = None) -> str:
+def format_share(value: float | None, half: float | None = None) -> str:
+    """Format a figure with half of its interval."""
     if value is None:
         return "–"
     return f"{value:.3f}" if half is None else f"{value:.3f} ±{half:.3f}"

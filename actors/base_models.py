@@ -16,7 +16,7 @@ import ray
 
 from haloforge.actors.calls import await_result
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
-from haloforge.actors.folders import FolderReceiver, IncomingFolder, read_folder
+from haloforge.actors.folders import FileChunk, IncomingFolder, read_folder
 from haloforge.core import paths
 from haloforge.core.files import rename_unless_there
 from haloforge.core.fingerprints import fingerprint, has_fingerprint
@@ -26,7 +26,7 @@ from haloforge.processes import leash
 log = logging.getLogger("haloforge")
 
 
-class ModelStore(FolderReceiver):
+class ModelStore:
     """A short-lived actor that finds a model on its node, or receives it."""
 
     def __init__(self, digest: str) -> None:
@@ -43,6 +43,9 @@ class ModelStore(FolderReceiver):
         parts = (str(self._partial), f"{self._partial}.part")
         leash.kill_at_exit(leash.make_token(), folders=parts)  # so that an interrupted transfer leaves no files
         self._incoming = IncomingFolder(self._partial)
+
+    def receive(self, chunk: FileChunk) -> None:
+        self._incoming.add(chunk)
 
     def finish(self) -> str:
         """Move the received model into the cache. Raises OSError if it is not the one that was sent."""

@@ -117,7 +117,7 @@ def describe_gpus() -> list[dict[str, Any]]:
     return [dataclasses.asdict(gpu) for gpu in devices.detect_gpus()]
 
 
-def describe_process(extra: dict[str, Any] | None = None) -> dict[str, Any]:
+def describe_process() -> dict[str, Any]:
     """Describe the calling process: its node, pid, code digest, package versions and compilers."""
     from haloforge.judge.verifiers.builds.rows import read_tool_versions
     from haloforge.run.versions import collect_versions
@@ -131,5 +131,4 @@ def describe_process(extra: dict[str, Any] | None = None) -> dict[str, Any]:
         "code": software["code"],
         "versions": software,
         "tools": read_tool_versions(),
-        **(extra or {}),
     }

@@ -50,12 +50,3 @@ class IncomingFolder:
     def finish(self) -> Path:
         replace_folder(self._partial, self.target)
         return self.target
-
-
-class FolderReceiver:
-    """Base class for actors that receive folders, one at a time."""
-
-    _incoming: IncomingFolder
-
-    def receive(self, chunk: FileChunk) -> None:
-        self._incoming.add(chunk)

@@ -68,10 +68,8 @@ async def start_actors(cluster: Cluster, start: StartPoint, plan: ClusterPlan) -
     async with _admit_joining_nodes(cluster, plan, actors.verifier):
         yield actors
     if plan.extra_engines:
-        log.info(
-            "samples generated: %s",
-            ", ".join(f"{n} by {name}" for name, n in sorted(actors.generator.generated.items())),
-        )
+        generated = sorted(actors.generator.generated.items())
+        log.info("samples generated: %s", ", ".join(f"{count} by {name}" for name, count in generated))
     await asyncio.gather(actors.generator.close(), actors.trainer.close())
 
 

@@ -91,9 +91,7 @@ async def plan_cluster(
     placement = config.placement
     if cluster.can_grow and placement.mode in ("shared", "sleep", "split"):
         await cluster.wait_for_gpus(2 if placement.mode == "split" and trains else 1, f"placement {placement.mode}")
-    usual = cluster.here
-    if placement.mode != "cpu" and not usual.gpus:
-        usual = next((node for node in cluster.nodes if node.gpus), usual)
+    usual = next((node for node in cluster.nodes if node.gpus and placement.mode != "cpu"), cluster.here)
     generator = cluster.node(placement.generator_node, "placement.generator_node", usual)
     trainer = cluster.node(placement.trainer_node, "placement.trainer_node", generator) if trains else generator
     languages = languages_of(task for task in prompts if not task.place)  # a mined project has its own tools
@@ -107,11 +105,9 @@ async def plan_cluster(
         engine_gpus = _usable_gpus(placement.mode, generator, builds)
         torch = {"torch": by_node[trainer].description["builds"]["torch"]}
         trainer_gpus = None if trainer is generator else _usable_gpus(placement.mode, trainer, torch)
-        devices = [detect_node_device(cluster, generator, bool(engine_gpus))]
-        devices.append(
-            detect_node_device(cluster, trainer, bool(engine_gpus if trainer_gpus is None else trainer_gpus))
-        )
-        sized = apply_device_formats(config, *devices)
+        engine_device = detect_node_device(cluster, generator, bool(engine_gpus))
+        trains_on_gpu = bool(engine_gpus if trainer_gpus is None else trainer_gpus)
+        sized = apply_device_formats(config, engine_device, detect_node_device(cluster, trainer, trains_on_gpu))
         ram = read_memory_bytes(Path("/"), "MemTotal") if generator is trainer is cluster.here else None
         gpus = Sizing(sized, model_dir, prompt_tokens, engine_gpus, trainer_gpus, trains, ram, sizes).plan_and_warn()
     if gpus.mode == "cpu":

@@ -271,9 +271,7 @@ class VerifierPool:
             results, seconds = await verifier.verify([request.answer for request in requests], requests[0].call)
             self._busy[verifier.name] = self._busy.get(verifier.name, 0.0) + seconds
             worker.mean_s += (seconds / len(results) - worker.mean_s) / 4
-            for request, result in zip(
-                requests, results, strict=False
-            ):  # answers it had no time for are requeued below
+            for request, result in zip(requests, results, strict=False):  # those it had no time for are requeued below
                 _resolve(request, result)
         except HaloforgeError as e:
             if isinstance(e, ProcessLost):

@@ -46,8 +46,7 @@ def choose_placement(
     Raises:
         BadInput: there is no such node, or it has fewer GPUs than ranks.
     """
-    with_gpu = [node for node in cluster.nodes if node.gpus] if use_gpu else []
-    default = cluster.here if cluster.here.gpus else (with_gpu or cluster.nodes)[0]
+    default = next((node for node in cluster.nodes if node.gpus and use_gpu), cluster.here)
     node = cluster.node(node_name, "placement.trainer_node", default)
     gpus = 1 if use_gpu and node.gpus else 0
     if gpus and node.gpus < ranks:

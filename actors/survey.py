@@ -59,13 +59,13 @@ def inspect_node(
             require_known_verdicts(languages, verifier.allow_weak)
     except MissingTool as e:
         lacks = str(e)
-    packages = [name for name in RUN_PACKAGES if importlib.util.find_spec(name) is None]
-    for_models = {
-        "absent": packages,
+    return describe_process() | {
+        "lacks": lacks,
+        "fingerprint": fingerprint,
+        "absent": [name for name in RUN_PACKAGES if importlib.util.find_spec(name) is None],
         "builds": read_package_builds(),
         "ram": read_memory_bytes(Path("/"), "MemAvailable"),
     }
-    return describe_process({"lacks": lacks, "fingerprint": fingerprint, **for_models})
 
 
 RUN_PACKAGES = ("torch", "transformers", "peft", "trl", "vllm")

@@ -20,7 +20,7 @@ import ray
 
 from haloforge.actors.calls import STATUS_GROUP, await_result, describe_gpus, describe_process
 from haloforge.actors.cluster import check_code
-from haloforge.actors.folders import FileChunk, FolderReceiver, IncomingFolder, read_folder
+from haloforge.actors.folders import FileChunk, IncomingFolder, read_folder
 from haloforge.core.errors import RunStopped
 from haloforge.core.files import stop_on_write_error
 from haloforge.core.fingerprints import has_fingerprint
@@ -60,7 +60,7 @@ class TrainerProgress(NamedTuple):
     """A count that grows while an SFT computes, also in an evaluation and between two log rows."""
 
 
-class TrainerActor(FolderReceiver):
+class TrainerActor:
     """Owns one rank's model, which RAFT keeps in memory between updates. The driver decides what it trains on."""
 
     def __init__(self, settings: TrainerSettings, rank: int = 0) -> None:
@@ -83,7 +83,7 @@ class TrainerActor(FolderReceiver):
         return f"trainer-{self._rank}"
 
     def describe(self) -> dict[str, Any]:
-        return describe_process({"scratch": str(self._scratch)})
+        return describe_process() | {"scratch": str(self._scratch)}
 
     def import_libraries(self) -> list[str]:
         """Import what a training needs, while the engine starts, and return warnings of missing kernels."""
@@ -184,6 +184,9 @@ class TrainerActor(FolderReceiver):
 
     def expect_folder(self, name: str) -> None:
         self._incoming = IncomingFolder(self._scratch / name)
+
+    def receive(self, chunk: FileChunk) -> None:
+        self._incoming.add(chunk)
 
     def finish_folder(self) -> str:
         return str(self._incoming.finish())

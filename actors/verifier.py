@@ -46,7 +46,7 @@ class VerifierActor:
         return Judge(self._kind, self._arguments)
 
     def describe(self) -> dict[str, Any]:
-        return describe_process({"level": self._judge.verifier.level})
+        return {"level": self._judge.verifier.level} | describe_process()
 
     def verify(self, answers: Sequence[Answer]) -> tuple[list[VerifyResult], float]:
         """Verify answers until MAX_CALL_S is up, at least one, and return their verdicts and the seconds spent."""

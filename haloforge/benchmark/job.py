@@ -113,18 +113,16 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
         result["settings"] |= {key: measured.settings.get(key, getattr(generation, key)) for key in asked}
         result["settings"]["seed"] = benchmark.config.seed
     result["settings"] = hide_secrets(result["settings"], "")
-    if benchmark.command:
-        result["command"] = hide_secrets(benchmark.command)
     known = {*trained_on}
     fresh = {id_: task for id_, task in benchmark.tasks.items() if id_ not in known}
-    if measured.costs:
-        result["cost"] = figures.summarise_costs(verified, measured.costs, fresh)
-    if benchmark.left_out:
-        result["left_out"] = benchmark.left_out
-    if measured.unanswered:
-        result["unanswered"] = dict(measured.unanswered)
-    if measured.blank:
-        result["white_pictures"] = figures.compute_blank_figures(measured.blank, fresh)
+    optional = {
+        "command": hide_secrets(benchmark.command),
+        "cost": measured.costs and figures.summarise_costs(verified, measured.costs, fresh),
+        "left_out": benchmark.left_out,
+        "unanswered": dict(measured.unanswered),
+        "white_pictures": measured.blank and figures.compute_blank_figures(measured.blank, fresh),
+    }
+    result |= {key: value for key, value in optional.items() if value}
     benchmark.output.parent.mkdir(parents=True, exist_ok=True)
     OutputFolder(benchmark.output.parent).write_json(benchmark.output.name, result)
     return result

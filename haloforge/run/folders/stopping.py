@@ -13,7 +13,7 @@ import re
 import signal
 import socket
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -109,15 +109,11 @@ def _choose_signal(process: Path) -> int:
 def _holds_lock(process: Path, lock: Path) -> bool:
     """Whether the process has locked this file. Paths are compared too, because a copy may be a hard link."""
     path = lock.parent.resolve() / lock.name
-    try:
-        descriptors = list((process / "fd").iterdir())
-    except OSError:
-        return False
-    for descriptor in descriptors:
-        try:
-            is_lock = descriptor.readlink() == path and descriptor.samefile(lock)
-            if is_lock and re.search(r"^lock:.* WRITE ", (process / "fdinfo" / descriptor.name).read_text(), re.M):
-                return True
-        except OSError:  # closed meanwhile
-            continue
+    with suppress(OSError):
+        for descriptor in list((process / "fd").iterdir()):
+            with suppress(OSError):  # closed meanwhile
+                is_lock = descriptor.readlink() == path and descriptor.samefile(lock)
+                info = process / "fdinfo" / descriptor.name
+                if is_lock and re.search(r"^lock:.* WRITE ", info.read_text(), re.M):
+                    return True
     return False

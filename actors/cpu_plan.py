@@ -36,10 +36,6 @@ class CpuPlan:
     extra_threads: tuple[int, ...] = ()
     """The threads of each engine after the first. These reserve no CPUs in Ray."""
 
-    @property
-    def verifiers(self) -> int:
-        return len(self.verifier_nodes)
-
 
 def plan_cpus(
     free: Sequence[int],

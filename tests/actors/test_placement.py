@@ -36,7 +36,7 @@ def test_engine_and_verifiers_share_every_core_of_a_machine_without_a_gpu():
 )
 def test_an_engine_on_a_gpu_keeps_three_cores_to_itself_where_there_are_enough(free, verifiers, found):
     plan = plan_cpus(free, [True], 0, free[0], None, verifiers, on_gpu=True)
-    assert (plan.generator_threads, plan.verifiers, plan.share) == (*found, 1)
+    assert (plan.generator_threads, len(plan.verifier_nodes), plan.share) == (*found, 1)
 
 
 def test_every_node_verifies_with_every_core():
@@ -58,7 +58,7 @@ def test_a_node_without_the_tools_gets_no_verifier():
 @pytest.mark.parametrize("on_gpu", [False, True])
 def test_a_single_cpu_is_shared_by_the_generator_and_one_verifier(on_gpu):
     plan = plan_cpus([1], [True], 0, 1, None, None, on_gpu=on_gpu)
-    assert (plan.generator_threads, plan.verifiers, plan.trainer_threads, plan.share) == (1, 1, 1, 0.5)
+    assert (plan.generator_threads, len(plan.verifier_nodes), plan.trainer_threads, plan.share) == (1, 1, 1, 0.5)
 
 
 @pytest.mark.parametrize("free", [[0], [0, 4]])
@@ -87,9 +87,9 @@ def test_no_nodes_sum_exceeds_what_is_free_there_and_what_is_typed_is_obeyed():
                 assert all(u <= f for u, f in zip(used, free, strict=True)), "Ray could not place them"
                 assert all(able[n] for n in plan.verifier_nodes)
                 assert plan.generator_threads >= 1
-                assert plan.verifiers >= 1
+                assert len(plan.verifier_nodes) >= 1
                 assert threads in (None, plan.generator_threads)
-                assert verifiers in (None, plan.verifiers)
+                assert verifiers in (None, len(plan.verifier_nodes))
                 if verifiers is None and not on_gpu:
                     assert all(n == f for n, f, can in zip(counts, free, able, strict=True) if can), "a core lies idle"
 
@@ -156,7 +156,7 @@ def test_gpus_that_others_have_do_not_count_and_a_node_without_another_is_refuse
 
 def test_a_run_on_a_gpu_gets_its_memory_its_cores_and_a_length_that_is_needed(planned):
     plan = planned("gpu")
-    assert (plan.gpus.mode, plan.cpus.generator_threads, plan.cpus.verifiers) == ("shared", 3, 5)
+    assert (plan.gpus.mode, plan.cpus.generator_threads, len(plan.cpus.verifier_nodes)) == ("shared", 3, 5)
     assert (plan.max_model_len, plan.config.in_flight) == (500 + 1024 + 1, 256)
     assert "CUDA_VISIBLE_DEVICES" not in group.build_actor_environment(plan, plan.gpus)
 
@@ -164,7 +164,7 @@ def test_a_run_on_a_gpu_gets_its_memory_its_cores_and_a_length_that_is_needed(pl
 def test_of_four_gpus_three_get_an_engine(planned):
     plan = planned("gpu", gpus=4)
     assert [share.engine_gpus for _, share in plan.engines] == [1, 1, 1]
-    assert plan.cpus.generator_threads + sum(plan.cpus.extra_threads) + plan.cpus.verifiers == 8
+    assert plan.cpus.generator_threads + sum(plan.cpus.extra_threads) + len(plan.cpus.verifier_nodes) == 8
 
 
 def test_the_build_for_processors_runs_on_them_and_says_so_once(planned, caplog):

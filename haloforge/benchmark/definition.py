@@ -57,7 +57,9 @@ class Benchmark:
         return hashlib.sha256("\0".join(rows).encode()).hexdigest()[:16]
 
     def check(self) -> None:
-        """Raises BadInput or MissingTool if this machine cannot verify the answers."""
+        """Raises BadInput or MissingTool if the output is a folder, or this machine cannot verify the answers."""
+        if self.output.is_dir():
+            raise BadInput(f"--output is the folder {self.output}; name a file for the result, such as result.json")
         bad = replace(make_bad_rows(self.config), skip=False)
         check_ready(self.config.verifier.type, build_verifier_arguments(self.config), [*self.tasks.values()], bad=bad)
 

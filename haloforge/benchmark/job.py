@@ -55,6 +55,7 @@ def judge_answers(
     benchmark: Benchmark, answers: Sequence[RowAnswer], source: str, quiet: bool = False
 ) -> dict[str, Any]:
     """Verify answers that there are already, without a model, write the result file, and return the result."""
+    OutputFolder(benchmark.output.parent).require_place()
     benchmark.check()
     began = time.monotonic()
     results = judge_texts(benchmark.config, answers, quiet)

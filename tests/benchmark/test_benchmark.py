@@ -14,8 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from haloforge.benchmark import comparing, figures, forms
+from haloforge.benchmark import comparing, figures, forms, job
 from haloforge.benchmark.local import read_trained_texts
+from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, VerifiedSample
 from haloforge.demo import functions
@@ -125,6 +126,16 @@ def in_folder(tmp_path, *arguments: str, code: int = 0) -> str:
     assert done.returncode == code, done.stdout + done.stderr
     assert "Traceback" not in done.stderr
     return done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(("output", "problem"), [(".", "is the folder"), ("file/result.json", "is a file")])
+def test_an_output_that_cannot_be_written_is_refused_before_any_verdict(tmp_path, monkeypatch, output, problem):
+    (tmp_path / "file").touch()
+    tasks = {"a": Task("a", "Write f.", "python", tests="assert f()", tests_kind="python", reference="f = object")}
+    monkeypatch.setattr(job, "judge_texts", lambda *_: pytest.fail("the answers were verified"))
+    benchmark = job.Benchmark(RaftConfig(), "tasks", tasks, tmp_path / output)
+    with pytest.raises(BadInput, match=problem):
+        job.judge_answers(benchmark, job.collect_references(tasks), "reference")
 
 
 def test_answers_are_judged_without_a_model(tmp_path):

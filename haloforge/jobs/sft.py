@@ -182,7 +182,7 @@ async def _train_on_ray(
     if (steps := report.update.optimizer_steps) < FEW_STEPS:
         log.warning(
             "the training had only %d optimizer steps, so the model has hardly changed: lower "
-            "training.gradient_accumulation_steps, or raise training.num_train_epochs",
+            "training.gradient_accumulation_steps, or raise training.epochs",
             steps,
         )
     if config.data.validation_split and not report.eval_rows:

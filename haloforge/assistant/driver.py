@@ -66,10 +66,10 @@ def _drive(resolved: ResolvedConfig[RaftConfig]) -> None:
                 until_end.enter_context(closing(FileLock(lock))).write(text)
             except LockHeld as other:
                 sys.exit(f"another one is going on ({other}); wait for its end, or stop it")
-        with (folder / DRIVER_LOG).open("w") as log:
+        with (folder / DRIVER_LOG).open("w") as file:
             print(_STARTED, flush=True)
             for stream in (sys.stdout, sys.stderr):
-                os.dup2(log.fileno(), stream.fileno())
+                os.dup2(file.fileno(), stream.fileno())
         raft.run_job(resolved, quiet=True)
 
 

@@ -107,9 +107,8 @@ def run(
 
         def read(file: str, what: str, **options: Any) -> dict[str, Task]:
             if shown:
-                return {
-                    task.id: task for task in read_questions(paths.find_input(file, what), shown, settings.allow_weak)
-                }
+                questions = read_questions(paths.find_input(file, what), shown, settings.allow_weak)
+                return {task.id: task for task in questions}
             return read_tasks(file, what, **options)
 
         tasks = dict(islice(read(task_file, "prompts", untested=settings.verifier.untested, bad=bad).items(), limit))
@@ -211,11 +210,11 @@ def full(
         if (model is None) == (suite is None):
             raise BadInput("name a model with --model, or several with --suite")
         summary: dict[str, Any] = {}
+        top = paths.resolve_output(output)
         for name in MODEL_SUITES[suite] if suite else (str(model),):
-            folder = paths.resolve_output(output) / (Path(name).name if suite else "")
             summary[name] = measure_before_and_after(
                 name,
-                folder,
+                top / Path(name).name if suite else top,
                 prompts=prompts,
                 held_out=held_out,
                 cycles=cycles,
@@ -225,10 +224,10 @@ def full(
                 quiet=quiet,
                 debug=debug,
             )
-            write_summary(paths.resolve_output(output), summary)
+            write_summary(top, summary)
             difference = summary[name]["difference"]
             show(name, *([difference] if isinstance(difference, str) else difference))
-        show(f"summary: {paths.format_path(paths.resolve_output(output) / 'summary.json')}")
+        show(f"summary: {paths.format_path(top / 'summary.json')}")
 
 
 def resolve_settings(config: str | None, set_: list[str] | None, typed: dict[str, Any]) -> RaftConfig:

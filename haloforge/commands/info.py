@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict
-from typing import Annotated, Any
+from typing import Any
 
-import typer
-
+from haloforge.commands.options import AsJson
 from haloforge.progress.terminal import exit_on_error, show
 from haloforge.readiness import format_checks, hardware
 from haloforge.readiness.machine import Machine
 
 
-def info(
-    as_json: Annotated[bool, typer.Option("--json", help="print JSON")] = False,
-) -> None:
+def info(as_json: AsJson = False) -> None:
     """Show GPU, memory and processor, and the best settings for them."""
     with exit_on_error():
         machine = Machine()

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, get_args
+from collections.abc import Sequence
+from typing import Annotated, get_args
 
 import typer
 
@@ -12,13 +13,11 @@ from haloforge.config.blocks import Method
 from haloforge.core.errors import EXIT_FAILURES, BadInput
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.sizing import HardwareBudget, measure_hardware
+from haloforge.model.architectures import name_architecture
+from haloforge.model.hub import find_hub_id
+from haloforge.model.known import KnownModel, find_known_model, list_models, read_families
 from haloforge.progress.terminal import exit_on_error, show
-from haloforge.readiness import format_checks
-
-if TYPE_CHECKING:
-    from haloforge.model.known import KnownModel
-
-METHODS: tuple[str, ...] = get_args(Method)
+from haloforge.readiness import fit, format_checks
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -36,14 +35,11 @@ def list_(
 ) -> None:
     """Show the known models, the GPU memory that RAFT needs on each, and what this machine can do with them."""
     with exit_on_error():
-        from haloforge.model.architectures import name_architecture
-        from haloforge.readiness.fit import assess_model, explain_unusable
-
         machine = _describe_machine(gpu)
         rows: list[tuple[str, ...]] = [("model", "hub id", "weights", "GPU", "documented", "tested", "licence", "here")]
         limits: dict[str, list[str]] = {}
         for model in _select_models(family):
-            found, reason = assess_model(model, machine), explain_unusable(model)
+            found, reason = fit.assess_model(model, machine), fit.explain_unusable(model)
             uses = [use for use in ("raft", "sft", "sample") if found and use in found.uses]
             support = None if reason else model.support
             if lacking := support and support.list_limits():
@@ -78,7 +74,7 @@ LEGEND = (
 )
 
 
-def format_columns(rows: list[tuple[str, ...]]) -> list[str]:
+def format_columns(rows: Sequence[Sequence[str]]) -> list[str]:
     """Rows as lines, with columns as wide as their widest cell."""
     widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
     return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]
@@ -88,22 +84,16 @@ def format_columns(rows: list[tuple[str, ...]]) -> list[str]:
 def methods(family: Annotated[str | None, typer.Argument(help="only this family")] = None) -> None:
     """Show the GPU memory that RAFT needs on each model with each fine-tuning method, in GiB."""
     with exit_on_error():
-        from haloforge.readiness.fit import LARGEST_GPU, estimate_gpu_by_method, explain_unusable
-
-        rows: list[tuple[str, ...]] = []
+        rows = [("model", *get_args(Method))]
         for model in _select_models(family):
-            if model.config and not explain_unusable(model):
-                found = estimate_gpu_by_method(model)
+            if model.config and not fit.explain_unusable(model):
+                found = fit.estimate_gpu_by_method(model)
                 sizes = (
-                    "–" if size is None or size > LARGEST_GPU.total_bytes else f"{size / GIB:.0f}"
+                    "–" if size is None or size > fit.LARGEST_GPU.total_bytes else f"{size / GIB:.0f}"
                     for size in found.values()
                 )
                 rows.append((model.name, *sizes))
-        show(
-            *format_columns([("model", *METHODS), *rows]),
-            "",
-            "–: no GPU is large enough, or the method does not suit the model",
-        )
+        show(*format_columns(rows), "", "–: no GPU is large enough, or the method does not suit the model")
 
 
 @app.command()
@@ -115,20 +105,18 @@ def recommend(
 ) -> None:
     """Name the models that suit this machine, for each use."""
     with exit_on_error():
-        from haloforge.model.known import list_models
-        from haloforge.readiness.fit import MAX_CPU_WEIGHTS, MODEL_USES, recommend_models
-
         machine = _describe_machine(gpu)
         where = ", ".join(f"{one.name}, {one.free_bytes / GIB:.1f} GiB free" for one in machine.gpus)
         show(where or f"no GPU; {machine.ram / GIB:.1f} GiB of RAM are free")
         if not machine.gpus:
-            show(f"on a processor, models of more than {MAX_CPU_WEIGHTS / 1e9:g} billion weights would take days")
-        chosen = {use: recommend_models(list_models(), machine, use, any_licence=any_licence) for use in MODEL_USES}
-        for use, words in MODEL_USES.items():
+            show(f"on a processor, models of more than {fit.MAX_CPU_WEIGHTS / 1e9:g} billion weights would take days")
+        known = list_models()
+        chosen = {use: fit.recommend_models(known, machine, use, any_licence=any_licence) for use in fit.MODEL_USES}
+        for use, words in fit.MODEL_USES.items():
             models = chosen[use]
             show("", f"to {words}:" if models else f"to {words}: none that the registry knows")
             rows = [(f"  {model.name}", model.id or "", _describe_licence(model)) for model in models]
-            show(*format_columns([*rows]) if rows else ())
+            show(*format_columns(rows) if rows else ())
         for model in chosen["raft"][:1]:
             show("", f"haloforge models download {model.name}")
             show(f"then, with your task file as FILE: haloforge raft train --model {model.id} --tasks FILE")
@@ -142,7 +130,6 @@ def download(
 ) -> None:
     """Fetch a model from the Hugging Face hub and check its files. An interrupted download resumes."""
     with exit_on_error():
-        from haloforge.model.hub import find_hub_id
         from haloforge.registry import files
 
         folder = files.download_model(name, version, anyway)
@@ -175,7 +162,6 @@ def train(
     from haloforge.commands import sft
 
     with exit_on_error():
-        from haloforge.model.known import find_known_model
         from haloforge.registry.managers import SAMPLES, find_only_sample
 
         model = find_known_model(name, version)
@@ -195,8 +181,6 @@ def remove(name: Name, version: Version = None) -> None:
 
 def _select_models(family: str | None) -> list[KnownModel]:
     """The models of one family, or all. Raises BadInput where there is no such family."""
-    from haloforge.model.known import find_known_model, list_models, read_families
-
     if family is None:
         return list_models()
     model = find_known_model(family)

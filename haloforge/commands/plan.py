@@ -13,22 +13,14 @@ from typing import Annotated, Any
 import typer
 
 from haloforge.actors.cpu_plan import plan_cpus
-from haloforge.commands.json_output import AsJson, show_json
-from haloforge.commands.options import Debug, Set, collect_settings
+from haloforge.commands.options import AsJson, Debug, Set, collect_settings, show_json
 from haloforge.commands.raft import Checkpoint, Config, Model, Prompts
 from haloforge.config import RaftConfig
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.hardware.budgets import WANTED_SAMPLES, GpuPlan, NotEnoughMemory
 from haloforge.hardware.devices import GIB, RESERVE_BYTES, Gpu
-from haloforge.hardware.needs import (
-    ENGINE_RUNTIME_BYTES,
-    TRAINER_RUNTIME_BYTES,
-    UNKNOWN_PROMPTS,
-    MemoryNeeds,
-    PromptSizes,
-    count_billion_weights,
-)
+from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES, MemoryNeeds, PromptSizes
 from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, Sizing, apply_gpu_plan, measure_hardware
 from haloforge.hardware.spreading import MachineRoom, place_engines
 from haloforge.jobs import raft
@@ -105,7 +97,7 @@ def describe_plan(
     warnings: list[str] = []
     facts = {
         "model": model_dir,
-        "billion_weights": count_billion_weights(model_dir),
+        "billion_weights": sizing.need.parameters / 1e9,
         "longest_tokens": sizing.need.longest_tokens,
         "longest_prompt_tokens": longest_prompt,
         "prompt_assumed": not config.prompts,
@@ -187,7 +179,7 @@ def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
     folder = find_model(config.start_point)
     if base := read_json_object(folder / "adapter_config.json").get("base_model_name_or_path"):
         folder = find_model(str(base))
-    return str(folder), ASSUMED_PROMPT_TOKENS, UNKNOWN_PROMPTS
+    return str(folder), ASSUMED_PROMPT_TOKENS, PromptSizes()
 
 
 def list_memory_parts(need: MemoryNeeds, cache: int, on_gpu: bool = True) -> list[dict[str, Any]]:
@@ -211,22 +203,22 @@ def format_plan(planned: dict[str, Any]) -> list[str]:
         f"GPU: {gpu['name']}, {_format_gib(gpu['free_bytes'])} of {_format_gib(gpu['total_bytes'])} GiB free"
         for gpu in planned["gpus"]
     ]
-    rows = [tuple(part[name] for name in PART_FIELDS) for part in planned["memory"]]
-    rows.append(("together", sum(row[1] for row in rows), sum(row[2] for row in rows), "GiB"))
-    return [
+    lines = [
         f"model: {planned['model']}, {planned['billion_weights']:.2f} billion weights",
         f"longest sequence: {planned['longest_tokens']} tokens ({prompt})",
         *(gpus or [f"no GPU; {_format_gib(planned['free_ram_bytes'])} GiB of RAM are available"]),
-        *([f"placement: {planned['placement']}"] if planned["fits"] else []),
-        *([f"requests in flight: {planned['requests_in_flight']}"] if planned["fits"] else []),
-        *(f"machine {n}: {_format_counts(parts)}" for n, parts in enumerate(planned["machines"], 1)),
-        *([f"one more such machine: {_format_counts(planned['next_machine'])}"] if planned["fits"] else []),
-        f"{'':12}{'engine':>8}{'trainer':>9}",
-        *(
-            f"{name:12}{_format_gib(a) if a else '–':>8}{_format_gib(b) if b else '–':>9}  {why}"
-            for name, a, b, why in rows
-        ),
     ]
+    if planned["fits"]:
+        lines += [f"placement: {planned['placement']}", f"requests in flight: {planned['requests_in_flight']}"]
+        lines += [f"machine {n}: {_format_counts(parts)}" for n, parts in enumerate(planned["machines"], 1)]
+        lines.append(f"one more such machine: {_format_counts(planned['next_machine'])}")
+    rows = [tuple(part[name] for name in PART_FIELDS) for part in planned["memory"]]
+    rows.append(("together", sum(row[1] for row in rows), sum(row[2] for row in rows), "GiB"))
+    lines.append(f"{'':12}{'engine':>8}{'trainer':>9}")
+    for name, *sizes, note in rows:
+        engine, trainer = (_format_gib(size) if size else "–" for size in sizes)
+        lines.append(f"{name:12}{engine:>8}{trainer:>9}  {note}")
+    return lines
 
 
 def _format_counts(parts: dict[str, int]) -> str:

@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
-from haloforge.commands.machine_report import write_report
+from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.progress.terminal import exit_on_error, show
-from haloforge.readiness.selftest import SEPARATOR_LINE, STEPS, Level, Steps
+from haloforge.readiness.selftest import SEPARATOR_LINE, STEPS, Steps
+
+Level = Literal["smoke", "standard", "full"]
 
 
 def run_test(
-    level: Annotated[Level, typer.Option(help="smoke: no model; standard: samples and verifies; full: trains too")] = (
-        Level.standard
-    ),
+    level: Annotated[
+        Level, typer.Option(help="smoke: no model; standard: samples and verifies; full: trains too")
+    ] = "standard",
     model: Annotated[str | None, typer.Option(help="folder or hub id (a small untrained model)")] = None,
     verbose: Annotated[bool, typer.Option("--verbose", help="print what each step found, and tracebacks")] = False,
     report: Annotated[
@@ -30,8 +32,27 @@ def run_test(
     with exit_on_error(quiet=not verbose):
         from haloforge.readiness import selftest_steps
 
-        told = model or "none" if level is Level.smoke else model or "a small untrained one"
+        told = model or ("none" if level == "smoke" else "a small untrained one")
         show(SEPARATOR_LINE, f"haloforge {level.capitalize()} Test", f"Model: {told}", SEPARATOR_LINE, "")
         steps = Steps(STEPS[level], verbose)
         selftest_steps.run_steps(steps, model)
         raise typer.Exit(steps.finish())
+
+
+def write_report(
+    model: Annotated[str | None, typer.Option(help="folder or hub id (a small public model)")] = None,
+    output: Annotated[Path, typer.Option(help="the report")] = Path("machine-report.md"),
+    minutes: Annotated[float, typer.Option(min=0.1, help="time for all; what is left then is not tried")] = 10,
+) -> None:
+    """Test haloforge on this machine and write a report. Exits with 1 if something does not work."""
+    with exit_on_error(quiet=True):
+        from haloforge.readiness import machine_report
+
+        show(f"this takes up to {minutes:g} minutes")
+        works = machine_report.write_report(model, output, minutes)
+        show(f"report: {output}")
+        raise typer.Exit(EXIT_DONE if works else EXIT_FAILURES)
+
+
+if __name__ == "__main__":  # toolbox/verify
+    typer.run(write_report)

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from haloforge.commands.json_output import AsJson, show_json
+from haloforge.commands.options import AsJson, show_json
 from haloforge.progress.terminal import exit_on_error, show
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports import report

@@ -13,11 +13,12 @@ import typer
 from typer.core import TyperCommand
 
 from haloforge import config as schema
-from haloforge.commands.json_output import AsJson, show_json
-from haloforge.commands.options import Debug
+from haloforge.commands.options import AsJson, Debug, show_json
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.core.records import COMPILED, INFRA_ERROR, STATUSES, UNKNOWN, VerifyResult
+from haloforge.judge.judging import AnswerJudge, verify_answers
+from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verdicts.rows import VerdictRows, make_result_row
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
@@ -25,8 +26,6 @@ from haloforge.progress.terminal import cancel_on_sigterm, exit_on_error, print_
 
 if TYPE_CHECKING:
     from haloforge.commands.verify_job import VerifyJob
-    from haloforge.judge.judging import AnswerJudge
-    from haloforge.judge.verdicts.cache import VerdictCache
     from haloforge.judge.verifiers.self_test import SelfTestResult
 
 app = typer.Typer(no_args_is_help=True)
@@ -109,7 +108,6 @@ async def run_job(
     job: VerifyJob, output: str | None, no_cache: bool, quiet: bool, single: bool, as_json: bool
 ) -> Stage:
     """Verify the answers that have no verdict yet. Returns the counts over all answers."""
-    from haloforge.judge.judging import verify_answers
     from haloforge.judge.verdicts.summary import summarise_verdict
 
     rows = VerdictRows(paths.resolve_output(output), job.made_from) if output else None
@@ -163,7 +161,6 @@ async def open_judge(job: VerifyJob, no_cache: bool) -> AsyncIterator[tuple[Answ
             yield job.judge, cache
         return
     from haloforge.actors.cluster_verifiers import start_verifiers
-    from haloforge.judge.verdicts.cache import open_verdict_cache
 
     async with start_verifiers(job.cluster, job.kind, job.settings, job.languages) as pool:
         with contextlib.closing(open_verdict_cache(job.kind, job.settings, pool.fingerprints, not no_cache)) as cache:
@@ -206,10 +203,7 @@ def print_summary(stage: Stage, from_cache: int, rows: VerdictRows | None) -> No
 
 
 @app.command("list", cls=BareClusterOption)
-def list_verifiers(
-    cluster: Cluster = None,
-    debug: Debug = False,
-) -> None:
+def list_verifiers(cluster: Cluster = None, debug: Debug = False) -> None:
     """List verifiers with their tools, and run a self-test of each. Exits with 1 if one fails."""
     with exit_on_error(debug, quiet=not debug):
         found: list[SelfTestResult] = []

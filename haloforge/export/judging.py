@@ -14,9 +14,11 @@ from haloforge.benchmark.job import judge_texts
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import MissingTool, RunStopped
 from haloforge.core.records import Sample, SampleRequest, Task, VerifiedSample
+from haloforge.engine.settings import EngineSettings
 from haloforge.export import llama_cpp
 from haloforge.export.full_model import read_dtype
 from haloforge.export.source import ExportSource
+from haloforge.jobs.preparation.lengths import check_lengths
 from haloforge.judge.tasks.answers import RowAnswer
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.model.infill_cutting import cut_middle
@@ -125,8 +127,6 @@ def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
 
 def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
     from haloforge.engine.local import make_local_engine
-    from haloforge.engine.settings import EngineSettings
-    from haloforge.jobs.preparation.lengths import check_lengths
 
     config, tasks = source.config, list(source.tasks.values())
     longest = check_lengths(config, str(folder), tasks, [task.form for task in tasks]).longest_tokens

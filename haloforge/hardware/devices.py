@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from haloforge.core.cpus import list_cgroups
+from haloforge.core.errors import RunStopped
+from haloforge.core.tools import run_tool
 from haloforge.hardware import builds
 
 GIB = 2**30
@@ -88,9 +89,8 @@ def detect_nvidia_gpus(root: Path) -> list[Gpu]:
         slices = list_mig_slices()
         return [slices[name] for name in wanted if name in slices]
     found = []
-    for name, *sizes, percent in query_nvidia_smi(
-        "name", "memory.total", "memory.free", "memory.used", "utilization.gpu"
-    ):
+    rows = query_nvidia_smi("name", "memory.total", "memory.free", "memory.used", "utilization.gpu")
+    for name, *sizes, percent in rows:
         busy = int(percent) / 100 if percent.isdigit() else None
         if all(number.isdigit() for number in sizes):
             total, free, used = (int(number) * 2**20 for number in sizes)
@@ -125,9 +125,10 @@ def query_nvidia_smi(*fields: str) -> list[list[str]]:
 def _run_nvidia_smi(*options: str) -> str:
     """Return nvidia-smi's output, or "" if it is absent, fails or hangs."""
     try:
-        return subprocess.run(["nvidia-smi", *options], capture_output=True, text=True, timeout=30, check=True).stdout
-    except (OSError, subprocess.SubprocessError):
+        done = run_tool(["nvidia-smi", *options], limit_s=30, text=True)
+    except (OSError, RunStopped):
         return ""
+    return "" if done.returncode else done.stdout
 
 
 def select_visible_gpus(names: Sequence[tuple[str, str]], wanted: str | None) -> list[int]:

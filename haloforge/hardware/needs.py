@@ -86,6 +86,8 @@ class MemoryNeeds:
     If the cache fills up all the same, vLLM lets the newest requests wait."""
     state_block_bytes: int = 0
     """The size of a cache block in a model with state layers, else 0. vLLM needs one block per request."""
+    parameters: int = 0
+    """The number of the whole model's weights."""
 
     @property
     def engine_bytes_without_cache(self) -> int:
@@ -174,17 +176,16 @@ def estimate_memory_needs(
     if shards > 1:  # two layers are whole at a time: the one that computes, and the next
         layers = layers // shards + 2 * layers // shape.layers
     each = QUANTISED_WEIGHT_BYTES[bits] if method == "qlora" else trainer_bytes_per_weight
+    frozen_bytes = int(each * layers) + trainer_bytes_per_weight * embeddings
+    token_width = 2 * shape.hidden + 3 * shape.mlp_width * shape.active_experts
+    engine_logits = (engine_bytes_per_weight + 4) * ENGINE_LOGIT_ROWS * shape.vocabulary
     return MemoryNeeds(
         weights=(weights + 2 * adapter) * engine_bytes_per_weight // workers,
         kv_per_token=shape.cached(engine_bytes_per_weight) // caches,
         longest_tokens=max_model_len,
         requests=requests,
-        step_bytes=engine_bytes_per_weight
-        * step_tokens
-        * (2 * shape.hidden + 3 * shape.mlp_width * shape.active_experts)
-        + (engine_bytes_per_weight + 4) * ENGINE_LOGIT_ROWS * shape.vocabulary,
-        base=TRAINED_WEIGHT_BYTES.get(method, 0) * weights
-        or int(each * layers) + trainer_bytes_per_weight * embeddings,
+        step_bytes=engine_bytes_per_weight * step_tokens * token_width + engine_logits,
+        base=TRAINED_WEIGHT_BYTES[method] * weights if method in TRAINED_WEIGHT_BYTES else frozen_bytes,
         adapter=24 * adapter,
         activations=activations,
         logits=max(LOGIT_BYTES * min(tokens * shape.vocabulary, dense_logits), scoring),
@@ -193,8 +194,5 @@ def estimate_memory_needs(
         longest_sample_bytes=block * longest_blocks // caches,
         request_bytes=block * request_blocks // caches,
         state_block_bytes=block // caches if shape.state_layers else 0,
+        parameters=weights,
     )
-
-
-def count_billion_weights(model_dir: str | Path) -> float:
-    return (count_parameters(model_dir) or read_model_shape(model_dir).weights) / 1e9

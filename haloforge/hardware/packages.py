@@ -29,8 +29,7 @@ RUN_PACKAGES = ("ray", "torch", "transformers", "peft", "trl", "vllm", "tensorbo
 
 def require_packages(*names: str) -> None:
     """Raises MissingTool if a module is not installed."""
-    absent = [name for name in names if importlib.util.find_spec(name) is None]
-    if absent:
+    if absent := [name for name in names if importlib.util.find_spec(name) is None]:
         raise missing_packages(absent)
 
 

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 import os
 import secrets
-import subprocess
 import sys
+from subprocess import DEVNULL, PIPE, Popen
 
 VARIABLE_PREFIX = "HALOFORGE_LEASH_"
 
@@ -112,15 +112,7 @@ def kill_now(name: str, *, folders: tuple[str, ...] = ()) -> None:
 
 def _watch(name: str, grace_s: float, when: str, folders: tuple[str, ...], spared: str = "") -> None:
     environment = {k: v for k, v in os.environ.items() if not k.startswith(VARIABLE_PREFIX)}
-    watcher = subprocess.Popen(
-        [sys.executable, "-I", "-S", "-c", _WATCH, str(os.getpid()), name, str(grace_s), when, spared, *folders],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.DEVNULL,
-        env=environment,
-        close_fds=True,
-    )
-    assert watcher.stdout is not None
-    watcher.stdout.readline()  # until the watcher holds the owner, or has ended what it was to end at once
-    watcher.stdout.close()
-    watcher.wait()
+    command = [sys.executable, "-I", "-S", "-c", _WATCH, str(os.getpid()), name, str(grace_s), when, spared, *folders]
+    with Popen(command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, env=environment) as watcher:
+        assert watcher.stdout is not None
+        watcher.stdout.readline()  # until the watcher holds the owner, or has ended what it was to end at once

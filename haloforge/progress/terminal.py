@@ -133,7 +133,7 @@ def summarise_error(error: BaseException) -> str:
     return escape_control_characters(": ".join(filter(None, [*kind, hide_secrets(str(error)).partition("\n")[0]])))
 
 
-def end_with(error: BaseException, debug: bool) -> None:
+def end_with(error: BaseException, debug: bool) -> NoReturn:
     if isinstance(error, Terminated):
         _leave("terminated", EXIT_TERMINATED)
     _report_to_parent(error)
@@ -142,18 +142,14 @@ def end_with(error: BaseException, debug: bool) -> None:
     if debug:
         log.exception("", exc_info=error)
     remedy = "; run the same command again; it continues from here" if isinstance(error, ProcessLost) else ""
-    _end(f"error: {error}{remedy}", error.exit_code)
+    print_to_stderr(escape_control_characters(f"haloforge: error: {error}{remedy}"))
+    raise SystemExit(error.exit_code)
 
 
 def _report_to_parent(error: BaseException) -> None:
     if file := os.environ.get(ERROR_FILE_VARIABLE):
         with contextlib.suppress(OSError):  # the error itself may be a full disk
             Path(file).write_text(summarise_error(error), encoding="utf-8")
-
-
-def _end(message: str, code: int) -> NoReturn:
-    print_to_stderr(escape_control_characters(f"haloforge: {message}"))
-    raise SystemExit(code)
 
 
 def _leave(how: str, code: int) -> NoReturn:

@@ -20,6 +20,11 @@ class Check:
     """How to fix a failed check, or to improve on a passed one."""
 
 
+def make_check(name: str, found: str, good: bool, remedy: str) -> Check:
+    """Return a check that has the remedy only if it has failed."""
+    return Check(name, found, good, "" if good else remedy)
+
+
 def format_checks(checks: Iterable[Check]) -> Iterator[str]:
     """Format the checks as lines for a terminal."""
     for check in checks:

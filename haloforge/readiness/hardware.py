@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from haloforge.hardware.devices import GIB, Gpu, read_memory_bytes
 from haloforge.hardware.formats import cpu_has_bf16
-from haloforge.readiness import Check, strix_halo
+from haloforge.readiness import Check, make_check, strix_halo
 from haloforge.readiness.machine import Machine
 
 MIN_MEMORY_BYTES = 5 * 10**9
@@ -44,11 +44,8 @@ def check_memory(machine: Machine) -> Check:
     found = f"{total / GIB:.1f} GiB, {free / GIB:.1f} free"
     if limit < total:
         found += f"; this container or job may use {limit / GIB:.1f}"
-    if free < MIN_MEMORY_BYTES:
-        return Check(
-            "memory", found, False, f"free {MIN_MEMORY_BYTES / 1e9:.0f} GB for a small run: end other programs"
-        )
-    return Check("memory", found)
+    remedy = f"free {MIN_MEMORY_BYTES / 1e9:.0f} GB for a small run: end other programs"
+    return make_check("memory", found, free >= MIN_MEMORY_BYTES, remedy)
 
 
 def check_gpus(machine: Machine) -> Iterator[Check]:

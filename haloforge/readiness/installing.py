@@ -21,7 +21,8 @@ from importlib import metadata
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from haloforge.core.errors import BadInput
+from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.tools import run_tool
 from haloforge.hardware.builds import read_torch_target
 from haloforge.hardware.packages import normalise_name, read_pins, require_kernel_compiler, require_libnuma
 from haloforge.progress.terminal import exit_on_error
@@ -285,9 +286,9 @@ def apply_plan(todo: PackagePlan) -> None:
             run_first_working([(tool, (*tool.uninstall, *todo.remove)) for tool in tools])
         torch = [pin for pin in todo.install if pin.startswith("torch==")]
         others = [pin for pin in todo.install if pin not in torch]
-        sources: Sequence[tuple[str, ...]] = (
-            ((), ("--extra-index-url", CPU_INDEX_URL)) if "+cpu" in "".join(torch) else ((),)
-        )
+        sources: list[tuple[str, ...]] = [()]
+        if any("+cpu" in pin for pin in torch):
+            sources.append(("--extra-index-url", CPU_INDEX_URL))
         if torch:
             run_first_working([(tool, (*tool.install, *source, *torch)) for tool in tools for source in sources])
         if others:
@@ -373,10 +374,8 @@ def run_python(*arguments: str, **variables: str) -> subprocess.CompletedProcess
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     command = [sys.executable, "-P", *arguments]
     try:
-        return subprocess.run(
-            command, env=environment | variables, capture_output=True, text=True, timeout=PYTHON_TIMEOUT_S
-        )
-    except subprocess.TimeoutExpired:
+        return run_tool(command, PYTHON_TIMEOUT_S, text=True, env=environment | variables)
+    except RunStopped:
         return subprocess.CompletedProcess(command, 1, "", f"it did not end within {PYTHON_TIMEOUT_S:.0f} s")
 
 

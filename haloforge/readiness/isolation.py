@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import platform
+import re
 from collections.abc import Iterator
 
 from haloforge.hardware.devices import read_kernel_file
 from haloforge.judge import sandbox
+from haloforge.judge.sandbox import kernel
 
 _EVERYWHERE = (
     "kernel exploits: samples share the node's kernel; use virtual machines as nodes if samples may be malicious",
@@ -48,8 +50,6 @@ def list_missing_for_ns() -> list[str]:
 
 
 def list_missing_for_landlock() -> list[str]:
-    from haloforge.judge.sandbox import kernel
-
     if (abi := kernel.landlock_abi()) == 0:
         return ["Landlock: off in this kernel (boot with lsm=landlock,…) or refused by the container's seccomp"]
     return [f"Landlock ABI 6: this kernel has {abi}; Linux 6.12 has it"] if abi < 6 else []
@@ -77,8 +77,7 @@ def _needs_everywhere() -> Iterator[str]:
             "a seccomp profile is active (a container's?), and most profiles refuse namespaces and mounts: start the "
             "container with --security-opt seccomp=unconfined, in Kubernetes seccompProfile: Unconfined"
         )
-    masked = list_masked_proc()
-    if masked:
+    if masked := list_masked_proc():
         yield (
             f"an unmasked /proc: the container masks {', '.join(masked[:3])}{' …' if len(masked) > 3 else ''}, so an "
             "ordinary user cannot mount a new one: start the container with --security-opt systempaths=unconfined, in "
@@ -86,7 +85,7 @@ def _needs_everywhere() -> Iterator[str]:
         )
     if (profile := read_kernel_file("/proc/self/attr/current")) not in ("", "unconfined", "kernel"):
         yield f"a security profile is active ({profile}); if it denies mounts, use --security-opt apparmor=unconfined"
-    if _release() < (5, 12):
+    if tuple(map(int, re.findall(r"\d+", platform.release())[:2])) < (5, 12):
         yield f"Linux 5.12 or newer (for mount_setattr): this is {platform.release()}"
 
 
@@ -94,11 +93,6 @@ def list_masked_proc() -> list[str]:
     """Return the mount points that mask parts of /proc."""
     points = (line.split()[4] for line in read_kernel_file("/proc/self/mountinfo").splitlines())
     return [point for point in points if point.startswith("/proc/")]
-
-
-def _release() -> tuple[int, int]:
-    major, minor = platform.release().split(".")[:2]
-    return int(major), int("".join(ch for ch in minor if ch.isdigit()) or 0)
 
 
 def _status(field: str) -> str | None:

@@ -20,11 +20,15 @@ from typing import TYPE_CHECKING, Any
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import SampleRequest, Task, TrainingExample
+from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import check_tensors, rms_difference
 from haloforge.hardware import builds, devices, formats
+from haloforge.model.checkpoint import read_adapter_shape
 from haloforge.processes import leash
 from haloforge.readiness.machine import Machine
 from haloforge.readiness.selftest_steps import ensure_untrained_model
+from haloforge.trainer.plan import UpdatePlan
+from haloforge.trainer.settings import TrainerSettings
 
 if TYPE_CHECKING:
     from haloforge.engine.engine import VllmEngine
@@ -118,8 +122,6 @@ def make_examples(model: str) -> list[TrainingExample]:
 
 def measure_training(model: str, folder: Path) -> Figures:
     """Measure LoRA training in tokens/s, padded and packed. Leaves the adapter and its scores for the engine."""
-    from haloforge.trainer.plan import UpdatePlan
-
     trainer = _load_trainer(model)
     rows = make_examples(model)
     tokens = sum(len(row.prompt_token_ids) + len(row.token_ids) for row in rows)
@@ -137,8 +139,6 @@ def measure_training(model: str, folder: Path) -> Figures:
 
 def take_step(model: str, folder: Path) -> Figures:
     """Take one optimizer step with the tiled loss, which long answers need. Leave the adapter for the engine."""
-    from haloforge.trainer.plan import UpdatePlan
-
     plan = UpdatePlan(learning_rate=1e-3, batch_size=4, min_steps=1, logging_steps=1, always_tiles=True)
     log: list[Any] = []
     report = _load_trainer(model).update(make_examples(model)[:4], plan, folder / "adapter", log.append)
@@ -164,12 +164,9 @@ async def draw_sample(model: str, folder: Path) -> Figures:
 
 def _load_trainer(model: str) -> ModelTrainer:
     from haloforge.trainer.model_trainer import ModelTrainer
-    from haloforge.trainer.settings import TrainerSettings
 
-    is_bf16 = formats.detect_device(has_gpu()).bf16
-    return ModelTrainer(
-        TrainerSettings(model, dtype="bfloat16" if is_bf16 else "float32", gradient_checkpointing="auto")
-    )
+    dtype = "bfloat16" if formats.detect_device(has_gpu()).bf16 else "float32"
+    return ModelTrainer(TrainerSettings(model, dtype=dtype, gradient_checkpointing="auto"))
 
 
 def _find_gpu() -> devices.Gpu | None:
@@ -178,8 +175,6 @@ def _find_gpu() -> devices.Gpu | None:
 
 def _make_engine(model: str, folder: Path, eagerly: bool | None) -> VllmEngine:
     from haloforge.engine.engine import VllmEngine
-    from haloforge.engine.settings import EngineSettings
-    from haloforge.model.checkpoint import read_adapter_shape
 
     gpu = _find_gpu()
     device = formats.detect_device(gpu is not None)
@@ -224,7 +219,7 @@ async def _measure_engine(model: str, folder: Path, eagerly: bool) -> Figures:
         await engine.close()
 
 
-async def _speed(engine: Any, at_once: int) -> int:
+async def _speed(engine: VllmEngine, at_once: int) -> int:
     """Return the tokens per second of the second of two rounds, because the first one compiles."""
     tokens, seconds = 0, 1.0
     for turn in range(2):

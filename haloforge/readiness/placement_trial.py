@@ -12,17 +12,15 @@ import threading
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES
 from haloforge.hardware.sizing import REQUESTS_ON_GPU, Sizing, apply_changes, measure_hardware
 from haloforge.readiness import selftest_steps
 from haloforge.readiness.selftest import FULL_STEPS, StepFailed, Steps
-
-if TYPE_CHECKING:
-    from haloforge.config import RaftConfig
 
 WATCH_INTERVAL_S = 0.5
 _PROCESS_NAMES = ("VLLM::", "ray::Generator", "ray::Trainer")

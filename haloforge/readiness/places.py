@@ -12,7 +12,7 @@ from pathlib import Path
 from haloforge.core import paths
 from haloforge.hardware.devices import GIB
 from haloforge.processes import sockets
-from haloforge.readiness import Check
+from haloforge.readiness import Check, make_check
 from haloforge.readiness.machine import Machine
 
 MIN_DISK_BYTES = 2 * GIB
@@ -21,17 +21,12 @@ MIN_SHARED_MEMORY_BYTES = 1 * GIB
 
 
 def check_places(machine: Machine, ask_hub: bool = False) -> Iterator[Check]:
-    yield from check_disks(
-        {"this folder": Path.cwd(), "HALOFORGE_HOME": paths.home(), "the hub's cache": find_hub_cache(machine)}
-    )
+    hub_cache = Path(machine.environ.get("HF_HOME") or Path.home() / ".cache/huggingface")
+    yield from check_disks({"this folder": Path.cwd(), "HALOFORGE_HOME": paths.home(), "the hub's cache": hub_cache})
     yield check_shared_memory(Path("/dev/shm"))
     yield check_temporary_folder(Path(tempfile.gettempdir()))
     yield check_ports(machine, sockets.LOCAL_DASHBOARD_PORT)
     yield check_hub(machine, ask_hub)
-
-
-def find_hub_cache(machine: Machine) -> Path:
-    return Path(machine.environ.get("HF_HOME") or Path.home() / ".cache/huggingface")
 
 
 def check_disks(places: dict[str, Path]) -> Iterator[Check]:
@@ -42,15 +37,13 @@ def check_disks(places: dict[str, Path]) -> Iterator[Check]:
         seen.setdefault(there.stat().st_dev, (there, []))[1].append(name)
     for folder, names in seen.values():
         free = shutil.disk_usage(folder).free
-        found = f"{free / GIB:.1f} GiB free for {', '.join(names)}"
-        if not os.access(folder, os.W_OK):
-            yield Check(
-                "disk", f"{folder} is closed to this user", False, "work in another folder, or set that variable"
-            )
-        elif free < MIN_DISK_BYTES:
-            yield Check("disk", found, False, f"make room on the disk of {folder}, or set HALOFORGE_HOME and HF_HOME")
+        if os.access(folder, os.W_OK):
+            remedy = f"make room on the disk of {folder}, or set HALOFORGE_HOME and HF_HOME"
+            found = f"{free / GIB:.1f} GiB free for {', '.join(names)}"
+            yield make_check("disk", found, free >= MIN_DISK_BYTES, remedy)
         else:
-            yield Check("disk", found)
+            remedy = "work in another folder, or set that variable"
+            yield Check("disk", f"{folder} is closed to this user", False, remedy)
 
 
 def check_shared_memory(folder: Path) -> Check:
@@ -58,10 +51,8 @@ def check_shared_memory(folder: Path) -> Check:
         return Check("/dev/shm", "absent, so Ray keeps its objects on the disk", False, "mount a tmpfs there")
     usage = shutil.disk_usage(folder)
     found = f"{usage.free / GIB:.1f} of {usage.total / GIB:.1f} GiB free"
-    if usage.free < MIN_SHARED_MEMORY_BYTES:
-        remedy = "start the container with --shm-size=8g or --ipc=host; outside of one, remove old files there"
-        return Check("/dev/shm", found, False, remedy)
-    return Check("/dev/shm", found)
+    remedy = "start the container with --shm-size=8g or --ipc=host; outside of one, remove old files there"
+    return make_check("/dev/shm", found, usage.free >= MIN_SHARED_MEMORY_BYTES, remedy)
 
 
 def check_temporary_folder(folder: Path) -> Check:
@@ -70,9 +61,8 @@ def check_temporary_folder(folder: Path) -> Check:
     if len(os.fsencode(folder)) <= sockets.count_free_characters(*sockets.RAY_SOCKET_FOLDER):
         return Check("TMPDIR", found)
     found += "; too long for sockets, which are made in /tmp"
-    if os.access("/tmp", os.W_OK):
-        return Check("TMPDIR", found)
-    return Check("TMPDIR", found, False, "export TMPDIR=<a shorter path>, because /tmp cannot be written")
+    remedy = "export TMPDIR=<a shorter path>, because /tmp cannot be written"
+    return make_check("TMPDIR", found, os.access("/tmp", os.W_OK), remedy)
 
 
 def check_ports(machine: Machine, dashboard: int) -> Check:
@@ -103,10 +93,7 @@ def check_hub(machine: Machine, ask: bool) -> Check:
     try:
         huggingface_hub.get_session().head(constants.ENDPOINT, timeout=10)
     except Exception as e:  # the client's library may be any of several, each with errors of its own
-        return Check(
-            "hub",
-            f"{constants.ENDPOINT} cannot be reached: {str(e).partition(chr(10))[0] or type(e).__name__}",
-            False,
-            "set HTTPS_PROXY for a proxy or HF_ENDPOINT for a mirror, or copy model folders here and name them",
-        )
+        cause = str(e).partition("\n")[0] or type(e).__name__
+        remedy = "set HTTPS_PROXY for a proxy or HF_ENDPOINT for a mirror, or copy model folders here and name them"
+        return Check("hub", f"{constants.ENDPOINT} cannot be reached: {cause}", False, remedy)
     return Check("hub", f"{constants.ENDPOINT} answers")

@@ -7,7 +7,6 @@ import time
 import traceback
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
-from enum import StrEnum
 
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES, HaloforgeError, find_first_error
 from haloforge.jobs.restarts import START_PAUSE_S
@@ -16,17 +15,9 @@ from haloforge.progress.terminal import Terminated, show
 SMOKE_STEPS = ("Import modules", "Sandbox", "Verify programs", "Read a config", "Start Ray")
 STANDARD_STEPS = (*SMOKE_STEPS, "Load the model", "Sample and judge")
 FULL_STEPS = (*STANDARD_STEPS, "Train, swap and prove", "Train with the tiled loss")
+STEPS = {"smoke": SMOKE_STEPS, "standard": STANDARD_STEPS, "full": FULL_STEPS}
 SEPARATOR_LINE = "=" * 60
 FALLBACK_ADVICE = "`haloforge doctor` checks the machine; --verbose shows the traceback"
-
-
-class Level(StrEnum):
-    smoke = "smoke"
-    standard = "standard"
-    full = "full"
-
-
-STEPS = {Level.smoke: SMOKE_STEPS, Level.standard: STANDARD_STEPS, Level.full: FULL_STEPS}
 
 
 class StepFailed(Exception):

@@ -10,18 +10,22 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
+from haloforge.config import RaftConfig
 from haloforge.core.errors import MissingTool, RunStopped
+from haloforge.core.paths import BUILTIN_PREFIX
 from haloforge.hardware.needs import PromptSizes
+from haloforge.jobs import raft
 from haloforge.judge import sandbox
 from haloforge.progress.terminal import cancel_on_sigterm
+from haloforge.readiness import software
 from haloforge.readiness.installing import explain_exit, run_python
-from haloforge.readiness.selftest import FULL_STEPS, SMOKE_STEPS, STANDARD_STEPS, StepFailed, Steps
+from haloforge.readiness.machine import Machine
+from haloforge.readiness.selftest import FULL_STEPS, SMOKE_STEPS, StepFailed, Steps
+from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 
 if TYPE_CHECKING:
     from haloforge.actors.cluster import Cluster
-    from haloforge.config import RaftConfig
     from haloforge.jobs.preparation.raft import PreparedRun
-    from haloforge.run.folders.run import RunFolder
 
 IMPORTED_PACKAGES = ("torch", "transformers", "peft", "trl", "ray", "vllm")
 DEMO_CONFIG = "demo_python.yaml"
@@ -38,22 +42,22 @@ SMALL_RUN_SETTINGS: dict[str, Any] = {
 
 def run_steps(steps: Steps, model: str | None) -> None:
     """Run all steps. A failure skips only the steps that depend on it."""
-    with suppress(StepFailed), steps.step(SMOKE_STEPS[0]) as found:
+    with suppress(StepFailed), steps.step("Import modules") as found:
         found.append(import_packages())
-    with suppress(StepFailed), steps.step(SMOKE_STEPS[1]) as found:
+    with suppress(StepFailed), steps.step("Sandbox") as found:
         found.append(f"level {sandbox.level()}")
-    with suppress(StepFailed), steps.step(SMOKE_STEPS[2]) as found:
+    with suppress(StepFailed), steps.step("Verify programs") as found:
         found += judge_programs()
     with TemporaryDirectory(prefix="haloforge-test-") as folder, suppress(StepFailed):
         prepared = None
-        with suppress(StepFailed), steps.step(SMOKE_STEPS[3]) as found:
+        with suppress(StepFailed), steps.step("Read a config") as found:
             config = read_config(Path(folder) / "run", model)
             if steps.names != SMOKE_STEPS:
                 prepared = config, prepare_small_run(config)
             found.append(f"{DEMO_CONFIG}, verifier {config.verifier.type}")
         asyncio.run(run_on_ray(steps, prepared))
     if steps.names == FULL_STEPS:  # by now the actors have left the GPU
-        with suppress(StepFailed), steps.step(FULL_STEPS[-1]) as found:
+        with suppress(StepFailed), steps.step("Train with the tiled loss") as found:
             found.append(take_tiled_step())
 
 
@@ -69,9 +73,6 @@ def take_tiled_step() -> str:
 
 def import_packages() -> str:
     """Import all packages, in a process of its own: some change the one that they are imported in."""
-    from haloforge.readiness import software
-    from haloforge.readiness.machine import Machine
-
     if why := explain_exit(run_python("-c", f"import {', '.join(IMPORTED_PACKAGES)}")):
         remedies = [check.remedy for check in software.check_software(Machine()) if not check.good]
         raise MissingTool(f"{why}\n→ {remedies[0] if remedies else software.BUILD_REMEDIES['cpu']}")
@@ -83,8 +84,7 @@ def judge_programs() -> list[str]:
     from haloforge.judge.verifiers.self_test import run_self_test
 
     _, found = run_self_test(["execution"])
-    broken = [one for one in found if one.works is False]
-    if broken:
+    if broken := [one for one in found if one.works is False]:
         words = "\n".join(f"{one.language}: {one.details}" for one in broken)
         raise RunStopped(f"{words}\n→ reinstall the compilers of these languages (docs/reference/languages.md)")
     return [f"{one.language}: {one.details}" for one in found if one.works]
@@ -92,15 +92,12 @@ def judge_programs() -> list[str]:
 
 def read_config(output: Path, model: str | None, placement: str = "auto") -> RaftConfig:
     """Return the settings of a small run."""
-    from haloforge.jobs import raft
-
     typed = {**SMALL_RUN_SETTINGS, "output_dir": str(output), **({"model": {"name": model}} if model else {})}
     return raft.resolve_config(DEMO_CONFIG, {**typed, "placement": {"mode": placement}}).config
 
 
 def prepare_small_run(config: RaftConfig) -> PreparedRun:
     """Prepare and check the small run's inputs as for any run. The demo's model is used untrained."""
-    from haloforge.core.paths import BUILTIN_PREFIX
     from haloforge.jobs.preparation.raft import prepare_run
 
     if str(config.start_point).startswith(BUILTIN_PREFIX):
@@ -124,7 +121,7 @@ async def run_on_ray(steps: Steps, prepared: tuple[RaftConfig, PreparedRun] | No
     from haloforge.actors.cluster import connect
 
     async with AsyncExitStack() as until_end:
-        with steps.step(SMOKE_STEPS[4]) as found:
+        with steps.step("Start Ray") as found:
             cluster = until_end.enter_context(connect("self-test"))
             found += [f"a node with {node.cpus} CPUs, {node.gpus} GPUs" for node in cluster.nodes]
         if prepared:
@@ -138,14 +135,13 @@ async def run_with_model(
     """Run one cycle, stage by stage. Return its folder and the sampled tokens per second."""
     from haloforge.actors.group import start_actors
     from haloforge.actors.planning import plan_cluster
-    from haloforge.run.folders.run import TRAINING_FILES, RunFolder
     from haloforge.run.loop.raft import run_raft
     from haloforge.run.loop.run import RaftRun
 
     start = prepared.start
     assert prepared.first_prompt is not None
     longest, sizes = prepared.first_prompt.longest_tokens, PromptSizes(PROMPT_COUNT)
-    async with steps.timed_step(STANDARD_STEPS[-2]) as found:
+    async with steps.timed_step("Load the model") as found:
         share = await plan_cluster(cluster, config, prepared.start.base_dir, prepared.every_prompt, longest, sizes)
         members = await until_end.enter_async_context(start_actors(cluster, start, share))
         trainer = "bfloat16" if share.config.hardware.bf16 else "float32"
@@ -164,7 +160,7 @@ async def run_with_model(
         start_adapter=Path(start.adapter_dir) if start.adapter_dir else None,
         control_of=make_control_folder(prepared.output.with_name("kept")),
     )
-    async with steps.timed_step(STANDARD_STEPS[-1]) as found:
+    async with steps.timed_step("Sample and judge") as found:
         stage, requests = run.monitor.make_stage("generate & verify", 1), run.training_prompts.make_requests(1)
         files = [run.folder.rows(1, name) for name in TRAINING_FILES]
         rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)
@@ -172,7 +168,7 @@ async def run_with_model(
         solved = sum(one.result.success for one in judged)
         found.append(f"{len(judged)} samples, {solved} right, {speed:.0f} tokens per second")
     if steps.names == FULL_STEPS:
-        async with steps.timed_step(FULL_STEPS[-2]) as found:
+        async with steps.timed_step("Train, swap and prove") as found:
             await run_raft(run)
             found += describe_proof(folder)
     return folder, speed
@@ -181,8 +177,6 @@ async def run_with_model(
 def make_control_folder(folder: Path) -> Path:
     """Make a run folder whose first cycle kept every sample. A control run trains on as many samples, whatever
     their verdicts, and an untrained model has no right ones."""
-    from haloforge.run.folders.run import RunFolder
-
     folder.mkdir()
     kept = PROMPT_COUNT * SMALL_RUN_SETTINGS["raft"]["samples_per_prompt"]
     RunFolder(folder).rows(1, "kept").path.write_text("{}\n" * kept)

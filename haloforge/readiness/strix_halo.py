@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.formats import STRIX_HALO_VARIABLES
-from haloforge.readiness import Check
+from haloforge.readiness import Check, make_check
 from haloforge.readiness.machine import Machine
 
 PAGE_SIZE = 4096
@@ -28,18 +28,10 @@ def check_any_amd(machine: Machine) -> Iterator[Check]:
     if machine.has_module("amdsmi"):
         yield Check("amdsmi", "installed")
     else:
-        yield Check(
-            "amdsmi",
-            "missing: without it vLLM and Ray see no AMD GPU",
-            False,
-            "install the one of your ROCm: pip install /opt/rocm/share/amd_smi",
-        )
-    closed = [
-        f"/dev/{name}"
-        for name in ("kfd", *(f"dri/{node.name}" for node in sorted(machine.root.glob("dev/dri/renderD*"))))
-        if not os.access(machine.root / "dev" / name, os.R_OK | os.W_OK)
-    ]
-    if closed:
+        remedy = "install the one of your ROCm: pip install /opt/rocm/share/amd_smi"
+        yield Check("amdsmi", "missing: without it vLLM and Ray see no AMD GPU", False, remedy)
+    nodes = ["kfd", *(f"dri/{node.name}" for node in sorted(machine.root.glob("dev/dri/renderD*")))]
+    if closed := [f"/dev/{name}" for name in nodes if not os.access(machine.root / "dev" / name, os.R_OK | os.W_OK)]:
         yield Check(
             "devices",
             f"this user cannot open {', '.join(closed)}",
@@ -69,11 +61,8 @@ def _vram(machine: Machine) -> int:
 def check_carve_out(machine: Machine) -> Check:
     size = _vram(machine)
     found = f"the BIOS keeps {size / GIB:.1f} GiB for graphics alone"
-    if size <= CARVE_OUT_BYTES:
-        return Check("carve-out", found)
-    return Check(
-        "carve-out", found, False, "set the BIOS's UMA frame buffer size to 512 MB: then GPU and compilers share it all"
-    )
+    remedy = "set the BIOS's UMA frame buffer size to 512 MB: then GPU and compilers share it all"
+    return make_check("carve-out", found, size <= CARVE_OUT_BYTES, remedy)
 
 
 def recommend_limit_gib(installed: int) -> int:
@@ -104,22 +93,13 @@ def check_kernel(machine: Machine) -> Check:
     release = machine.kernel
     numbers = tuple(map(int, re.findall(r"\d+", release)[:4]))
     if release.startswith(STALLING_KERNELS):
-        return Check(
-            "kernel",
-            f"{release} copies weights very slowly",
-            False,
-            "take another kernel, or add --set generation.safetensors_load_strategy=eager to runs",
-        )
-    if numbers[:3] >= MIN_KERNEL_VERSION or (
-        numbers[:3] == MIN_UBUNTU_KERNEL[:3] and numbers >= MIN_UBUNTU_KERNEL and "generic" in release
-    ):
+        remedy = "take another kernel, or add --set generation.safetensors_load_strategy=eager to runs"
+        return Check("kernel", f"{release} copies weights very slowly", False, remedy)
+    is_fixed_by_ubuntu = "generic" in release and numbers[:3] == MIN_UBUNTU_KERNEL[:3] and numbers >= MIN_UBUNTU_KERNEL
+    if numbers[:3] >= MIN_KERNEL_VERSION or is_fixed_by_ubuntu:
         return Check("kernel", release)
-    return Check(
-        "kernel",
-        f"{release} is too old for this GPU",
-        False,
-        f"install Linux {'.'.join(map(str, MIN_KERNEL_VERSION))} or newer (Ubuntu: 6.17.0-19 or newer)",
-    )
+    remedy = f"install Linux {'.'.join(map(str, MIN_KERNEL_VERSION))} or newer (Ubuntu: 6.17.0-19 or newer)"
+    return Check("kernel", f"{release} is too old for this GPU", False, remedy)
 
 
 def check_variables(machine: Machine) -> Check:

@@ -25,7 +25,7 @@ from haloforge.model.checkpoint import (
 )
 from haloforge.model.known import KnownModel, find_known_model
 from haloforge.model.rendering import load_tokenizer
-from haloforge.readiness import Check
+from haloforge.readiness import Check, make_check
 from haloforge.readiness.fit import assess_model, explain_unusable
 from haloforge.trainer.targets import find_linear_layers
 
@@ -82,10 +82,15 @@ def _require_use(model: KnownModel, anyway: bool, machine: HardwareBudget | None
         )
 
 
+def _list_architectures(folder: Path) -> list[str]:
+    """The architectures of a model about which vLLM can be asked: none if it is not installed."""
+    names: list[str] = read_json_object(folder / "config.json").get("architectures") or []
+    return names if names and importlib.util.find_spec("vllm") else []
+
+
 def explain_not_served(folder: Path) -> str | None:
     """Why vLLM does not serve the model in this folder; None if it does, or is not installed."""
-    names = read_json_object(folder / "config.json").get("architectures") or []
-    if not names or importlib.util.find_spec("vllm") is None:
+    if not (names := _list_architectures(folder)):
         return None
     with redirect_stderr(io.StringIO()):  # torch warns of a package that a CPU does not need
         from vllm import ModelRegistry
@@ -93,14 +98,6 @@ def explain_not_served(folder: Path) -> str | None:
     if set(names) & set(ModelRegistry.get_supported_archs()):
         return None
     return f"this vLLM does not serve {', '.join(names)}"
-
-
-def takes_adapters(folder: Path) -> bool:
-    """Whether vLLM serves LoRA adapters on this kind of model; True where it cannot tell."""
-    names = read_json_object(folder / "config.json").get("architectures") or []
-    if not names or importlib.util.find_spec("vllm") is None:
-        return True
-    return next((able for able in map(can_serve_adapters, names) if able is not None), True)
 
 
 def find_wrong_checksums(folder: Path) -> list[Path]:
@@ -120,7 +117,7 @@ def examine_model(folder: Path) -> Iterator[Check]:
     if not config:
         require_model(folder)  # says what is wrong
     kind = ", ".join(config.get("architectures") or [str(config.get("model_type", "no model_type"))])
-    yield Check("config", kind, bool(config.get("model_type")), "" if config.get("model_type") else "copy it again")
+    yield make_check("config", kind, bool(config.get("model_type")), "copy it again")
     if bad := find_faulty_weights(folder):
         yield Check("weights", f"missing or damaged: {', '.join(bad)}", False, "fetch or copy these files again")
     else:
@@ -134,7 +131,8 @@ def examine_model(folder: Path) -> Iterator[Check]:
     if why := explain_not_served(folder):
         yield Check("engine", why, False, "choose another model: haloforge models list")
     else:
-        adapters = takes_adapters(folder)
+        answers = map(can_serve_adapters, _list_architectures(folder))
+        adapters = next((able for able in answers if able is not None), True)  # None: vLLM cannot tell
         yield Check("engine", f"vLLM serves it{'' if adapters else ', but no LoRA adapters on it'}")
 
 

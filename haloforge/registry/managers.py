@@ -40,19 +40,13 @@ def allow_await(method: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(method)
     def call(*arguments: Any, **named: Any) -> Any:
         result = method(*arguments, **{_ARGUMENTS.get(name, name): value for name, value in named.items()})
-        if not _runs_in_loop():
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
             return result
         return AwaitablePath(result) if isinstance(result, Path) else AwaitableBool(result)
 
     return call
-
-
-def _runs_in_loop() -> bool:
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return False
-    return True
 
 
 class AwaitablePath(PosixPath, Coroutine[None, None, Path]):

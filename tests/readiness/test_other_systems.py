@@ -12,10 +12,11 @@ import pytest
 from haloforge.core.errors import BadInput
 from haloforge.engine.launch import build_cpu_arguments
 from haloforge.engine.settings import EngineSettings
+from haloforge.hardware.packages import require_libnuma
 from haloforge.judge.verifiers import Case, Task, get_verifier
 from haloforge.judge.verifiers.toolchain import find_lenient_flags
 from haloforge.readiness.installing import refuse_newer_python
-from haloforge.readiness.software import check_libnuma
+from haloforge.readiness.software import check_requirement
 
 PRETEND = """
 import platform, runpy, sys
@@ -48,10 +49,10 @@ def test_the_first_command_says_what_works(typed, code, words):
 
 
 def test_a_system_without_libnuma_is_told_before_the_engine_fails_for_it(monkeypatch):
-    assert not list(check_libnuma())
+    assert not list(check_requirement("libnuma", "absent", require_libnuma))
     load = ctypes.CDLL
     monkeypatch.setattr(ctypes, "CDLL", lambda name: load(f"absent-{name}"))
-    assert [check.good for check in check_libnuma()] == [False]
+    assert [check.good for check in check_requirement("libnuma", "absent", require_libnuma)] == [False]
     with pytest.raises(BadInput, match=r"apt-get install libnuma1.*Without root"):
         build_cpu_arguments(EngineSettings("model"))
 

@@ -63,8 +63,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         if config.generation.project_form == "auto":
             config = set_form(config, begun_with["project_form"])
         if "stop_repetition" not in benchmark.config.generation.model_fields_set:
-            generation = config.generation.model_copy(update={"stop_repetition": begun_with["stop_repetition"]})
-            config = config.model_copy(update={"generation": generation})
+            config = config.with_values({"generation.stop_repetition": begun_with["stop_repetition"]})
     is_of_project = any(task.place for task in benchmark.tasks.values())
     config = decide_form(config, start, is_of_project)
     benchmark = replace(benchmark, config=config, tasks=apply_form(benchmark.tasks, config))
@@ -85,8 +84,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
             start.renew_digest(stored, "start")
             before = {"start": start.digest, **schema.fill_defaults(stored, blocks=False)}
             begun = datetime.date.fromisoformat(before["model"]["chat_template_date"])
-            model_block = config.model.model_copy(update={"chat_template_date": begun})
-            benchmark = replace(benchmark, config=config.model_copy(update={"model": model_block}))
+            benchmark = replace(benchmark, config=config.with_values({"model.chat_template_date": begun}))
         whole = {"start": start.digest, "tasks": benchmark.digest, **schema.select_identity(benchmark.config)}
         counts = ("start", "tasks", "model", "seed", "generation", "verifier", "limits")
         settings = {key: whole[key] for key in counts} | {"ends_on_token": ends_on_token}

@@ -88,8 +88,7 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
     address = parse_address(server.url)
     client = Client(address, model, find_key(address), fields=dict(server.fields))
     if isinstance(limit := next(filter(None, map(server.fields.get, LIMIT_NAMES)), None), int):
-        generation = benchmark.config.generation.model_copy(update={"max_new_tokens": limit})
-        benchmark = replace(benchmark, config=benchmark.config.model_copy(update={"generation": generation}))
+        benchmark = replace(benchmark, config=benchmark.config.with_values({"generation.max_new_tokens": limit}))
     if server.form == "completion" and any(task.images for task in benchmark.tasks.values()):
         raise BadInput("tasks with images are asked by chat: leave --form out")
     benchmark.check()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import time
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
@@ -15,6 +16,15 @@ class Block(BaseModel):
     """Keys that belong together; a key that no block knows is refused. Docstrings of fields are their documentation."""
 
     model_config = ConfigDict(extra="forbid", protected_namespaces=(), use_attribute_docstrings=True)
+
+    def with_values(self, values: Mapping[str, Any]) -> Self:
+        """Return a copy that has these values, by dotted key. They are not validated."""
+        changed = self
+        for dotted, value in values.items():
+            key, _, inner = dotted.partition(".")
+            new = getattr(changed, key).with_values({inner: value}) if inner else value
+            changed = changed.model_copy(update={key: new})
+        return changed
 
 
 # PyYAML follows YAML 1.1 and reads `2e-5` as text; pydantic makes a number of it where a field is a float.

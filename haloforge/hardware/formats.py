@@ -133,13 +133,7 @@ def list_slow_quantisation(config: RaftConfig | SftConfig, device: Device) -> li
 
 def apply_device_formats(config: RaftConfig, engine: Device, trainer: Device) -> RaftConfig:
     """Return the config with dtypes and attention backend chosen for these devices, unless the user set them."""
-    generation: dict[str, Any] = {"dtype": choose_engine_dtype(config.generation.dtype, engine)}
+    values: dict[str, Any] = {"generation.dtype": choose_engine_dtype(config.generation.dtype, engine)}
     if engine.is_strix_halo and config.generation.attention_backend is None:
-        generation["attention_backend"] = STRIX_HALO_ATTENTION
-    bf16 = choose_trainer_bf16(config.hardware.bf16, trainer)
-    return config.model_copy(
-        update={
-            "generation": config.generation.model_copy(update=generation),
-            "hardware": config.hardware.model_copy(update={"bf16": bf16}),
-        }
-    )
+        values["generation.attention_backend"] = STRIX_HALO_ATTENTION
+    return config.with_values({**values, "hardware.bf16": choose_trainer_bf16(config.hardware.bf16, trainer)})

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.blocks import ADAPTER_METHODS, Method
@@ -47,7 +47,6 @@ MIN_ANSWER_TOKENS = 128
 """Tokens of an answer below which a suggestion would be of no use."""
 ASSUMED_PROMPT_TOKENS = 512
 """Tokens of the longest prompt, where no prompts are given."""
-_Config = TypeVar("_Config", RaftConfig, SftConfig)
 
 
 @dataclass(frozen=True)
@@ -107,7 +106,7 @@ def apply_gpu_plan(config: RaftConfig, plan: GpuPlan) -> RaftConfig:
     if plan.mode == "cpu" or config.generation.batch_size:
         return config
     prompts = max(1, min(plan.requests, REQUESTS_ON_GPU) // config.raft.samples_per_prompt)
-    return apply_changes(config, {"generation.batch_size": prompts})
+    return config.with_values({"generation.batch_size": prompts})
 
 
 @dataclass(frozen=True)
@@ -218,14 +217,14 @@ class Sizing:
                     return f"It fits on GPU {number} ({gpu.name}) alone: name only that one in {variable}"
         values = next((values for values in self._changes() if self._change(values).fits()), None)
         if values is not None:
-            words = "It fits with " + " and ".join(f"{key}: {_format_yaml_value(one)}" for key, one in values.items())
+            words = "It fits with " + " and ".join(_format_setting(key, value) for key, value in values.items())
         else:
             words = f"No setting makes it fit: use a smaller model, or a GPU with {math.ceil(self.least_gpu / GIB)} GiB"
         is_large = values is None or values.get("method") == "qlora" or "training.shard" in values
         return ". ".join([words, *(self._offer_ways_for_large_models() if is_large else ())])
 
     def _change(self, values: Mapping[str, Any]) -> Sizing:
-        return replace(self, config=apply_changes(self.config, values))
+        return replace(self, config=self.config.with_values(values))
 
     def _offer_ways_for_large_models(self) -> Iterator[str]:
         """Yield suggestions for a model that is too large for one of these GPUs."""
@@ -273,7 +272,7 @@ class Sizing:
         if self.trains and config.hardware.gradient_checkpointing is False:
             singles.append(("hardware.gradient_checkpointing", True))
         if self.trains and config.placement.mode in ("shared", "sleep"):
-            singles.append(("placement", "restart"))
+            singles.append(("placement.mode", "restart"))
         if self.trains and config.method not in ("lora", "qlora"):
             singles.append(("method", "lora"))
         if self.trains and config.method == "lora" and config.training.ranks > 1:
@@ -324,7 +323,7 @@ def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, r
     """
 
     def estimate(changes: Mapping[str, Any]) -> MemoryNeeds:
-        changed = apply_changes(config, changes)
+        changed = config.with_values(changes)
         return estimate_memory_needs(
             model_dir,
             engine_bytes_per_weight=2,
@@ -371,17 +370,6 @@ def measure_alone(config: RaftConfig | SftConfig) -> HardwareBudget | None:
     return None if any(named) else measure_hardware(mode=placement.mode)
 
 
-def apply_changes(config: _Config, values: Mapping[str, Any]) -> _Config:
-    """Return a copy of the config with values changed by `block.key`. `placement` alone means placement.mode."""
-    for name, value in values.items():
-        if name == "method":
-            config = config.model_copy(update={"method": value})
-            continue
-        block, _, key = name.partition(".")
-        inner = getattr(config, block).model_copy(update={key or "mode": value})
-        config = config.model_copy(update={block: inner})
-    return config
-
-
-def _format_yaml_value(value: Any) -> str:
-    return "null" if value is None else str(value).lower()
+def _format_setting(key: str, value: Any) -> str:
+    """Format a setting as YAML, in which `placement` alone means placement.mode."""
+    return f"{key.removesuffix('.mode')}: {'null' if value is None else str(value).lower()}"

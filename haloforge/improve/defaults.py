@@ -52,7 +52,7 @@ def turn_off_reasoning(config: RaftConfig) -> RaftConfig:
     if "enable_thinking" not in str(load_tokenizer(base, config.model.trust_remote_code).chat_template):
         return config
     variables = {"enable_thinking": False, **config.model.chat_template_kwargs}
-    return config.model_copy(update={"model": config.model.model_copy(update={"chat_template_kwargs": variables})})
+    return config.with_values({"model.chat_template_kwargs": variables})
 
 
 def choose_kinds(config: RaftConfig) -> tuple[str, ...]:

@@ -163,8 +163,7 @@ class Pipeline:
     def _use_file(self, block: str, key: str, file: Path) -> None:
         """Name a file in the stored settings, unless it has no rows."""
         if count_rows(file):
-            changed = getattr(self._config, block).model_copy(update={key: str(file)})
-            self._config = self._config.model_copy(update={block: changed})
+            self._config = self._config.with_values({f"{block}.{key}": str(file)})
             write_settings(self._folder.settings, self._config)
 
     def _prepare_training(self) -> None:
@@ -241,8 +240,7 @@ class Pipeline:
             with allow_failure():
                 self._measure_validation(Measurement.VALIDATION_FINE_TUNED, "--model", folder.sft)
             if self._fine_tuning_passes(0):
-                unnamed = self._config.model.model_copy(update={"name": None})
-                from_sft = self._config.model_copy(update={"model": unnamed, "sft_checkpoint": str(folder.sft)})
+                from_sft = self._config.with_values({"model.name": None, "sft_checkpoint": str(folder.sft)})
                 write_settings(folder.raft_settings, from_sft)
         return folder.raft_settings if folder.raft_settings.exists() else folder.settings
 

@@ -211,7 +211,7 @@ def apply_device_format(config: SftConfig, device: Device) -> SftConfig:
     for notice in (*emulated, *formats.list_slow_quantisation(config, device)):
         log.warning("%s", notice)
     bf16 = formats.choose_trainer_bf16(config.hardware.bf16, device)
-    return config.model_copy(update={"hardware": config.hardware.model_copy(update={"bf16": bf16})})
+    return config.with_values({"hardware.bf16": bf16})
 
 
 def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint: Path | None = None) -> None:

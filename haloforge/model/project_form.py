@@ -42,7 +42,7 @@ def decide_form(config: ConfigT, start: StartPoint, has_project_tasks: bool) -> 
 
 
 def set_form(config: ConfigT, form: ProjectForm) -> ConfigT:
-    return config.model_copy(update={"generation": config.generation.model_copy(update={"project_form": form})})
+    return config.with_values({"generation.project_form": form})
 
 
 def apply_form(tasks: Mapping[str, Task], config: RaftConfig) -> dict[str, Task]:

@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import RunStopped
@@ -165,7 +165,7 @@ async def draw_sample(model: str, folder: Path) -> Figures:
 def _load_trainer(model: str) -> ModelTrainer:
     from haloforge.trainer.model_trainer import ModelTrainer
 
-    dtype = "bfloat16" if formats.detect_device(has_gpu()).bf16 else "float32"
+    dtype: Literal["bfloat16", "float32"] = "bfloat16" if formats.detect_device(has_gpu()).bf16 else "float32"
     return ModelTrainer(TrainerSettings(model, dtype=dtype, gradient_checkpointing="auto"))
 
 

@@ -18,7 +18,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES
-from haloforge.hardware.sizing import REQUESTS_ON_GPU, Sizing, apply_changes, measure_hardware
+from haloforge.hardware.sizing import REQUESTS_ON_GPU, Sizing, measure_hardware
 from haloforge.readiness import selftest_steps
 from haloforge.readiness.selftest import FULL_STEPS, StepFailed, Steps
 
@@ -106,10 +106,10 @@ async def try_placement(config: RaftConfig, steps: Steps) -> dict[str, Any]:
 
 def main(placement: str, model: str, folder: str) -> int:
     config = selftest_steps.read_config(Path(folder, placement, "run"), model or None, placement)
-    config = apply_changes(config, {"training.min_steps": 4})  # so that the optimizer's state is used too
+    config = config.with_values({"training.min_steps": 4})  # so that the optimizer's state is used too
     if measure_hardware().gpus:  # as full as a run makes it
         samples = REQUESTS_ON_GPU // selftest_steps.PROMPT_COUNT
-        config = apply_changes(config, {"generation.kv_cache_gib": None, "raft.samples_per_prompt": samples})
+        config = config.with_values({"generation.kv_cache_gib": None, "raft.samples_per_prompt": samples})
     try:
         print(json.dumps(asyncio.run(try_placement(config, Steps(FULL_STEPS, verbose=True)))), flush=True)
     except StepFailed:

@@ -101,7 +101,7 @@ def prepare_small_run(config: RaftConfig) -> PreparedRun:
     from haloforge.jobs.preparation.raft import prepare_run
 
     if str(config.start_point).startswith(BUILTIN_PREFIX):
-        config = config.model_copy(update={"model": config.model.model_copy(update={"name": ensure_untrained_model()})})
+        config = config.with_values({"model.name": ensure_untrained_model()})
     prepared = prepare_run(config)
     prepared.start.fetch_weights()
     return replace(prepared, prompts=dict(list(prepared.prompts.items())[:PROMPT_COUNT]), held_out={})

@@ -59,7 +59,7 @@ def resolve_targets(config: ConfigT, model_dir: str) -> ConfigT:
     found = find_linear_layers(model_dir, config.model.trust_remote_code)
     if found.left_out:
         log.info("the adapter is on %s; it leaves out %s", ", ".join(found.names), ", ".join(found.left_out))
-    return config.model_copy(update={"lora": config.lora.model_copy(update={"target_modules": found.names})})
+    return config.with_values({"lora.target_modules": found.names})
 
 
 def check_lora_settings(config: RaftConfig | SftConfig, start: StartPoint) -> None:

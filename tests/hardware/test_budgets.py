@@ -17,7 +17,7 @@ from haloforge.hardware import builds
 from haloforge.hardware.budgets import NotEnoughMemory, count_usable_bytes, plan_gpus
 from haloforge.hardware.devices import GIB, Gpu
 from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES, MemoryNeeds, estimate_memory_needs
-from haloforge.hardware.sizing import Sizing, apply_changes, compute_sequence_limit, require_trainer_memory
+from haloforge.hardware.sizing import Sizing, compute_sequence_limit, require_trainer_memory
 from haloforge.model.checkpoint import count_parameters
 from haloforge.model.shape import read_model_shape
 
@@ -180,8 +180,7 @@ def test_the_engine_holds_the_longest_prompt_with_its_answer_and_no_more(models)
     assert compute_sequence_limit(config, str(models / "7B"), 300) == 1301
     assert compute_sequence_limit(config, str(models / "7B"), 32000) == 32768
     assert (
-        compute_sequence_limit(apply_changes(config, {"generation.max_model_len": 4096}), str(models / "7B"), 300)
-        == 4096
+        compute_sequence_limit(config.with_values({"generation.max_model_len": 4096}), str(models / "7B"), 300) == 4096
     )
 
 
@@ -211,7 +210,8 @@ def test_a_run_that_does_not_fit_is_told_the_key_and_the_value_that_would(models
     pairs = re.findall(r"([\w.]+): (\w+)", str(refused.value).partition("It fits with ")[2].partition(". ")[0])
     values = {key: {"null": None, "true": True}.get(value, value) for key, value in pairs}
     values = {key: int(value) if str(value).isdigit() else value for key, value in values.items()}
-    replace(asked, config=apply_changes(asked.config, values)).plan()
+    values = {"placement.mode" if key == "placement" else key: value for key, value in values.items()}
+    replace(asked, config=asked.config.with_values(values)).plan()
 
 
 def test_a_model_that_no_setting_makes_fit_is_told_the_gpu_that_would(models):

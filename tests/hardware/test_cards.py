@@ -15,7 +15,7 @@ from haloforge.hardware.budgets import NotEnoughMemory
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.formats import Device, apply_device_formats
 from haloforge.hardware.needs import PromptSizes
-from haloforge.hardware.sizing import HardwareBudget, Sizing, apply_changes, require_trainer_memory
+from haloforge.hardware.sizing import HardwareBudget, Sizing, require_trainer_memory
 from haloforge.model.known import find_known_model
 from haloforge.readiness.fit import recommend_models
 from tests.support.cards import CARDS, PROMPT, SAMPLE, describe_device, list_family, plan_run
@@ -106,7 +106,7 @@ def test_a_model_with_states_gets_no_more_requests_than_its_cache_has_blocks_als
 
 def size_run(family, version, gpus, ram=None, **changes):
     """What `Sizing.plan` gives or raises."""
-    config = apply_device_formats(apply_changes(RaftConfig(), changes), *[Device(True, True)] * 2)
+    config = apply_device_formats(RaftConfig().with_values(changes), *[Device(True, True)] * 2)
     with find_known_model(family, version).folder() as folder:
         return Sizing(config, folder, PROMPT, list(map(parse_gpu, gpus)), ram=ram).plan()
 
@@ -155,7 +155,7 @@ def test_a_model_larger_than_a_card_is_offered_shards_and_qlora_and_fits_with_th
         sft = SftConfig.model_validate({"training": {"bf16": True}})
         with pytest.raises(NotEnoughMemory, match=offer):
             require_trainer_memory(sft, folder, parse_gpu(cards[0]), None)
-        sharded = apply_changes(sft, {"training.ranks": 2, "training.shard": True})
+        sharded = sft.with_values({"training.ranks": 2, "training.shard": True})
         require_trainer_memory(sharded, folder, parse_gpu(cards[0]), None)
 
 

@@ -10,7 +10,7 @@ from haloforge.config import RaftConfig
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.formats import apply_device_formats
 from haloforge.hardware.needs import TRAINER_RUNTIME_BYTES
-from haloforge.hardware.sizing import Sizing, apply_changes
+from haloforge.hardware.sizing import Sizing
 from haloforge.model.known import find_known_model
 from tests.support.cards import CARDS, describe_device
 from tests.support.tiny_models import build_tokenizer
@@ -24,7 +24,7 @@ def size_run(folder, name, card, changes):
     model, gpu = find_known_model(*name.split()), CARDS[card]
     build_tokenizer(folder)
     (folder / "config.json").write_text(json.dumps(dict(model.config)))
-    config = apply_changes(RaftConfig(), {"lora.target_modules": model.targets, **changes})
+    config = RaftConfig().with_values({"lora.target_modules": model.targets, **changes})
     return Sizing(apply_device_formats(config, describe_device(gpu), describe_device(gpu)), str(folder), PROMPT, [gpu])
 
 

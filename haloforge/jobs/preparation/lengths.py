@@ -39,8 +39,7 @@ def fit_to_context(config: RaftConfig, base_dir: str) -> RaftConfig:
     if is_set or not context or context >= config.generation.max_new_tokens + MIN_PROMPT_TOKENS:
         return config
     log.info("generation.max_new_tokens is %d, half of the model's context", context // 2)
-    generation = config.generation.model_copy(update={"max_new_tokens": max(1, context // 2)})
-    return config.model_copy(update={"generation": generation})
+    return config.with_values({"generation.max_new_tokens": max(1, context // 2)})
 
 
 def check_lengths(

@@ -36,7 +36,7 @@ def require_sft_memory(config: SftConfig, model_dir: str) -> None:
         largest = max(machine.gpus, key=lambda gpu: gpu.total_bytes, default=None)
         ram = devices.read_memory_bytes(Path("/"), "MemTotal")
         bf16 = formats.choose_trainer_bf16(config.hardware.bf16, machine.device)
-        sized = config.model_copy(update={"hardware": config.hardware.model_copy(update={"bf16": bf16})})
+        sized = config.with_values({"hardware.bf16": bf16})
         require_trainer_memory(sized, model_dir, largest, ram)
 
 

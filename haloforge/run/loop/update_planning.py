@@ -117,7 +117,7 @@ def decide_update_size(
             "with on-policy updates, which have training.warmup_steps",
         ),
     )
-    return config.model_copy(update={"raft": config.raft.model_copy(update={"prompts_per_update": size})})
+    return config.with_values({"raft.prompts_per_update": size})
 
 
 def read_update_size(folder: Path) -> int | Literal["all"]:

@@ -189,7 +189,7 @@ def validate(
     Exits with 1 if a reference fails.
     """
     from haloforge.config import parse_setting
-    from haloforge.core.files import format_json_line, replace_file
+    from haloforge.core.files import format_json_line, replace_file, stop_on_write_error
     from haloforge.data.audit import describe_findings, make_finding_row
     from haloforge.judge.judge import Judge
     from haloforge.judge.tasks.bad_rows import BadRows
@@ -200,6 +200,10 @@ def validate(
         bad = BadRows(skip_bad)
         prompts = [*map(add_solution, read_prompts(path, bad=bad))]
         report = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.audit.jsonl")
+        if report.is_dir():
+            raise BadInput(f"--output {output} is a folder; expected a file, such as findings.jsonl")
+        with stop_on_write_error(report):
+            report.parent.mkdir(parents=True, exist_ok=True)
         settings = dict(parse_setting(text, "--args", "cpu_s=2") for text in args or [])
         settings |= {"max_workers": max_workers} if max_workers else {}
         settings |= {"python_packages": packages.split(",")} if packages else {}

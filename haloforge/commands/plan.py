@@ -63,7 +63,7 @@ def parse_gpu(text: str) -> Gpu:
         unified = rest[1:] == ["unified"]
         if total <= 0 or (rest[1:] and not unified):
             raise ValueError
-    except (IndexError, ValueError):
+    except (IndexError, OverflowError, ValueError):
         raise BadInput(f"--gpu {text!r} is not a GPU: write {GPU_FORM}") from None
     return Gpu(name, "", total, max(0, total - RESERVE_BYTES) if unified else total, unified)
 

@@ -114,7 +114,8 @@ def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
     def answer(task: Task) -> str:
         ids = tokenizer.encode(ours.decode(_render(ours, source, task), clean_up_tokenization_spaces=False))
         settings = genai.GeneratorParams(model)
-        settings.set_search_options(max_length=len(ids) + source.config.generation.max_new_tokens, do_sample=False)
+        limit = task.form.limit_tokens(source.config.generation.max_new_tokens)
+        settings.set_search_options(max_length=len(ids) + limit, do_sample=False)
         generator = genai.Generator(model, settings)
         generator.append_tokens(ids)
         while not generator.is_done():

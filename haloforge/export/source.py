@@ -120,6 +120,8 @@ def _take_first(tasks: Mapping[str, Task], most: int) -> dict[str, Task]:
 def choose_output_folder(typed: str | None, name: str, form: str) -> Path:
     """Where the export goes. Raises BadInput where something is there already."""
     folder = paths.resolve_output(typed or f"exports/{name}-{form}")
+    if folder.is_file():
+        raise BadInput(f"{folder} is a file: name a folder with --output")
     if folder.exists() and any(folder.iterdir()):
         raise BadInput(f"{folder} is not empty: choose another --output")
     return folder

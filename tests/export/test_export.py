@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import json
 import re
+import sys
+from unittest.mock import MagicMock
 
 import pytest
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
-from haloforge.export import job, loading
+from haloforge.core.records import LINE_TOKENS, Place, Task
+from haloforge.export import job, judging, loading
 from haloforge.export.full_model import read_dtype, write_full_model
 from haloforge.export.judging import cut_at_stop
 from haloforge.export.modelfile import build_modelfile, convert_template
@@ -214,6 +217,19 @@ def test_answers_end_where_those_of_the_run_did():
     assert cut_at_stop("a", ["never"]) == cut_at_stop("a", []) == "a"
 
 
+def test_onnx_gets_no_more_tokens_for_a_part_of_a_function_than_the_run_did(tmp_path, monkeypatch):
+    runtime = MagicMock()
+    runtime.Tokenizer().encode.return_value = [1, 2, 3]
+    monkeypatch.setitem(sys.modules, "onnxruntime_genai", runtime)
+    monkeypatch.setattr(judging, "load_tokenizer", MagicMock())
+    monkeypatch.setattr(judging, "find_stop_token_ids", lambda *_: [])
+    monkeypatch.setattr(judging, "_render", lambda *_: [])
+    place = Place("project", "a.py", "f", first=1, body=(2, 9), lines=(4, 4), prefill="```python\n")
+    source = ExportSource(StartPoint(str(tmp_path)), "model", tasks={"a": Task("a", "Fill in.", "python", place=place)})
+    judging.answer_by_onnxruntime(source, tmp_path)
+    assert runtime.GeneratorParams().set_search_options.call_args.kwargs["max_length"] == 3 + 2 * LINE_TOKENS
+
+
 def test_what_cannot_be_exported_is_refused_first(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     build_model(tmp_path / "model", "llama")
@@ -223,6 +239,7 @@ def test_what_cannot_be_exported_is_refused_first(tmp_path, monkeypatch):
         ("model", "exl2"): "--format exl2 is not known: use merged, gguf, onnx",
         ("nothing", "merged"): "'nothing' not found",
         ("model", "merged", "full"): "full is not empty",
+        ("model", "merged", "full/file"): "is a file: name a folder",
     }.items():
         with pytest.raises(BadInput, match=said):
             job.export_model(*arguments)

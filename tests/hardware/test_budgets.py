@@ -242,7 +242,9 @@ def test_the_plan_of_a_machine_that_is_not_here_needs_only_a_config(models, caps
             assert sum(parts) == pytest.approx(total, abs=0.3)
 
 
-@pytest.mark.parametrize("text", ["24", "card", "card,much", "card,24,small", "card,0", "card,24,unified,x"])
+@pytest.mark.parametrize(
+    "text", ["24", "card", "card,much", "card,24,small", "card,0", "card,inf", "card,24,unified,x"]
+)
 def test_a_gpu_that_is_not_described_well_is_refused_with_the_form(text):
     with pytest.raises(BadInput, match=r"write NAME,GIB, such as"):
         parse_gpu(text)

@@ -59,6 +59,15 @@ def test_tasks_that_the_verifier_refuses_are_named_with_the_flag(tmp_path):
     assert "could not be read or verified: 1" in done.output
 
 
+def test_validate_makes_the_folder_of_its_findings_and_refuses_a_folder_in_their_place(tmp_path):
+    (tmp_path / "tasks.jsonl").write_text(json.dumps(GOOD))
+    command = ["data", "validate", str(tmp_path / "tasks.jsonl"), "--changes", "0", "--output"]
+    findings = tmp_path / "new/findings.jsonl"
+    done, refused = (CliRunner().invoke(build_app(["data"]), [*command, str(path)]) for path in (findings, tmp_path))
+    assert (done.exit_code, findings.is_file()) == (0, True), done.output
+    assert (refused.exit_code, "is a folder" in refused.output) == (2, True)
+
+
 def test_reading_says_how_far_it_is_while_it_takes_long(tmp_path, monkeypatch, caplog):
     (tmp_path / "tasks.jsonl").write_text("".join(json.dumps(GOOD | {"id": n}) + "\n" for n in range(3)))
     with caplog.at_level(logging.INFO, "haloforge"):

@@ -112,7 +112,7 @@ def size_run(family, version, gpus, ram=None, **changes):
 
 
 def test_a_card_is_shared_only_with_a_cache_for_64_samples_and_slept_on_only_with_the_ram_for_it():
-    assert size_run("qwen3", "8b", ["L40S,45"], **{"placement": "shared"}).samples < 64
+    assert size_run("qwen3", "8b", ["L40S,45"], **{"placement.mode": "shared"}).samples < 64
     assert size_run("qwen3", "8b", ["L40S,45"]).name == "sleep"
     assert size_run("qwen3", "8b", ["H100,80"]).name == "shared"
     small = size_run("qwen2.5-coder", "7b", ["card,24"], ram=24 * GIB)
@@ -125,7 +125,7 @@ def test_a_second_card_that_is_too_small_is_left_out():
     with pytest.raises(NotEnoughMemory, match=r"It fits on GPU 1 \(large\) alone: .* CUDA_VISIBLE_DEVICES"):
         size_run("qwen2.5-coder", "7b", ["small,12", "large,24"])
     with pytest.raises(NotEnoughMemory, match="but small has room"):
-        size_run("qwen2.5-coder", "7b", ["large,24", "small,12"], placement="split")
+        size_run("qwen2.5-coder", "7b", ["large,24", "small,12"], **{"placement.mode": "split"})
 
 
 def test_answers_of_4096_tokens_need_no_restarts_on_24_gb():

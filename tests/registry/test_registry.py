@@ -8,12 +8,14 @@ import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
-from haloforge.commands.models import METHODS, list_
+from haloforge.commands.models import list_
 from haloforge.commands.plan import parse_gpu
 from haloforge.config import RaftConfig, SftConfig, find_config, load, other_names
+from haloforge.config.blocks import Method
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.hardware.devices import GIB, Gpu
 from haloforge.hardware.formats import Device, apply_device_formats
@@ -81,7 +83,7 @@ def test_every_architecture_of_the_registry_is_in_the_matrix_and_in_the_docs_tab
     assert SUPPORT.keys() <= RECIPES.keys()
     rows = re.findall(r"^\| `(\w+)` \| [^|]+ \| (.+) \|$", (ROOT / "docs/reference/models.md").read_text(), re.M)
     words = {True: "yes", False: "no"}
-    assert {name: cells.split(" | ")[-5:] for name, cells in rows if name not in METHODS} == {
+    assert {name: cells.split(" | ")[-5:] for name, cells in rows if name not in get_args(Method)} == {
         name: [
             *(words[one.packing], words[one.prefix_tree], one.sync),
             *(", ".join(one.cpu_needs) or "–", "quantised" if one.quantised else "f16"),

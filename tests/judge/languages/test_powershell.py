@@ -1,4 +1,4 @@
-"""The verifier that parses PowerShell, by tree-sitter and by a stand-in for pwsh."""
+"""The verifier that parses PowerShell, by tree-sitter, by pwsh and by a stand-in for it."""
 
 from __future__ import annotations
 
@@ -88,6 +88,17 @@ def test_without_a_parser_the_remedy_is_named(monkeypatch):
         powershell._packages.cache_clear()
 
 
+@pytest.mark.skipif(not has_tool("pwsh"), reason="pwsh is absent")
+def test_pwsh_parses_what_the_grammar_refuses_and_runs_nothing(tmp_path):
+    scripts = (GOOD * 20, "function F {", "$a | Where-Object { $_.Length -gt 1MB } # é", f"New-Item {tmp_path}/new")
+    verifier = get_verifier("powershell", max_workers=1)
+    found = [verifier.verify(script, TASK) for script in scripts]
+    verifier.cleanup()
+    assert [one.status for one in found] == ["compiled", "compile_error", "compiled", "compiled"], found
+    assert found[1].error.startswith("line 1: Missing closing '}'")
+    assert not (tmp_path / "new").exists()
+
+
 FAKE = """import os, sys
 def read(count):
     data = sys.stdin.buffer.read(count)
@@ -107,7 +118,7 @@ while True:
 
 
 def test_with_pwsh_its_parser_decides_and_outlives_what_brings_it_down(monkeypatch, tmp_path):
-    """The process in the box is a stand-in that counts braces: pwsh itself has not been run."""
+    """The process in the box is a stand-in that counts braces, and ends on request."""
     known = {"pwsh": "/usr/bin/true", "env": "/usr/bin/env"}
     monkeypatch.setattr(powershell, "has_tool", lambda tool: True)
     monkeypatch.setattr(powershell, "find_tool_path", known.__getitem__)

@@ -38,8 +38,16 @@ MAX_SCRIPTS_PER_PARSER = 500
 MAX_ANSWER_BYTES = 1 * MIB
 _PARSING = Limits(cpu_s=5, wall_s=PARSE_TIMEOUT_S, memory_bytes=512 * MIB, output_bytes=MAX_ANSWER_BYTES)
 _SERVING = Limits(
-    cpu_s=1e6, wall_s=1e6, memory_bytes=2048 * MIB, reserved_bytes=RESERVED_BYTES, disk_bytes=64 * MIB, processes=128
+    cpu_s=1e6,
+    wall_s=1e6,
+    memory_bytes=2048 * MIB,
+    reserved_bytes=RESERVED_BYTES,
+    disk_bytes=64 * MIB,
+    processes=128,
+    open_files=1024,
 )
+_USERS = "/etc/passwd"
+"""pwsh does not start unless it can read this file."""
 _VARIABLES = (*DOTNET_VARIABLES, "HOME=/tmp", "POWERSHELL_TELEMETRY_OPTOUT=1", "POWERSHELL_UPDATECHECK=Off")
 _GAVE_UP = "the parser did not finish"
 
@@ -147,7 +155,7 @@ class PowerShellVerifier(Verifier):
         if self._pwsh is None or self._asked >= MAX_SCRIPTS_PER_PARSER:
             self._end_pwsh()
             command = (find_tool_path(PWSH), "-NoLogo", "-NoProfile", "-NonInteractive", "-File", "parse.ps1")
-            files, mounts = {"parse.ps1": _SERVER}, list_tool_folders([PWSH])
+            files, mounts = {"parse.ps1": _SERVER}, (*list_tool_folders([PWSH]), _USERS)
             self._pwsh = sandbox.box(files, _SERVING, level=self.level, mounts=mounts, talks=True).__enter__()
             self._pwsh.start([find_tool_path("env"), *_VARIABLES, *command], _SERVING)
         self._asked += 1
@@ -233,18 +241,15 @@ function Read-Exactly([int]$count) {
     return , $data
 }
 while ($true) {
-    $size = Read-Exactly 4
-    $length = ([int]$size[0] -shl 24) -bor ([int]$size[1] -shl 16) -bor ([int]$size[2] -shl 8) -bor [int]$size[3]
+    $length = [Net.IPAddress]::NetworkToHostOrder([BitConverter]::ToInt32((Read-Exactly 4), 0))
     $text = [System.Text.Encoding]::UTF8.GetString((Read-Exactly $length))
     $tokens = $null
     $errors = $null
     [void][System.Management.Automation.Language.Parser]::ParseInput($text, [ref]$tokens, [ref]$errors)
     $lines = $errors | Select-Object -First 3 | ForEach-Object { "line $($_.Extent.StartLineNumber): $($_.Message)" }
     $answer = [System.Text.Encoding]::UTF8.GetBytes(' ' + ($lines -join "`n"))
-    $n = $answer.Length
-    $head = [byte[]]@(($n -shr 24) -band 255, ($n -shr 16) -band 255, ($n -shr 8) -band 255, $n -band 255)
-    $sink.Write($head, 0, 4)
-    $sink.Write($answer, 0, $n)
+    $sink.Write([BitConverter]::GetBytes([Net.IPAddress]::HostToNetworkOrder($answer.Length)), 0, 4)
+    $sink.Write($answer, 0, $answer.Length)
     $sink.Flush()
 }
 """

@@ -245,7 +245,7 @@ class Serving:
             return found
         if tag == "X":
             return self._raised(inner)
-        if tag == "N":
+        if tag == "ob":
             return object()
         raise InvalidMessage(f"a value with the unknown tag {tag!r}")
 

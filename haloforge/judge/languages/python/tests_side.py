@@ -442,7 +442,7 @@ class RemoteSolution:
         if isinstance(value, BaseException):
             return {"X": self._told(value)}
         if type(value) is object:
-            return {"N": 0}
+            return {"ob": 0}
         base = to_plain_base(value)
         if base is not value:
             return encode(base, self._write_special, depth)

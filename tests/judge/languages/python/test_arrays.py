@@ -41,6 +41,7 @@ def judged(verifier, body, tests, reference=None):
         ("x[0][0] = 7", "x[0] = 7", "a = np.array([3, 1])\nf([a])\nassert a.tolist() == [7, 1]"),
         ("x[0] = np.arange(3)", "pass", "a = [np.array([3, 1])]\nf(a)\nassert a[0].tolist() == [0, 1, 2]"),
         ("return x", "return x.copy()", "a = np.arange(3)\nassert f(a) is a"),
+        ("return type(x) is object", "return False", "assert f(object())"),
         ("return np.float32(1.5)", "return 1.5", "assert type(f(1)) is np.float32 and f(1) == 1.5"),
         ("return {'a': np.int64(3)}", "return {'a': np.int64(4)}", "assert f(1) == {'a': 3}"),
         ("return np.array(['a', 'bcd'])", "return np.array(['a'])", "assert f(1).dtype == '<U3' and f(1)[1] == 'bcd'"),

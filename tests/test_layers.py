@@ -26,7 +26,7 @@ PARTS = {
 """The order inside the two largest rooms."""
 LIGHT_ROOMS = {"moved", "config", "processes", "progress", "hardware", "page", "jobs", "api", "commands", "raft", "sft"}
 """The rooms that import none of HEAVY, not even inside a function."""
-MAX_SOURCE_LINES = 81_250
+MAX_SOURCE_LINES = 80_500
 """The cap on haloforge/ and actors/. To raise it is a decision: first remove what a change replaces."""
 
 

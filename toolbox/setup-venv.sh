@@ -13,7 +13,7 @@ has=
 case $has in cuda | rocm) ;; *) has=cpu ;; esac
 profile=${PROFILE:-$has}
 files=(requirements/*.txt pyproject.toml toolbox/setup-venv.sh haloforge/readiness/installing.py haloforge/readiness/uv.py
-  haloforge/export/llama_cpp.py)
+  haloforge/export/llama_cpp.py haloforge/__init__.py)
 wanted="$profile $(cat "${files[@]}" | sha256sum | cut -c1-16)"
 if [ -f "$stamp" ] && [ "$(cat "$stamp")" = "$wanted" ]; then
   echo "setup: $venv is up to date"

@@ -121,8 +121,7 @@ async def _drive(
     """The verified answers, those to white images, how long it took, and the engine's number format."""
     from haloforge.actors.group import start_sampling_actors
     from haloforge.actors.planning import plan_cluster
-    from haloforge.judge.judging import FaultCounter
-    from haloforge.run.rollout.sampling import Rollout, generate_and_verify_rows
+    from haloforge.run.rollout.sampling import Rollout, RolloutRunner
 
     config = benchmark.config
     blanks = blank_images(asked)
@@ -140,21 +139,11 @@ async def _drive(
             generator, judge = await until_end.enter_async_context(start_sampling_actors(cluster, start, share))
         began = time.monotonic()
         cache = until_end.enter_context(closing(open_run_cache(share.config, judge.fingerprints)))
+        runner = RolloutRunner(generator, judge, cache, share.config.in_flight, config.verifiers.max_infra_errors)
 
-        async def generate(requests: Iterator[SampleRequest], stage: Stage, name: str = "") -> Rollout:
-            return await generate_and_verify_rows(
-                requests,
-                benchmark.tasks,
-                generator,
-                judge,
-                samples_file=RowFile(folder.path / f"{name}samples.jsonl"),
-                verdicts_file=RowFile(folder.path / f"{name}verified.jsonl"),
-                in_flight=share.config.in_flight,
-                cache=cache,
-                faults=FaultCounter(config.verifiers.max_infra_errors, "raise verifiers.max_infra_errors"),
-                stage=stage,
-                progress=progress,
-            )
+        async def generate(requests: Iterator[SampleRequest], stage: Stage, prefix: str = "") -> Rollout:
+            files = [RowFile(folder.path / f"{prefix}{name}.jsonl") for name in ("samples", "verified")]
+            return await runner.run_stage(stage, progress, requests, benchmark.tasks, files)
 
         stage = Stage("benchmark", total=len(benchmark.tasks) * (1 + benchmark.samples))
         rollout = await generate(list_requests(benchmark, asked), stage)

@@ -24,10 +24,10 @@ from haloforge.core.records import UNDECIDED, SampleRequest
 from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.run import RECHECK_FILES, UpdateEntry
 from haloforge.run.loop.cycle import Cycle
-from haloforge.run.loop.rollouts import RolloutRunner
 from haloforge.run.loop.training_prompts import TrainingPrompts
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.rows import RolloutRows
+from haloforge.run.rollout.sampling import RolloutRunner
 from haloforge.run.rollout.verified import is_solved
 
 FAILED_UPDATES = 2

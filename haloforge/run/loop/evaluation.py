@@ -27,11 +27,11 @@ from haloforge.run.loop.final_model import choose_final_model, count_changes, re
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.references import ReferenceStage
 from haloforge.run.loop.resuming import find_average
-from haloforge.run.loop.rollouts import RolloutRunner
 from haloforge.run.loop.training_prompts import shuffle_ids
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
+from haloforge.run.rollout.sampling import RolloutRunner
 from haloforge.run.rollout.verified import is_solved
 
 log = logging.getLogger("haloforge")

@@ -26,13 +26,13 @@ from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.policy import SamplingPolicy
 from haloforge.run.loop.protocols import Generator, References, Trainer
 from haloforge.run.loop.references import ReferenceStage
-from haloforge.run.loop.rollouts import CycleRollouts, RolloutRunner
+from haloforge.run.loop.rollouts import CycleRollouts
 from haloforge.run.loop.stopping import announce_end
 from haloforge.run.loop.training import Training
 from haloforge.run.loop.training_prompts import TrainingPrompts
 from haloforge.run.loop.update_planning import read_update_size
 from haloforge.run.loop.weight_sync import WeightSync
-from haloforge.run.rollout.sampling import Verifier
+from haloforge.run.rollout.sampling import RolloutRunner, Verifier
 
 
 @dataclass

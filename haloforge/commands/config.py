@@ -14,7 +14,6 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.former_keys import FORMER_RAFT_KEYS, FORMER_SFT_KEYS
 from haloforge.config.other_names import FINE_TUNING_KEYS, LLAMAHOME_KEYS
 from haloforge.core.errors import BadInput
-from haloforge.judge.verifiers import kind_of
 from haloforge.progress.terminal import exit_on_error
 from haloforge.run.folders import output
 
@@ -60,6 +59,8 @@ def validate(
 
 def check_verifier(file: str, config: RaftConfig | SftConfig) -> None:
     """Raises BadInput if a RAFT config names a verifier that does not exist."""
+    from haloforge.judge.verifiers import kind_of
+
     if isinstance(config, RaftConfig):
         try:
             kind_of(config.verifier.type)

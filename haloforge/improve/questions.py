@@ -12,10 +12,11 @@ from haloforge.judge.languages.sql.databases import find_snapshot, store_databas
 from haloforge.judge.tasks.prompts import write_prompts
 
 
-def write_sql_tasks(questions: Path, shown: ShownDatabase, output: Path, kept: Path, allow_weak: bool) -> None:
-    """Write the tasks, and a snapshot as `kept`, so that the owner may go on writing. Raises BadInput."""
+def write_sql_tasks(questions: Path, database: ShownDatabase | Path, output: Path, allow_weak: bool = False) -> None:
+    """Write the tasks, and beside them a snapshot, so that the owner may go on writing. Raises BadInput."""
+    shown = ShownDatabase(database) if isinstance(database, Path) else database
     if shown.path.is_file():  # Spider and BIRD have a folder
-        snapshot = find_snapshot(str(shown.path), store_database(shown.path)[0])
+        snapshot, kept = find_snapshot(str(shown.path), store_database(shown.path)[0]), output.with_suffix(".sqlite")
         with stop_on_write_error(kept):
             kept.touch(0o600)
             shutil.copyfile(snapshot, kept)

@@ -79,7 +79,7 @@ class TaskMaker:
 
     def _collect_and_plan(self) -> Plan:
         if self.database:
-            write_sql_tasks(self.source, self.database, self._tasks, self.folder.snapshot, self.config.allow_weak)
+            write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
         elif self.source.is_dir():
             self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
         if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them

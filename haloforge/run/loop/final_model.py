@@ -98,7 +98,8 @@ def is_improvement(later: Outcomes, earlier: Outcomes, is_new_stage: bool) -> bo
 def wins_validation(later: Outcomes, earlier: Outcomes) -> bool:
     """Whether a new way of training has gained, or, where the prompts are too few to show that, has not lost."""
     won, lost = count_changes(later, earlier)
-    return won >= lost if len(later) < MIN_VALIDATION else is_improvement(later, earlier, is_new_stage=True)
+    are_few = 0 < len(later.keys() & earlier.keys()) < MIN_VALIDATION
+    return won >= lost if are_few else is_improvement(later, earlier, is_new_stage=True)
 
 
 def _is_clearly_better(one: Outcomes, other: Outcomes) -> bool:

@@ -8,6 +8,7 @@ import pytest
 
 from haloforge.core.records import Sample
 from haloforge.progress.stages import ProgressListener
+from haloforge.run.loop.final_model import wins_validation
 from haloforge.trainer.plan import UpdatePlan, plan_part, plan_steps
 from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results
 from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier, prompt, read_adapter
@@ -117,6 +118,10 @@ def test_a_handful_of_validation_prompts_drops_only_what_loses(tmp_path, skills,
     run = make(tmp_path, skills)
     run.held_out = {"validation": {id_: replace(prompt(id_), text="other") for id_ in ("0", "50", "99")}}
     assert (list_kinds(statistics := play(run)), statistics["best_cycle"]) == ([kind, "raft"], best)
+
+
+def test_validation_without_a_verdict_keeps_nothing():
+    assert not wins_validation({}, {"a": True})
 
 
 @pytest.mark.parametrize(("skills", "moment"), [((0.1, 0.6, 0.3), "after cycle 1"), ((0.3, 0.1, 0.3), "after cycle 2")])

@@ -68,7 +68,9 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
         return f"{steps} optimizer steps hardly change a model: let the run go on"
     if run.reference_cycles:
         return "what these tasks teach does not carry over: try more tasks that are like the held-out ones"
-    return "the model's own answers teach it nothing new: give the tasks a `reference` to learn first"
+    return (
+        "the model's own answers teach it little: try `reference` solutions that it has not learned (raft.references)"
+    )
 
 
 def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:

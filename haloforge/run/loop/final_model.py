@@ -96,10 +96,11 @@ def is_improvement(later: Outcomes, earlier: Outcomes, is_new_stage: bool) -> bo
 
 
 def wins_validation(later: Outcomes, earlier: Outcomes) -> bool:
-    """Whether a new way of training has gained, or, where the prompts are too few to show that, has not lost."""
-    won, lost = count_changes(later, earlier)
-    are_few = 0 < len(later.keys() & earlier.keys()) < MIN_VALIDATION
-    return won >= lost if are_few else is_improvement(later, earlier, is_new_stage=True)
+    """Whether a new way of training has gained. Among too few prompts to show that, it must solve one and not lose."""
+    if 0 < len(later.keys() & earlier.keys()) < MIN_VALIDATION:
+        won, lost = count_changes(later, earlier)
+        return won >= lost and any(later.values())
+    return is_improvement(later, earlier, is_new_stage=True)
 
 
 def _is_clearly_better(one: Outcomes, other: Outcomes) -> bool:

@@ -120,8 +120,9 @@ def test_a_handful_of_validation_prompts_drops_only_what_loses(tmp_path, skills,
     assert (list_kinds(statistics := play(run)), statistics["best_cycle"]) == ([kind, "raft"], best)
 
 
-def test_validation_without_a_verdict_keeps_nothing():
-    assert not wins_validation({}, {"a": True})
+@pytest.mark.parametrize("later", [{}, {"a": False}])
+def test_validation_without_a_verdict_or_a_solved_prompt_keeps_nothing(later):
+    assert not wins_validation(later, {"a": False})
 
 
 @pytest.mark.parametrize(("skills", "moment"), [((0.1, 0.6, 0.3), "after cycle 1"), ((0.3, 0.1, 0.3), "after cycle 2")])

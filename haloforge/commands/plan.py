@@ -168,7 +168,7 @@ def compute_cache_bytes(sizing: Sizing, plan: GpuPlan, free: int) -> int:
 def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
     """Return the base model's folder, the tokens of the longest prompt, and the sizes of all."""
     from haloforge.jobs.preparation.raft import prepare_run
-    from haloforge.model.checkpoint import find_model, read_json_object
+    from haloforge.model.checkpoint import find_model, read_adapter_config
 
     if config.start_point is None:
         raise BadInput("model missing: name it with --model or --checkpoint, or in the config")
@@ -177,7 +177,7 @@ def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
         assert prepared.first_prompt is not None
         return prepared.start.base_dir, prepared.first_prompt.longest_tokens, prepared.first_prompt.sizes
     folder = find_model(config.start_point)
-    if base := read_json_object(folder / "adapter_config.json").get("base_model_name_or_path"):
+    if base := read_adapter_config(folder).get("base_model_name_or_path"):
         folder = find_model(str(base))
     return str(folder), ASSUMED_PROMPT_TOKENS, PromptSizes()
 

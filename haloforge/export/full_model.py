@@ -11,7 +11,7 @@ from haloforge.core.files import measure_free_disk
 from haloforge.export.prompting import fix_prompt
 from haloforge.export.source import ExportSource
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
-from haloforge.model.checkpoint import count_parameters, read_json_object
+from haloforge.model.checkpoint import count_parameters, read_config
 from haloforge.run.reports.model_card import write_card
 from haloforge.trainer.merging import merge_adapter, write_stop_tokens
 
@@ -56,5 +56,5 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
 
 
 def read_dtype(model: Path) -> str:
-    config = read_json_object(model / "config.json")
+    config = read_config(model)
     return str(config.get("dtype") or config.get("torch_dtype") or "bfloat16")

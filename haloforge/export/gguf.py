@@ -12,7 +12,7 @@ from typing import NamedTuple
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.export import llama_cpp
 from haloforge.export.programs import explain_failure, run_program
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.checkpoint import read_config
 
 log = logging.getLogger("haloforge")
 
@@ -52,7 +52,7 @@ def find_tools(quantize: str | None, checkout: str | None = None) -> Tools:
 
 def has_4_bit_experts(model: Path) -> bool:
     """Return whether a model is stored in MXFP4, as gpt-oss is. llama.cpp does not quantise that again."""
-    return (read_json_object(model / "config.json").get("quantization_config") or {}).get("quant_method") == "mxfp4"
+    return (read_config(model).get("quantization_config") or {}).get("quant_method") == "mxfp4"
 
 
 def convert_model(model: Path, whole: Path, converter: Path) -> None:

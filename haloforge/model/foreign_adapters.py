@@ -5,7 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.model.checkpoint import TOKEN_LAYERS, StartPoint, read_json_object, read_tensor_shapes, read_text_config
+from haloforge.model.checkpoint import (
+    TOKEN_LAYERS,
+    StartPoint,
+    read_adapter_config,
+    read_json_object,
+    read_tensor_shapes,
+    read_text_config,
+)
 
 
 def count_token_rows(adapter: Path) -> int | None:
@@ -27,7 +34,7 @@ def require_usable_adapter(start: StartPoint, is_served: bool) -> None:
     if not start.adapter_dir:
         return
     adapter, base = Path(start.adapter_dir), Path(start.base_dir)
-    config = read_json_object(adapter / "adapter_config.json")
+    config = read_adapter_config(adapter)
     rows, known = count_token_rows(adapter), read_text_config(base).get("vocab_size")
     whole = [key for key in ("modules_to_save", "trainable_token_indices") if config.get(key)]
     if rows and known and rows != known:

@@ -19,7 +19,7 @@ from haloforge.model.checkpoint import (
     count_parameters,
     find_faulty_weights,
     find_model,
-    read_json_object,
+    read_config,
     read_text_config,
     require_model,
 )
@@ -84,7 +84,7 @@ def _require_use(model: KnownModel, anyway: bool, machine: HardwareBudget | None
 
 def _list_architectures(folder: Path) -> list[str]:
     """The architectures of a model about which vLLM can be asked: none if it is not installed."""
-    names: list[str] = read_json_object(folder / "config.json").get("architectures") or []
+    names: list[str] = read_config(folder).get("architectures") or []
     return names if names and importlib.util.find_spec("vllm") else []
 
 
@@ -113,7 +113,7 @@ def find_wrong_checksums(folder: Path) -> list[Path]:
 
 def examine_model(folder: Path) -> Iterator[Check]:
     """Everything that a run needs of a full model: its config, weights, tokenizer, layers and engine."""
-    config = read_json_object(folder / "config.json")
+    config = read_config(folder)
     if not config:
         require_model(folder)  # says what is wrong
     kind = ", ".join(config.get("architectures") or [str(config.get("model_type", "no model_type"))])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from pathlib import Path
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.blocks import ADAPTER_METHODS
@@ -15,8 +14,9 @@ from haloforge.model.architectures import SUPPORT, name_architecture
 from haloforge.model.checkpoint import (
     StartPoint,
     find_model,
+    read_adapter_config,
     read_adapter_shape,
-    read_json_object,
+    read_config,
     read_text_config,
     resolve_start_point,
 )
@@ -58,7 +58,7 @@ def require_method(config: RaftConfig | SftConfig, start: StartPoint) -> None:
             f"method {config.method} changes the weights themselves, and {start.base_dir} stores them quantised: use "
             "method lora, or an unquantised model"
         )
-    if config.training.shard and adapter and read_json_object(Path(adapter, "adapter_config.json")).get("use_dora"):
+    if config.training.shard and adapter and read_adapter_config(adapter).get("use_dora"):
         raise BadInput(f"{adapter} is a DoRA, which needs whole weights: leave training.shard out")
     if isinstance(config, RaftConfig) and serves_adapters(config.method, start.base_dir, adapter):
         round_up_rank(read_adapter_shape(adapter)[0] if adapter else config.lora.r)
@@ -66,7 +66,7 @@ def require_method(config: RaftConfig | SftConfig, start: StartPoint) -> None:
 
 def warn_of_limits(config: RaftConfig | SftConfig, start: StartPoint) -> None:
     """Say what does not work with the model's architecture, or that nobody knows."""
-    if not (model := read_json_object(Path(start.base_dir, "config.json"))):
+    if not (model := read_config(start.base_dir)):
         return
     name = name_architecture(model)
     if name not in SUPPORT:

@@ -10,7 +10,7 @@ from haloforge.core.files import write_text
 from haloforge.core.launch import format_command
 from haloforge.engine.settings import VLLM_RANKS
 from haloforge.model import hub
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.checkpoint import read_adapter_config
 from haloforge.run.folders.run import Statistics
 from haloforge.run.reports.report import describe_references, markdown, name_best
 from haloforge.trainer.merging import list_tokenizer_files
@@ -18,7 +18,7 @@ from haloforge.trainer.merging import list_tokenizer_files
 
 def make_portable(model: Path, base: Path, name: str, statistics: Statistics | None = None) -> None:
     """Let a model's folder load by itself on another machine. `statistics` are those of its run; None for an SFT."""
-    if config := read_json_object(model / "adapter_config.json"):
+    if config := read_adapter_config(model):
         for file in list_tokenizer_files(base):
             shutil.copyfile(file, model / file.name)
         if hub_id := hub.find_hub_id(base):
@@ -53,7 +53,7 @@ def name_model(folder: Path) -> str:
 
 def format_serve_command(model: Path) -> str:
     """Format the command with which vLLM serves a full model, or an adapter under the name `trained`."""
-    if not (config := read_json_object(model / "adapter_config.json")):
+    if not (config := read_adapter_config(model)):
         return format_command("vllm", "serve", model)
     rank = next((allowed for allowed in VLLM_RANKS if allowed >= config.get("r", 0)), VLLM_RANKS[-1])
     return format_command(

@@ -41,5 +41,5 @@ jobs:
       # A skip fails the part, unless its reason is named here or in tests/conftest.py. The last lines list each one.
       - name: Run the part
         env:
-          PYTEST_ARGS: --require --may-skip=Ollama --may-skip=llama-server --may-skip=rapidocr --may-skip=torchvision
+          PYTEST_ARGS: --require --may-skip=Ollama --may-skip=llama-server --may-skip=pwsh --may-skip=rapidocr --may-skip=torchvision
         run: make test-all PART=${{ matrix.part }}

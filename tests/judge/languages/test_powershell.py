@@ -88,6 +88,7 @@ def test_without_a_parser_the_remedy_is_named(monkeypatch):
         powershell._packages.cache_clear()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not has_tool("pwsh"), reason="pwsh is absent")
 def test_pwsh_parses_what_the_grammar_refuses_and_runs_nothing(tmp_path):
     scripts = (GOOD * 20, "function F {", "$a | Where-Object { $_.Length -gt 1MB } # é", f"New-Item {tmp_path}/new")

@@ -380,9 +380,13 @@ def _has_busy_thread(pid: int) -> bool:
 
 
 def _read_stat(folder: str) -> list[bytes]:
-    fd = os.open(f"{folder}/stat", os.O_RDONLY)
+    return _read_page(f"{folder}/stat").rpartition(b") ")[2].split()
+
+
+def _read_page(path: str) -> bytes:
+    fd = os.open(path, os.O_RDONLY)
     try:
-        return os.read(fd, 4096).rpartition(b") ")[2].split()
+        return os.read(fd, 4096)
     finally:
         os.close(fd)
 
@@ -392,9 +396,7 @@ def count_proportional_bytes(pids: list[int]) -> int:
     total = 0
     for pid in pids:
         try:
-            fd = os.open(f"/proc/{pid}/smaps_rollup", os.O_RDONLY)
-            text = os.read(fd, 4096)
-            os.close(fd)
+            text = _read_page(f"/proc/{pid}/smaps_rollup")
         except OSError:
             continue
         for line in text.splitlines():

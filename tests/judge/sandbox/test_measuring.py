@@ -1,12 +1,13 @@
 """The sandbox tells a process that waits for a CPU from one that idles."""
 
+import os
 import subprocess
 import sys
 import time
 
 import pytest
 
-from haloforge.judge.sandbox.init import measure_processes
+from haloforge.judge.sandbox.init import count_proportional_bytes, measure_processes
 
 
 @pytest.mark.parametrize(("step", "is_busy"), [("pass", True), ("time.sleep(60)", False)])
@@ -19,3 +20,14 @@ def test_a_process_is_busy_if_any_of_its_threads_is(step, is_busy):
         _, _, busy = measure_processes([child.pid], {})
         child.kill()
     assert busy == is_busy
+
+
+def test_a_process_that_ends_while_its_memory_is_read_leaves_no_descriptor(monkeypatch):
+    def read(*_):
+        raise ProcessLookupError
+
+    before = len(os.listdir("/proc/self/fd"))
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "read", read)
+        assert count_proportional_bytes([os.getpid()] * 50) == 0
+    assert len(os.listdir("/proc/self/fd")) < before + 50

@@ -25,7 +25,7 @@ from haloforge.run.folders.run import EVALUATION_FILES, Checkpoint, Evaluation, 
 from haloforge.run.loop.cycle import Cycle, measure_update
 from haloforge.run.loop.final_model import choose_final_model, count_changes, read_held_out
 from haloforge.run.loop.monitor import Monitor
-from haloforge.run.loop.references import ReferenceStage
+from haloforge.run.loop.references import VALIDATION_SET, ReferenceStage
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_prompts import shuffle_ids
 from haloforge.run.loop.weight_sync import WeightSync
@@ -65,24 +65,35 @@ class Evaluator:
 
         It is not if the deadline has ended the measurement, which a resumed run then finishes.
         """
-        entry, settings = self.folder.cycle(cycle), self.config.evaluation
+        entry = self.folder.cycle(cycle)
         self._put_aside_figures(cycle)
-        is_asked_for = settings != EvaluationBlock() or self.config.early_stopping.enabled
-        due = cycle % settings.every == 0 and (is_asked_for or self._is_cheap(1) or self._can_afford())
-        due = due or force or "eval_unfinished" in entry or cycle in (0, self.config.raft.num_cycles)
         entry.pop("complete", None)
         with suppress(TimeIsUp):
-            if due or "references" in entry:
+            if "references" in entry:
                 await self._validate(Checkpoint(cycle), self.weights.get_delivered(cycle))
                 self.reference_stage.judge(cycle)
-            if due and not is_dropped(entry):
+            if (force or self._is_due(cycle)) and not is_dropped(entry):
+                if cycle == self.folder.last_trained(cycle):
+                    await self._validate(Checkpoint(cycle), self.weights.get_delivered(cycle))
                 await self._measure(cycle, self.weights.get_delivered(cycle))
             entry["complete"] = True
             self.monitor.progress.cycle(entry)
-        self.folder.save_seconds(self.monitor.sheet)
         if cycle:
-            self._choose_best()
+            await self._choose_best(cycle)
+        self.folder.save_seconds(self.monitor.sheet)
         return "complete" in entry
+
+    def _is_due(self, cycle: int) -> bool:
+        """Whether to measure the held-out sets. They choose nothing among cycles on references, so the last will do."""
+        entry, settings = self.folder.cycle(cycle), self.config.evaluation
+        if "eval_unfinished" in entry or cycle in (0, self.config.raft.num_cycles):
+            return True
+        is_affordable = self._is_cheap(1) or self._can_afford()
+        if "references" in entry:
+            is_answered = self.held_out.keys() == {VALIDATION_SET}
+            return is_affordable or is_answered or not self.reference_stage.is_next(cycle + 1)
+        is_asked_for = settings != EvaluationBlock() or self.config.early_stopping.enabled
+        return cycle % settings.every == 0 and (is_asked_for or is_affordable)
 
     async def evaluate_within(self, cycle: Cycle) -> None:
         """Measure the newest adapter of a long cycle, if the last figure is an hour old."""
@@ -143,7 +154,7 @@ class Evaluator:
         with suppress(TimeIsUp):
             await self._validate(checkpoint, adapter)
             await self._measure(cycle.number, adapter)
-        self._choose_best()
+        await self._choose_best(cycle.number)
         self.folder.save_seconds(self.monitor.sheet)
 
     def _put_aside_figures(self, cycle: int) -> None:
@@ -252,8 +263,13 @@ class Evaluator:
             if cycle == 0 and greedy.prompt.few_shot:
                 yield replace(greedy, id=f"0/eval/{prompt_id}/help", for_training=True)
 
-    def _choose_best(self) -> None:
+    async def _choose_best(self, cycle: int) -> None:
+        """Update `final_model`. If it stays an earlier cycle on references, that may not have been measured yet."""
         choose_final_model(self.folder, next(iter(self.held_out.values()), {}), self.weights.start_adapter)
+        best = self.folder.best
+        if best.cycle < cycle and best.cycle in self.folder.reference_cycles and not best.update:
+            with suppress(TimeIsUp):
+                await self._measure(best.cycle, self.folder.locate(best))
 
 
 def _reuse_samples(source: RowFile, target: RowFile, requests: Sequence[SampleRequest]) -> None:

@@ -85,13 +85,14 @@ class ReferenceStage:
 
     def begin_cycle(self, cycle: int) -> None:
         """Record it if a new cycle trains on references. RAFT starts from their average, with a new optimizer."""
-        if not self.folder.has_begun(cycle) and self._is_next(cycle):
+        if not self.folder.has_begun(cycle) and self.is_next(cycle):
             self.folder.cycle(cycle)["references"] = "tried"
             self.folder.save()
         if cycle not in self.folder.reference_cycles:
             self.folder.remove_training_states(self.folder.reference_cycles)
 
-    def _is_next(self, cycle: int) -> bool:
+    def is_next(self, cycle: int) -> bool:
+        """Whether this cycle trains on references, once the one before it has been judged."""
         folder = self.folder
         if self.control_of:
             return cycle in self.control_of.reference_cycles

@@ -6,8 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from haloforge.config.raft import EvaluationBlock
 from haloforge.core.records import Sample
 from haloforge.progress.stages import ProgressListener
+from haloforge.run.loop import evaluation
 from haloforge.run.loop.final_model import wins_validation
 from haloforge.trainer.plan import UpdatePlan, plan_part, plan_steps
 from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results
@@ -145,6 +147,7 @@ def test_a_run_ends_well_if_raft_finds_nothing_to_add_to_the_references(tmp_path
     run.generator.answer = lambda request, served: "bad" if request.for_training else answer(request, served)
     statistics = play(run)
     assert (list_kinds(statistics), statistics["best_cycle"]) == (["kept", "kept", "raft", "raft"], 2)
+    assert [entry["cycle"] for entry in statistics["cycles"] if "validation" in entry] == [0, 1, 2]
 
 
 @pytest.mark.parametrize(("setting", "first"), [("auto", "raft"), (True, "kept")])
@@ -198,3 +201,20 @@ def test_the_progress_of_references_is_that_of_their_training(tmp_path):
     assert seen[0] == (1, 86), "the first update's references are all verified before its first step"
     assert seen == sorted(seen)
     assert seen[-1] == (256, 256)
+
+
+@pytest.mark.parametrize("settings", [{}, {"prompts": "test.jsonl"}])
+@pytest.mark.parametrize(
+    ("skills", "measured"),
+    [((0.1, 0.4, 0.6, 0.8, 0.8), [0, 3, 4]), ((0.1, 0.6, 0.3, 0.6), [0, 1, 3]), ((0.1, 0.6, 0.6), [0, 1, 2])],
+)
+def test_a_costly_held_out_set_measures_only_what_the_references_end_with(
+    tmp_path, monkeypatch, settings, skills, measured
+):
+    monkeypatch.setattr(evaluation, "MAX_TIME_SHARE", 0.0)
+    run = make(tmp_path, skills)
+    run.held_out = {"test": {str(n): prompt(str(n)) for n in range(1000, 1100)}}
+    run.config.evaluation = EvaluationBlock(**settings)
+    play(run)
+    assert run.folder.list_greedy_rates() == [(cycle, skills[cycle]) for cycle in measured]
+    assert f"after cycle {measured[1]}," in read_ending(tmp_path).splitlines()[0]

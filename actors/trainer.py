@@ -217,7 +217,9 @@ class TrainerActor:
         last = self._log[-1] if self._log else None
         return {"doing": self._activity, "updates": self._updates, "last": last, "gpus": describe_gpus()}
 
+    @ray.method(concurrency_group=STATUS_GROUP)
     def close(self) -> None:
+        """Remove the files, without waiting for an update that the driver has given up."""
         shutil.rmtree(self._scratch, ignore_errors=True)
 
 

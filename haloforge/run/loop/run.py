@@ -93,7 +93,7 @@ class RaftRun:
 
     @cached_property
     def training(self) -> Training:
-        return Training(self.trainer, self.weights, self.config, self.folder, self.monitor, self.replay)
+        return Training(self.trainer, self.weights, self.config, self.folder, self.monitor, self.replay, self.deadline)
 
     @cached_property
     def evaluator(self) -> Evaluator:

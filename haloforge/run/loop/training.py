@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from haloforge.config import RaftConfig, recipe
+from haloforge.config.deadline import Deadline, keep_deadline
 from haloforge.core.errors import LossNotFinite
 from haloforge.core.records import TrainingExample
 from haloforge.engine.seeds import derive_seed
@@ -55,6 +56,8 @@ class Training:
     folder: RunFolder
     monitor: Monitor
     replay: Sequence[TrainingExample] = ()
+    deadline: Deadline | None = None
+    """Ends an update's training, with TimeIsUp. A whole cycle's goes on, because it may fit into no night."""
 
     async def resume(self, cycle: Cycle) -> None:
         """Give the trainer the newest adapter of an interrupted cycle, or the weights that RAFT starts from."""
@@ -70,7 +73,8 @@ class Training:
         if len({parse_prompt_id(one.id) for one in cycle.waiting}) < (1 if is_last else self.config.raft.min_prompts):
             return entry
         replay = self._choose_replay(len(cycle.waiting), derive_seed(self.config.seed, "replay", cycle.number, number))
-        async with self.weights.training_step(cycle.number, is_last):
+        deadline = self.deadline if self.config.raft.update_size else None
+        async with keep_deadline(deadline), self.weights.training_step(cycle.number, is_last):
             began = time.monotonic()
             with self.monitor.sheet.spend("train"):
                 report = await self._run_trainer(cycle, number, [*cycle.waiting, *replay])

@@ -188,3 +188,24 @@ def test_what_the_deadline_interrupts_is_finished_by_the_next_night(tmp_path, ni
         entry = play(make_slow(night, tmp_path / name, 9, lambda _: 1))["cycles"][1]
         assert (entry["complete"], entry["eval"]["heldout"]["prompts"], "eval_unfinished" in entry) == (True, 60, False)
     assert read_adapter(tmp_path / "cut/final_model") == read_adapter(tmp_path / "whole/final_model")
+
+
+@pytest.mark.parametrize("slow_update", [1, 3])
+def test_optimizer_steps_that_outlast_the_deadline_are_left_to_the_next_night(tmp_path, night, slow_update):
+    run = night.make(tmp_path / "cut", hours=2)
+    update = run.trainer.update
+
+    async def train_slowly(*arguments):
+        for _ in range(1000 * (len(run.trainer.updates) + 1 == slow_update)):
+            night.now += 10
+            await asyncio.sleep(0)
+        await update(*arguments)
+
+    run.trainer.update = train_slowly
+    play(run)
+    assert 2 * HOUR <= night.now < 1.05 * 2 * HOUR
+    play(second := night.make(tmp_path / "cut"))
+    first, later = ({one.id for one in each.generator.requests if one.for_training} for each in (run, second))
+    assert not first & later
+    play(night.make(tmp_path / "whole"))
+    assert read_adapter(tmp_path / "cut/final_model") == read_adapter(tmp_path / "whole/final_model")

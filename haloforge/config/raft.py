@@ -150,7 +150,7 @@ class GenerationBlock(Block):
     code. In training such an answer gets the model's own end, so that it learns to end there. That text also
     matches an opening fence that names no language."""
     stop_repetition: bool = True
-    """Ends an answer once its last 96 to 256 tokens are one stretch four times over. It is not trained on."""
+    """Ends an answer once its last 96 to 384 tokens are one stretch four times over. It is not trained on."""
     top_p: ShareAboveZero = 1.0
     """Samples only from the most likely tokens that together have this probability; 1: from all tokens."""
     batch_size: Positive | None = None

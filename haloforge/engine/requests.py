@@ -18,9 +18,9 @@ from haloforge.model.infill import list_middle_ends
 from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.vision import find_image_token_ids
 
-REPETITION = {"min_pattern_size": 24, "max_pattern_size": 64, "min_count": 4}
+REPETITION = {"min_pattern_size": 24, "max_pattern_size": 96, "min_count": 4}
 """vLLM's rule for an answer that repeats itself. Shorter stretches count by their multiples, so it takes 96 tokens.
-Three in a row would cut a right pattern for IP addresses."""
+Three in a row would cut a right pattern for IP addresses. Each further size costs vLLM a check of every token."""
 MAX_WITHHELD_TOKENS = 8
 
 

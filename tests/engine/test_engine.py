@@ -15,9 +15,10 @@ import pytest
 from haloforge.core.errors import BadInput, RunStopped, WeightSyncFailed
 from haloforge.core.records import PAUSED, Form, SampleRequest, Task, TrainingExample, Turn
 from haloforge.engine.engine import VllmEngine
-from haloforge.engine.requests import find_pause
+from haloforge.engine.requests import REPETITION, find_pause
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import check_sync, rms_difference
+from haloforge.engine.vllm_internals import is_repetitive
 from haloforge.model import rendering
 from haloforge.trainer.model_trainer import ModelTrainer, TrainerSettings
 from tests.support.tiny_models import build_adapter, build_model, edit_adapter
@@ -249,6 +250,14 @@ def test_an_answer_that_repeats_itself_ends_early(qwen, monkeypatch, budget):
         monkeypatch.setattr(qwen.engine.codec, "_settings", replace(qwen.engine.settings, stop_repetition=stops))
         sample, _ = qwen.run(sample_in_pieces(qwen.engine, request, budget or 150))
         assert (sample.finish_reason, len(sample.token_ids)) == ending
+
+
+@pytest.mark.parametrize(("period", "times", "ends"), [(66, 4, True), (66, 3, False), (5, 19, False), (5, 20, True)])
+def test_long_stretches_count_as_repetition_from_their_fourth_time_and_short_ones_later(period, times, ends):
+    from vllm.sampling_params import RepetitionDetectionParams
+
+    tokens = [*range(100, 200), *[*range(period)] * times]
+    assert is_repetitive(tokens, RepetitionDetectionParams(**REPETITION)) == ends
 
 
 def test_a_sample_carries_the_log_probabilities_that_scoring_gives_its_tokens(qwen):

@@ -9,7 +9,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.whole_runs import CASES, PHRASES, PROGRAM, command, finish, play_in_sittings, results, statistics
+from tests.support.whole_runs import (
+    CASES,
+    PHRASES,
+    PROGRAM,
+    command,
+    finish,
+    nothing_left,
+    play_in_sittings,
+    results,
+    statistics,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("runs")]  # the whole run of a push is `make demo`
 
@@ -139,3 +149,12 @@ def test_an_engine_that_serves_full_models_goes_back_to_the_base_once_references
     _, trial, sampled = statistics(place / "dropped")["cycles"]
     assert (trial["references"], trial["loss_after"] < trial["loss_before"] / 2) == ("dropped", True), output
     assert sampled["loss_before"] < 0.1, "the trainer's base finds the samples likely, so the engine has it too"
+
+
+def test_a_deadline_ends_a_training_that_would_take_a_day(place):
+    options = "--set=raft.prompts_per_update=3", "--set=raft.min_prompts=1", "--set=training.epochs=1000000"
+    output = finish(command(place, "--config", "run.yaml", "--output", "late", "--hours=0.05", *options))
+    assert "the run ends after 0 of the 2 updates" in output, output
+    assert ("continue: " in output, "Traceback" in output) == (True, False), output
+    assert (place / "late/cycle_1_kept.jsonl").read_text()
+    assert nothing_left(place)

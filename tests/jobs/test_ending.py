@@ -79,7 +79,8 @@ def test_a_worse_model_gets_a_lower_rate_unless_it_is_a_control(tmp_path):
 def test_a_cycle_that_the_deadline_ended_is_explained_by_its_updates(tmp_path, solved, left_out, cause):
     update = {"prompts": {"a": 4, "b": 4}, "solved": solved, "left_out": left_out, "report": {"optimizer_steps": 3}}
     run = write_run(tmp_path, DROPPED, {"eval_update": 2}, updates=[update] * 2)
-    assert advice.explain_no_gain(run, is_worse=False).startswith(cause)
+    said = advice.explain_no_gain(run, is_worse=False)
+    assert (said.startswith(cause), "go on" in said) == (True, True)
 
 
 def test_a_run_that_ends_after_dropping_its_references_says_so_and_can_go_on(tmp_path):

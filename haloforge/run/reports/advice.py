@@ -58,12 +58,13 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
         return "this is a control, which trains on samples whatever their verdicts: compare it with its run"
     if is_worse and (rate := settings.get("training", {}).get("learning_rate")):
         return f"the steps are too large: try --learning-rate {rate / 3:.1g} (in a new run)"
-    last_sampled = run.list_sampled_cycles(before=cycles[-1]["cycle"] + 1)[-1:]
-    if obstacle := _find_obstacle(run.read_updates(last_sampled)):
-        return f"{obstacle} (in a new run)"
     steps = sum(entry.get("optimizer_steps", 0) for entry in cycles if not is_dropped(entry))
     open_updates = run.read_updates(entry["cycle"] for entry in cycles if "trained" not in entry)
     steps += sum(update["report"].get("optimizer_steps", 0) for update in open_updates)
+    last_sampled = run.list_sampled_cycles(before=cycles[-1]["cycle"] + 1)[-1:]
+    if obstacle := _find_obstacle(run.read_updates(last_sampled)):
+        was_cut_short = run.is_mid_cycle and steps < FEW_STEPS
+        return f"{obstacle} (in a new run)" + was_cut_short * f"; or let this one go on beyond its {steps} steps"
     if steps < FEW_STEPS:
         return f"{steps} optimizer steps hardly change a model: let the run go on"
     if run.reference_cycles:

@@ -25,7 +25,7 @@ from haloforge.core.files import write_text
 from haloforge.core.paths import format_path
 from haloforge.data.questions import ShownDatabase
 from haloforge.export.preflight import check_export_needs
-from haloforge.improve import learnability, summary
+from haloforge.improve import summary
 from haloforge.improve.folder import (
     EXPORT_STEP,
     FINE_TUNE_STEP,
@@ -44,9 +44,10 @@ from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.model.checkpoint import find_model, read_json_object, resolve_start_point
 from haloforge.page.serving import serve_page
 from haloforge.processes.engine_link import offer_engine_server, stop_engine_server
+from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import Checkpoint, RunFolder
 from haloforge.run.loop.final_model import MIN_VALIDATION
-from haloforge.run.loop.forecast import read_forecast
+from haloforge.run.loop.forecast import Forecast, read_forecast
 from haloforge.run.loop.references import MAX_CYCLES
 
 log = logging.getLogger("haloforge")
@@ -193,8 +194,8 @@ class Pipeline:
         minutes = max(0.1, min(MAX_FORECAST_S, FORECAST_SHARE * self._deadline.seconds_left) / 60)
         self._steps.run("will it learn?", "forecast", "--config", self._folder.settings, "--minutes", f"{minutes:.1f}")
         forecast = read_forecast(self._folder.run)
-        learnability.check_learnability(forecast)
-        learnability.check_time_suffices(self._least_share * forecast.cycle_s, self._training_deadline.seconds_left)
+        _check_learnability(forecast)
+        _check_time_suffices(self._least_share * forecast.cycle_s, self._training_deadline.seconds_left)
 
     @property
     def _cycle_samples(self) -> int:
@@ -355,3 +356,25 @@ def _has_gained(run: RunFolder) -> bool:
     best, start = rates.get(run.best), rates.get(Checkpoint(0))
     may_tie = 0 < len(run.list_validation()) < MIN_VALIDATION
     return run.best.cycle > 0 and (best is None or start is None or best > start or (may_tie and best == start))
+
+
+def _check_learnability(forecast: Forecast) -> None:
+    """Raise RunStopped, with advice, if all samples passed, all failed, or none could be verified."""
+    if not forecast.tried:
+        raise RunStopped("this will not work: no task's answers could all be verified; `haloforge doctor` may say why")
+    if forecast.tried in (forecast.never, forecast.always):
+        how = "no answer passed" if forecast.never else "every answer passed"
+        raise RunStopped(
+            f"this will not work with this model, because {how} on the {forecast.tried} tasks that were tried. "
+            f"What would: {'; '.join(forecast.advice())}"
+        )
+
+
+def _check_time_suffices(needed_s: float, left_s: float) -> None:
+    """Raise RunStopped if the shortest useful run takes longer than the time that is left."""
+    if needed_s > left_s:
+        raise RunStopped(
+            f"this will not work in this time: RAFT needs about {format_duration(needed_s)} on this machine, and "
+            f"{format_duration(max(0, left_s))} are left for training. Repeat the command with more time, or take a "
+            "smaller --model"
+        )

@@ -20,7 +20,7 @@ from haloforge.core.records import Answer
 from haloforge.data.audit import audit
 from haloforge.judge.judge import close_judges, get_judge
 from haloforge.judge.tasks.prompts import parse_task
-from haloforge.page.pasted import judge_pasted
+from haloforge.page.calls import judge_pasted
 from haloforge.rewards import compute_score, load_environment, make_code_reward
 from tests.support.cli import app
 from tests.support.set_rows import FUNCTION_ROWS, PROGRAM_ROWS

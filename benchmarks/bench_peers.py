@@ -1,4 +1,4 @@
-"""Seconds for one cycle of equal samples: haloforge, TRL's GRPO, `generate` or vLLM with TRL's SFT, and the limit.
+"""Seconds for one cycle of equal samples: haloforge, TRL's GRPO, `generate` with TRL's SFT, and the limit.
 
     python -m benchmarks.bench_peers [--config demo.yaml] [--model FOLDER] [--prompts 48] [--minutes 0]
 
@@ -27,8 +27,6 @@ WAYS = {
     "grpo": "TRL's GRPOTrainer",
     "grpo_vllm": "TRL's GRPOTrainer with vLLM",
     "generate_and_sft": "generate, thread pool, SFTTrainer",
-    "vllm_and_sft": "vLLM with a LoRA, thread pool, SFTTrainer",
-    "merged_vllm_and_sft": "vLLM on merged weights, thread pool, SFTTrainer",
     "limit": "the limit: bare engine and trainer",
 }
 CYCLE_PARTS = ("generate", "wait", "train", "swap", "proofs")

@@ -36,11 +36,6 @@ from haloforge.trainer.settings import build_raft_update, build_trainer_settings
 
 PAGES = {"page_size": 32, "num_blocks": 1024, "max_batch_tokens": 512}
 """Of transformers' continuous batching, which would otherwise take most of the free memory."""
-VLLM_SIZES = (
-    *("model", "dtype", "max_model_len", "max_num_seqs", "max_num_batched_tokens", "block_size", "enforce_eager"),
-    *("kv_cache_memory_bytes", "gpu_memory_utilization", "distributed_executor_backend", "enable_chunked_prefill"),
-)
-"""The vLLM script gets these engine arguments as haloforge has tuned them."""
 Work = Callable[[], str]
 """The work that is timed. It returns how many samples it has trained on, in words."""
 
@@ -53,7 +48,6 @@ class Peers:
         system = [{"role": "system", "content": text} for text in [self.config.generation.system_prompt] if text]
         self.rows = [row | {"prompt": [*system, *row["prompt"]]} for row in load_rows(str(self.config.prompts))]
         self.tasks = {row["id"]: parse_task(row) for row in self.rows}
-        self._engine: Any = None
 
     def list_choices(self, way: str) -> dict[str, list[Any]]:
         """The values of each setting. The first ones are those that were tuned with SmolLM2-135M."""
@@ -68,9 +62,6 @@ class Peers:
         }
         if way == "generate_and_sft":
             return {"merged": [True, False], "by_length": [True, False]} | choices
-        if way.endswith("vllm_and_sft"):
-            own: dict[str, list[Any]] = {"samples_at_once": [samples, samples // 4], "by_length": [True, False]}
-            return choices | own | {"cache": ["paged"]}
         return choices if way == "grpo" else {name: values[:1] for name, values in choices.items()}
 
     def _list_training_arguments(self, setup: Setup) -> dict[str, Any]:
@@ -134,46 +125,7 @@ class Peers:
     def grpo_vllm(self, setup: Setup) -> Work:
         return self.grpo(setup, use_vllm=True, vllm_mode="colocate", vllm_max_model_length=256)
 
-    def vllm_and_sft(self, setup: Setup, merged: bool = False) -> Work:
-        """vLLM as it is released, with prefix caching. Its LoRA is a new one, which changes no answer."""
-        from vllm import SamplingParams
-        from vllm.lora.request import LoRARequest
-
-        if self._engine is None:
-            self._engine = self._start_vllm(setup, merged)
-            self._load(setup).save_pretrained(adapter := f"{self.scratch}/adapter")
-            self._lora = None if merged else LoRARequest("new", 1, adapter)
-            self._engine.generate("warm", SamplingParams(max_tokens=2), lora_request=self._lora)
-        self._engine.reset_prefix_cache()
-        settings = self.config.generation
-        sampling = SamplingParams(temperature=settings.temperature, max_tokens=settings.max_new_tokens)
-
-        def generate(_model: Any, _tokenizer: Any, prompts: list[Any], _setup: Setup) -> list[tuple[str, str]]:
-            size = setup["samples_at_once"]
-            return [
-                (one.outputs[0].text, one.outputs[0].finish_reason)
-                for at in range(0, len(prompts), size)
-                for one in self._engine.chat(prompts[at : at + size], sampling, lora_request=self._lora, use_tqdm=False)
-            ]
-
-        return self.generate_and_sft(setup, generate)
-
-    def merged_vllm_and_sft(self, setup: Setup) -> Work:
-        """Merging and restarting the engine, which such a script needs after each training, are not timed."""
-        return self.vllm_and_sft(setup, merged=True)
-
-    def _start_vllm(self, setup: Setup, merged: bool) -> Any:
-        samples = [parse_sample_row(row) for row in self.folder.rows(1, "samples").read()]
-        length = max(len(one.prompt_token_ids) for one in samples) + self.config.generation.max_new_tokens + 1
-        settings = EngineSettings(self.base, setup["dtype"], length, max_num_seqs=len(samples), threads=self.threads)
-        with set_environment(self.scratch, settings):
-            from vllm import LLM
-
-            ours, _ = build_engine_arguments(settings)
-            sizes = {name: ours[name] for name in VLLM_SIZES if name in ours}
-            return LLM(**sizes, enable_prefix_caching=True, enable_lora=not merged, max_lora_rank=self.config.lora.r)
-
-    def generate_and_sft(self, setup: Setup, generate: Callable[..., list[tuple[str, str]]] | None = None) -> Work:
+    def generate_and_sft(self, setup: Setup) -> Work:
         from datasets import Dataset
         from transformers import AutoTokenizer
         from trl import SFTConfig, SFTTrainer
@@ -187,9 +139,7 @@ class Peers:
 
         def work() -> str:
             began = time.monotonic()
-            kept = self._select(
-                rows, (generate or self._generate)(model, tokenizer, [row["prompt"] for row in rows], setup)
-            )
+            kept = self._select(rows, self._generate(model, tokenizer, [row["prompt"] for row in rows], setup))
             sampling = time.monotonic() - began
             SFTTrainer(model, arguments, train_dataset=Dataset.from_list(kept), processing_class=tokenizer).train()
             return f"trained on {len(kept)}, after {sampling:.1f} s of generating and verifying"
@@ -251,7 +201,6 @@ class Peers:
             engine = LLM(**arguments | {"lora_target_modules": None})
             if on_cpu:
                 engine.collective_rpc("haloforge_use_dense_lora")
-                engine.collective_rpc("haloforge_use_cpu_kernels")
         trainer = ModelTrainer(build_trainer_settings(self.config, self.base, self.threads, None))
         examples = [make_training_example(sample) for sample in samples if sample.id in kept]
         trainer.update(examples[:1], build_raft_update(self.config), Path(self.scratch, "warm"))

@@ -126,8 +126,6 @@ class VllmEngine:
                     raise RunStopped(f"vLLM did not start on {s.model_dir}: {self._explain(e)}") from e
                 self._processes = [p for p in active_children() if p not in before]
                 self._pinging = asyncio.create_task(self._kill_if_hung())
-                if on_cpu and chosen["enforce_eager"]:
-                    await self._await_alive(self._engine.collective_rpc("haloforge_use_cpu_kernels"))
                 if s.lora:
                     await self._await_alive(self._engine.collective_rpc("haloforge_take_text_names"))
                     if on_cpu:

@@ -23,6 +23,7 @@ from haloforge.model.shape import read_model_shape
 from haloforge.processes.tuning import THREAD_WAITING, limit_pinned_rounding
 
 WORKER_EXTENSION = "haloforge.engine.vllm_internals.served_lora.ServedLora"
+CPU_WORKER = "haloforge.engine.vllm_internals.cpu_worker.Worker"
 START_LIMIT_VARIABLE = "VLLM_ENGINE_READY_TIMEOUT_S"
 """The seconds that a start may take. vLLM applies them only after the warm-up, and `VllmEngine` to all of it."""
 SOCKET_NAME_LENGTH = 1 + 36
@@ -116,8 +117,8 @@ def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
     }
     if shape.state_layers:  # vLLM caches their states only with chunked prefill
         chosen["enable_prefix_caching"] = False
-    if settings.enforce_eager is None:
-        chosen["enforce_eager"] = True
+    if settings.enforce_eager is not False:
+        chosen |= {"enforce_eager": True, "worker_cls": CPU_WORKER}
     return chosen
 
 

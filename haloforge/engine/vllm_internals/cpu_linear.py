@@ -1,4 +1,4 @@
-"""Lets the linear layers on a CPU multiply equal rows of a batch only once.
+"""Quicker linear layers for CPUs: they keep 16-bit weights in 16 bits, and multiply equal rows of a batch only once.
 
 The samples of a prompt have equal activations until their tokens differ, which with a confident model is late or never.
 vLLM's prefix cache shares only whole blocks of the prompts. Rows are compared by value, so this holds for any
@@ -17,13 +17,34 @@ MIN_WEIGHTS = 2**18
 """In a smaller layer, finding the equal rows costs about as much as it saves."""
 MAX_DISTINCT_SHARE = 0.9
 """If more of the rows are distinct, copying them costs about as much as it saves."""
+MAX_PACKING_ERROR = 1e-6
+"""As a share of the weights' norm, about float32's own error in a product. Weights that were saved in 16 bits pass."""
 
 
-def share_equal_rows(model: Any) -> None:
-    """Wrap the kernel of each large linear layer and of the output head."""
-    for layer in model.modules():
-        if "cpu_linear" in vars(layer) and _count_weights(layer) >= MIN_WEIGHTS:
-            layer.cpu_linear = partial(multiply_distinct_rows, layer.cpu_linear)
+def choose_kernel(choose_vllm_kernel: Callable[[Any, bool], None], layer: Any, remove_weight: bool) -> None:
+    """Set the `cpu_linear` of a linear layer or an output head."""
+    weight = layer.weight
+    if weight.is_meta or weight.ndim != 2 or weight.numel() < MIN_WEIGHTS:
+        return choose_vllm_kernel(layer, remove_weight)
+    if _can_pack(weight):
+        layer.cpu_linear = partial(_multiply_packed, torch.ops.quantized.linear_prepack_fp16(weight, None))
+        if remove_weight:
+            layer.weight = torch.nn.Parameter(weight.new_empty(0), requires_grad=False)
+    else:
+        choose_vllm_kernel(layer, remove_weight)
+    layer.cpu_linear = partial(multiply_distinct_rows, layer.cpu_linear)
+
+
+def _can_pack(weight: torch.Tensor) -> bool:
+    if weight.dtype != torch.float32 or "fbgemm" not in torch.backends.quantized.supported_engines:
+        return False
+    return all(torch.dist(rows, rows.half().float()) <= MAX_PACKING_ERROR * rows.norm() for rows in weight.split(1024))
+
+
+def _multiply_packed(packed: Any, x: torch.Tensor, _weight: torch.Tensor, bias: torch.Tensor | None) -> torch.Tensor:
+    """Multiply in float32, but read the weights as float16. A small batch mostly waits for them to arrive."""
+    product = torch.ops.quantized.linear_dynamic_fp16(x, packed)
+    return product if bias is None else product.add_(bias)
 
 
 def multiply_distinct_rows(kernel: Callable[..., torch.Tensor], x: torch.Tensor, *parameters: Any) -> torch.Tensor:
@@ -38,8 +59,3 @@ def multiply_distinct_rows(kernel: Callable[..., torch.Tensor], x: torch.Tensor,
     if not torch.equal(distinct.index_select(0, groups), bits):
         return kernel(x, *parameters)
     return kernel(distinct.view(x.dtype), *parameters).index_select(0, groups)
-
-
-def _count_weights(layer: Any) -> int:
-    """vLLM has dropped `weight` once the kernel holds its own copy."""
-    return getattr(layer, "input_size", 0) * getattr(layer, "output_size", 0) or layer.weight.numel()

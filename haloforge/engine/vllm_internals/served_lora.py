@@ -1,4 +1,4 @@
-"""Code that runs inside vLLM's worker processes: compares the served LoRA with a file, installs our CPU kernels.
+"""Code that runs inside vLLM's worker processes: compares the served LoRA with a file, installs our LoRA for CPUs.
 
 vLLM mixes `ServedLora` into its worker class (`worker_extension_cls`), and the engine calls its methods by name,
 because callables are refused. Of tensor-parallel workers, each compares its own shards.
@@ -84,14 +84,6 @@ class ServedLora:
         from haloforge.engine.vllm_internals.cpu_lora import install_dense_wrapper
 
         return install_dense_wrapper(self.model_runner.lora_manager._adapter_manager)
-
-    def haloforge_use_cpu_kernels(self) -> None:
-        """Multiply through cpu_linear.py, and sample through cpu_sampler.py."""
-        from haloforge.engine.vllm_internals.cpu_linear import share_equal_rows
-        from haloforge.engine.vllm_internals.cpu_sampler import install_sampler
-
-        share_equal_rows(self.model_runner.get_model())
-        install_sampler(self.model_runner)
 
 
 def add_text_names(mapper: Any, modules: Iterable[str]) -> Any:

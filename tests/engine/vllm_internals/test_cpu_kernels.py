@@ -28,11 +28,35 @@ def test_equal_rows_are_multiplied_once_and_an_equal_checksum_is_not_enough(dtyp
     assert sizes == [computed]
 
 
+@pytest.mark.parametrize(
+    ("saved_in", "scale", "is_packed"),
+    [
+        ("bfloat16", 0.02, True),
+        ("float16", 1, True),
+        ("float32", 0.02, False),
+        ("bfloat16", 1e5, False),
+        ("bfloat16", 1e-6, False),
+    ],
+)
+def test_weights_are_packed_into_float16_only_if_that_changes_no_product(saved_in, scale, is_packed):
+    import torch
+
+    from haloforge.engine.vllm_internals.cpu_linear import choose_kernel
+
+    torch.manual_seed(0)
+    layer, x = torch.nn.Linear(500, 1100).requires_grad_(False), torch.randn(37, 500)
+    layer.weight.copy_((scale * torch.randn(1100, 500)).to(getattr(torch, saved_in)))
+    expected = layer(x)
+    choose_kernel(lambda one, _: setattr(one, "cpu_linear", torch.nn.functional.linear), layer, remove_weight=True)
+    assert (layer.weight.numel() == 0) == is_packed
+    assert torch.dist(layer.cpu_linear(x, layer.weight, layer.bias), expected) < 2e-6 * expected.norm()
+
+
 @pytest.mark.parametrize(("top_p", "expected"), [(None, {1: 0.6, 2: 0.1, 4: 0.3}), (0.8, {1: 2 / 3, 4: 1 / 3})])
 def test_tokens_come_with_their_probabilities_and_depend_only_on_their_own_seed(top_p, expected):
     import torch
 
-    from haloforge.engine.vllm_internals.cpu_sampler import sample_tokens
+    from haloforge.engine.vllm_internals.cpu_worker import sample_tokens
 
     def sample(seeds):
         logits = torch.tensor([0, 0.6, 0.1, 0, 0.3, 0]).log().repeat(len(seeds), 1)

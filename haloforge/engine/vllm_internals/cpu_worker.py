@@ -1,0 +1,39 @@
+"""vLLM's worker for CPUs, with our linear layers and our sampler."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
+import torch
+from vllm.model_executor.layers import utils
+from vllm.v1.sample.ops.topk_topp_sampler import apply_top_k_top_p
+from vllm.v1.worker.cpu_worker import CPUWorker
+
+from haloforge.engine.vllm_internals.cpu_linear import choose_kernel
+
+MIN_VOCABULARY = 8192
+"""vLLM's sampler draws noise for each token of the vocabulary, up to a sixth of a step. Below this, it is quick."""
+
+
+class Worker(CPUWorker):
+    def load_model(self, **options: Any) -> None:
+        """A layer's kernel has to be chosen while the model loads, because vLLM then drops its weight."""
+        utils.dispatch_cpu_unquantized_gemm = partial(choose_kernel, utils.dispatch_cpu_unquantized_gemm)
+        super().load_model(**options)
+        sampler = getattr(self.model_runner.sampler, "topk_topp_sampler", None)  # vLLM's other runner has its own
+        if sampler is not None and self.model_config.get_vocab_size() >= MIN_VOCABULARY:
+            sampler.forward = sample_tokens
+
+
+def sample_tokens(
+    logits: torch.Tensor, generators: Mapping[int, torch.Generator], k: torch.Tensor | None, p: torch.Tensor | None
+) -> tuple[torch.Tensor, None]:
+    """Draw a token for each row of the logits (B, V) by inverse transform. Row by row, all stays in the cache."""
+    tokens = []
+    for number, row in enumerate(apply_top_k_top_p(logits, k, p)):
+        cumulative = row.softmax(0, dtype=torch.float32).cumsum(0, dtype=torch.float64)
+        point = torch.rand((), dtype=torch.float64, generator=generators.get(number)) * cumulative[-1]
+        tokens.append(torch.searchsorted(cumulative[:-1], point, right=True))
+    return torch.stack(tokens), None

@@ -14,9 +14,9 @@ from typing import Literal, NamedTuple
 from haloforge.config import RaftConfig, recipe
 from haloforge.config.idle import ON_POLICY_KEYS, warn_of_idle_settings
 from haloforge.core.errors import BadInput
+from haloforge.core.records import Task
 from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.run import RunFolder, UpdateEntry
-from haloforge.run.loop.prefill import make_prefill
 from haloforge.run.loop.training_prompts import TrainingPrompts
 
 DEFAULT_UPDATE_SIZE = 16
@@ -26,10 +26,14 @@ MIN_FULL_UPDATES = 10
 BATCHES_AHEAD, MIN_UPDATES = 4, 15
 """An update that is generated ahead has up to this many of the engine's batches, so that it outlasts the longest answer
 and the training before it, as long as a cycle keeps this many updates."""
+MIN_BATCHES_AHEAD = 1.5
+"""With exactly one batch, the engine would run half empty until the training before has ended."""
 ALWAYS_SOLVED_PERIOD = 4
 """A prompt that is always solved is sampled once in this many cycles."""
 NEVER_SOLVED_PERIOD = 3
 """A prompt that is never solved is sampled once in this many cycles."""
+MAX_BYTES_PER_TOKEN = 1.5
+"""A prefill has at most this many bytes for each of `max_new_tokens`, which leaves half of the room for usual code."""
 MAX_SAMPLES_FACTOR = 3
 """A prompt gets at most this many times `raft.samples_per_prompt`."""
 
@@ -52,6 +56,8 @@ class Update:
     """Whether the references take the place of samples."""
     exploration_scale: float | None = None
     """The factor on the adapter that generates the samples. None: this update does not explore."""
+    temperature: float | None = None
+    """Takes the place of the config's temperature."""
     stop: tuple[str, ...] = ()
     """Texts that end the samples, beside those of the config (policy.py)."""
     budget: int | None = None
@@ -106,8 +112,9 @@ def decide_update_size(
         in_flight = gpu_engines * config.in_flight // config.raft.samples_per_prompt
         of_cycle = config.raft.count_cycle_prompts(prompts)
         ahead = min(BATCHES_AHEAD * in_flight, of_cycle // MIN_UPDATES) if overlaps else 0
+        filling = int(MIN_BATCHES_AHEAD * in_flight) if overlaps else in_flight
         full = min(recipe.SAMPLES_PER_UPDATE // config.raft.samples_per_prompt, of_cycle // MIN_FULL_UPDATES)
-        size = "all" if whole else max(DEFAULT_UPDATE_SIZE, full, min(in_flight, of_cycle // 2), ahead)
+        size = "all" if whole else max(DEFAULT_UPDATE_SIZE, full, min(filling, of_cycle // 2), ahead)
     warn_of_idle_settings(
         config,
         (size == "all" and was_auto, ON_POLICY_KEYS, "here, where a cycle is one update"),
@@ -228,3 +235,21 @@ def split_evenly(counts: Mapping[str, int], samples: int) -> list[dict[str, int]
         groups[-1][id_] = count
         before += count
     return groups
+
+
+def make_prefill(prompt: Task, max_new_tokens: int, lines: int | None = None) -> str:
+    """Return an opening fence and the first `lines` of the reference (None: half of them), but never its last line.
+
+    The result is empty if the reference cannot begin a program: it is indented, as a function's body is, or has fences.
+    Such prefills follow POPE (arXiv:2601.18779).
+    """
+    code = [line.rstrip() for line in (prompt.reference or "").splitlines() if line.strip()]
+    if not code or code[0][0].isspace() or any("```" in line for line in code) or prompt.images:
+        return ""
+    fence = f"```{str(prompt.language).strip().lower() if prompt.names_language else ''}"
+    prefill = fence
+    for line in code[:-1][: (len(code) + 1) // 2 if lines is None else lines]:
+        if len((longer := f"{prefill}\n{line}").encode()) > MAX_BYTES_PER_TOKEN * max_new_tokens:
+            break
+        prefill = longer
+    return "" if prefill == fence else prefill

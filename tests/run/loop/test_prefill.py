@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.records import Task
-from haloforge.run.loop.prefill import make_prefill
+from haloforge.run.loop.update_planning import make_prefill
 from tests.support.fake_runs import TRAINED, Following, make_small, play, read_updates
 
 HARD = next(iter(TRAINED))

@@ -1,6 +1,14 @@
 """The real loop on a virtual clock, as `benchmarks.bench_timeline` runs it."""
 
 from benchmarks.bench_timeline import Machine, simulate
+from haloforge.config import RaftConfig
+from haloforge.run.loop.update_planning import decide_update_size
+
+
+def test_an_update_of_few_prompts_is_more_than_one_batch_if_it_is_generated_ahead():
+    config = RaftConfig.model_validate({"generation": {"batch_size": 64}})
+    decided = (decide_update_size(config, 500, False, None, 1, overlaps) for overlaps in (False, True))
+    assert [one.raft.update_size for one in decided] == [64, 96]
 
 
 def test_generating_ahead_keeps_the_batch_of_a_gpu_full():

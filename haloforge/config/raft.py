@@ -57,15 +57,17 @@ class RaftBlock(Block):
     halved. After that, a collapse stops the run."""
     adaptive: bool = True
     """The run adapts its training samples to what it observes: it ends them with their code, pauses long ones, and
-    explores once it stalls (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
+    reacts to a stall (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
+    refine: bool = True
+    """A run that has stalled goes on at `training.refining_rate` and temperature 1, and one from an adapter begins at
+    that rate. A learning rate or temperature that you changed stays. false: a stalled run explores instead."""
     dynamic_sampling: bool = False
     """Dynamic sampling, from a prompt's second turn on: prompts that were always solved
     rest, those that never were come back now and then, and their samples go to those that are solved sometimes. Off
     because it measured no better at equal samples."""
     exploration_scale: ShareAboveZero | None = None
     """Exploration, from cycle 2 on: training samples come from the adapter scaled by this factor, such as 0.4, and
-    prompts that all of them solve are not trained on. Training and evaluation use the whole adapter. Unset: the
-    run explores once it stalls."""
+    prompts that all of them solve are not trained on. Training and evaluation use the whole adapter."""
     prefill_from_reference: bool = False
     """Answer prefill: where no sample of a prompt passed, its next answers begin with about
     half of the lines of the row's `reference`, and with fewer once they pass. The whole answer is trained on."""
@@ -220,8 +222,8 @@ class TrainingBlock(OptimizerBlock):
     """Learning rate of the first cycle; see raft.lr_decay. The methods sparse and full get a tenth of this default.
     Lower it if kinds of tasks that you do not train on get worse."""
     refining_rate: LearningRate | None = None
-    """Takes the place of learning_rate in RAFT after references, and with `sample_weight: relative`; unset: a quarter
-    of it."""
+    """Takes the place of learning_rate in RAFT after references, with `sample_weight: relative` and by `raft.refine`;
+    unset: a quarter of it."""
     warmup_steps: Count = recipe.WARMUP_STEPS
     """With on-policy updates: steps over which the learning rate of a new optimizer rises."""
     keep_optimizer: bool = True
@@ -303,7 +305,7 @@ class EvaluationBlock(Block):
     """Samples per held-out prompt at T = 1.0, for pass@1; 0: only the greedy answer, which takes the least time.
     Unset: 4 if the run has no deadline, and the answers are at most 256 and 5% of a cycle's samples; else 0."""
     every: Positive = 1
-    """Measures after every N-th cycle, and always after the last."""
+    """Measures after every N-th cycle that is not on references, and always after the last."""
     base_temperatures: tuple[NotNegative, ...] = ()
     """Temperatures at which the start point is measured as well, before cycle 1."""
 
@@ -442,6 +444,7 @@ def select_identity(config: RaftConfig) -> dict[str, Any]:
 EARLIER_VALUES = {
     "raft.prompts_per_update": "all",
     "raft.adaptive": False,
+    "raft.refine": False,
     "raft.references": False,
     "raft.min_prompts": 1,
     "raft.max_undos": 0,

@@ -25,16 +25,16 @@ MIN_REFERENCE_STEPS = 64
 """Few references get smaller steps, and then more epochs. Otherwise their cycle would end with the warm-up."""
 DROPOUT = 0.0
 """Each sample is trained on once, and dropout costs a sixth of a step on a CPU."""
-TEMPERATURE = 0.7
+TEMPERATURE, STALLED_TEMPERATURE = 0.7, 1.0
 KEPT_SHARE = 1.0
 """All right answers have the same reward, so a smaller share would drop some of them at random."""
 EXPLORATION_SCALE = 0.4
-"""A run that has stalled samples from its adapter at this strength."""
+"""Without `raft.refine`, a run that has stalled samples from its adapter at this strength."""
 KEYS = (
     *("training.batch_size", "training.gradient_accumulation_steps", "training.learning_rate", "lora.dropout"),
     *("generation.temperature", "raft.samples_per_prompt", "raft.keep_top_percent", "raft.adaptive"),
     *("evaluation.holdout", "generation.stop_repetition", "raft.references", "raft.teacher_answers"),
     *("raft.min_prompts", "training.warmup_steps", "training.keep_optimizer", "training.average_steps"),
-    "training.refining_rate",
+    *("training.refining_rate", "raft.refine"),
 )
 """A control shares these settings with its run."""

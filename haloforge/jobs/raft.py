@@ -140,6 +140,7 @@ def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
         f"{config.lora.dropout:g}, temperature {config.generation.temperature_at(1, raft.num_cycles):g}, "
         f"{raft.keep_top_percent:.0%} of the distinct right answers kept",
         f"optimizer steps per cycle: about {steps}, if one answer per prompt is kept on average",
+        *(["raft.refine lowers the default rate for a model that is fine-tuned or has stalled"] if raft.refine else []),
     ]
 
 

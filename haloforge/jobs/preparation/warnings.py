@@ -39,9 +39,9 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
         ),
         (raft.prompts_per_update == "all", ON_POLICY_KEYS, "where a cycle is one update"),
         (
-            not prepared.references and raft.sample_weight != "relative",
+            not (prepared.references or raft.refine or raft.sample_weight == "relative"),
             "training.refining_rate",
-            "without references or raft.sample_weight: relative",
+            "without references, raft.refine or raft.sample_weight: relative",
         ),
         (raft.selection == "global", "raft.max_kept_per_prompt", "with raft.selection: global"),
         (

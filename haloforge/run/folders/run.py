@@ -202,7 +202,7 @@ class UpdateEntry(TypedDict):
     observed: NotRequired[dict[str, int]]
     """Counts of the answers' lengths and forms, from which later updates are steered."""
     decided: NotRequired[dict[str, Any]]
-    """The `stop`, `budget`, `max_tokens` and `exploration_scale` of this update's samples."""
+    """The `stop`, `budget`, `max_tokens`, `temperature` and `exploration_scale` of this update's samples."""
 
 
 class Statistics(TypedDict):

@@ -166,9 +166,10 @@ def _find_jump(earlier: Sequence[UpdateEntry], entry: UpdateEntry, staleness: in
 
 
 def _was_sampled_alike(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
-    """Exploration, or much less room for an answer, would explain more answers that do not end."""
+    """Exploration, a higher temperature or much less room for an answer would explain more answers that do not end."""
     room_before, room_now = (one["budget"] or one["max_tokens"] or math.inf for one in (before, now))
-    return before["exploration_scale"] == now["exploration_scale"] and room_now >= MIN_ROOM_LEFT * room_before
+    is_as_random = all(before.get(name) == now.get(name) for name in ("exploration_scale", "temperature"))
+    return is_as_random and room_now >= MIN_ROOM_LEFT * room_before
 
 
 def _count_samples(updates: Sequence[UpdateEntry]) -> int:

@@ -35,7 +35,7 @@ from haloforge.run.folders.run import (
 from haloforge.run.loop.diagnostics import warn_of_empty_updates
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.paused import PausedAnswers
-from haloforge.run.loop.policy import SamplingPolicy, observe_answers
+from haloforge.run.loop.policy import DECIDED, SamplingPolicy, observe_answers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
 from haloforge.run.loop.selection import Selection
@@ -192,7 +192,7 @@ class Cycle:
             "seconds": {**rollout.seconds, "train": 0.0},
             "report": {},
             "observed": observe_answers(rollout.verified, new, self._prompts) if observes else {},
-            "decided": {name: getattr(update, name) for name in ("stop", "budget", "max_tokens", "exploration_scale")},
+            "decided": {name: getattr(update, name) for name in DECIDED},
         }
 
     def record(self, entry: UpdateEntry, rollout: Rollout) -> None:

@@ -25,6 +25,8 @@ from haloforge.run.rollout.verified import is_solved
 
 log = logging.getLogger("haloforge")
 
+DECIDED = ("stop", "budget", "max_tokens", "temperature", "exploration_scale")
+"""The fields of an `Update` that the policy decides."""
 END_OF_BLOCK = "\n```\n"
 RECENT_PROMPTS, MIN_RIGHT_ANSWERS = 64, 16
 """Decisions look back over this many prompts, and further until this many right answers are among their samples."""
@@ -79,7 +81,7 @@ class SamplingPolicy:
 
     Args:
         staleness: the number of updates by which the weights that generate samples are behind. 0 is on-policy.
-        is_fine_tuned: RAFT began from an adapter, whose knowledge exploration would weaken.
+        is_fine_tuned: RAFT began from an adapter, whose knowledge exploration or the whole learning rate would weaken.
     """
 
     def __init__(
@@ -92,7 +94,9 @@ class SamplingPolicy:
         self.cycle, self.staleness, self.number_in_stage = cycle, staleness, prompts.count_in_stage(cycle)
         self.is_of_references = cycle in folder.reference_cycles
         raft = config.raft
-        self._explores = bool(raft.adaptive and raft.update_size) and not (is_fine_tuned or raft.exploration_scale)
+        adapts = bool(raft.adaptive and raft.update_size) and not raft.exploration_scale
+        self._refines, self._explores = adapts and raft.refine, adapts and not (raft.refine or is_fine_tuned)
+        self._is_fine_tuned, self._follows_references = is_fine_tuned, folder.has_kept_references
         self._recent: list[UpdateEntry] = []
         self._decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
         """The n-th holds after the first n updates of `history`."""
@@ -116,6 +120,7 @@ class SamplingPolicy:
             return self.updates[number - 1]
         decided = self._decisions[: self._earlier_updates + max(1, number - self.staleness)][-1]
         update = replace(self.updates[number - 1], exploration_scale=self._choose_scale(decided), stop=decided.stop)
+        update = replace(update, temperature=self._choose_temperature(decided))
         if number + self.staleness < len(self.updates):
             return replace(update, budget=decided.budget)
         is_default_limit = self._config.generation.max_new_tokens == GenerationBlock().max_new_tokens
@@ -132,6 +137,21 @@ class SamplingPolicy:
         self._decide(update)
         if is_new and not self._followed:
             self._log_changes(*self._decisions[-2:])
+
+    def has_refining_rate(self) -> bool:
+        """Whether the next update trains at `training.refining_rate`."""
+        config, training = self._config, self._config.training
+        if self.is_of_references:
+            return False
+        if self._follows_references or config.raft.sample_weight == "relative":
+            return True
+        may_lower = bool(training.refining_rate) or training.learning_rate == recipe.LEARNING_RATES[config.method]
+        return self._refines and may_lower and (self._is_fine_tuned or self._decisions[-1].has_stalled)
+
+    def _choose_temperature(self, decisions: Decisions) -> float | None:
+        settings = self._config.generation
+        may_raise = settings.temperature == recipe.TEMPERATURE and settings.temperature_start is None
+        return recipe.STALLED_TEMPERATURE if self._refines and may_raise and decisions.has_stalled else None
 
     def _choose_scale(self, decisions: Decisions) -> float | None:
         """Return the factor on the adapter that generates samples, or None if the run does not explore."""
@@ -150,13 +170,17 @@ class SamplingPolicy:
             log.info("the model writes on behind its code, so training samples now end with their first block of code")
         if now.has_stalled and not before.has_stalled:
             counts = _count_prompts(self._recent)
+            remedies = {
+                "a lower learning rate": self.has_refining_rate(),
+                f"temperature {recipe.STALLED_TEMPERATURE:g}": self._choose_temperature(now),
+                f"exploration, with the adapter scaled by {recipe.EXPLORATION_SCALE}": self._explores,
+            }
+            taken = " and ".join(name for name, is_taken in remedies.items() if is_taken)
             log.log(
-                logging.INFO if self._explores else logging.WARNING,
+                logging.INFO if taken else logging.WARNING,
                 "the run has stalled: of its last %d prompts, %d are always solved, %d never, only %d sometimes. %s",
                 *(sum(counts.values()), counts["always"], counts["never"], counts["sometimes"]),
-                f"It now explores, with the adapter scaled by {recipe.EXPLORATION_SCALE}"
-                if self._explores
-                else "A raft.exploration_scale of 0.4 or less, generation.few_shot or more samples may solve new ones",
+                f"It goes on with {taken}" if taken else "A higher temperature or generation.few_shot may solve more",
             )
 
     def _decide(self, update: UpdateEntry) -> None:

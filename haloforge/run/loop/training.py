@@ -100,8 +100,7 @@ class Training:
         }
 
     def _choose_learning_rate(self, cycle: Cycle) -> float:
-        is_gentle = self.folder.has_kept_references or self.config.raft.sample_weight == "relative"
-        rate = compute_learning_rate(self.config, cycle.number_in_stage, is_gentle and not cycle.is_of_references)
+        rate = compute_learning_rate(self.config, cycle.number_in_stage, cycle.policy.has_refining_rate())
         return rate / 2 ** cycle.policy.count_undos()
 
     def _choose_replay(self, kept: int, seed: int) -> list[TrainingExample]:

@@ -7,7 +7,7 @@ import logging
 import pytest
 
 from tests.support.fake_runs import Scaling, make_small, play, read_updates, results
-from tests.support.fakes import CutOff, prompt
+from tests.support.fakes import CutOff, prompt, write_adapter
 
 CODE = "good\n```c\nint main() { return 0; }\n```\n"
 PROSE = CODE + "This program returns zero, which tells of success."
@@ -51,9 +51,41 @@ def test_what_the_user_has_set_wins(tmp_path):
     assert not any(value for row in read_updates(tmp_path / "off", 1) for value in row["decided"].values())
 
 
+@pytest.mark.parametrize(
+    ("answer", "settings", "temperatures", "rates"),
+    [
+        (stall, {}, (0.7, 1.0), (2e-4, 5e-5)),
+        (None, {}, (0.7, 0.7), (2e-4, 2e-4)),
+        (stall, {"raft.refine": False}, (0.7, 0.7), (2e-4, 2e-4)),
+        (stall, {"generation.temperature": 0.5}, (0.5, 0.5), (2e-4, 5e-5)),
+        (stall, {"training.learning_rate": 1e-4}, (0.7, 1.0), (1e-4, 1e-4)),
+        (stall, {"training.learning_rate": 1e-4, "training.refining_rate": 1e-5}, (0.7, 1.0), (1e-4, 1e-5)),
+    ],
+)
+def test_a_stall_changes_the_temperature_and_the_rate_that_the_user_left(
+    tmp_path, answer, settings, temperatures, rates
+):
+    run = make(tmp_path, answer)
+    run.config = run.config.with_values({"training.learning_rate": 2e-4} | settings)
+    play(run)
+    first, *_, last = (request.temperature for request in run.generator.requests if request.for_training)
+    assert (first, last) == temperatures
+    first, *_, last = (row["report"]["learning_rate"] for row in read_updates(tmp_path, 1) if row["report"])
+    assert (first, last) == rates
+
+
+@pytest.mark.parametrize(("refine", "rate"), [(True, 5e-5), (False, 2e-4)])
+def test_a_run_from_an_adapter_begins_at_the_refining_rate(tmp_path, refine, rate):
+    run = make_small(tmp_path / "next", num_cycles=1, refine=refine)
+    run.config.training.learning_rate, run.start_adapter = 2e-4, tmp_path / "cycle_0_start"
+    write_adapter(run.start_adapter, 0)
+    play(run)
+    assert run.folder.cycle(1)["learning_rate"] == rate
+
+
 @pytest.mark.parametrize(("answer", "alphas"), [(stall, {10, 4}), (None, {10})])
-def test_only_a_run_that_stalls_explores(tmp_path, answer, alphas):
-    play(run := make(tmp_path, answer))
+def test_without_refining_a_run_that_stalls_explores(tmp_path, answer, alphas):
+    play(run := make(tmp_path, answer, refine=False))
     assert {*run.generator.from_alpha.values()} == alphas
     assert run.generator.from_alpha["1/eval/s1/0"] == 10
 

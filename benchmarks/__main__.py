@@ -1,4 +1,4 @@
-"""`make bench`: every benchmark, one after another, each in a process of its own; the machine is named first."""
+"""`make bench`: names the machine, and runs each benchmark that needs no arguments in a process of its own."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import sys
 from benchmarks.machine import machine
 
 ALL = (
-    "bench_generator", "bench_mining", "bench_overlap", "bench_page", "bench_peers", "bench_pipeline",
-    "bench_prefix_tree", "bench_python", "bench_rows", "bench_runtimes", "bench_sandbox", "bench_scale", "bench_sql",
-    "bench_timeline", "bench_training", "bench_verify", "bench_waiting",
+    "bench_cpu_linear", "bench_generator", "bench_mining", "bench_overlap", "bench_page", "bench_peers",
+    "bench_pipeline", "bench_prefix_tree", "bench_python", "bench_rows", "bench_runtimes", "bench_sandbox",
+    "bench_scale", "bench_sql", "bench_timeline", "bench_training", "bench_verify", "bench_waiting",
 )  # fmt: skip
 
 

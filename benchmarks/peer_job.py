@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from haloforge.config import RaftConfig
+from haloforge.config import RaftConfig, recipe
 from haloforge.core.cpus import count_cpus
 from haloforge.engine.launch import build_engine_arguments, set_environment
 from haloforge.engine.requests import REPETITION
@@ -118,7 +118,7 @@ class Script:
         if known := [row for row in tasks if row.get("reference")]:
             self.learn([row | {"completion": f"```{row['language']}\n{row['reference']}\n```"} for row in known], rate)
             self.solve("evaluate", held_out, temperature=0)
-            rate /= 4
+            rate *= recipe.REFINING_SHARE
         repeated = [row for row in tasks for _ in range(RECIPE.raft.samples_per_prompt)]
         ending = {"stop": END_OF_BLOCK, "include_stop_str_in_output": True}
         if passed := self.solve("sample", repeated, temperature=RECIPE.generation.temperature, **ending):

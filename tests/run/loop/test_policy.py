@@ -92,19 +92,20 @@ def test_without_refining_a_run_that_stalls_explores(tmp_path, answer, alphas):
 
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize("generated", [100, 350, 500])
-def test_a_resumed_run_and_a_control_decide_the_same(tmp_path, caplog, overlaps, generated):
-    play(make(tmp_path / "whole", stall, overlaps=overlaps))
+@pytest.mark.parametrize("refine", [True, False])
+def test_a_resumed_run_and_a_control_decide_the_same(tmp_path, caplog, overlaps, generated, refine):
+    play(make(tmp_path / "whole", stall, overlaps=overlaps, refine=refine))
     caplog.set_level(logging.INFO, "haloforge")
     caplog.clear()
-    cut = make(tmp_path / "cut", stall, overlaps=overlaps)
+    cut = make(tmp_path / "cut", stall, overlaps=overlaps, refine=refine)
     cut.generator.fail_after = generated
     with pytest.raises(CutOff):
         play(cut)
-    play(make(tmp_path / "cut", stall, overlaps=overlaps))
+    play(make(tmp_path / "cut", stall, overlaps=overlaps, refine=refine))
     assert results(tmp_path / "cut") == results(tmp_path / "whole")
     assert caplog.text.count("has stalled") == caplog.text.count("first block of code") == 1
 
-    control = make(tmp_path / "control", lambda *_: "bad", overlaps=overlaps, selection="uniform")
+    control = make(tmp_path / "control", lambda *_: "bad", overlaps=overlaps, refine=refine, selection="uniform")
     control.control_of = tmp_path / "whole"
     play(control)
     ours, theirs = ([row["decided"] for row in read_updates(tmp_path / name, 1)] for name in ("control", "whole"))

@@ -18,7 +18,7 @@ log = logging.getLogger("haloforge")
 @dataclass(frozen=True)
 class Deadline:
     at: float
-    """By the clock that nobody can set, and that goes on while a laptop sleeps."""
+    """Seconds on the clock that nobody can set, and that goes on while a laptop sleeps."""
 
     @classmethod
     def after(cls, seconds: float) -> Deadline:
@@ -65,7 +65,7 @@ def parse_deadline(until: str | None, hours: float | None, now: datetime | None 
         return None
     if not 0 < hours < math.inf:
         raise BadInput(f"--hours is {hours:g}; expected a number above 0")
-    log.info("deadline in %.1f hours (it is now %s)", hours, f"{now.astimezone():%H:%M %Z}")
+    log.info("deadline in %.3g h (it is now %s)", hours, f"{now.astimezone():%H:%M %Z}")
     return Deadline.after(3600 * hours)
 
 

@@ -28,7 +28,7 @@ class DataSet:
     description: str
     licence: str
     origin: str
-    """Its repository and revision on the hub, as "owner/name@commit"; "" if it has `read_split` instead."""
+    """The repository and revision on the hub, as "owner/name@commit"; "" if it has `read_split` instead."""
     splits: Mapping[str, tuple[str, ...]]
     """Name of each split → patterns of its files. The first split is the default."""
     convert_row: Callable[[Row], Row | None] = lambda row: row

@@ -57,7 +57,7 @@ class ImproveFolder:
         self.sft, self.sft_settings, self.raft_settings = path / "sft", path / "sft.yaml", path / "raft.yaml"
         """Only folders of 0.3.0 have these: fine-tuning was a step of its own, from whose model RAFT may start."""
         self.provisional = path / "provisional.json"
-        """This file says that training has failed, so that the same command tries it again."""
+        """Marks that training has failed, so that the same command tries it again."""
         self.plan, self.choice, self.report = path / "plan.json", path / "choice.json", path / "report.html"
         self.speed = path / "speed"
         """The first, short measurements. They do not tie the folder to its request."""

@@ -17,7 +17,7 @@ MAX_MEASURED = 512
 MIN_REPEATED_SHARE = 0.5
 """A prompt's samples train in the same step if that saves this share of the tokens. The price is less varied steps."""
 LENGTH_WINDOW = 4
-"""This many batches are sorted by length together. More would save little padding and make batches too uniform."""
+"""How many batches are sorted by length together. More would save little padding and make batches too uniform."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,7 +61,7 @@ def test_the_hours_until_the_deadline_are_said_with_the_time_zone(monkeypatch, c
         time.tzset()
         parse_deadline("07:00", None, datetime(2027, 1, 5, 6))  # 22:00 in California
     time.tzset()
-    assert caplog.messages == ["deadline in 1.0 hours (it is now 06:00 UTC)"]
+    assert caplog.messages == ["deadline in 1 h (it is now 06:00 UTC)"]
 
 
 def test_a_run_without_time_does_nothing_and_goes_on_later(tmp_path):

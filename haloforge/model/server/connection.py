@@ -27,7 +27,7 @@ Parsed = TypeVar("Parsed")
 
 RETRIES = 5
 RATE_LIMIT_RETRIES = 8
-"""So many outlast a limit per minute, where the server does not say how long to wait."""
+"""The retries outlast a limit per minute, where the server does not say how long to wait."""
 FIRST_WAIT_S = 0.5
 """Doubled for each further retry."""
 LONGEST_WAIT_S = 600.0

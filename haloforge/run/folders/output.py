@@ -53,7 +53,7 @@ class OutputFolder:
     """All writing of one command's output folder."""
 
     SPARED_FILES: tuple[str, ...] = ()
-    """These files are written twice, because nothing could rebuild them."""
+    """Files that are written twice, because nothing could rebuild them."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

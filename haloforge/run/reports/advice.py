@@ -14,7 +14,7 @@ MIN_WON = 6
 FEW_HELD_OUT = 60
 """With fewer held-out tasks, no gain of ten points is significant."""
 ENOUGH_HELD_OUT = 100
-"""So many tasks show a gain of ten points, also as 15 won and 5 lost."""
+"""The number of tasks that shows a gain of ten points, also as 15 won and 5 lost."""
 FEW_STEPS = 50
 
 

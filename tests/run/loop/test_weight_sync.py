@@ -60,3 +60,4 @@ def test_an_engine_that_is_noisier_than_another_from_the_start_passes_and_is_rec
     run.engines = engines
     check = play(run)["cycles"][1]["swap"]["proof"]
     assert (check["decided_by"], check["rms_new"]) == ("exact and behaviour", pytest.approx(0.01))
+    assert check["noise"] >= 0.0099, "the noisier engine sets the noise"

@@ -91,7 +91,7 @@ def main(words: Sequence[str]) -> int:
         parser.error(f"there is no part {unknown[0]}; the parts are {', '.join(PARTS)}")
     folder = RECORDS / digest_sources(ROOT)
     for outdated in set(RECORDS.glob("*")) - {folder}:
-        shutil.rmtree(outdated)
+        shutil.rmtree(outdated, ignore_errors=True)  # another part may be removing it too
     folder.mkdir(parents=True, exist_ok=True)
     parts = options.parts or list(PARTS)
     for part in parts if options.again else ():

@@ -6,8 +6,11 @@ import os
 import shutil
 import subprocess
 import sys
+import time
+from contextlib import suppress
 from pathlib import Path
 
+import psutil
 import pytest
 import yaml
 
@@ -110,3 +113,17 @@ def test_without_micromamba_the_tests_under_a_newer_python_fail(tmp_path):
     command = [shutil.which("bash"), ROOT / "toolbox/newer-python.sh"]
     done = subprocess.run(command, env={"PATH": str(tmp_path), "HOME": str(tmp_path)}, capture_output=True, text=True)
     assert (done.returncode, "micromamba" in done.stderr) == (2, True)
+
+
+def test_a_run_ends_with_the_tests_that_started_it(tmp_path):
+    (tmp_path / "endless.py").write_text("import os, time\nprint(os.getpid(), flush=True)\ntime.sleep(600)")
+    start = (
+        "import pathlib, sys; from tests.support.whole_runs import command;"
+        "print(command(pathlib.Path(sys.argv[1]), module='endless').stdout.readline())"
+    )
+    pid = int(subprocess.check_output([sys.executable, "-c", start, tmp_path], cwd=ROOT))
+    give_up = time.monotonic() + 20
+    with suppress(psutil.NoSuchProcess):
+        while psutil.Process(pid).status() != psutil.STATUS_ZOMBIE:
+            assert time.monotonic() < give_up, "it still runs"
+            time.sleep(0.05)

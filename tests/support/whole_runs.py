@@ -49,11 +49,12 @@ ENDLESS = (
 
 
 def command(place: Path, *arguments: str, module: str = "haloforge.raft") -> subprocess.Popen[str]:
+    """Start a command in a session of its own. Ctrl-C does not reach it there, so it dies with the calling thread."""
     environment = {k: v for k, v in os.environ.items() if k != "RAY_ADDRESS"}
     environment["HALOFORGE_HOME"] = str(place / "home")
     environment["TMPDIR"] = str(scratch(place))
     return subprocess.Popen(
-        [sys.executable, "-m", module, *arguments],
+        ["setpriv", "--pdeathsig", "KILL", sys.executable, "-m", module, *arguments],
         cwd=place,
         env=environment,
         stdout=subprocess.PIPE,

@@ -581,7 +581,8 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
     figures = re.search(r"^(\d+) of \d+ held-out tasks before, (\d+) now .*^function ", shown, re.M | re.S)
     summary = shown[figures.start() :]
     assert int(figures[1]) < int(figures[2])
-    assert re.search("few-shot +trained", summary)
+    plan = json.loads((tmp_path / "home/improved/lists/plan.json").read_text())  # a slow machine skips few-shot
+    assert re.search("before +few-shot +trained" if plan["has_few_shot"] else "before +trained", summary)
     # Whether so small a model loses ordinary code depends on the machine's rounding. Either ending must be true.
     files = [*(tmp_path / "home/improved/lists").glob("export/*.gguf")]
     if "No model was better without harm" in summary:

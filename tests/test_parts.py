@@ -6,16 +6,15 @@ import os
 import shutil
 import subprocess
 import sys
-import time
-from contextlib import suppress
 from pathlib import Path
 
-import psutil
 import pytest
 import yaml
 
 from tests.parts import PARTS, digest_sources, run_part, select
+from tests.support.in_sandboxes import wait_until
 from tests.support.paths import ROOT
+from tests.support.processes import alive
 
 SUITE = """
 import pathlib, pytest
@@ -122,8 +121,4 @@ def test_a_run_ends_with_the_tests_that_started_it(tmp_path):
         "print(command(pathlib.Path(sys.argv[1]), module='endless').stdout.readline())"
     )
     pid = int(subprocess.check_output([sys.executable, "-c", start, tmp_path], cwd=ROOT))
-    give_up = time.monotonic() + 20
-    with suppress(psutil.NoSuchProcess):
-        while psutil.Process(pid).status() != psutil.STATUS_ZOMBIE:
-            assert time.monotonic() < give_up, "it still runs"
-            time.sleep(0.05)
+    wait_until(lambda: not alive(pid), seconds=20)

@@ -50,11 +50,12 @@ def timed(ready, *arguments):
 def grows_too_fast(ready, text, *others):
     """Whether four times the text takes more than eight times as long, each time that it is tried.
 
-    A square would take sixteen times as long.
+    A square would take sixteen times as long. Both texts end alike, because a line's end decides how it is read.
     """
+    quarter = text[: text.rindex(text[-1], 0, len(text) // 4) + 1]
     for _ in range(3):
         took = timed(ready, text, *others)
-        if took <= AT_ONCE_S or took <= 8 * timed(ready, text[: len(text) // 4], *others):
+        if took <= AT_ONCE_S or took <= 8 * timed(ready, quarter, *others):
             return False
     return True
 

@@ -28,6 +28,7 @@ from haloforge.judge.verifiers.builds.rows import LANGUAGE_ROWS
 from haloforge.judge.verifiers.self_test import TEST_PROGRAMS, SelfTestResult, run_self_test
 from haloforge.progress.stages import Stage
 from tests.support import warm_python
+from tests.support.processes import gone
 from tests.support.whole_runs import lines
 
 pytestmark = pytest.mark.xdist_group("bad input")  # for the Python that is warm there
@@ -230,22 +231,6 @@ def below(pid: int) -> set[int]:
         for child in map(int, (task / "children").read_text().split()):
             found |= {child} | below(child)
     return found
-
-
-def gone(pids: set[int], within_s: float = 120.0) -> bool:
-    deadline = time.monotonic() + within_s
-    while alive := [pid for pid in pids if Path(f"/proc/{pid}").exists() and state(pid) != "Z"]:
-        if time.monotonic() > deadline:
-            return not alive
-        time.sleep(0.05)
-    return True
-
-
-def state(pid: int) -> str:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except OSError:
-        return "Z"
 
 
 def test_what_decides_a_verdict_decides_whether_an_output_is_gone_on_with(place):

@@ -6,7 +6,6 @@ import asyncio
 import os
 import re
 import shutil
-import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from haloforge.engine.sync_check import check_sync, rms_difference
 from haloforge.engine.vllm_internals import is_repetitive
 from haloforge.model import rendering
 from haloforge.trainer.model_trainer import ModelTrainer, TrainerSettings
+from tests.support.processes import gone
 from tests.support.tiny_models import build_adapter, build_model, edit_adapter
 
 pytestmark = pytest.mark.xdist_group("engine")
@@ -495,22 +495,10 @@ def engine_processes(engine):
     return [psutil.Process(process.pid) for process in engine._processes]
 
 
-def alive(process):
-    import psutil
-
-    try:
-        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return False
-
-
-def gone(rig, within_s=120.0):
+def check_nothing_is_left(rig):
     """No process of the engine, and none of its sockets."""
-    deadline = time.monotonic() + within_s
     assert len(rig.children) == 1  # the engine's core, which holds the model too
-    while any(map(alive, rig.children)) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    assert not list(filter(alive, rig.children))
+    assert gone([child.pid for child in rig.children])
     assert len(rig.files) >= 2  # so that their absence says something
     assert not [f for f in rig.files if f.exists()]
 
@@ -525,7 +513,7 @@ def test_a_dead_engine_is_not_healthy_says_so_and_still_closes_clean(llama):
         llama.run(llama.engine.sample(requests(1)[0]))
     assert not llama.run(llama.engine.healthy(5))
     llama.run(llama.engine.close())
-    gone(llama)
+    check_nothing_is_left(llama)
 
 
 def test_close_leaves_no_process_no_socket_and_no_file(qwen):
@@ -535,7 +523,7 @@ def test_close_leaves_no_process_no_socket_and_no_file(qwen):
     assert all(f.parent == scratch for f in sockets)
     qwen.run(qwen.engine.close())
     assert not scratch.exists()
-    gone(qwen)
+    check_nothing_is_left(qwen)
     assert not qwen.run(qwen.engine.healthy())
     qwen.run(qwen.engine.close())
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from haloforge.processes import leash
-from tests.support.processes import alive
+from tests.support.processes import alive, gone
 
 OWNER = """
 import os, subprocess, sys, time
@@ -28,13 +28,6 @@ child = subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, t
 print(child.stdout.readline().strip(), flush=True)
 time.sleep(600 if sys.argv[2] == "stay" else 0)
 """
-
-
-def gone(pids, within_s=120.0):
-    deadline = time.monotonic() + within_s
-    while any(map(alive, pids)) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    return not any(map(alive, pids))
 
 
 def start(tmp_path, how):

@@ -41,7 +41,6 @@ from haloforge.progress.terminal import Terminated, is_debug_on
 
 log = logging.getLogger("haloforge")
 
-
 CONNECT_TIMEOUT_S = 10.0
 """A cluster's port must answer within this many seconds."""
 SETTLE_TIMEOUT_S = 5.0

@@ -195,7 +195,13 @@ class Pipeline:
         self._steps.run("will it learn?", "forecast", "--config", self._folder.settings, "--minutes", f"{minutes:.1f}")
         forecast = read_forecast(self._folder.run)
         _check_learnability(forecast)
-        _check_time_suffices(self._least_share * forecast.cycle_s, self._training_deadline.seconds_left)
+        needed_s, left_s = self._least_share * forecast.cycle_s, self._training_deadline.seconds_left
+        if needed_s > left_s:
+            raise RunStopped(
+                f"this will not work in this time: RAFT needs about {format_duration(needed_s)} on this machine, and "
+                f"{format_duration(max(0, left_s))} are left for training. Repeat the command with more time, or take "
+                "a smaller --model"
+            )
 
     @property
     def _cycle_samples(self) -> int:
@@ -367,14 +373,4 @@ def _check_learnability(forecast: Forecast) -> None:
         raise RunStopped(
             f"this will not work with this model, because {how} on the {forecast.tried} tasks that were tried. "
             f"What would: {'; '.join(forecast.advice())}"
-        )
-
-
-def _check_time_suffices(needed_s: float, left_s: float) -> None:
-    """Raise RunStopped if the shortest useful run takes longer than the time that is left."""
-    if needed_s > left_s:
-        raise RunStopped(
-            f"this will not work in this time: RAFT needs about {format_duration(needed_s)} on this machine, and "
-            f"{format_duration(max(0, left_s))} are left for training. Repeat the command with more time, or take a "
-            "smaller --model"
         )

@@ -36,7 +36,6 @@ from haloforge.run.rollout.verified import is_solved
 
 log = logging.getLogger("haloforge")
 
-
 INTERVAL_S = 3600.0
 """A long cycle is measured again after this much time of updates."""
 MAX_TIME_SHARE = 0.15
@@ -166,9 +165,8 @@ class Evaluator:
                 if (file := self.folder.rows(cycle, name).path).exists():
                     file.replace(aside.path)
             entry.setdefault("earlier_evals", {})[str(update)] = get_whole_figures(entry)
-            entry.pop("eval", None)
-            entry.pop("eval_unfinished", None)
-            entry.pop("validation", None)
+            for figure in ("eval", "eval_unfinished", "validation"):
+                entry.pop(figure, None)
             self.folder.save()
 
     async def _validate(self, checkpoint: Checkpoint, adapter: Path | None) -> None:

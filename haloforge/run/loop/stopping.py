@@ -18,7 +18,6 @@ from haloforge.run.reports import skip_reasons
 
 log = logging.getLogger("haloforge")
 
-
 TIMED_UPDATES = 3
 """The next update is expected to take as long as the longest of this many before it."""
 MEASUREMENT_MARGIN = 1.5

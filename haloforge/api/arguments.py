@@ -98,7 +98,10 @@ class Settings(Generic[ConfigT]):
         if name is None:
             stem = re.sub(r"\W", "", getattr(verifier, "__name__", type(verifier).__name__))
             source = format_verifier_module(verifier)
-            name = f"{_write_input(output, f'verifier_{stem}_{digest_behaviour(verifier)}.py', source)}:{CLASS_NAME}"
+            file = f"verifier_{stem}_{digest_behaviour(verifier, plain_only=True)}.py"
+            if not (_make_inputs_folder(output) / file).exists():  # else version 0.3.0 began the output, by that name
+                file = f"verifier_{stem}_{digest_behaviour(verifier)}.py"
+            name = f"{_write_input(output, file, source)}:{CLASS_NAME}"
         self.values.pop("verifier.class", None)
         self.values["verifier.type"] = name
 

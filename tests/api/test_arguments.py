@@ -17,6 +17,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import Answer, Task
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import GCCVerifier, Verifier, VerifyResult, get_verifier, verdict
+from haloforge.judge.verifiers.pickled import digest_behaviour
 
 ROWS = [
     {"id": "a", "prompt": "Print 1.", "language": "c", "tests": [{"input": "", "output": "1"}]},
@@ -98,16 +99,46 @@ def test_a_name_a_class_and_an_instance_are_verifiers(sent):
     assert [judge(sent(verifier=one), "four", Task("a", "")).success for one in (Short, Short(4))] == [False, True]
 
 
+def run_cell(cell, file="cell"):
+    """Return the `check` that a notebook's cell defines."""
+    variables = {"__name__": "__main__"}
+    exec(compile(cell, file, "exec"), variables)
+    return variables["check"]
+
+
 def test_a_changed_function_is_another_verifier_and_the_same_one_in_another_cell_is_not(sent):
     def name(cell, file="cell"):
-        variables = {"__name__": "__main__"}
-        exec(compile(cell, file, "exec"), variables)
-        return sent(verifier=variables["check"]).verifier.type
+        return sent(verifier=run_cell(cell, file)).verifier.type
 
     cell = "MOST = 3\ndef size(text): return len(text)\ncheck = lambda text: any(size(one) < MOST for one in [text])"
     assert name(cell) == name(f"\n\n{cell}", "another cell")
     changed = [cell, cell.replace("3", "4"), cell.replace("<", ">"), cell.replace("len(text)", "len(text) + 1")]
     assert len(set(map(name, changed))) == 4
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "def check(text, *, most=3): return len(text) < most",
+        "import pathlib\nFILE = pathlib.Path('3.txt')\ndef check(text): return text == FILE.read_text()",
+        "import numpy\nRIGHT = numpy.array([3])\ndef check(text): return int(text) in RIGHT",
+        "import torch\nRIGHT = torch.tensor([3])\ndef check(text): return int(text) in RIGHT",
+        "import pandas\nRIGHT = pandas.DataFrame({'a': ['3']})\ndef check(text): return text in RIGHT.a.values",
+    ],
+    ids=["keyword", "path", "array", "tensor", "table"],
+)
+def test_other_data_makes_another_verifier_and_the_same_data_does_not(sent, cell):
+    checks = [run_cell(one) for one in (cell, cell, cell.replace("3", "4"))]
+    first, same, changed = (sent(verifier=check).verifier.type for check in checks)
+    assert first == same != changed
+
+
+def test_an_output_of_the_release_before_keeps_its_verifier(sent):
+    check = run_cell("import pathlib\nFILE = pathlib.Path('3')\ndef check(text): return text == FILE.read_text()")
+    stored = Path(f"run.inputs/verifier_check_{digest_behaviour(check, plain_only=True)}.py").absolute()
+    assert sent(verifier=check, output_dir="run").verifier.type != f"{stored}:Verifier"
+    stored.touch()
+    assert sent(verifier=check, output_dir="run").verifier.type == f"{stored}:Verifier"
 
 
 def test_a_function_takes_along_what_it_imports_from_beside_its_script(tmp_path):
@@ -140,8 +171,9 @@ def test_a_function_takes_along_what_it_imports_from_beside_its_script(tmp_path)
     ],
 )
 def test_bad_arguments_are_named_before_anything_starts(sent, arguments, told):
-    with pytest.raises(BadInput, match=told):
+    with pytest.raises(BadInput, match=told) as refused:
         sent(**arguments)
+    assert len(str(refused.value)) < 500
 
 
 def test_halo_forges_trainers_pass_their_configs_on(tmp_path, monkeypatch):

@@ -14,7 +14,7 @@ import pickle
 import re
 import sys
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from types import CodeType, FunctionType, MethodType, ModuleType
@@ -55,7 +55,7 @@ def format_verifier_module(verifier: Any) -> str:
     """Return the source of a module in which CLASS_NAME is this class, or a verifier that calls this function."""
     import cloudpickle
 
-    name = getattr(verifier, "__name__", repr(verifier))
+    name = getattr(verifier, "__name__", type(verifier).__name__)  # the repr of a partial has all its arguments
     if not (issubclass(verifier, Verifier) if inspect.isclass(verifier) else callable(verifier)):
         raise BadInput(f"verifier is {verifier!r}; expected a name, a subclass of Verifier, or a function")
     if not inspect.isclass(verifier) and not (_accepts(verifier, 1) or _accepts(verifier, 2)):
@@ -82,10 +82,11 @@ def format_verifier_module(verifier: Any) -> str:
     return source
 
 
-def digest_behaviour(verifier: Any) -> str:
-    """Digest a verifier's code and the plain values that it uses, so that a changed one gets no stored verdicts.
+def digest_behaviour(verifier: Any, plain_only: bool = False) -> str:
+    """Digest a verifier's code and the values that it uses, so that a changed one gets no stored verdicts.
 
     The pickle will not do: it has file names and line numbers, which differ each time that a notebook runs a cell.
+    `plain_only` gives the digest of version 0.3.0, without keyword-only defaults and values such as paths and arrays.
     """
     own = {"__main__", getattr(verifier, "__module__", ""), *(one.__name__ for one in _list_own_modules(verifier))}
     seen: set[int] = set()
@@ -100,13 +101,13 @@ def digest_behaviour(verifier: Any) -> str:
         if id(value) in seen:
             return None
         seen.add(id(value))
-        return [describe(part) for part in _list_parts(value, own)]
+        return [describe(part) for part in _list_parts(value, own, plain_only)]
 
     return hashlib.sha256(repr(describe(verifier)).encode()).hexdigest()[:8]
 
 
-def _list_parts(value: Any, own_modules: set[str]) -> Iterable[Any]:
-    """List what decides an object's behaviour. Of something that is installed, only its name counts."""
+def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable[Any]:
+    """List what decides an object's behaviour. Of installed code, and of objects that are no data, the name counts."""
     if isinstance(value, list):
         return value
     if isinstance(value, dict):
@@ -118,9 +119,13 @@ def _list_parts(value: Any, own_modules: set[str]) -> Iterable[Any]:
     if isinstance(value, staticmethod | classmethod | MethodType):
         return value.__func__, getattr(value, "__self__", None)
     if (value.__name__ if isinstance(value, ModuleType) else getattr(value, "__module__", None)) not in own_modules:
+        if not (plain_only or callable(value) or type(value).__eq__ is object.__eq__):  # data is compared by value
+            with suppress(pickle.PicklingError, TypeError, AttributeError):  # a tensor's pickle has its address
+                return [pickle.dumps(value.tolist() if type(value).__module__ == "torch" else value)]
         return [getattr(value, "__name__", type(value).__name__)]
     if isinstance(value, FunctionType):
         used = [value.__globals__.get(name) for name in _list_names(value.__code__)]
+        used += [] if plain_only else (value.__kwdefaults__ or {}).items()
         return value.__code__, value.__defaults__, *used, *(cell.cell_contents for cell in value.__closure__ or ())
     members = [item for item in getattr(value, "__dict__", {}).items() if callable(item[1]) or item[0][:2] != "__"]
     return *members, *(value.__bases__ if isinstance(value, type) else [type(value)])

@@ -128,8 +128,10 @@ def heal_from(place, name, kills, *flags):
         process.kill()
 
 
+@pytest.mark.long
 @pytest.mark.timeout(2400)
 def test_a_run_heals_itself(small_base):
+    """`.ci/run` runs this one too."""
     heal_from(small_base, "chaos", [(VERIFIER, "sample"), (ENGINE, "train")])
 
 

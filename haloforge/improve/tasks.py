@@ -23,7 +23,9 @@ from haloforge.improve import defaults, ordinary, planning
 from haloforge.improve.folder import SPLIT_STEP, ImproveFolder, count_rows
 from haloforge.improve.planning import HELD_OUT_SHARE, VALIDATION_SHARE, Plan, Speed
 from haloforge.improve.questions import write_sql_tasks
+from haloforge.jobs.preparation.leaks import drop_benchmark_tasks
 from haloforge.jobs.preparation.start import find_start
+from haloforge.jobs.preparation.tasks import choose_tasks
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.progress.terminal import show
@@ -63,7 +65,7 @@ class TaskMaker:
         """Write the plan, and the tasks for training, validation and the report, unless that was done.
 
         Raises:
-            BadInput: there are too few tasks.
+            BadInput: there are too few tasks, or they are for evaluation only.
             RunStopped: the time cannot be enough.
         """
         if not self.steps.is_done(SPLIT_STEP):
@@ -82,6 +84,10 @@ class TaskMaker:
             write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
         elif self.source.is_dir():
             self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
+        elif not self.config.train_on_evaluation_data:  # the run would refuse such tasks only after all measurements
+            own_sets = {} if (sets := self.config.evaluation.prompts) == self.folder.validation_set else sets
+            whole = self.config.with_values({"prompts": str(self.source), "evaluation.prompts": own_sets})
+            drop_benchmark_tasks(choose_tasks(whole, {}).prompts, str(self.source))
         if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them
             return planning.UNPLANNED
         speed = self._measure_speed()

@@ -439,6 +439,20 @@ def test_bad_input_is_named_before_a_model_is_loaded_and_can_be_corrected(fake, 
         fake.improve()
 
 
+@pytest.mark.parametrize("is_marked", [True, False], ids=["marked", "of a benchmark"])
+def test_tasks_for_evaluation_only_are_refused_before_anything_is_measured(fake, is_marked):
+    write_tasks(fake.tasks, 40, evaluation_only=True)
+    if not is_marked:
+        row = {"entry_point": "f", "canonical_solution": "    return 1", "test": "def check(f): assert f() == 1"}
+        rows = [{"task_id": f"HumanEval/{n}", "prompt": f'def f():\n    """{n}"""\n', **row} for n in range(40)]
+        fake.tasks.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    with pytest.raises(BadInput, match=rf"{fake.tasks.name} .* for evaluation only"):
+        fake.improve()
+    assert fake.typed == []
+    write_tasks(fake.tasks, 40, evaluation_only=True)
+    assert "9 now" in fake.improve(train_on_evaluation_data=True)
+
+
 def test_tasks_that_come_with_haloforge_can_be_named(fake, tmp_path, monkeypatch):
     monkeypatch.setenv("HALOFORGE_HOME", str(tmp_path / "home"))
     options = ["--hours", "8", "--model", str(fake.model), "--output", str(fake.folder)]

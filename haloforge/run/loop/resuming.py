@@ -9,7 +9,6 @@ from pathlib import Path
 from haloforge.core.records import Answer, Task
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.model.checkpoint import is_whole, read_json_object
-from haloforge.progress.stages import ProgressListener
 from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RunFolder, parse_verdict_row
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.training_prompts import parse_prompt_id
@@ -45,13 +44,6 @@ def count_trained_cycles(folder: RunFolder) -> int:
     while is_cycle_trained(folder, count + 1):
         count += 1
     return count
-
-
-def replay_progress(folder: RunFolder, progress: ProgressListener) -> None:
-    """Tell the listeners of the cycles that are complete already."""
-    for entry in folder.statistics["cycles"]:
-        if entry.get("complete"):
-            progress.cycle(entry)
 
 
 def remember_verdicts(

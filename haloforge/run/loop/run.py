@@ -127,7 +127,9 @@ class RaftRun:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""
         write_excerpts(self.folder.path, self.prompts, self.held_out)
         self.reference_stage.plan_validation()
-        resuming.replay_progress(self.folder, self.progress)
+        for entry in self.folder.statistics["cycles"]:
+            if entry.get("complete"):
+                self.progress.cycle(entry)
         resuming.remember_verdicts(self.folder, self.cache, self.prompts, self.evaluator.collect_held_out())
         if last := resuming.count_trained_cycles(self.folder):
             self.training.record_report(last)

@@ -47,7 +47,7 @@ from haloforge.processes.engine_link import offer_engine_server, stop_engine_ser
 from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import Checkpoint, RunFolder
 from haloforge.run.loop.final_model import MIN_VALIDATION
-from haloforge.run.loop.forecast import Forecast, read_forecast
+from haloforge.run.loop.forecast import read_forecast
 from haloforge.run.loop.references import MAX_CYCLES
 
 log = logging.getLogger("haloforge")
@@ -194,7 +194,16 @@ class Pipeline:
         minutes = max(0.1, min(MAX_FORECAST_S, FORECAST_SHARE * self._deadline.seconds_left) / 60)
         self._steps.run("will it learn?", "forecast", "--config", self._folder.settings, "--minutes", f"{minutes:.1f}")
         forecast = read_forecast(self._folder.run)
-        _check_learnability(forecast)
+        if not forecast.tried:
+            raise RunStopped(
+                "this will not work: no task's answers could all be verified; `haloforge doctor` may say why"
+            )
+        if forecast.tried in (forecast.never, forecast.always):
+            how = "no answer passed" if forecast.never else "every answer passed"
+            raise RunStopped(
+                f"this will not work with this model, because {how} on the {forecast.tried} tasks that were tried. "
+                f"What would: {'; '.join(forecast.advice())}"
+            )
         needed_s, left_s = self._least_share * forecast.cycle_s, self._training_deadline.seconds_left
         if needed_s > left_s:
             raise RunStopped(
@@ -362,15 +371,3 @@ def _has_gained(run: RunFolder) -> bool:
     best, start = rates.get(run.best), rates.get(Checkpoint(0))
     may_tie = 0 < len(run.list_validation()) < MIN_VALIDATION
     return run.best.cycle > 0 and (best is None or start is None or best > start or (may_tie and best == start))
-
-
-def _check_learnability(forecast: Forecast) -> None:
-    """Raise RunStopped, with advice, if all samples passed, all failed, or none could be verified."""
-    if not forecast.tried:
-        raise RunStopped("this will not work: no task's answers could all be verified; `haloforge doctor` may say why")
-    if forecast.tried in (forecast.never, forecast.always):
-        how = "no answer passed" if forecast.never else "every answer passed"
-        raise RunStopped(
-            f"this will not work with this model, because {how} on the {forecast.tried} tasks that were tried. "
-            f"What would: {'; '.join(forecast.advice())}"
-        )

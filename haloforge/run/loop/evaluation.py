@@ -165,8 +165,9 @@ class Evaluator:
                 if (file := self.folder.rows(cycle, name).path).exists():
                     file.replace(aside.path)
             entry.setdefault("earlier_evals", {})[str(update)] = get_whole_figures(entry)
-            for figure in ("eval", "eval_unfinished", "validation"):
-                entry.pop(figure, None)
+            entry.pop("eval", None)
+            entry.pop("eval_unfinished", None)
+            entry.pop("validation", None)
             self.folder.save()
 
     async def _validate(self, checkpoint: Checkpoint, adapter: Path | None) -> None:

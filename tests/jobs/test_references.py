@@ -12,7 +12,10 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import SampleRequest, Task
 from haloforge.jobs.preparation.references import collect_references
+from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.verifiers import get_verifier
 from haloforge.model.rendering import load_tokenizer, render_prompt
+from tests.support.in_sandboxes import needs
 from tests.support.tiny_models import build_model
 
 TASK = Task("a", "Write f.", "python", tests="assert f()", tests_kind="python", reference="def f():\r\n    return 1\n")
@@ -36,6 +39,24 @@ def collect(tasks=(TASK,), base="", adapter=None, prompts="tasks.jsonl", **raft)
 )
 def test_a_reference_becomes_one_block_of_code_with_its_head(task, answer):
     assert collect([task]).texts == {"a": answer}
+
+
+METHODS = {
+    "python": ("class S:\n    def f(self):\n", "        return 1\n", "assert S().f() == 1"),
+    "cpp": ("struct S {\n    int f() {\n", "        return 1;\n    }\n};\n", "int main() { return S().f() - 1; }"),
+    "java": (
+        "class S {\n    static int f() {\n",
+        "        return 1;\n    }\n}",
+        "class Main { public static void main(String[] a) { if (S.f() != 1) throw new Error(); } }",
+    ),
+}
+
+
+@pytest.mark.parametrize("language", [pytest.param(name, marks=needs(name)) for name in METHODS])
+def test_the_body_of_a_method_still_passes_its_tests(language):
+    row = dict(zip(("prompt", "reference", "tests"), METHODS[language], strict=True))
+    task = parse_prompt({**row, "language": language, "entry_point": "f"})
+    assert get_verifier("auto").verify(collect([task]).texts[task.id], task).status == "passed"
 
 
 @pytest.mark.parametrize(

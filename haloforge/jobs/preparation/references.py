@@ -65,15 +65,16 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
 
 
 def _write_answer(task: Task) -> str:
-    """Write the reference as a block of code. A function's body gets its head, if the prompt ends with that."""
+    """Write the reference as a block of code. A body gets the head that ends the prompt, unless that is a method's."""
     if task.place:
         return write_reference_answer(replace(task, asked_as="quoted"))
     code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
     if code.startswith("```"):
         return code
-    last_line = task.text.rstrip().rpartition("\n")[2]
-    if task.entry_point and task.entry_point in last_line and last_line.endswith(("{", ":")) and code[:1].isspace():
-        code = f"{last_line}\n{code}"
+    head = task.text.rstrip().rpartition("\n")[2]
+    is_head = task.entry_point and task.entry_point in head and head.endswith(("{", ":"))
+    if is_head and code[:1].isspace() and not head[0].isspace():  # a method would stand outside its class
+        code = f"{head}\n{code}"
     return f"```{task.language if task.names_language else ''}\n{code}\n```"
 
 

@@ -89,7 +89,7 @@ def describe_plan(
     """The plan as JSON (docs/reference/outputs.md#a-plan). Args: gpus: of another machine; None: this one's."""
     from haloforge.jobs.preparation.lengths import fit_answer_length
 
-    config = fit_answer_length(config, ())
+    config = fit_answer_length(config)
     model_dir, longest_prompt, sizes = _read_inputs(config)
     machine = measure_hardware(gpus, config.placement.mode)
     gpus, free = machine.gpus, machine.ram

@@ -23,9 +23,8 @@ from haloforge.improve import defaults, ordinary, planning
 from haloforge.improve.folder import SPLIT_STEP, ImproveFolder, count_rows
 from haloforge.improve.planning import HELD_OUT_SHARE, VALIDATION_SHARE, Plan, Speed
 from haloforge.improve.questions import write_sql_tasks
-from haloforge.jobs.preparation.leaks import drop_benchmark_tasks
+from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.start import find_start
-from haloforge.jobs.preparation.tasks import choose_tasks
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.progress.terminal import show
@@ -65,7 +64,7 @@ class TaskMaker:
         """Write the plan, and the tasks for training, validation and the report, unless that was done.
 
         Raises:
-            BadInput: there are too few tasks, or they are for evaluation only.
+            BadInput: there are too few tasks, or the run would refuse them or its settings.
             RunStopped: the time cannot be enough.
         """
         if not self.steps.is_done(SPLIT_STEP):
@@ -84,12 +83,9 @@ class TaskMaker:
             write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
         elif self.source.is_dir():
             self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
-        elif not self.config.train_on_evaluation_data:  # the run would refuse such tasks only after all measurements
-            own_sets = {} if (sets := self.config.evaluation.prompts) == self.folder.validation_set else sets
-            whole = self.config.with_values({"prompts": str(self.source), "evaluation.prompts": own_sets})
-            drop_benchmark_tasks(choose_tasks(whole, {}).prompts, str(self.source))
         if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them
             return planning.UNPLANNED
+        self._check_run()
         speed = self._measure_speed()
         planning.require_time(speed, count, *self._divide_time())
         if self.source.is_dir():
@@ -99,6 +95,12 @@ class TaskMaker:
         sizes = f"{plan.held_out} held-out, {plan.validation} validation and {plan.ordinary_reported} ordinary tasks"
         show("", f"A task takes {speed.task_s:.1f} s here, so the measurements get about {sizes}.")
         return plan
+
+    def _check_run(self) -> None:
+        """Raise now what the run would refuse after all measurements. It may get more tasks than there are yet."""
+        own_sets = {} if (sets := self.config.evaluation.prompts) == self.folder.validation_set else sets
+        values = {"prompts": str(self._tasks), "evaluation.prompts": own_sets, "raft.prompts_per_update": "auto"}
+        check_run(self.config.with_values(values))
 
     def _divide_time(self) -> tuple[float, float]:
         """Return the seconds that are spent and those that are left."""

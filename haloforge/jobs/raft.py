@@ -27,7 +27,6 @@ from haloforge.run.folders import output as output_folder
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports import report
 from haloforge.run.reports.overview import PinnedLine, format_rates
-from haloforge.run.reports.tracking import require_trackers
 
 if TYPE_CHECKING:
     from haloforge.jobs.preparation.raft import PreparedRun
@@ -146,23 +145,15 @@ def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
 
 
 def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[RaftConfig, PreparedRun, RunFolder]:
-    """Read and check the inputs without writing anything. The config's answer length is fitted to the model."""
-    from haloforge.jobs.preparation.lengths import fit_answer_length
-    from haloforge.jobs.preparation.memory import require_raft_memory
-    from haloforge.jobs.preparation.raft import prepare_run
+    """Read and check the inputs, and warn of what may surprise, without writing anything."""
+    from haloforge.jobs.preparation.raft import check_run
     from haloforge.jobs.preparation.warnings import check_prospects, warn_of_missing_hints, warn_of_unused_settings
-    from haloforge.model.project_form import set_form
 
-    require_trackers(resolved.config)
-    config = fit_answer_length(resolved.config, resolved.sources)
-    folder = RunFolder(paths.resolve_output(config.output_dir))
+    folder = RunFolder(paths.resolve_output(resolved.config.output_dir))
     if not fresh:
         folder.load()
-    prepared = prepare_run(config, folder.statistics["run"].get("identity"))
-    config = set_form(config, prepared.project_form)
+    config, prepared = check_run(resolved.config, folder.statistics["run"].get("identity"))
     warn_of_unused_settings(config, prepared)
-    assert prepared.first_prompt is not None
-    require_raft_memory(config, prepared.start.base_dir, prepared.first_prompt)
     if not folder.statistics["cycles"]:
         check_prospects(config, prepared)
         warn_of_missing_hints(config, prepared)

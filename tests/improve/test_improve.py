@@ -453,6 +453,21 @@ def test_tasks_for_evaluation_only_are_refused_before_anything_is_measured(fake,
     assert "9 now" in fake.improve(train_on_evaluation_data=True)
 
 
+@pytest.mark.parametrize(
+    ("setting", "cause"),
+    [
+        ({"lora.target_modules": ["q_porj"]}, "q_porj"),
+        ({"replay.file": "missing.jsonl"}, "missing.jsonl"),
+        ({"generation.max_model_len": 10**7}, "has a context of"),
+    ],
+)
+def test_settings_that_the_run_refuses_are_named_before_anything_is_measured(fake, setting, cause):
+    with pytest.raises(BadInput, match=cause):
+        fake.improve(**setting)
+    assert fake.typed == []
+    assert "9 now" in fake.improve()
+
+
 def test_tasks_that_come_with_haloforge_can_be_named(fake, tmp_path, monkeypatch):
     monkeypatch.setenv("HALOFORGE_HOME", str(tmp_path / "home"))
     options = ["--hours", "8", "--model", str(fake.model), "--output", str(fake.folder)]

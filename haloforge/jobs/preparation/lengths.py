@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 
 from haloforge.config import RaftConfig
 from haloforge.core import paths
@@ -22,11 +22,9 @@ MIN_PROMPT_TOKENS = 256
 """The default length of answers must leave this much of the context for a prompt."""
 
 
-def fit_answer_length(config: RaftConfig, sources: Container[str]) -> RaftConfig:
-    """Apply `fit_to_context` with the model that a run starts from, unless the user has set the length."""
-    if "generation.max_new_tokens" in sources or not config.start_point or not config.prompts:
-        return config
-    if config.start_point.startswith(paths.BUILTIN_PREFIX):
+def fit_answer_length(config: RaftConfig) -> RaftConfig:
+    """Apply `fit_to_context` with the model that a run starts from."""
+    if not config.start_point or not config.prompts or config.start_point.startswith(paths.BUILTIN_PREFIX):
         return config
     require_packages(*RUN_PACKAGES)
     return fit_to_context(config, find_start(config).base_dir)

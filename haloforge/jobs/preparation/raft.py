@@ -16,7 +16,8 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import ProjectForm, Task, TrainingExample
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks
-from haloforge.jobs.preparation.lengths import check_lengths
+from haloforge.jobs.preparation.lengths import check_lengths, fit_answer_length
+from haloforge.jobs.preparation.memory import require_raft_memory
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_language_hint
 from haloforge.jobs.preparation.queries import drop_unusable_queries
 from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
@@ -28,7 +29,8 @@ from haloforge.judge.verifiers import check_ready, kind_of
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.model.checkpoint import StartPoint
-from haloforge.model.project_form import apply_form, decide_form
+from haloforge.model.project_form import apply_form, decide_form, set_form
+from haloforge.run.reports.tracking import require_trackers
 from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.targets import check_lora_settings
 
@@ -97,6 +99,15 @@ class PreparedRun:
                 digest.update(repr(sorted(format_placeless_row(prompt).items())).encode())
             digest.update(b"\0")
         return digest.hexdigest()
+
+
+def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = None) -> tuple[RaftConfig, PreparedRun]:
+    """Prepare a run that must work on this machine. The config comes back with its answer length and form decided."""
+    require_trackers(config)
+    prepared = prepare_run(config := fit_answer_length(config), stored_identity)
+    assert prepared.first_prompt is not None
+    require_raft_memory(config, prepared.start.base_dir, prepared.first_prompt)
+    return set_form(config, prepared.project_form), prepared
 
 
 def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = None) -> PreparedRun:

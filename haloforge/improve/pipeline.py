@@ -46,7 +46,6 @@ from haloforge.page.serving import serve_page
 from haloforge.processes.engine_link import offer_engine_server, stop_engine_server
 from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import Checkpoint, RunFolder
-from haloforge.run.loop.final_model import MIN_VALIDATION
 from haloforge.run.loop.forecast import read_forecast
 from haloforge.run.loop.references import MAX_CYCLES
 
@@ -366,8 +365,7 @@ class Pipeline:
 
 
 def _has_gained(run: RunFolder) -> bool:
-    """Whether the run's best model solves more validation tasks than its start point. Among few, as many will do."""
+    """Whether the run's best model beats its start point. A run that validates has decided so by choosing it."""
     rates = run.list_checkpoints()
     best, start = rates.get(run.best), rates.get(Checkpoint(0))
-    may_tie = 0 < len(run.list_validation()) < MIN_VALIDATION
-    return run.best.cycle > 0 and (best is None or start is None or best > start or (may_tie and best == start))
+    return run.best.cycle > 0 and (bool(run.list_validation()) or best is None or start is None or best > start)

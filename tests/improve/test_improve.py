@@ -240,8 +240,8 @@ def test_a_model_that_llama_cpp_cannot_convert_or_measure_is_exported_all_the_sa
     assert re.search(f"The exported model was not measured.\nTo use the model.*{use}", fake.improve(), re.S)
 
 
-@pytest.mark.parametrize(("validation", "is_exported"), [(8, True), (16, False), (0, False)])
-def test_a_model_that_ties_is_exported_only_if_validation_tasks_are_too_few_to_tell(fake, validation, is_exported):
+@pytest.mark.parametrize(("validation", "is_exported"), [(8, True), (0, False)])
+def test_a_model_that_ties_is_exported_only_if_the_runs_validation_chose_it(fake, validation, is_exported):
     fake.gain, fake.validation = 0, [*map(str, range(validation))]
     fake.improve()
     assert ("export" in fake.typed) == is_exported

@@ -35,9 +35,11 @@ def collect(tasks=(TASK,), base="", adapter=None, prompts="tasks.jsonl", **raft)
         (TASK, "```python\ndef f():\n    return 1\n```"),
         (BODY, "```javascript\nfunction f() {\n  return 1\n}\n```"),
         (replace(TASK, reference="```py\nx = 1\n```\n"), "```py\nx = 1\n```"),
+        (replace(TASK, reference="Like this:\n```py\nx = 1\n```"), "Like this:\n```py\nx = 1\n```"),
+        (parse_prompt({"id": "a", "prompt": "1 + 1?", "answer": "2", "reference": "It is 2."}), "It is 2."),
     ],
 )
-def test_a_reference_becomes_one_block_of_code_with_its_head(task, answer):
+def test_only_bare_code_gets_a_fence_and_a_body_its_head(task, answer):
     assert collect([task]).texts == {"a": answer}
 
 

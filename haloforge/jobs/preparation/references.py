@@ -69,7 +69,7 @@ def _write_answer(task: Task) -> str:
     if task.place:
         return write_reference_answer(replace(task, asked_as="quoted"))
     code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
-    if code.startswith("```"):
+    if task.solution or "\n```" in f"\n{code}":  # a worked solution in words, or a whole answer already
         return code
     head = task.text.rstrip().rpartition("\n")[2]
     is_head = task.entry_point and task.entry_point in head and head.endswith(("{", ":"))

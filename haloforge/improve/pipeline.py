@@ -40,7 +40,7 @@ from haloforge.improve.harm import Choice, HarmCheck, passes_validation
 from haloforge.improve.ordinary import OrdinaryCode
 from haloforge.improve.tasks import TaskMaker
 from haloforge.improve.teacher import ask_teacher
-from haloforge.judge.tasks.prompts import read_prompts
+from haloforge.judge.tasks.prompts import add_solution, read_prompts
 from haloforge.model.checkpoint import find_model, read_json_object, resolve_start_point
 from haloforge.page.serving import serve_page
 from haloforge.processes.engine_link import offer_engine_server, stop_engine_server
@@ -170,14 +170,14 @@ class Pipeline:
     def _prepare_training(self) -> None:
         """Measure the start point, and ask the teacher. Without right answers, a forecast comes first."""
         folder, experiment = self._folder, self._experiment
-        has_references = any(task.reference for task in read_prompts(folder.train, "allow"))
-        if not (has_references or self._teacher or folder.list_cycles()):
+        tasks = read_prompts(folder.train, "allow")
+        if not (any(add_solution(task).reference for task in tasks) or self._teacher or folder.list_cycles()):
             self._forecast()
         experiment.measure_held_out(Measurement.START)
         if folder.validation.exists():
             self._measure_validation(Measurement.VALIDATION_START)
             self._ordinary.measure_start()
-        if has_references and folder.read_plan().has_few_shot and not self._has_begun:
+        if any(task.reference for task in tasks) and folder.read_plan().has_few_shot and not self._has_begun:
             with allow_failure():  # the examples may not fit into the model's context
                 experiment.measure_held_out(Measurement.FEW_SHOT, "--few-shot", folder.train)
         if self._teacher and not self._has_begun:

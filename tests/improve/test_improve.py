@@ -468,6 +468,12 @@ def test_settings_that_the_run_refuses_are_named_before_anything_is_measured(fak
     assert "9 now" in fake.improve()
 
 
+def test_solutions_are_tried_even_if_the_model_solves_nothing(fake):
+    write_tasks(fake.tasks, 40, solution="int main() {}")
+    fake.forecast = replace(fake.forecast, never=fake.forecast.tried)
+    assert "9 now" in fake.improve()
+
+
 def test_tasks_that_come_with_haloforge_can_be_named(fake, tmp_path, monkeypatch):
     monkeypatch.setenv("HALOFORGE_HOME", str(tmp_path / "home"))
     options = ["--hours", "8", "--model", str(fake.model), "--output", str(fake.folder)]

@@ -69,6 +69,13 @@ def test_adapters_demos_and_lone_controls_try_references_only_if_asked(how):
     assert collect(**how, references=True).texts
 
 
+@pytest.mark.parametrize(("solution", "is_tried"), [("def f(): return 1", True), ("", False), (3, False)])
+def test_a_rows_solution_serves_as_its_reference(solution, is_tried):
+    task = parse_prompt({"prompt": "Write f.", "language": "python", "tests": "assert f()", "solution": solution})
+    assert bool(collect([task])) == is_tried
+    assert collect([replace(task, reference="x = 1")]).texts == {task.id: "```python\nx = 1\n```"}
+
+
 def test_references_without_tests_or_turned_off_are_not_tried():
     assert collect([replace(TASK, tests="", tests_kind="compile_only")]) is collect(references=False) is None
 

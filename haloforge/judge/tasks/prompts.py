@@ -249,10 +249,11 @@ def name_function(task: Task) -> Task:
 
 
 def add_solution(task: Task) -> Task:
-    """Return the task with its set's first solution as the reference, if it has no other."""
-    if task.reference or not task.origin.solution:
+    """Return the task with its set's first solution, or its row's `solution`, as the reference, if it has no other."""
+    solution = task.origin.solution or task.metadata.get("solution")
+    if task.reference or not (solution and isinstance(solution, str)):
         return task
-    return replace(task, reference=task.origin.solution, language=task.language or task.origin.solution_language)
+    return replace(task, reference=solution, language=task.language or task.origin.solution_language)
 
 
 def parse_task(row: Row, folder: Path = Path(), keep_unread: bool = False) -> Task:

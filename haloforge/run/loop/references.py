@@ -59,7 +59,7 @@ class ReferenceStage:
         return {id_: tasks[id_] for id_ in self.folder.list_validation() for tasks in sets if id_ in tasks}
 
     def _set_validation_aside(self, references: References) -> None:
-        ids = self._choose_validation()
+        ids = self._choose_validation(references.texts)
         count = len(references.texts.keys() - set(ids))
         if count < MIN_REFERENCES or len(ids) < MIN_VALIDATION // 2:
             log.info("the references are not tried: %d of them and %d validation prompts are too few", count, len(ids))
@@ -67,11 +67,11 @@ class ReferenceStage:
             log.info("the tasks' references are tried first; %d training prompts are set aside to validate", len(ids))
             self.folder.statistics["run"]["validation"] = ids
 
-    def _choose_validation(self) -> list[str]:
+    def _choose_validation(self, texts: Mapping[str, str]) -> list[str]:
         """Prompts with the same reference, or of the same function, give each other away and so stay together."""
         tasks = [task for _, task in sorted(self.prompts.items())]
         size = min(MAX_VALIDATION, max(MIN_VALIDATION, VALIDATION_SHARE * len(tasks)))
-        families = [task.family if task.place else task.reference or task.id for task in tasks]
+        families = [task.family if task.place else task.reference or texts.get(task.id, task.id) for task in tasks]
         parts = assign_groups(families, [1, size / len(tasks)], self.config.seed)
         return [task.id for task, part in zip(tasks, parts, strict=True) if part]
 

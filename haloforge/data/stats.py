@@ -40,7 +40,7 @@ def describe_file(path: Path) -> Iterator[str]:
         for name, count in Counter(task.graded_as or task.origin.set_name for task in tasks).most_common():
             grader = get_profile(name).grader
             yield f"profile: {name or 'none'} {count}" + (f"; rules of {grader}" if grader else "")
-        yield f"languages: {_counts(' or '.join(languages_of([task])) for task in tasks)}"
+        yield f"languages: {_counts(' or '.join(languages_of([task])) or 'none' for task in tasks)}"
         cases = [len(task.cases) for task in tasks if task.cases]
         if cases:
             yield f"test cases of a prompt: {_spread(cases)}"

@@ -190,6 +190,11 @@ def test_most_lengths_lie_between_the_shortest_and_the_longest(tmp_path):
     assert "characters of a question: 10 to 110, most 20 to 100" in describe_file(file)
 
 
+def test_stats_count_a_worked_solution_and_name_no_language_for_it(tmp_path):
+    (file := tmp_path / "sums.jsonl").write_text('{"problem": "1 + 1?", "answer": "2", "solution": "It is 2."}')
+    assert {"languages: none 1", "with a right answer: 1"} <= {*describe_file(file)}
+
+
 @pytest.mark.long
 def test_what_goes_wrong_on_the_way_is_one_message(data, tmp_path):
     name = "google-research-datasets/mbpp"

@@ -26,6 +26,7 @@ from haloforge.assistant.workers import Reply, Workers
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.records import Task
+from haloforge.judge.answers.turns import mend_characters
 from haloforge.judge.languages import LANGUAGES
 
 MAX_JUDGES = 4
@@ -171,17 +172,12 @@ def _add_tool(server: MCPServer, name: str, tool: Callable[..., Awaitable[Reply]
     @wraps(tool)
     async def answer(**arguments: Any) -> str:
         try:
-            return _mend_text(json.dumps(await tool(**arguments), ensure_ascii=False))
+            return mend_characters(json.dumps(await tool(**arguments), ensure_ascii=False))
         except HaloforgeError as e:
-            raise ToolError(_mend_text(cut_text(str(e), MAX_ERROR_CHARACTERS))) from e
+            raise ToolError(mend_characters(cut_text(str(e), MAX_ERROR_CHARACTERS))) from e
 
     hints = ToolAnnotations(read_only_hint=read_only)
     server.add_tool(answer, name, description=inspect.getdoc(tool), annotations=hints, structured_output=False)
-
-
-def _mend_text(text: str) -> str:
-    """Half a character cannot be sent."""
-    return text.encode(errors="replace").decode()
 
 
 def _describe_task(task: Task, most: int) -> Reply:

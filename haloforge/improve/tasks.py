@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -13,20 +14,20 @@ from haloforge.benchmark.steps import OUT_OF_TIME, StepFailed, Steps
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
-from haloforge.core.files import RowFile, write_text
+from haloforge.core.files import RowFile, stop_on_write_error, write_text
 from haloforge.data.files import read_all_rows
 from haloforge.data.mining.kinds import KIND_NAMES
-from haloforge.data.questions import ShownDatabase
+from haloforge.data.questions import ShownDatabase, read_questions
 from haloforge.data.sets import offer_sets
 from haloforge.data.splitting import is_mined
 from haloforge.improve import defaults, ordinary, planning
 from haloforge.improve.folder import SPLIT_STEP, ImproveFolder, count_rows
 from haloforge.improve.planning import HELD_OUT_SHARE, VALIDATION_SHARE, Plan, Speed
-from haloforge.improve.questions import write_sql_tasks
 from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.start import find_start
 from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.tasks.prompts import read_prompts
+from haloforge.judge.languages.sql.databases import find_snapshot, store_database
+from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.progress.terminal import show
 
 MINING_STEP, ALL_KINDS_STEP = "make tasks", "add the other kinds"
@@ -80,7 +81,7 @@ class TaskMaker:
 
     def _collect_and_plan(self) -> Plan:
         if self.database:
-            write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
+            self._write_sql_tasks(self.database)
         elif self.source.is_dir():
             self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
         if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them
@@ -95,6 +96,16 @@ class TaskMaker:
         sizes = f"{plan.held_out} held-out, {plan.validation} validation and {plan.ordinary_reported} ordinary tasks"
         show("", f"A task takes {speed.task_s:.1f} s here, so the measurements get about {sizes}.")
         return plan
+
+    def _write_sql_tasks(self, database: ShownDatabase) -> None:
+        """The tasks get a snapshot of the database, so that its owner may go on writing."""
+        if database.path.is_file():  # Spider and BIRD have a folder
+            snapshot, kept = find_snapshot(str(database.path), store_database(database.path)[0]), self.folder.snapshot
+            with stop_on_write_error(kept):
+                kept.touch(0o600)
+                shutil.copyfile(snapshot, kept)
+            database = replace(database, path=kept)
+        write_prompts(self._tasks, read_questions(self.source, database, self.config.allow_weak))
 
     def _check_run(self) -> None:
         """Raise now what the run would refuse after all measurements. It may get more tasks than there are yet."""

@@ -161,8 +161,9 @@ class Cycle:
         """Let the samples wait for training, and append them to cycle_N_kept.jsonl with any `weight`."""
         for one in selection.kept:
             row = make_verdict_row(one.sample, self._prompts[one.sample.prompt_id].text, one.result)
-            self._kept_file.append(row | {"weight": selection.weights[row["id"]]} if selection.weights else row)
-            self.waiting.append(make_training_example(one.sample, selection.get_weight(one)))
+            weight = selection.weights.get(one.sample.id, 1.0)
+            self._kept_file.append(row | {"weight": weight} if selection.weights else row)
+            self.waiting.append(make_training_example(one.sample, weight))
 
     def _read_waiting(self) -> list[TrainingExample]:
         since = self.done[self.trained[-1]["update"] if self.trained else 0 :]

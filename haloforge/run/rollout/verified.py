@@ -26,14 +26,10 @@ def solves(status: str, metadata: Mapping[str, Any], has_checks: bool) -> bool:
 
 def drop_duplicates(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
     """Keep, for each prompt, the first sample with each distinct program."""
-    seen: set[tuple[str, str]] = set()
-    first = []
+    first: dict[tuple[str, str], VerifiedSample] = {}
     for one in verified:
-        key = (one.sample.prompt_id, one.result.code or one.sample.text)
-        if key not in seen:
-            seen.add(key)
-            first.append(one)
-    return first
+        first.setdefault((one.sample.prompt_id, one.result.code or one.sample.text), one)
+    return list(first.values())
 
 
 def group_by_prompt(verified: Sequence[VerifiedSample]) -> dict[str, list[VerifiedSample]]:

@@ -28,7 +28,7 @@ def format_machine(machine: Machine) -> list[str]:
 
 
 def describe_machine(machine: Machine) -> dict[str, Any]:
-    """The same for programs; sizes are in bytes."""
+    """Describe the machine for JSON output; sizes are in bytes."""
     return {
         "gpus": [asdict(gpu) for gpu in machine.gpus],
         "memory": {"total_bytes": machine.memory("MemTotal"), "free_bytes": machine.memory("MemAvailable")},

@@ -161,7 +161,7 @@ def forecast(
 ) -> None:
     """Try a RAFT run for some minutes: what can it learn from, how long is a cycle, and what would help?
 
-    Takes the config and --set keys of `raft train`. The run reuses the samples.
+    Takes the config and --set keys of `raft train`. A run without references reuses the samples.
     """
     typed = {
         "sft_checkpoint": checkpoint,

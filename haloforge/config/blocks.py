@@ -138,8 +138,7 @@ class OptimizerBlock(Block):
 
 class HardwareBlock(Block):
     bf16: bool | Literal["auto"] = "auto"
-    """BF16 base and compute in the trainer; false: float32. auto: BF16 where the device computes in it. The choice
-    is recorded in the output folder."""
+    """BF16 base and compute in the trainer; false: float32. auto: by the device (docs/reference/models.md#dtypes)."""
     gradient_checkpointing: bool | Literal["auto"] = "auto"
     """Recomputes activations to save memory; auto: on a GPU whose memory is too small without."""
     env: dict[str, str] = Field(default_factory=dict)
@@ -154,8 +153,7 @@ class PlacementBlock(Block):
     restart: the engine is ended while the trainer works, which then has nearly all of the memory; also without a GPU.
     sleep: the engine keeps its weights in RAM meanwhile (vLLM's sleep level 1), which is quicker, but frees only the KV
     cache where GPU and CPU share RAM. auto: cpu without a GPU, split with two or more, shared where the KV cache then
-    holds 64 samples, else sleep, or restart where that does not fit. A plain string for `placement` means this key.
-    `haloforge plan` shows the memory."""
+    holds 64 samples, else sleep, or restart where that does not fit. `haloforge plan` shows the memory."""
     engine_memory_gib: AboveZero | None = None
     """GPU memory of the engine (weights, KV cache, activations) in GiB; unset: what the trainer's share leaves."""
     trainer_memory_gib: AboveZero | None = None

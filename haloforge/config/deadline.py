@@ -29,7 +29,7 @@ class Deadline:
         return self.at - time.clock_gettime(time.CLOCK_BOOTTIME)
 
     def format_option(self) -> tuple[str, str]:
-        """As another command takes it."""
+        """Return the flag that gives this deadline to another command."""
         return "--hours", f"{max(self.seconds_left / 3600, 0.001):.3f}"
 
 

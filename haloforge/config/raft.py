@@ -39,7 +39,7 @@ class RaftBlock(Block):
     """Cycles, those on references included; may grow when a run is resumed."""
     references: Literal["auto"] | bool = "auto"
     """Up to three first cycles train on the tasks' references, if validation shows that they help
-    (docs/concepts/raft.md#references-first). auto: not from an adapter, for a model that thinks, or in a demo."""
+    (docs/concepts/raft.md#references-first). auto: not from an adapter, in a demo, or if only the model thinks."""
     teacher_answers: str | None = None
     """A file that `haloforge data answer` wrote. Its answers count as the references of their tasks."""
     samples_per_prompt: Positive = recipe.SAMPLES_PER_PROMPT
@@ -56,8 +56,7 @@ class RaftBlock(Block):
     """How often an update after which endless answers jump or passes collapse is undone, and the learning rate
     halved. After that, a collapse stops the run."""
     adaptive: bool = True
-    """The run adapts its training samples to what it observes: it ends them with their code, pauses long ones, and
-    reacts to a stall (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
+    """The run adapts its training samples to what it sees (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
     refine: bool = True
     """A run that has stalled goes on at `training.refining_rate` and temperature 1, and one from an adapter begins at
     that rate. A learning rate or temperature that you changed stays. false: a stalled run explores instead."""
@@ -66,11 +65,10 @@ class RaftBlock(Block):
     rest, those that never were come back now and then, and their samples go to those that are solved sometimes. Off
     because it measured no better at equal samples."""
     exploration_scale: ShareAboveZero | None = None
-    """Exploration, from cycle 2 on: training samples come from the adapter scaled by this factor, such as 0.4, and
-    prompts that all of them solve are not trained on. Training and evaluation use the whole adapter."""
+    """Exploration, from RAFT's second cycle on: training samples come from the adapter scaled by this factor, such as
+    0.4 (docs/guides/training.md#exploration)."""
     prefill_from_reference: bool = False
-    """Answer prefill: where no sample of a prompt passed, its next answers begin with about
-    half of the lines of the row's `reference`, and with fewer once they pass. The whole answer is trained on."""
+    """Answers to unsolved prompts begin like their reference (docs/guides/training.md#few-shot-context-and-prefill)."""
     reward_threshold: Share = 0.5
     """A kept sample has at least this reward."""
     keep_top_percent: ShareAboveZero = recipe.KEPT_SHARE
@@ -172,16 +170,15 @@ class GenerationBlock(Block):
     system_prompt: str | None = None
     """System prompt in front of every prompt; unset: only what the chat template has of its own."""
     project_form: ProjectForm = "auto"
-    """How a project's gaps and bodies are asked (docs/reference/projects.md#how-a-model-is-asked). auto: as the adapter
-    was trained, else infill if the model has fill-in-the-middle tokens, else chat. The choice is recorded."""
+    """How a project's gaps and bodies are asked (docs/reference/projects.md#how-a-model-is-asked)."""
     tell_language: bool = False
     """Adds "Write the answer in C." to prompts that do not name the language in which they must be answered."""
     max_model_len: Positive | None = None
     """Longest prompt plus completion in tokens. Unset: as much as the longest prompt needs with max_new_tokens, at most
     the model's context length."""
     dtype: Literal["auto", "bfloat16", "float16", "float32"] = "auto"
-    """Weights of the engine. auto: bfloat16 where the device computes in it, else float16 on a GPU and float32 on a
-    processor. The choice is recorded in the run folder. A GPU takes no float32, and bfloat16 only from Ampere on."""
+    """Weights of the engine. auto: by the device (docs/reference/models.md#dtypes). A GPU takes no float32, and
+    bfloat16 only from Ampere on."""
     engines: Positive | None = None
     """Whole engines that share out the prompts. Unset: one on each GPU that is free, or without GPUs on each node that
     can run one (docs/guides/cluster.md#several-engines)."""
@@ -258,7 +255,7 @@ class RaftHardwareBlock(HardwareBlock):
 class VerifierBlock(Block):
     type: str = "auto"
     """A name of `haloforge verifiers list`, or a class of yours as package.module:Class or file.py:Class, also under
-    the key `class`. auto: each prompt is verified in its language. A plain string for `verifier` means this key."""
+    the key `class`. auto: each prompt is verified in its language."""
     args: dict[str, Any] = Field(default_factory=dict)
     """Arguments of the verifier's constructor."""
     stages: list[dict[str, Any]] = Field(default_factory=list)

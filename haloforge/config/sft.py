@@ -52,8 +52,8 @@ class SftTrainingBlock(OptimizerBlock):
     logging_steps: Positive = 10
     """Optimizer steps per row of train_loss, which is their mean; a checkpoint also ends a row."""
     quantize: Literal["q4_0"] | None = None
-    """Quantisation-aware training, for method lora: base and adapter compute merged and rounded as this GGUF format
-    rounds them, also for eval_loss. `haloforge export --format gguf` then writes it. lora.dropout has no effect."""
+    """Quantisation-aware training, for method lora (docs/guides/export.md#quantisation-aware-training).
+    lora.dropout has no effect."""
 
 
 class SftEarlyStoppingBlock(Block):
@@ -69,14 +69,12 @@ class SftGenerationBlock(Block):
     system_prompt: str | None = None
     """System prompt in front of every prompt; unset: only what the chat template has of its own."""
     project_form: ProjectForm = "auto"
-    """How a project's gaps and bodies are asked (docs/reference/projects.md#how-a-model-is-asked). auto: as the adapter
-    was trained, else infill if the model has fill-in-the-middle tokens, else chat. The choice is recorded."""
+    """How a project's gaps and bodies are asked (docs/reference/projects.md#how-a-model-is-asked)."""
 
 
 class SftPlacementBlock(Block):
     mode: Literal["auto", "cpu"] = "auto"
-    """auto: a GPU for each rank where the cluster has any, else all cores of a node. cpu: no GPU is used.
-    A plain string for `placement` means this key."""
+    """auto: a GPU for each rank where the cluster has any, else all cores of a node. cpu: no GPU is used."""
     trainer_node: str | None = None
     """Address or host name of the node that trains; unset: the driver's, or one with a GPU."""
 

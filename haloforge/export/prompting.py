@@ -44,7 +44,7 @@ def _reasons_only_if_asked(tokenizer: Any) -> bool:
 
 
 def _quote(value: Any) -> str:
-    """As a literal of Jinja."""
+    """Write the value as a Jinja literal."""
     if isinstance(value, Mapping):
         return "{" + ", ".join(f"{_quote(key)}: {_quote(one)}" for key, one in value.items()) + "}"
     if isinstance(value, (list, tuple)):
@@ -53,7 +53,7 @@ def _quote(value: Any) -> str:
 
 
 def _drop_other_copy(file: Path) -> None:
-    """llama.cpp's converter would prefer it."""
+    """Remove the chat template from this config file, because llama.cpp's converter would prefer that copy."""
     config = json.loads(file.read_text(encoding="utf-8"))
     if config.pop("chat_template", None):
         file.write_text(json.dumps(config, indent=2, ensure_ascii=False) + "\n", encoding="utf-8")

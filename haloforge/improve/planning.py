@@ -68,10 +68,10 @@ class Plan:
 
     def estimate_seconds(self, speed: Speed) -> float:
         """Estimate all that is left beside training, if one scaled adapter is tried and two files are measured."""
-        own = (3 + 2 * self.has_few_shot) * self.held_out + 5 * self.validation
-        ordinary = 2 * HUMANEVAL_FACTOR * self.ordinary_reported + 3 * self.ordinary_validation + self.replay
+        own_answers = (3 + 2 * self.has_few_shot) * self.held_out + 5 * self.validation
+        ordinary_answers = 2 * HUMANEVAL_FACTOR * self.ordinary_reported + 3 * self.ordinary_validation + self.replay
         fixed_s = SHORT_STEPS * speed.step_s + MODEL_LOADS * speed.load_s + OWN_MEASUREMENTS * speed.tail_s
-        return own * speed.task_s + ordinary * speed.ordinary_task_s + fixed_s
+        return own_answers * speed.task_s + ordinary_answers * speed.ordinary_task_s + fixed_s
 
 
 LARGEST, SMALLEST = Plan(200, 80, 40, 40, 120), Plan(12, 8, 8, 8, 16, has_few_shot=False)

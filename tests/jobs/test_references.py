@@ -36,6 +36,8 @@ def collect(tasks=(TASK,), base="", adapter=None, prompts="tasks.jsonl", **raft)
         (BODY, "```javascript\nfunction f() {\n  return 1\n}\n```"),
         (replace(TASK, reference="```py\nx = 1\n```\n"), "```py\nx = 1\n```"),
         (replace(TASK, reference="Like this:\n```py\nx = 1\n```"), "Like this:\n```py\nx = 1\n```"),
+        (replace(TASK, reference="1. Set it:\n   ```py\n   x = 1\n   ```"), "1. Set it:\n   ```py\n   x = 1\n   ```"),
+        (replace(TASK, reference='x = """\n```\n"""'), '```python\nx = """\n```\n"""\n```'),
         (parse_prompt({"id": "a", "prompt": "1 + 1?", "answer": "2", "reference": "It is 2."}), "It is 2."),
     ],
 )
@@ -89,6 +91,15 @@ def test_a_teachers_answers_count_as_references(tmp_path):
     assert collect([TASK, replace(TASK, id="b", reference=None)], teacher_answers=str(file)).texts["b"] == "x"
     with pytest.raises(BadInput, match="none of its rows has the id of a training task"):
         collect(teacher_answers=str(file))
+
+
+def test_a_thought_for_which_the_template_has_no_place_is_refused_before_the_run(tmp_path):
+    model, task = build_model(tmp_path), replace(TASK, reference="<think>\nOne.\n</think>\n\ndef f(): return 1")
+    assert collect([task], str(model)).texts == {"a": task.reference}
+    template = "{% for one in messages %}{{ one.content.split('</think>')[-1] }}<|im_end|>{% endfor %}"
+    (model / "chat_template.jinja").write_text(template)
+    with pytest.raises(BadInput, match="no place for the thought"):
+        collect([task], str(model))
 
 
 def test_a_reference_has_the_tokens_of_a_sample_that_ends(tmp_path):

@@ -12,6 +12,8 @@ from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Sample, SampleRequest, Task
+from haloforge.judge.answers.extract import find_fenced_blocks
+from haloforge.judge.answers.turns import shows_thought
 from haloforge.judge.tasks.files import read_rows
 from haloforge.judge.tasks.messages import parse_turns
 from haloforge.judge.tasks.places import write_reference_answer
@@ -36,18 +38,22 @@ class ReferenceAnswers:
     def _tokenizer(self) -> Any:
         return load_tokenizer(self.model_dir, self.config.model.trust_remote_code, self.config.model.template)
 
+    def render(self, task: Task) -> tuple[list[int], list[int]]:
+        """Return the tokens of prompt and answer. Raises BadInput if the chat template has no place for a thought."""
+        text, system_prompt = self.texts[task.id], self.config.generation.system_prompt
+        row = SftRow(task.text, text, task.before, replace(task, asked_as="quoted").form).convert(task.asked_as)
+        return render_example(self._tokenizer, task.text, row.completion, system_prompt, task.before, row.form)
+
     def make_sample(self, request: SampleRequest) -> Sample:
         """An answer that the model would have had no room for counts as cut off."""
         task, text = request.prompt, self.texts[request.prompt.id]
-        row = SftRow(task.text, text, task.before, replace(task, asked_as="quoted").form).convert(task.asked_as)
-        system_prompt = self.config.generation.system_prompt
-        asked, answer = render_example(self._tokenizer, task.text, row.completion, system_prompt, task.before, row.form)
+        asked, answer = self.render(task)
         ending = "stop" if len(answer) <= request.max_new_tokens else "length"
         return Sample(request.id, task.id, request.cycle, request.index, text, tuple(asked), tuple(answer), ending)
 
 
 def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str, Task]) -> ReferenceAnswers | None:
-    """Return None if the run tries no references. Raises BadInput if a teacher's answers cannot be used."""
+    """Return None if the run tries no references. Raises BadInput if they or a teacher's cannot be used."""
     raft = config.raft
     is_demo = str(config.prompts).startswith(paths.BUILTIN_PREFIX)
     is_lone_control = raft.selection == "uniform" and not raft.control_of
@@ -61,7 +67,10 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
         texts |= _read_teacher_answers(raft.teacher_answers, usable)
     if not texts and raft.references is True:
         log.warning("raft.references has no effect, because no training task has both tests and a reference")
-    return ReferenceAnswers(texts, config, start.base_dir) if texts else None
+    references = ReferenceAnswers(texts, config, start.base_dir)
+    if with_thought := next((id_ for id_, text in texts.items() if shows_thought(text)), None):
+        references.render(tasks[with_thought])
+    return references if texts else None
 
 
 def _write_answer(task: Task) -> str:
@@ -69,7 +78,7 @@ def _write_answer(task: Task) -> str:
     if task.place:
         return write_reference_answer(replace(task, asked_as="quoted"))
     code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
-    if task.solution or "\n```" in f"\n{code}":  # a worked solution in words, or a whole answer already
+    if task.solution or shows_thought(code) or find_fenced_blocks(code, task.language):  # a whole answer already
         return code
     head = task.text.rstrip().rpartition("\n")[2]
     is_head = task.entry_point and task.entry_point in head and head.endswith(("{", ":"))

@@ -65,16 +65,25 @@ def remove_thoughts(text: str) -> str:
     what stands before it. Chat marks such as `<|im_end|>` part the text into turns; of the model's own the first one
     with code is taken. Where a tool has responded, it is the last one with a program.
     """
-    text = mend_characters(text).replace("\r\n", "\n").removeprefix("\ufeff")
+    text = _cut_thoughts(mend_characters(text).replace("\r\n", "\n").removeprefix("\ufeff"))
+    turns = [_first_with_code(turn) if _MAY_BE_MARK.search(turn) else turn for turn in _split_at_responses(text)]
+    return turns[0] if len(turns) == 1 else choose_final_turn(turns)
+
+
+def shows_thought(text: str) -> bool:
+    """Whether a reply has a thought. The empty one of a model whose thinking is turned off does not count."""
+    text = re.sub(r"\A\s*(?:<think>\s*)?</think>", "", text)
+    return _cut_thoughts(text) != text
+
+
+def _cut_thoughts(text: str) -> str:
     for first, second in THOUGHT_HEADINGS:
         if second in text and text.lstrip().startswith(first):
             text = text.partition(second)[2].lstrip(" \n").replace("[END FINAL RESPONSE]", "")
     if _UNFINISHED_ANALYSIS.match(text) and "assistantcommentary" not in text:
         return ""
     text = _FOREIGN_THOUGHT.sub(lambda mark: "</think>" if mark["opens"] is None else "<think>", text)
-    text = _END_OF_THOUGHT.sub("", _THOUGHT.sub("", text))
-    turns = [_first_with_code(turn) if _MAY_BE_MARK.search(turn) else turn for turn in _split_at_responses(text)]
-    return turns[0] if len(turns) == 1 else choose_final_turn(turns)
+    return _END_OF_THOUGHT.sub("", _THOUGHT.sub("", text))
 
 
 def opens_thought(prompt: str) -> bool:

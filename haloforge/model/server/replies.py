@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from haloforge.judge.answers.turns import shows_thought
 from haloforge.judge.tasks.messages import THOUGHT_FIELDS
 
 CUT_OFF, REFUSED, EMPTY = "the reply was cut off", "the service refused to answer", "the reply was empty"
@@ -22,7 +22,6 @@ _LACKS_BY_REASON = {
     "refusal": DECLINED,
     **dict.fromkeys(("insufficient_system_resource", "error", "abort"), FAILED),  # DeepSeek, OpenRouter, vLLM
 }
-_SHOWN_THOUGHT = re.compile(r"<think>\s*[^<\s]|[^>\s]\s*</think>|\[THINK\]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +72,7 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
     if choice.get("error") or (lacks == EMPTY and not (reason or written or thought)):
         lacks = FAILED
     ends_in_thought = lacks == CUT_OFF and not text and "message" in choice
-    has_thought = bool(str(thought).strip() or hidden or ends_in_thought or _SHOWN_THOUGHT.search(text))
+    has_thought = bool(str(thought).strip() or hidden or ends_in_thought or shows_thought(text))
     model = str(body.get("model") or "")
     return Reply(text, read, written + unlisted, lacks, thought=str(thought), has_thought=has_thought, model=model)
 

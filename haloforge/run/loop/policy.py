@@ -17,6 +17,7 @@ from haloforge.config import recipe
 from haloforge.config.raft import GenerationBlock
 from haloforge.core.records import PAUSED, Sample, Task, VerifiedSample
 from haloforge.judge.answers.extract import extract_code
+from haloforge.judge.answers.turns import shows_thought
 from haloforge.run.folders.run import RunFolder, UpdateEntry
 from haloforge.run.loop.training_prompts import TrainingPrompts
 from haloforge.run.loop.update_planning import Update, plan_updates
@@ -63,7 +64,7 @@ def observe_answers(
         text, task = one.sample.text, prompts[one.sample.prompt_id]
         head, end, prose = text.partition(END_OF_BLOCK)
         is_harmed = bool(prose.strip()) and not _has_same_program(one, head + end, task)
-        seen.update(characters=len(text), prose=len(prose), thinking=int("think>" in text), harmed=int(is_harmed))
+        seen.update(characters=len(text), prose=len(prose), thinking=int(shows_thought(text)), harmed=int(is_harmed))
         if is_solved(one, task) and one.sample.finish_reason == "stop":
             seen.update(right=1, right_harmed=int(is_harmed))
     return dict(+seen)

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from haloforge.config import RaftConfig
 from haloforge.core.records import Task
 from haloforge.data.overlap import assign_groups
+from haloforge.judge.answers.turns import shows_thought
 from haloforge.run.folders.run import VALIDATION_SET, Checkpoint, RunFolder
 from haloforge.run.loop.final_model import MIN_VALIDATION, count_changes, is_better, read_validation, wins_validation
 from haloforge.run.loop.protocols import References
@@ -68,10 +69,11 @@ class ReferenceStage:
             self.folder.statistics["run"]["validation"] = ids
 
     def _choose_validation(self, texts: Mapping[str, str]) -> list[str]:
-        """Prompts with the same reference, or of the same function, give each other away and so stay together."""
+        """Tasks with the same question, reference or mined function give each other away, and so stay together."""
         tasks = [task for _, task in sorted(self.prompts.items())]
         size = min(MAX_VALIDATION, max(MIN_VALIDATION, VALIDATION_SHARE * len(tasks)))
-        families = [task.family if task.place else task.reference or texts.get(task.id, task.id) for task in tasks]
+        answers = {(task.before, task.text): task.reference or texts.get(task.id, task.id) for task in tasks}
+        families = [task.family if task.place else answers[task.before, task.text] for task in tasks]
         parts = assign_groups(families, [1, size / len(tasks)], self.config.seed)
         return [task.id for task, part in zip(tasks, parts, strict=True) if part]
 
@@ -98,9 +100,11 @@ class ReferenceStage:
     def _drop_for_thoughts(self) -> bool:
         """End the trial if the model thinks before it answers, which bare references would train out of it."""
         answers = self.folder.validation_rows(Checkpoint(0))[0].read()
-        if self.config.raft.references is True or not any("think>" in row["completion"] for row in answers):
+        model_thinks = any(shows_thought(row["completion"]) for row in answers)
+        references_think = self.references and all(map(shows_thought, self.references.texts.values()))
+        if self.config.raft.references is True or references_think or not model_thinks:
             return False
-        log.info("the references are not tried, because the model thinks and they do not; see raft.references")
+        log.info("the references are not tried, because the model thinks and not all of them do; see raft.references")
         self.folder.statistics["run"]["validation"] = []
         self.folder.save()
         return True
@@ -111,8 +115,8 @@ class ReferenceStage:
         if entry.get("references") != "tried":
             return
         before = Checkpoint(folder.last_trained(cycle - 1))
-        ours, theirs = (read_validation(folder, one) for one in (Checkpoint(cycle), before))
-        has_helped = not is_better(theirs, ours) if before.cycle else wins_validation(ours, theirs)
+        later, earlier = (read_validation(folder, one) for one in (Checkpoint(cycle), before))
+        has_helped = not is_better(earlier, later) if before.cycle else wins_validation(later, earlier)
         is_kept = entry["trained"] and has_helped
         if self.control_of:
             is_kept = self.control_of.reference_cycles[cycle] == "kept"
@@ -121,5 +125,5 @@ class ReferenceStage:
         otherwise = f"RAFT goes on from {f'cycle {before.cycle}' if before.cycle else 'the start'}"
         log.info(
             "cycle %d: the references won %d and lost %d of %d validation prompts, so %s",
-            *(cycle, *count_changes(ours, theirs), len(ours), "what they taught is kept" if is_kept else otherwise),
+            *(cycle, *count_changes(later, earlier), len(later), "what they taught is kept" if is_kept else otherwise),
         )

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from haloforge.config import RaftBlock, RaftConfig
 from haloforge.core.records import UNDECIDED, Sample, Task, VerifiedSample
 from haloforge.engine.seeds import derive_seed
-from haloforge.judge.answers.turns import remove_thoughts
+from haloforge.judge.answers.turns import remove_thoughts, shows_thought
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.reports import skip_reasons
 from haloforge.run.rollout.verified import drop_duplicates, group_by_prompt, is_solved, sort_by_prompt
@@ -27,9 +27,6 @@ class Selection(NamedTuple):
     """How many of the others were left out for which reason (haloforge/run/reports/skip_reasons.py)."""
     weights: Mapping[str, float] = {}
     """The factor on each sample's loss, by id. Empty if all samples weigh the same."""
-
-    def get_weight(self, one: VerifiedSample) -> float:
-        return self.weights.get(one.sample.id, 1.0)
 
 
 def select_samples(
@@ -103,7 +100,7 @@ def _explain_missing_end(sample: Sample, is_right: bool) -> str:
         return skip_reasons.REPETITIVE
     if is_right:
         return skip_reasons.RIGHT_BUT_CUT_OFF
-    in_thought = "<think>" in sample.text and not remove_thoughts(sample.text).strip()
+    in_thought = shows_thought(sample.text) and not remove_thoughts(sample.text).strip()
     return skip_reasons.CUT_OFF_IN_THOUGHT if in_thought else skip_reasons.CUT_OFF
 
 

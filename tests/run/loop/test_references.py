@@ -167,9 +167,37 @@ def test_a_run_ends_well_if_raft_finds_nothing_to_add_to_the_references(tmp_path
     assert [entry["cycle"] for entry in statistics["cycles"] if "validation" in entry] == [0, 1, 2]
 
 
-@pytest.mark.parametrize(("setting", "first"), [("auto", "raft"), (True, "kept")])
-def test_a_model_that_thinks_is_not_taught_bare_answers_unasked(tmp_path, setting, first):
-    assert list_kinds(play(make(tmp_path, (0.1, 0.6, 0.6), "<think>", references=setting)))[0] == first
+@pytest.mark.parametrize(
+    ("words", "setting", "first"),
+    [
+        ("\n<think>so", "auto", "raft"),
+        ("\n<thought>so</thought>", "auto", "raft"),
+        ("\n<think>so", True, "kept"),
+        (' text.split("</think>")', "auto", "kept"),
+    ],
+)
+def test_a_model_that_thinks_is_not_taught_bare_answers_unasked(tmp_path, words, setting, first):
+    assert list_kinds(play(make(tmp_path, (0.1, 0.6, 0.6), words, references=setting)))[0] == first
+
+
+@pytest.mark.parametrize(("bare", "first"), [({}, "kept"), ({"1": "good"}, "raft")])
+def test_a_model_that_thinks_learns_from_references_that_all_think(tmp_path, bare, first):
+    run = make(tmp_path, (0.1, 0.6, 0.6), "\n<think>so")
+    run.references.texts = dict.fromkeys(TASKS, "good\n<think>so</think>") | bare
+    assert list_kinds(play(run))[0] == first
+
+
+@pytest.mark.parametrize("shared", ["text", "reference", "solution"])
+def test_no_validation_task_has_the_question_or_the_answer_of_a_trained_one(tmp_path, shared):
+    run, problems = make(tmp_path, (0.1, 0.6, 0.6)), {id_: f"problem {int(id_) // 4}" for id_ in TASKS}
+    if shared == "solution":
+        run.prompts, run.references.texts = {id_: prompt(id_) for id_ in TASKS}, problems
+    else:
+        run.prompts = {id_: replace(task, **{shared: problems[id_]}) for id_, task in TASKS.items()}
+    run.reference_stage.plan_validation()
+    validation, trained = run.folder.list_validation(), run.training_prompts.choose(2)
+    assert (len(validation), len(trained)) == (60, 340)
+    assert not {problems[id_] for id_ in validation} & {problems[id_] for id_ in trained}
 
 
 @pytest.mark.parametrize("skills", [(0.1, 0.6, 0.3, 0.9), (0.3, 0.1, 0.3)])

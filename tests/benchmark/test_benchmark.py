@@ -235,6 +235,13 @@ def test_a_forecast_counts_what_can_be_learnt_and_the_run_goes_on_from_it(tmp_pa
     assert not [r for r in run.generator.requests[asked:] if r.cycle == 1 and "eval" not in r.id], "none is drawn again"
 
 
+@pytest.mark.parametrize("references", [None, object()])
+def test_a_forecast_says_that_it_leaves_the_references_out(tmp_path, references):
+    run = make_run(tmp_path / "run")
+    run.references = references
+    assert ("for RAFT alone" in " ".join(asyncio.run(forecast(run, 60)).lines())) == bool(references)
+
+
 def test_a_forecast_says_what_to_do():
     def advice(**changes):
         usual = {"never": 4, "sometimes": 4, "always": 2, "cut_off": 0.0, "no_code": 0.0}

@@ -1,7 +1,7 @@
 """`haloforge forecast`: has a run anything to learn from, and how long will a cycle take?
 
 It generates cycle 1's samples for random prompts until its time is up. They are stored in the run folder, and the
-run's first update reuses its own.
+run's first update reuses its own, unless it trains on references.
 """
 
 from __future__ import annotations
@@ -52,6 +52,7 @@ class Forecast:
     """Estimated seconds of a cycle."""
     kinds: dict[str, list[int]] = field(default_factory=dict)
     """The numbers of passing samples and of all samples, by kind of mined task."""
+    has_references: bool = False
 
     def lines(self) -> list[str]:
         """Format the figures and the advice for a terminal."""
@@ -68,6 +69,8 @@ class Forecast:
         return text + [f"→ {line}" for line in self.advice()]
 
     def advice(self) -> Iterator[str]:
+        if self.has_references:
+            yield "this forecast is for RAFT alone; the tasks also have references, which may teach far more"
         outcomes = {"always": self.always, "never": self.never}
         yield from (obstacles := [*list_obstacles(outcomes, self.tried, self.cut_off, self.no_code)])
         if not obstacles and not self.sometimes:
@@ -149,6 +152,7 @@ def _summarise(
         cycle_s=per_sample_s * (per_cycle * count + held_out_samples)
         + per_token_s * tokens * share * config.training.epochs,
         kinds={kind: [passed_of[kind], all_of[kind]] for kind in sorted(all_of)},
+        has_references=bool(training_prompts.references),
     )
 
 

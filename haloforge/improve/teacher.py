@@ -10,7 +10,7 @@ from haloforge.benchmark.steps import Steps
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.improve.folder import ImproveFolder, Measurement, count_rows
-from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.tasks.prompts import add_solution, read_prompts, write_prompts
 from haloforge.processes.engine_link import release_engine
 
 SEARCH_SHARE, TEACHER_SHARE = 1 / 8, 1 / 3
@@ -29,7 +29,7 @@ def ask_teacher(
         measured_s = read_result(folder.locate_result(Measurement.START))["timing"]["total_time"]
         task_s = (1 + samples) * measured_s / count_rows(folder.held_out)
         count = max(1, int(SEARCH_SHARE * deadline.seconds_left / task_s))
-        write_prompts(tried, sorted(tasks, key=lambda task: bool(task.reference))[:count])
+        write_prompts(tried, sorted(tasks, key=lambda task: bool(add_solution(task).reference))[:count])
     search = ("--config", folder.settings, "--prompts", tried, "--samples", str(samples), "--output", result)
     steps.run("find unsolved tasks", "benchmark", "run", *search)
     if ids := {id_ for id_, one in read_result(result)["problems"].items() if not (one["greedy"] or one["passed"])}:

@@ -54,7 +54,9 @@ def _explain(run: RunFolder, finding: findings.Finding, samples: SampleIndex) ->
             return f"{advice.explain_few_held_out(held_out, len(tasks), has_file)} (in a new run)"
     if finding.word in (findings.WORSE, findings.NO_CHANGE):
         return advice.explain_no_gain(run, finding.word == findings.WORSE)
-    if "dropped" in run.reference_cycles.values() and run.statistics["best_cycle"] is None:
+    trial = run.reference_cycles.get(1)
+    is_losing = trial == "tried" and "validation" in run.cycle(1) and run.statistics["best_cycle"] == 0
+    if is_losing or (trial == "dropped" and run.statistics["best_cycle"] is None):
         return "the references did not help on the validation prompts, and RAFT has not trained yet: let the run go on"
     return None
 

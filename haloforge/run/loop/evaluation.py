@@ -23,7 +23,7 @@ from haloforge.engine.seeds import derive_seed
 from haloforge.progress.time_sheet import WALL_CLOCK
 from haloforge.run.folders.run import EVALUATION_FILES, Checkpoint, Evaluation, RunFolder, get_whole_figures, is_dropped
 from haloforge.run.loop.cycle import Cycle, measure_update
-from haloforge.run.loop.final_model import choose_final_model, count_changes, read_held_out
+from haloforge.run.loop.final_model import choose_by_validation, choose_final_model, count_changes, read_held_out
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.references import ReferenceStage
 from haloforge.run.loop.resuming import find_average
@@ -142,6 +142,7 @@ class Evaluator:
         return spent.get("evaluate", 0.0) + coming <= MAX_TIME_SHARE * (spent[WALL_CLOCK] + coming)
 
     async def _evaluate_partial(self, cycle: Cycle) -> None:
+        """References that lose their validation are not measured, which leaves the time to the delivered model."""
         entry = self.folder.cycle(cycle.number)
         if entry.get("eval_update") != len(cycle.done):
             self._put_aside_figures(cycle.number)
@@ -152,7 +153,8 @@ class Evaluator:
         cycle.write_adapter(find_average(cycle.newest_adapter), adapter := self.folder.locate(checkpoint))
         with suppress(TimeIsUp):
             await self._validate(checkpoint, adapter)
-            await self._measure(cycle.number, adapter)
+            if not cycle.is_of_references or choose_by_validation(self.folder) == checkpoint:
+                await self._measure(cycle.number, adapter)
         await self._choose_best(cycle.number)
         self.folder.save_seconds(self.monitor.sheet)
 

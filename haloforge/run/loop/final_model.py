@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 import shutil
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -44,7 +44,7 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
         return folder.save()
     rates = {one: rate for one, rate in reversed(checkpoints.items()) if rate is not None}  # so the later wins a tie
     if folder.list_validation():
-        best = _choose_by_validation(folder, checkpoints)
+        best = choose_by_validation(folder)
     else:
         best = _choose_by_held_out(folder, prompts, rates, latest)
     target = folder.locate(best) if best.cycle else start_adapter
@@ -76,9 +76,9 @@ def _choose_by_held_out(
     return latest if is_better(read(latest), read(better or last)) else better or last
 
 
-def _choose_by_validation(folder: RunFolder, checkpoints: Iterable[Checkpoint]) -> Checkpoint:
+def choose_by_validation(folder: RunFolder) -> Checkpoint:
     """Each stage offers its last checkpoint that beats the stages before, and is about as good as its own highest."""
-    outcomes = {one: read_validation(folder, one) for one in checkpoints}
+    outcomes = {one: read_validation(folder, one) for one in folder.list_checkpoints()}
     trained, best = [one for one in outcomes if one.cycle and outcomes[one]], Checkpoint(0)
     for _, stage in groupby(trained, key=lambda one: one.cycle in folder.reference_cycles):
         gaining = [one for one in stage if wins_validation(outcomes[one], outcomes[best])]

@@ -18,6 +18,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.training_prompts import shuffle_ids
 from haloforge.run.reports.report import format_details
 from haloforge.run.reports.status import read_status
+from tests.run.loop import test_references
 from tests.support.fake_runs import Following, make_small, play, read_ending, results
 from tests.support.fakes import prompt, read_adapter
 
@@ -209,3 +210,30 @@ def test_optimizer_steps_that_outlast_the_deadline_are_left_to_the_next_night(tm
     assert not first & later
     play(night.make(tmp_path / "whole"))
     assert read_adapter(tmp_path / "cut/final_model") == read_adapter(tmp_path / "whole/final_model")
+
+
+def make_with_references(night, path, skills, seconds):
+    """An answer takes a second, so validation takes 60 and the held-out set 400. A reference trains in two."""
+    run = test_references.make(path, skills)
+    run.held_out = {"test": {str(n): prompt(str(n)) for n in range(1000, 1400)}}
+    run.config.evaluation, run.sheet = EvaluationBlock(), TimeSheet(lambda: night.now)
+    run.generator, update = Slow(night, lambda _: 1, run.generator.answer), run.trainer.update
+
+    async def train(examples, *arguments):
+        night.now += 2 * len(examples)
+        await update(examples, *arguments)
+
+    run.trainer.update, run.deadline = train, Deadline.after(seconds)
+    return run
+
+
+@pytest.mark.parametrize(("second", "moment"), [(0.3, "after cycle 1"), (0.8, "in cycle 2")])
+def test_a_deadline_among_the_references_leaves_the_time_to_the_delivered_model(tmp_path, night, second, moment):
+    play(make_with_references(night, tmp_path, (0.1, 0.6, second, 0.9), 1900))
+    assert f" of 400 held-out tasks are solved {moment}," in read_ending(tmp_path, state="stopped").splitlines()[0]
+
+
+def test_references_that_lose_at_the_deadline_are_named_as_the_cause(tmp_path, night):
+    statistics = play(make_with_references(night, tmp_path, (0.5, 0.2, 0.5), 1400))
+    assert (statistics["cycles"][1]["references"], statistics["best_cycle"]) == ("tried", 0)
+    assert "likely cause: the references did not help" in read_ending(tmp_path, state="stopped")

@@ -87,7 +87,7 @@ class Evaluator:
         entry, settings = self.folder.cycle(cycle), self.config.evaluation
         if "eval_unfinished" in entry or cycle in (0, self.config.raft.num_cycles):
             return True
-        is_affordable = self._is_cheap(1) or self._can_afford()
+        is_affordable = self._is_cheap(1, cycle) or self._can_afford()
         if "references" in entry:
             is_answered = len(self.held_out) == 1 and not self.folder.list_set_aside()
             return is_affordable or is_answered or not self.reference_stage.is_next(cycle + 1)
@@ -128,13 +128,13 @@ class Evaluator:
         samples, others = settings.samples, settings.base_temperatures if cycle == 0 else ()
         if samples is None:
             is_few = (1 + DEFAULT_SAMPLES) * sum(map(len, self.held_out.values())) <= MAX_DEFAULT_ANSWERS
-            is_cheap = is_few and not self.deadline and self._is_cheap(1 + DEFAULT_SAMPLES)
+            first_sampled = 1 + len(self.folder.reference_cycles)
+            is_cheap = is_few and not self.deadline and self._is_cheap(1 + DEFAULT_SAMPLES, first_sampled)
             samples = DEFAULT_SAMPLES if is_cheap or settings.base_temperatures else 0
         return [0.0] + [temperature for temperature in (1.0, *others) for _ in range(samples)]
 
-    def _is_cheap(self, answers: int) -> bool:
-        samples = self.weights.prompts.count_samples(1 + len(self.folder.reference_cycles))
-        return answers * sum(map(len, self.held_out.values())) <= CHEAP_SHARE * samples
+    def _is_cheap(self, answers: int, cycle: int) -> bool:
+        return answers * len(self.collect_held_out()) <= CHEAP_SHARE * self.weights.prompts.count_samples(cycle)
 
     def _can_afford(self) -> bool:
         """Whether evaluation stays within its share of the time, even if the run's last measurement follows at once."""

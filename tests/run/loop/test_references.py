@@ -263,3 +263,11 @@ def test_a_costly_held_out_set_measures_only_what_the_references_end_with(
     play(run)
     assert run.folder.list_greedy_rates() == [(cycle, skills[cycle]) for cycle in measured]
     assert f"after cycle {measured[1]}," in read_ending(tmp_path).splitlines()[0]
+
+
+def test_a_held_out_set_that_is_cheap_beside_a_whole_cycle_is_not_so_beside_the_trial(tmp_path, monkeypatch):
+    monkeypatch.setattr(evaluation, "MAX_TIME_SHARE", 0.0)
+    run = make(tmp_path, (0.1, 0.4, 0.6, 0.8, 0.8))
+    run.held_out = {"test": {str(n): prompt(str(n)) for n in range(1000, 1015)}}
+    play(run)
+    assert [cycle for cycle, _ in run.folder.list_greedy_rates()] == [0, 2, 3, 4]

@@ -1,4 +1,4 @@
-"""Cycles on references, on fakes whose skill follows from what the served adapter was trained on."""
+"""Which cycles learn from references, and which model is measured and delivered."""
 
 from __future__ import annotations
 
@@ -7,42 +7,13 @@ from dataclasses import replace
 import pytest
 
 from haloforge.config.raft import EvaluationBlock
-from haloforge.core.records import Sample
 from haloforge.progress.stages import ProgressListener
 from haloforge.run.loop import evaluation
 from haloforge.run.loop.final_model import wins_validation
 from haloforge.trainer.plan import UpdatePlan, plan_part, plan_steps
-from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results
-from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier, prompt, read_adapter
-
-TASKS = {str(number): replace(prompt(str(number)), reference=f"reference {number}") for number in range(400)}
-
-
-class FakeReferences:
-    """Every tenth fails its tests."""
-
-    texts = {id_: f"{'bad' if id_.endswith('0') else 'good'} reference" for id_ in TASKS}  # noqa: RUF012
-
-    def make_sample(self, request):
-        return Sample(
-            request.id, request.prompt.id, request.cycle, 0, self.texts[request.prompt.id], (1,), (2,), "stop"
-        )
-
-
-def make(path, skills, word="", **raft):
-    """`skills` is the share of prompts that the greedy answer solves, by the cycle whose adapter is served."""
-
-    def answer(request, served):
-        if request.for_training:
-            return "good" if request.seed % 2 else "bad"
-        return f"good{word}" if int(request.prompt.id.strip("su")) % 100 < 100 * skills[served] else "bad"
-
-    trainer = FakeTrainer()
-    trainer.averages = True
-    raft = {"num_cycles": len(skills) - 1, "prompts_per_update": 100, "samples_per_prompt": 1, **raft}
-    run = make_small(path, Following(answer), trainer=trainer, **raft)
-    run.prompts, run.references = TASKS, FakeReferences()
-    return run
+from tests.support.fake_references import TASKS, make
+from tests.support.fake_runs import play, read_ending, read_updates, results
+from tests.support.fakes import CutOff, FakeVerifier, prompt, read_adapter
 
 
 def list_kinds(statistics):

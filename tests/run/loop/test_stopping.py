@@ -18,7 +18,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.training_prompts import shuffle_ids
 from haloforge.run.reports.report import format_details
 from haloforge.run.reports.status import read_status
-from tests.run.loop import test_references
+from tests.support import fake_references
 from tests.support.fake_runs import Following, make_small, play, read_ending, results
 from tests.support.fakes import prompt, read_adapter
 
@@ -214,7 +214,7 @@ def test_optimizer_steps_that_outlast_the_deadline_are_left_to_the_next_night(tm
 
 def make_with_references(night, path, skills, seconds):
     """An answer takes a second, so validation takes 60 and the held-out set 400. A reference trains in two."""
-    run = test_references.make(path, skills)
+    run = fake_references.make(path, skills)
     run.held_out = {"test": {str(n): prompt(str(n)) for n in range(1000, 1400)}}
     run.config.evaluation, run.sheet = EvaluationBlock(), TimeSheet(lambda: night.now)
     run.generator, update = Slow(night, lambda _: 1, run.generator.answer), run.trainer.update

@@ -37,7 +37,7 @@ def collect(tasks=(TASK,), base="", adapter=None, prompts="tasks.jsonl", **raft)
         (replace(TASK, reference="```py\nx = 1\n```\n"), "```py\nx = 1\n```"),
         (replace(TASK, reference="Like this:\n```py\nx = 1\n```"), "Like this:\n```py\nx = 1\n```"),
         (replace(TASK, reference="1. Set it:\n   ```py\n   x = 1\n   ```"), "1. Set it:\n   ```py\n   x = 1\n   ```"),
-        (replace(TASK, reference='x = """\n```\n"""'), '```python\nx = """\n```\n"""\n```'),
+        (replace(TASK, language="py", reference='x = """\n```\n"""'), '```py\nx = """\n```\n"""\n```'),
         (parse_prompt({"id": "a", "prompt": "1 + 1?", "answer": "2", "reference": "It is 2."}), "It is 2."),
     ],
 )

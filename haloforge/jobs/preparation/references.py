@@ -12,7 +12,7 @@ from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Sample, SampleRequest, Task
-from haloforge.judge.answers.extract import find_fenced_blocks
+from haloforge.judge.answers.extract import find_fenced_blocks, parse_language
 from haloforge.judge.answers.turns import shows_thought
 from haloforge.judge.tasks.files import read_rows
 from haloforge.judge.tasks.messages import parse_turns
@@ -78,8 +78,8 @@ def _write_answer(task: Task) -> str:
     if task.place:
         return write_reference_answer(replace(task, asked_as="quoted"))
     code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
-    if task.solution or shows_thought(code) or find_fenced_blocks(code, task.language):  # a whole answer already
-        return code
+    if task.solution or shows_thought(code) or find_fenced_blocks(code, parse_language(task.language)):
+        return code  # a worked solution in words, or a whole answer already
     head = task.text.rstrip().rpartition("\n")[2]
     is_head = task.entry_point and task.entry_point in head and head.endswith(("{", ":"))
     if is_head and code[:1].isspace() and not head[0].isspace():  # a method would stand outside its class

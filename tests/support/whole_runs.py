@@ -59,6 +59,7 @@ def command(place: Path, *arguments: str, module: str = "haloforge.raft") -> sub
         env=environment,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
+        pipesize=2**20,  # nobody reads before `finish`, and ten restarts fill a pipe of the usual size
         text=True,
         start_new_session=True,
     )

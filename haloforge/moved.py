@@ -17,6 +17,7 @@ MOVED = {
     "folders": "run.folders",
     "folders.files": "core.files",
     "generation": "engine",
+    "improve.questions": "improve.tasks",
     "judge.differences": "core.differences",
     "judge.errors": "core.errors",
     "judge.files": "core.files",

@@ -81,7 +81,7 @@ class TaskMaker:
 
     def _collect_and_plan(self) -> Plan:
         if self.database:
-            self._write_sql_tasks(self.database)
+            write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
         elif self.source.is_dir():
             self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
         if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them
@@ -96,16 +96,6 @@ class TaskMaker:
         sizes = f"{plan.held_out} held-out, {plan.validation} validation and {plan.ordinary_reported} ordinary tasks"
         show("", f"A task takes {speed.task_s:.1f} s here, so the measurements get about {sizes}.")
         return plan
-
-    def _write_sql_tasks(self, database: ShownDatabase) -> None:
-        """The tasks get a snapshot of the database, so that its owner may go on writing."""
-        if database.path.is_file():  # Spider and BIRD have a folder
-            snapshot, kept = find_snapshot(str(database.path), store_database(database.path)[0]), self.folder.snapshot
-            with stop_on_write_error(kept):
-                kept.touch(0o600)
-                shutil.copyfile(snapshot, kept)
-            database = replace(database, path=kept)
-        write_prompts(self._tasks, read_questions(self.source, database, self.config.allow_weak))
 
     def _check_run(self) -> None:
         """Raise now what the run would refuse after all measurements. It may get more tasks than there are yet."""
@@ -176,3 +166,15 @@ class TaskMaker:
         shares = ("--held-out", f"{held_out:.3g}", "--validation", f"{validation:.3g}")
         spread = ("--functions", str(HELD_OUT_FUNCTIONS)) if any(map(is_mined, rows)) else ()
         self.steps.run(SPLIT_STEP, "data", "split", tasks, *shares, *spread, "--output", folder.path)
+
+
+def write_sql_tasks(questions: Path, database: ShownDatabase | Path, output: Path, allow_weak: bool = False) -> None:
+    """Write the tasks, and beside them a snapshot, so that the owner may go on writing. Raises BadInput."""
+    shown = ShownDatabase(database) if isinstance(database, Path) else database
+    if shown.path.is_file():  # Spider and BIRD have a folder
+        snapshot, kept = find_snapshot(str(shown.path), store_database(shown.path)[0]), output.with_suffix(".sqlite")
+        with stop_on_write_error(kept):
+            kept.touch(0o600)
+            shutil.copyfile(snapshot, kept)
+        shown = replace(shown, path=kept)
+    write_prompts(output, read_questions(questions, shown, allow_weak))

@@ -123,7 +123,7 @@ def select_best(
     cap = len(ranked) if one_group else raft.max_kept_per_prompt
     kept: list[VerifiedSample] = []
     for group in [ranked] if one_group else group_by_prompt(ranked).values():
-        share = _count_share(raft.keep_top_percent, len(group))
+        share = max(1, math.ceil(raft.keep_top_percent * len(group) - 1e-9))
         kept += group[: min(share, cap)]
         reasons |= {
             one.sample.id: skip_reasons.BEYOND_SHARE if share <= cap else skip_reasons.BEYOND_CAP
@@ -164,11 +164,6 @@ def select_uniform(verified: Sequence[VerifiedSample], count: int, seed: int) ->
     return Selection(
         sort_by_prompt(pool[:count]), Counter({skip_reasons.NOT_CHOSEN: len(verified) - len(pool[:count])})
     )
-
-
-def _count_share(share: float, count: int) -> int:
-    """`share` of `count`, rounded up and at least 1; 0 if `count` is 0."""
-    return max(1, math.ceil(share * count - 1e-9)) if count else 0
 
 
 def _hash(seed: int, sample_id: str) -> str:

@@ -37,7 +37,7 @@ from haloforge.hardware.formats import Device
 from haloforge.judge.code_digest import digest_code
 from haloforge.processes import leash, sockets
 from haloforge.processes.engine_link import ADDRESS_VARIABLE, EngineLink
-from haloforge.progress.terminal import Terminated, is_debug_on
+from haloforge.progress.terminal import Terminated, is_debug_on, summarise_error
 
 log = logging.getLogger("haloforge")
 
@@ -214,7 +214,7 @@ def _init(options: dict[str, Any], address: str) -> Any:
             return ray.init(**options)
     except (OSError, RuntimeError, ValueError) as e:
         raise BadInput(
-            f"cannot use the Ray cluster at {address}: {_first_line(e)}; this machine must be one of its nodes: "
+            f"cannot use the Ray cluster at {address}: {summarise_error(e)}; this machine must be one of its nodes: "
             "join it with cluster/join.sh, or submit the run with cluster/submit.sh"
         ) from e
 
@@ -253,7 +253,7 @@ def _start_local(options: dict[str, Any]) -> Any:
             ray.shutdown()
             leash.kill_now(name, folders=(sessions,))
             del os.environ[name]
-            reason = _first_line(e).partition(". ")[0]
+            reason = summarise_error(e).partition(". ")[0]
             what = f"Ray did not start on this machine within {time.monotonic() - began:.0f} s ({reason})"
             if last:
                 raise RunStopped(
@@ -267,10 +267,6 @@ def _start_local(options: dict[str, Any]) -> Any:
 TOKEN_REMEDY = (
     "copy ~/.ray/auth_token of the head node to the same place here (chmod 600), or set RAY_AUTH_TOKEN_PATH to a copy"
 )
-
-
-def _first_line(error: BaseException) -> str:
-    return str(error).strip().partition("\n")[0] or type(error).__name__
 
 
 def check_answers(address: str, key: str) -> None:
@@ -309,7 +305,7 @@ def open_head_client(address: str) -> Any:
         if "uthentic" in f"{type(e).__name__} {e}":
             raise BadInput(f"the cluster at {address} refuses this machine's token; {TOKEN_REMEDY}") from e
         raise BadInput(
-            f"Ray at {address} does not answer: {_first_line(e)}; start it again there (cluster/head.sh)"
+            f"Ray at {address} does not answer: {summarise_error(e)}; start it again there (cluster/head.sh)"
         ) from e
 
 

@@ -130,7 +130,8 @@ def summarise_error(error: BaseException) -> str:
     if isinstance(error, Terminated):
         return "terminated"
     kind = [] if isinstance(error, HaloforgeError) else [type(error).__name__]
-    return escape_control_characters(": ".join(filter(None, [*kind, hide_secrets(str(error)).partition("\n")[0]])))
+    first_line = hide_secrets(str(error)).strip().partition("\n")[0]
+    return escape_control_characters(": ".join(filter(None, [*kind, first_line])))
 
 
 def end_with(error: BaseException, debug: bool) -> NoReturn:

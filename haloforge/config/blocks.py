@@ -93,7 +93,7 @@ class QloraBlock(Block):
     """For method qlora: how the base is quantised while an adapter is trained on it."""
 
     bits: Literal[4, 8] = 4
-    """Of a weight in the base's linear layers. 8 is LLM.int8(): nearer to the engine's weights, and slower."""
+    """Bits per weight in the base's linear layers. 8 is LLM.int8(): nearer to the engine's weights, and slower."""
     quant_type: Literal["nf4", "fp4"] = "nf4"
     """With 4 bits: their type."""
     double_quant: bool = True

@@ -15,7 +15,7 @@ from haloforge.model.shape import ModelShape, UnknownModelSize, read_model_shape
 DISK_BYTES_PER_WEIGHT = 6
 """The merged model and the f16 file take 2 each, and two quantised files beside them less than 2 together."""
 Q8_0_BYTES_PER_WEIGHT = 34 / 32
-"""Of the largest quantised file, which llama.cpp reads once for each token."""
+"""Q8_0 is the largest quantised file, and llama.cpp reads a file once for each token."""
 RAM_BYTES_PER_EMBEDDING_WEIGHT = 8
 """Converter and quantiser hold the largest tensor in float32, and copies of it in 16 bits."""
 

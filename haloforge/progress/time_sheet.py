@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import Literal, get_args
 
 Part = Literal["base_model", "generate", "swap", "proofs", "train", "evaluate", "wait", "start", "stop"]
-"""Of those that go on at once, the first has the time. So `wait` is where only verifiers work."""
+"""Time in which parts overlap counts for the first of them. So `wait` is where only verifiers work."""
 PARTS: tuple[Part, ...] = get_args(Part)
 WALL_CLOCK = "wall_clock"
 

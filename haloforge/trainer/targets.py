@@ -86,7 +86,7 @@ def _warn_of_overridden(config: RaftConfig | SftConfig, adapter: str) -> None:
 
 
 def _check_targets(wanted: tuple[str, ...], model_dir: str) -> None:
-    """Of a model that is not downloaded yet, only the usual types can be checked."""
+    """Check that the target modules exist. Before a download, that is known only for the usual model types."""
     shapes = read_weight_shapes(model_dir)
     modules = {f".{_WEIGHT.sub('', name)}" for name, shape in shapes.items() if _WEIGHT.search(name) and len(shape) > 1}
     if not (there := select_linear_layers(shapes).names):

@@ -95,7 +95,7 @@ class CollapseGuard:
         )
 
     def _find_sampled_weights(self, cycle: Cycle, update: int) -> Path | None:
-        """Of the cycles before, only the average is left, in which their last steps weigh little."""
+        """The adapter that an update sampled, or else the last cycle's average, which a bad step barely moves."""
         adapter = cycle.find_sampled_adapter(update)
         return adapter if adapter and adapter.exists() else self.weights.get_delivered(cycle.number - 1)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import zipfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -40,10 +41,7 @@ def is_cycle_complete(folder: RunFolder, cycle: int) -> bool:
 
 
 def count_trained_cycles(folder: RunFolder) -> int:
-    count = 0
-    while is_cycle_trained(folder, count + 1):
-        count += 1
-    return count
+    return next(trained for trained in itertools.count() if not is_cycle_trained(folder, trained + 1))
 
 
 def remember_verdicts(

@@ -143,16 +143,12 @@ def list_notes(statistics: Statistics) -> list[str]:
     if len(statistics["cycles"]) > 1:
         lines.append("always/some/never: prompts that all, some or none of their samples solve")
         lines.append("kept: samples that were trained on; distinct: different correct programs among a cycle's samples")
-    lines += [
-        f"cycle {entry['cycle']} is not complete: its figures are those after update {entry['eval_update']}"
-        for entry in statistics["cycles"]
-        if entry.keys() >= {"eval", "eval_update"}
-    ]
-    lines += [
-        f"cycle {entry['cycle']}'s figures lack {entry['eval_unfinished']} held-out prompts, because the deadline came"
-        for entry in statistics["cycles"]
-        if "eval_unfinished" in entry
-    ]
+    for entry in statistics["cycles"]:
+        cycle = f"cycle {entry['cycle']}"
+        if entry.keys() >= {"eval", "eval_update"}:
+            lines.append(f"{cycle} is not complete: its figures are those after update {entry['eval_update']}")
+        if (missing := entry.get("eval_unfinished")) is not None:
+            lines.append(f"{cycle}'s figures lack {missing} held-out prompts, because the deadline came")
     if _sets(statistics):
         sampled = "; pass@1 is at T = 1.0" if _has_pass_at_1(statistics) else ""
         lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")

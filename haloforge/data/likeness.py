@@ -11,7 +11,7 @@ import re
 import unicodedata
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Callable, Iterable, Sequence, Set
 from functools import cache
 from itertools import accumulate
 from zlib import crc32
@@ -82,17 +82,23 @@ def measure_likeness(a: Set[object], b: Set[object]) -> float:
 def group_alike(texts: Sequence[str]) -> list[int]:
     """Return a group number for each text. Texts that are alike, directly or through others, share one."""
     known = [array("I", [crc32(run.encode("utf-8", "replace")) for run in list_word_runs(text)]) for text in texts]
-    parent = list(range(len(texts)))
+    pairs = _candidates(known)
+    return join_pairs(len(texts), pairs, lambda a, b: measure_likeness({*known[a]}, {*known[b]}) >= MIN_LIKENESS)
+
+
+def join_pairs(count: int, pairs: Iterable[tuple[int, int]], only_if: Callable[..., bool] | None = None) -> list[int]:
+    """Return for each of `count` items the first one that the pairs connect it to (union-find)."""
+    parent = list(range(count))
 
     def root(at: int) -> int:
         while parent[at] != at:
             parent[at] = at = parent[parent[at]]
         return at
 
-    for a, b in _candidates(known):
-        if root(a) != root(b) and measure_likeness({*known[a]}, {*known[b]}) >= MIN_LIKENESS:
+    for a, b in pairs:
+        if root(a) != root(b) and (only_if is None or only_if(a, b)):
             parent[max(root(a), root(b))] = min(root(a), root(b))
-    return [root(at) for at in range(len(texts))]
+    return [root(at) for at in range(count)]
 
 
 def _candidates(known: Sequence[Sequence[int]]) -> Iterable[tuple[int, int]]:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from haloforge.config import RaftConfig
 from haloforge.core.records import Task
+from haloforge.data.likeness import join_pairs
 from haloforge.data.overlap import assign_groups
 from haloforge.judge.answers.turns import shows_thought
 from haloforge.run.folders.run import VALIDATION_SET, Checkpoint, RunFolder
@@ -72,8 +73,11 @@ class ReferenceStage:
         """Tasks with the same question, reference or mined function give each other away, and so stay together."""
         tasks = [task for _, task in sorted(self.prompts.items())]
         size = min(MAX_VALIDATION, max(MIN_VALIDATION, VALIDATION_SHARE * len(tasks)))
-        answers = {(task.before, task.text): task.reference or texts.get(task.id, task.id) for task in tasks}
-        families = [task.family if task.place else answers[task.before, task.text] for task in tasks]
+        answers = [task.family if task.place else task.reference or texts.get(task.id, task.id) for task in tasks]
+        questions = [task.family if task.place else (task.before, task.text) for task in tasks]
+        first: dict[object, int] = {}
+        pairs = ((first.setdefault(key, at), at) for keys in (answers, questions) for at, key in enumerate(keys))
+        families = [answers[at] for at in join_pairs(len(tasks), pairs)]
         parts = assign_groups(families, [1, size / len(tasks)], self.config.seed)
         return [task.id for task, part in zip(tasks, parts, strict=True) if part]
 

@@ -52,7 +52,7 @@ def format_counts(stage: Mapping[str, Any]) -> str:
     """Format the counts of a `Stage.record()`, with the least important last, where a narrow terminal cuts them."""
     of = "" if stage["total"] is None else f"/{stage['total']}"
     samples = stage["unit"] in ("samples", "answers")
-    parts = []
+    parts = [f"trained {stage['trained']}{of}"] if "trained" in stage else []
     if stage["total"] is not None or stage["done"]:
         parts.append(f"{'verified' if samples else stage['unit'].removesuffix('s')} {stage['done']}{of}")
     if "found" in stage:
@@ -119,7 +119,7 @@ class LiveLine(ProgressListener):
         cells: list[RenderableType] = [Text(format_title(record), style="bold")]
         grid.add_column(width=len(format_title(record)), no_wrap=True)
         if record["total"] and self._console.width >= MIN_BAR_COLUMNS:
-            cells.append(ProgressBar(total=record["total"], completed=record["done"], width=BAR_WIDTH))
+            cells.append(ProgressBar(total=record["total"], completed=stage.reached, width=BAR_WIDTH))
             grid.add_column(width=BAR_WIDTH)
         cells.append(Text(format_counts(record), no_wrap=True, overflow="ellipsis"))
         grid.add_column()  # the one that gives way where the terminal is narrow

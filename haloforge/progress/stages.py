@@ -29,7 +29,7 @@ class Stage:
     """None if the total is unknown or there is nothing to count."""
     done: int = 0
     cached: int = 0
-    """The part of `done` that was already in the run folder when the stage began. Rates leave it out."""
+    """The part of `reached` that was already in the run folder when the stage began. Rates leave it out."""
     trained: int | None = None
     """The samples that have been trained on, in a stage whose time is nearly all training."""
     generated: int = 0
@@ -65,7 +65,7 @@ class Stage:
 
     @property
     def reached(self) -> int:
-        """The part of `total` that estimates of time go by."""
+        """The part of `total` that rates and estimates of time go by."""
         return self.done if self.trained is None else self.trained
 
     @property
@@ -76,7 +76,7 @@ class Stage:
     @property
     def rate(self) -> float | None:
         """Units per second since the stage began; None before the first."""
-        fresh, seconds = self.done - self.cached, self.seconds
+        fresh, seconds = self.reached - self.cached, self.seconds
         return fresh / seconds if fresh > 0 and seconds > 0 else None
 
     @property
@@ -117,6 +117,7 @@ class Stage:
             "drawn": self.generated,
             "solved": self.solved,
             **({} if self.found is None else {"found": self.found}),
+            **({} if self.trained is None else {"trained": self.trained}),
             "statuses": dict(sorted(self.statuses.items())),
             "in_flight": self.in_flight,
             "waiting": self.waiting,

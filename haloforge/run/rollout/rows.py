@@ -56,7 +56,7 @@ class RolloutRows:
         stage.generated = len(self.samples)
         for id_, result in self.results.items():
             count_verdict(stage, self.samples[id_], result, prompts)
-        stage.cached = stage.done
+        stage.cached = stage.reached
 
     def close(self) -> None:
         self._samples_file.close()

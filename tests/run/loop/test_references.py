@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import replace
 
 import pytest
 
 from haloforge.config.raft import EvaluationBlock
+from haloforge.progress.listeners import format_counts
 from haloforge.progress.stages import ProgressListener
 from haloforge.run.loop import evaluation
 from haloforge.run.loop.final_model import wins_validation
@@ -171,6 +173,16 @@ def test_no_validation_task_has_the_question_or_the_answer_of_a_trained_one(tmp_
     assert not {problems[id_] for id_ in validation} & {problems[id_] for id_ in trained}
 
 
+def test_two_questions_that_share_any_of_their_references_stay_together(tmp_path):
+    run = make(tmp_path, (0.1, 0.6, 0.6))
+    run.prompts = {
+        id_: replace(task, text=f"question {n // 2}", reference=f"own {n}" if n % 2 else f"shared {n // 4}")
+        for n, (id_, task) in enumerate(TASKS.items())
+    }
+    run.reference_stage.plan_validation()
+    assert [*Counter(int(id_) // 4 for id_ in run.folder.list_validation()).values()] == [4] * 15
+
+
 @pytest.mark.parametrize("skills", [(0.1, 0.6, 0.3, 0.9), (0.3, 0.1, 0.3)])
 def test_a_run_that_is_interrupted_again_and_again_ends_as_a_whole_one(tmp_path, skills):
     class Failing(FakeVerifier):
@@ -217,6 +229,26 @@ def test_the_progress_of_references_is_that_of_their_training(tmp_path):
     assert seen[0] == (1, 86), "the first update's references are all verified before its first step"
     assert seen == sorted(seen)
     assert seen[-1] == (256, 256)
+
+
+def test_references_that_were_only_verified_before_an_interruption_are_still_to_do(tmp_path):
+    class Interrupting(ProgressListener):
+        def begin(self, stage):
+            self.stage = stage
+
+        def row(self, cycle, row):
+            if self.stage.update == 2 and self.stage.reached > 86:
+                raise CutOff
+
+    for _ in range(2):
+        (run := make(tmp_path, (0.1, 0.6, 0.9))).progress = Interrupting()
+        with pytest.raises(CutOff):
+            play(run)
+    stage = run.progress.stage
+    stage.started, stage.ended = 0.0, 2.0
+    line = format_counts(stage.record())
+    assert line.startswith("trained 87/256, verified 171/256, ETA 5:38, ")
+    assert line.endswith(", 0.5 samples/s, 0:02")
 
 
 @pytest.mark.parametrize("settings", [{}, {"prompts": "test.jsonl"}])

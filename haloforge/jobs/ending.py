@@ -22,9 +22,10 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
     samples.all_have_checks = list_criteria(statistics) == {"passed"}
     samples.tasks.read_excerpts(run.path)
     samples.look_for_changes()
+    config = run.read_config() or {}
     finding = judge_run(statistics, samples)
     lines = [f"{finding.word}: {finding.reason}"]
-    if state != "running" and (cause := _explain(run, finding, samples)):
+    if state != "running" and (cause := _explain(run, config, finding, samples)):
         lines.append(f"likely cause: {cause}")
     if machines := _count_verdicts(run):
         lines.append(
@@ -36,20 +37,20 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
         lines.append(f"continue: {launch.format_raft('--output', run.path)}")
     elif can_go_on and state == "finished" and any(report.list_trained(statistics)):
         options = ["--cycles", str(statistics["cycles"][-1]["cycle"] + 2)]
-        if _read_block(run, "early_stopping").get("enabled"):  # it would end the run again at once
+        if config.get("early_stopping", {}).get("enabled"):  # it would end the run again at once
             options += ["--set", "early_stopping.enabled=false"]
         lines.append(f"two more cycles: {launch.format_raft('--output', run.path, *options)}")
     lines.append(f"curves and answers: {format_command('haloforge', 'ui', run.path)}")
     return [*lines, f"tables and timings: {format_command('haloforge', 'status', run.path)}"]
 
 
-def _explain(run: RunFolder, finding: findings.Finding, samples: SampleIndex) -> str | None:
+def _explain(run: RunFolder, config: dict[str, Any], finding: findings.Finding, samples: SampleIndex) -> str | None:
     """Say why the run shows no gain; None if it does, or has not come so far."""
     tried = report.list_trained(run.statistics)
     if tried and not any(tried):
         return advice.explain_no_training(run.statistics)
     if tried and finding.word in (findings.TOO_FEW, findings.NOT_MEASURED):
-        tasks, has_file = samples.tasks.rows, bool(_read_block(run, "evaluation").get("prompts"))
+        tasks, has_file = samples.tasks.rows, bool(config.get("evaluation", {}).get("prompts"))
         if (held_out := sum(task.held_out for task in tasks)) < advice.FEW_HELD_OUT:
             return f"{advice.explain_few_held_out(held_out, len(tasks), has_file)} (in a new run)"
     if finding.word in (findings.WORSE, findings.NO_CHANGE):
@@ -59,10 +60,6 @@ def _explain(run: RunFolder, finding: findings.Finding, samples: SampleIndex) ->
     if is_losing or (trial == "dropped" and run.statistics["best_cycle"] is None):
         return "the references did not help on the validation prompts, and RAFT has not trained yet: let the run go on"
     return None
-
-
-def _read_block(run: RunFolder, name: str) -> dict[str, Any]:
-    return dict((run.read_config() or {}).get(name, {}))
 
 
 def _count_verdicts(run: RunFolder) -> Counter[str]:

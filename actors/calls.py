@@ -54,7 +54,8 @@ async def await_result(call: Any, actor: str, timeout_s: float | None = None) ->
         kind = ProcessLost if type(error) is RunStopped and DEVICE_ERROR.search(str(error)) else type(error)
         raise kind(f"{actor}{_node(e)}: {error}") from None
     except LOST_WORKER_ERRORS as e:
-        raise ProcessLost(f"{actor} died: {' '.join(str(e).split())}") from None
+        cause = str(e).partition("OOM kill reason")[0]  # pages of Ray's statistics follow
+        raise ProcessLost(f"{actor} died: {' '.join(cause.split())}") from None
     except TimeoutError:
         raise ProcessLost(f"{actor} did not answer within {timeout_s} s") from None
 

@@ -12,7 +12,7 @@ from contextlib import nullcontext
 from datetime import datetime
 
 import pytest
-from ray.exceptions import RayTaskError
+from ray.exceptions import OutOfMemoryError, RayTaskError
 
 from haloforge.actors import cluster
 from haloforge.actors.calls import await_result
@@ -220,6 +220,14 @@ def test_only_an_error_of_the_gpu_in_an_actor_starts_the_run_again(tmp_path, mon
     with pytest.raises((RunStopped, BadInput)) if attempts == 1 else nullcontext():
         restarts.run_with_restarts(lambda _: await_result(call(), "trainer-0"), tmp_path)
     assert len(made) == attempts
+
+
+def test_an_actor_that_ray_kills_for_memory_is_reported_in_a_line():
+    async def call():
+        raise OutOfMemoryError("The node is low on memory.\nIt was 22GB used\nOOM kill reason: " + "- objects\n" * 400)
+
+    with pytest.raises(ProcessLost, match=r"^trainer-0 died: The node is low on memory\. It was 22GB used$"):
+        asyncio.run(await_result(call(), "trainer-0"))
 
 
 @pytest.mark.parametrize("jump", [-86_400, 86_400])

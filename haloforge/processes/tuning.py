@@ -22,13 +22,15 @@ def preload_jemalloc() -> dict[str, str]:
     """Return the variables that give a process the allocator that Ray ships, unless the user preloads something.
 
     Training on a CPU with batches of many lengths fragments glibc's heap, until searching it takes a third of each
-    step. Freed memory is never returned, or each step would fault its large tensors in again.
+    step. Freed memory is never returned, or each step would fault its large tensors in again. So a small tensor must
+    be allowed to split a free block of any size, or each step would take new memory.
     On a node that has Ray in another folder, the loader warns and goes on with glibc.
     """
     library = str(files("ray") / "core" / "libjemalloc.so")
     if "LD_PRELOAD" in os.environ or re.search(r"[\s:]", library) or not os.path.exists(library):
         return {}
-    return {"LD_PRELOAD": library, "MALLOC_CONF": "oversize_threshold:0,thp:always,dirty_decay_ms:-1"}
+    options = "oversize_threshold:0,thp:always,dirty_decay_ms:-1,lg_extent_max_active_fit:63"
+    return {"LD_PRELOAD": library, "MALLOC_CONF": options}
 
 
 def limit_pinned_rounding() -> dict[str, str]:

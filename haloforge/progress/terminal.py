@@ -129,7 +129,7 @@ def summarise_error(error: BaseException) -> str:
         return "interrupted"
     if isinstance(error, Terminated):
         return "terminated"
-    kind = [] if isinstance(error, HaloforgeError) else [type(error).__name__]
+    kind = [] if isinstance(error, HaloforgeError) or type(error) is Exception else [type(error).__name__]
     first_line = hide_secrets(str(error)).strip().partition("\n")[0]
     return escape_control_characters(": ".join(filter(None, [*kind, first_line])))
 

@@ -196,10 +196,8 @@ class SamplingPolicy:
         decided = replace(decided, budget=self._limit_budget(fmean(lengths)))
         if seen["thinking"]:  # a thought has drafts of code
             decided = replace(decided, stop=())
-        elif config.raft.adaptive and seen["right"] >= MIN_RIGHT_ANSWERS:
-            is_safe = (
-                _is_enough(recent) and not seen["right_harmed"] and seen["harmed"] <= MAX_HARMED_SHARE * seen["answers"]
-            )
+        elif config.raft.adaptive and seen["right"] >= MIN_RIGHT_ANSWERS and _is_enough(recent):
+            is_safe = not seen["right_harmed"] and seen["harmed"] <= MAX_HARMED_SHARE * seen["answers"]
             if is_safe and seen["prose"] > MIN_PROSE_SHARE * seen["characters"] and not config.generation.stop:
                 decided = replace(decided, stop=(END_OF_BLOCK,))
         self._decisions.append(decided)

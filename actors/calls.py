@@ -19,6 +19,7 @@ from ray.exceptions import RayTaskError
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import HaloforgeError, ProcessLost, RunStopped, find_first_error
 from haloforge.hardware import devices
+from haloforge.progress.terminal import summarise_error
 
 log = logging.getLogger("haloforge")
 
@@ -73,7 +74,7 @@ def translate_ray_errors() -> Iterator[None]:
                 "folder, and run the same command again; it continues from here"
             ) from error
         if isinstance(error, LOST_WORKER_ERRORS):
-            raise ProcessLost(f"a worker of Ray died: {' '.join(str(error).split())}") from error
+            raise ProcessLost(f"a worker of Ray died: {summarise_error(error)}") from error
         raise
 
 

@@ -131,7 +131,7 @@ def summarise_error(error: BaseException) -> str:
         return "terminated"
     kind = [] if isinstance(error, HaloforgeError) or type(error) is Exception else [type(error).__name__]
     first_line = hide_secrets(str(error)).strip().partition("\n")[0]
-    return escape_control_characters(": ".join(filter(None, [*kind, first_line])))
+    return escape_control_characters(": ".join(filter(None, [*kind, first_line]))) or type(error).__name__
 
 
 def end_with(error: BaseException, debug: bool) -> NoReturn:

@@ -12,6 +12,7 @@ from pathlib import Path
 from haloforge.core import paths
 from haloforge.hardware.devices import GIB
 from haloforge.processes import sockets
+from haloforge.progress.terminal import summarise_error
 from haloforge.readiness import Check, make_check
 from haloforge.readiness.machine import Machine
 
@@ -93,7 +94,6 @@ def check_hub(machine: Machine, ask: bool) -> Check:
     try:
         huggingface_hub.get_session().head(constants.ENDPOINT, timeout=10)
     except Exception as e:  # the client's library may be any of several, each with errors of its own
-        cause = str(e).partition("\n")[0] or type(e).__name__
         remedy = "set HTTPS_PROXY for a proxy or HF_ENDPOINT for a mirror, or copy model folders here and name them"
-        return Check("hub", f"{constants.ENDPOINT} cannot be reached: {cause}", False, remedy)
+        return Check("hub", f"{constants.ENDPOINT} cannot be reached: {summarise_error(e)}", False, remedy)
     return Check("hub", f"{constants.ENDPOINT} answers")

@@ -15,7 +15,7 @@ import pytest
 from ray.exceptions import OutOfMemoryError, RayTaskError
 
 from haloforge.actors import cluster
-from haloforge.actors.calls import await_result
+from haloforge.actors.calls import await_result, translate_ray_errors
 from haloforge.config import ClusterBlock
 from haloforge.config.deadline import Deadline, parse_deadline
 from haloforge.core.errors import BadInput, ProcessLost, RunStopped
@@ -228,6 +228,8 @@ def test_an_actor_that_ray_kills_for_memory_is_reported_in_a_line():
 
     with pytest.raises(ProcessLost, match=r"^trainer-0 died: The node is low on memory\. It was 22GB used$"):
         asyncio.run(await_result(call(), "trainer-0"))
+    with pytest.raises(ProcessLost, match=r"The node is low on memory\.$"), translate_ray_errors():
+        asyncio.run(call())
 
 
 @pytest.mark.parametrize("jump", [-86_400, 86_400])

@@ -53,12 +53,11 @@ def _explain(run: RunFolder, config: dict[str, Any], finding: findings.Finding, 
         tasks, has_file = samples.tasks.rows, bool(config.get("evaluation", {}).get("prompts"))
         if (held_out := sum(task.held_out for task in tasks)) < advice.FEW_HELD_OUT:
             return f"{advice.explain_few_held_out(held_out, len(tasks), has_file)} (in a new run)"
+    has_raft_trained = any(tried[len(run.reference_cycles) :])
+    if run.reference_cycles and "validation" in run.cycle(1) and not (run.best.cycle or has_raft_trained):
+        return "the references have not helped on the validation prompts, and RAFT has not trained: let the run go on"
     if finding.word in (findings.WORSE, findings.NO_CHANGE):
         return advice.explain_no_gain(run, finding.word == findings.WORSE)
-    trial = run.reference_cycles.get(1)
-    is_losing = trial == "tried" and "validation" in run.cycle(1) and run.statistics["best_cycle"] == 0
-    if is_losing or (trial == "dropped" and run.statistics["best_cycle"] is None):
-        return "the references did not help on the validation prompts, and RAFT has not trained yet: let the run go on"
     return None
 
 

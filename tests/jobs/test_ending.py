@@ -58,7 +58,7 @@ def write_run(path, *cycles, updates=(), **identity):
     return run
 
 
-DROPPED = {"references": "dropped", "trained": True, "optimizer_steps": 99, "complete": True}
+DROPPED = {"references": "dropped", "validation": 0.1, "trained": True, "optimizer_steps": 99, "complete": True}
 
 
 def test_a_worse_model_gets_a_lower_rate_unless_it_is_a_control(tmp_path):
@@ -87,7 +87,7 @@ def test_a_run_that_ends_after_dropping_its_references_says_so_and_can_go_on(tmp
     run = write_run(tmp_path, DROPPED)
     run.write_config({"early_stopping": {"enabled": True}})
     _, cause, _, more, *_ = format_ending(run, Launch())
-    assert cause.startswith("likely cause: the references did not help")
+    assert cause.startswith("likely cause: the references have not helped")
     assert more.endswith("--cycles 3 --set early_stopping.enabled=false")
 
 

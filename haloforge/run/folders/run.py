@@ -14,7 +14,6 @@ import dataclasses
 import json
 import shutil
 from collections.abc import Iterable
-from itertools import filterfalse
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, NotRequired, TypedDict, cast
 
@@ -335,10 +334,11 @@ class RunFolder(OutputFolder):
     def list_checkpoints(self) -> dict[Checkpoint, float | None]:
         """List the start point and the trained models in order, each with its greedy rate on the first held-out set."""
         found: dict[Checkpoint, dict[str, Evaluation]] = {}
-        for entry in filterfalse(is_dropped, self.statistics["cycles"]):
+        for entry in self.statistics["cycles"]:
             cycle = entry["cycle"]
             found |= {Checkpoint(cycle, int(at)): sets for at, sets in entry.get("earlier_evals", {}).items()}
-            if not cycle or "eval_update" in entry or (entry.get("trained") and entry.keys() & {"complete", "eval"}):
+            has_ended = entry.get("trained") and entry.keys() & {"complete", "eval"} and not is_dropped(entry)
+            if not cycle or has_ended or "eval_update" in entry:
                 found[Checkpoint(cycle, entry.get("eval_update"))] = get_whole_figures(entry)
         return {
             one: next(iter(sets.values())).get("greedy") if sets else None

@@ -150,7 +150,8 @@ class Evaluator:
             self.folder.save()
         assert cycle.newest_adapter is not None
         checkpoint = Checkpoint(cycle.number, len(cycle.done))
-        cycle.write_adapter(find_average(cycle.newest_adapter), adapter := self.folder.locate(checkpoint))
+        if not (adapter := self.folder.locate(checkpoint)).exists():  # else it may be final_model, with its card
+            cycle.write_adapter(find_average(cycle.newest_adapter), adapter)
         with suppress(TimeIsUp):
             await self._validate(checkpoint, adapter)
             if not cycle.is_of_references or choose_by_validation(self.folder) == checkpoint:

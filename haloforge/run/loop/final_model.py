@@ -1,7 +1,7 @@
 """Chooses `final_model`.
 
-In a run that tries references, the validation prompts choose. Otherwise it is the latest checkpoint, unless an
-earlier one is clearly better on the held-out prompts.
+In a run that tries references, the validation prompts choose. Otherwise it is the latest checkpoint, unless on the
+held-out prompts the start is better, or an earlier one clearly better.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ Outcomes = Mapping[str, bool]
 def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_adapter: Path | None) -> None:
     """Record the best cycle and link final_model to it. If nothing has trained, there is neither.
 
-    Of the checkpoints within cycles, only the chosen one, the latest and the one with the highest rate are kept.
+    Of the checkpoints within cycles, only the chosen one, the latest and the one that solves most are kept.
     """
     checkpoints, link = folder.list_checkpoints(), folder.path / "final_model"
     *_, latest = checkpoints
@@ -42,10 +42,11 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
         folder.statistics["best_cycle"] = None
         folder.unlink(link.name)
         return folder.save()
-    rates = {one: rate for one, rate in reversed(checkpoints.items()) if rate is not None}  # so the later wins a tie
     if folder.list_validation():
+        rates = {one: float(sum(read_validation(folder, one).values())) for one in checkpoints}
         best = choose_by_validation(folder)
     else:
+        rates = {one: rate for one, rate in checkpoints.items() if rate is not None}
         best = _choose_by_held_out(folder, prompts, rates, latest)
     target = folder.locate(best) if best.cycle else start_adapter
     if target is None:
@@ -57,7 +58,7 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
         make_portable(target, Path(base), folder.path.name, folder.statistics)
     folder.link(link.name, target)
     folder.save()
-    highest = max(rates, key=lambda one: rates[one], default=None)
+    highest = max(reversed(rates), key=lambda one: rates[one], default=None)
     for one in checkpoints:
         if one.update and one not in (best, latest, highest):
             shutil.rmtree(folder.locate(one))
@@ -66,18 +67,19 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
 def _choose_by_held_out(
     folder: RunFolder, prompts: Mapping[str, Task], rates: Mapping[Checkpoint, float], latest: Checkpoint
 ) -> Checkpoint:
-    """`rates` has the wholly measured ones, the latest first. A measurement that was cut short must show a gain."""
+    """Choose among the wholly measured checkpoints in `rates`. The latest, if measured only in part, must gain."""
     read = partial(read_held_out, folder, prompts=prompts)
-    last = next(iter(rates), latest)
-    higher = sorted((one for one in rates if rates[one] > rates[last]), key=lambda one: -rates[one])
-    better = next((one for one in higher if _is_clearly_better(read(one), read(last))), None)
+    last = next(reversed(rates), latest)
+    higher = sorted((one for one in reversed(rates) if rates[one] > rates[last]), key=lambda one: -rates[one])
+    has_harmed = is_better(read(Checkpoint(0)), read(last))
+    better = next((one for one in higher if has_harmed or _is_clearly_better(read(one), read(last))), None)
     if "eval_unfinished" not in folder.cycle(latest.cycle):
         return better or latest
     return latest if is_better(read(latest), read(better or last)) else better or last
 
 
 def choose_by_validation(folder: RunFolder) -> Checkpoint:
-    """Each stage offers its last checkpoint that beats the stages before, and is about as good as its own highest."""
+    """Return the last checkpoint that beats the stages before its own, and is about as good as its stage's highest."""
     outcomes = {one: read_validation(folder, one) for one in folder.list_checkpoints()}
     trained, best = [one for one in outcomes if one.cycle and outcomes[one]], Checkpoint(0)
     for _, stage in groupby(trained, key=lambda one: one.cycle in folder.reference_cycles):

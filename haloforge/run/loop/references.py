@@ -1,8 +1,8 @@
 """Decides which of a run's first cycles train on the tasks' references, and whether what they teach is kept.
 
 References can teach far more than a model's own answers, or do harm, and only a measurement tells which. So some
-training prompts are set aside for validation, and cycle 1 trains on a few references. If the model is no better for it,
-RAFT goes on from the start. Otherwise cycles on all references follow while they help, and then RAFT.
+training prompts are set aside for validation, and cycle 1 trains on a few references, so that a loss shows early.
+Cycles on all references follow while they help, and then RAFT, which begins at the start unless they have beaten it.
 
 Such a cycle is like any other, but its samples are the references. They too must pass their tests.
 """
@@ -10,10 +10,11 @@ Such a cycle is like any other, but its samples are the references. They too mus
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from haloforge.config import RaftConfig
+from haloforge.config import RaftConfig, recipe
 from haloforge.core.records import Task
 from haloforge.data.likeness import join_pairs
 from haloforge.data.overlap import assign_groups
@@ -28,6 +29,8 @@ MAX_CYCLES = 3
 MIN_REFERENCES = 32
 """Fewer references than this, beside the validation prompts, could hardly show a gain."""
 VALIDATION_SHARE, MAX_VALIDATION = 0.15, 128
+MAX_PARAPHRASES = 16
+"""An answer that more tasks share is a label, such as a class or a command, which training must see too."""
 
 
 @dataclass(frozen=True)
@@ -70,19 +73,20 @@ class ReferenceStage:
             self.folder.statistics["run"]["validation"] = ids
 
     def _choose_validation(self, texts: Mapping[str, str]) -> list[str]:
-        """Tasks with the same question, reference or mined function give each other away, and so stay together."""
+        """Draw the ids. Tasks with one question, answer or mined function give each other away, so stay together."""
         tasks = [task for _, task in sorted(self.prompts.items())]
         size = min(MAX_VALIDATION, max(MIN_VALIDATION, VALIDATION_SHARE * len(tasks)))
-        answers = [task.family if task.place else task.reference or texts.get(task.id, task.id) for task in tasks]
-        questions = [task.family if task.place else (task.before, task.text) for task in tasks]
-        first: dict[object, int] = {}
-        pairs = ((first.setdefault(key, at), at) for keys in (answers, questions) for at, key in enumerate(keys))
-        families = [answers[at] for at in join_pairs(len(tasks), pairs)]
-        parts = assign_groups(families, [1, size / len(tasks)], self.config.seed)
-        return [task.id for task, part in zip(tasks, parts, strict=True) if part]
+        answers = {task.id: task.reference or texts.get(task.id, task.id) for task in tasks}
+        labels = {answer for answer, count in Counter(answers.values()).items() if count > MAX_PARAPHRASES}
+        answers |= {id_: id_ for id_, answer in answers.items() if answer in labels}
+        by_answer = [task.family if task.place else answers[task.id] for task in tasks]
+        by_question = [task.family if task.place else (task.before, task.text) for task in tasks]
+        groups = join_pairs(len(tasks), [*_pair_equals(by_answer), *_pair_equals(by_question)])
+        parts = assign_groups([by_answer[group] for group in groups], [1, size / len(tasks)], self.config.seed)
+        return [task.id for task, is_validation in zip(tasks, parts, strict=True) if is_validation]
 
     def begin_cycle(self, cycle: int) -> None:
-        """Record it if a new cycle trains on references. RAFT starts from their average, with a new optimizer."""
+        """Record that a new cycle trains on references, if so. RAFT starts from their average, with a new optimizer."""
         if not self.folder.has_begun(cycle) and self.is_next(cycle):
             self.folder.cycle(cycle)["references"] = "tried"
             self.folder.save()
@@ -98,8 +102,15 @@ class ReferenceStage:
             return False
         if cycle == 1:
             return not self._drop_for_thoughts()
-        is_kept = folder.reference_cycles.get(cycle - 1) == "kept"
-        return is_kept and folder.cycle(cycle - 1)["validation"] > folder.cycle(cycle - 2)["validation"]
+        if folder.reference_cycles.get(cycle - 1) != "kept":
+            return False
+        has_risen = folder.cycle(cycle - 1)["validation"] > folder.cycle(cycle - 2)["validation"]
+        return has_risen or self._are_most_still_to_come(cycle - 1)
+
+    def _are_most_still_to_come(self, cycle: int) -> bool:
+        """Whether this cycle is a trial on at most half of the references, and one on all of them can follow."""
+        count = len(self.references.texts.keys() - set(self.folder.list_set_aside())) if self.references else 0
+        return cycle == 1 and count >= 2 * recipe.TRIAL_REFERENCES and self.config.raft.num_cycles > 2
 
     def _drop_for_thoughts(self) -> bool:
         """End the trial if the model thinks before it answers, which bare references would train out of it."""
@@ -114,20 +125,32 @@ class ReferenceStage:
         return True
 
     def judge(self, cycle: int) -> None:
-        """Keep or drop what a cycle on references has taught, once it has been validated."""
-        folder, entry = self.folder, self.folder.cycle(cycle)
-        if entry.get("references") != "tried":
+        """Keep or drop what the references have taught, once a cycle on them has been validated."""
+        folder = self.folder
+        if folder.cycle(cycle).get("references") != "tried":
             return
-        before = Checkpoint(folder.last_trained(cycle - 1))
-        later, earlier = (read_validation(folder, one) for one in (Checkpoint(cycle), before))
-        has_helped = not is_better(earlier, later) if before.cycle else wins_validation(later, earlier)
-        is_kept = entry["trained"] and has_helped
+        before = folder.last_trained(cycle - 1)
+        later, earlier, start = (read_validation(folder, Checkpoint(number)) for number in (cycle, before, 0))
+        won, lost = count_changes(later, earlier)
+        has_gained = wins_validation(later, start) and not is_better(earlier, later)
+        may_gain_yet = won >= lost and self._are_most_still_to_come(cycle)
         if self.control_of:
-            is_kept = self.control_of.reference_cycles[cycle] == "kept"
-        entry["references"] = "kept" if is_kept else "dropped"
+            last_kept = self.control_of.last_trained(cycle)
+        elif folder.cycle(cycle)["trained"] and (has_gained or may_gain_yet):
+            last_kept = cycle
+        else:
+            last_kept = before if wins_validation(earlier, start) else 0
+        for number in range(1, cycle + 1):
+            folder.cycle(number)["references"] = "kept" if number <= last_kept else "dropped"
         folder.save()
-        otherwise = f"RAFT goes on from {f'cycle {before.cycle}' if before.cycle else 'the start'}"
         log.info(
-            "cycle %d: the references won %d and lost %d of %d validation prompts, so %s",
-            *(cycle, *count_changes(later, earlier), len(later), "what they taught is kept" if is_kept else otherwise),
+            "cycle %d: the references won %d and lost %d of %d validation prompts, so the run goes on from %s",
+            *(cycle, won, lost, len(later), f"cycle {last_kept}" if last_kept else "the start"),
         )
+
+
+def _pair_equals(keys: Sequence[object]) -> Iterator[tuple[int, int]]:
+    """Yield each key's index behind that of its first occurrence."""
+    first_index: dict[object, int] = {}
+    for index, key in enumerate(keys):
+        yield first_index.setdefault(key, index), index

@@ -9,6 +9,7 @@ from statistics import median_low
 from haloforge.config import RaftConfig, RaftEarlyStoppingBlock
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import RunStopped
+from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.cycle import Cycle, measure_update
 from haloforge.run.loop.evaluation import Evaluator
@@ -58,6 +59,7 @@ def schedule_updates(cycle: Cycle, evaluator: Evaluator, deadline: Deadline | No
             ahead = min(1 + cycle.staleness, len(cycle.plan) - len(cycle.done))
             needed_s = ahead * max(recent) + MEASUREMENT_MARGIN * evaluator.expected_seconds
             if needed_s >= deadline.seconds_left:
+                log.info("another update and a measurement need about %s", format_duration(needed_s))
                 return announce_end(cycle)
         yield cycle.policy.plan(len(cycle.done) + 1)
 

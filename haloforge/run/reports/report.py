@@ -182,9 +182,9 @@ def name_best(statistics: Statistics) -> str:
 
 def describe_references(statistics: Statistics) -> str:
     """Say whether `final_model` was trained on references."""
-    tried = [entry for entry in statistics["cycles"] if "references" in entry]
-    best = statistics["best_cycle"] or 0
-    if used := [str(entry["cycle"]) for entry in tried if not is_dropped(entry) and entry["cycle"] <= best]:
+    tried = {entry["cycle"]: entry for entry in statistics["cycles"] if "references" in entry}
+    best = statistics["best_cycle"] or 0  # it may lie within a cycle whose end was dropped
+    if used := [str(cycle) for cycle in tried if cycle <= best and (best in tried or not is_dropped(tried[cycle]))]:
         return f"the model was trained on the tasks' references, in cycle{'s' * (len(used) > 1)} {', '.join(used)}"
     return "the run trained on no references" if not tried else "references were tried, and are not in the model"
 

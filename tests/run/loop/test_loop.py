@@ -336,8 +336,10 @@ def test_few_held_out_prompts_decide_nothing_and_many_do(tmp_path):
         ([range(5), range(15), range(5), range(17, 25)], 3),
         ([range(5), range(15), range(5), range(8)], 1),
         ([range(20), range(9), range(15), range(8)], 0),
+        ([range(14), range(9), range(9), range(9, 16)], 0),
+        ([range(14), range(15), range(9), range(9, 16)], 1),
     ],
-    ids=["noise", "other prompts", "the same prompts", "harm"],
+    ids=["noise", "other prompts", "the same prompts", "harm", "likely harm", "likely harm after a good cycle"],
 )
 def test_the_latest_cycle_is_kept_unless_an_earlier_one_is_clearly_better(tmp_path, solved, best):
     def answer(request, _):

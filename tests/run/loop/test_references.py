@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from haloforge.config import recipe
 from haloforge.config.raft import EvaluationBlock
 from haloforge.progress.listeners import format_counts
 from haloforge.progress.stages import ProgressListener
@@ -45,6 +46,24 @@ def test_validation_decides_how_long_references_are_learned_and_which_stage_is_d
     assert statistics["best_cycle"] in (best if isinstance(best, range) else [best])
     said = "the model was trained on the tasks' references" in read_ending(tmp_path)
     assert said == ("kept" in kinds)
+
+
+@pytest.mark.parametrize(
+    ("skills", "kinds", "best"),
+    [
+        ((0.0, 0.0, 0.4, 0.4), ["kept", "kept", "raft"], 2),
+        ((0.3, 0.3, 0.3, 0.3), ["dropped", "dropped", "raft"], 0),
+        ((0.3, 0.2, 0.3, 0.3), ["dropped", "raft", "raft"], 0),
+        ((0.3, 0.3, 0.3), ["dropped", "raft"], 0),
+    ],
+)
+def test_a_trial_on_a_small_part_of_the_references_only_has_to_lose_nothing(tmp_path, monkeypatch, skills, kinds, best):
+    monkeypatch.setattr(recipe, "TRIAL_REFERENCES", 100)
+    statistics = play(run := make(tmp_path, skills))
+    assert (list_kinds(statistics), statistics["best_cycle"]) == (kinds, best)
+    first = next(request.id for request in run.generator.requests if request.for_training)
+    assert run.generator.from_adapter[first] == (read_adapter(tmp_path / "cycle_2_final") if best else 0)
+    assert run.trainer.restored[0] == (tmp_path / "cycle_2_final" if best else None)
 
 
 def test_only_references_that_pass_are_learned_and_raft_goes_on_gently_from_their_average(tmp_path):
@@ -183,8 +202,21 @@ def test_two_questions_that_share_any_of_their_references_stay_together(tmp_path
     assert [*Counter(int(id_) // 4 for id_ in run.folder.list_validation()).values()] == [4] * 15
 
 
-@pytest.mark.parametrize("skills", [(0.1, 0.6, 0.3, 0.9), (0.3, 0.1, 0.3)])
-def test_a_run_that_is_interrupted_again_and_again_ends_as_a_whole_one(tmp_path, skills):
+@pytest.mark.parametrize("labels", [4, 12])
+def test_an_answer_that_many_questions_share_is_both_trained_on_and_validated(tmp_path, labels):
+    run = make(tmp_path, (0.1, 0.6, 0.6))
+    run.prompts = {id_: replace(task, reference=f"label {int(id_) % labels}") for id_, task in TASKS.items()}
+    run.reference_stage.plan_validation()
+    for ids in (run.folder.list_validation(), run.training_prompts.choose(2)):
+        assert len({run.prompts[id_].reference for id_ in ids}) == labels
+
+
+@pytest.mark.parametrize(
+    ("skills", "trial"), [((0.1, 0.6, 0.3, 0.9), 256), ((0.3, 0.1, 0.3), 256), ((0.3, 0.3, 0.3, 0.6), 100)]
+)
+def test_a_run_that_is_interrupted_again_and_again_ends_as_a_whole_one(tmp_path, monkeypatch, skills, trial):
+    monkeypatch.setattr(recipe, "TRIAL_REFERENCES", trial)
+
     class Failing(FakeVerifier):
         async def verify(self, sample, prompt):
             if len(self.asked) == 167:

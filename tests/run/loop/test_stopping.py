@@ -19,7 +19,7 @@ from haloforge.run.loop.training_prompts import shuffle_ids
 from haloforge.run.reports.report import format_details
 from haloforge.run.reports.status import read_status
 from tests.support import fake_references
-from tests.support.fake_runs import Following, make_small, play, read_ending, results
+from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results
 from tests.support.fakes import prompt, read_adapter
 
 HOUR = 3600
@@ -233,7 +233,45 @@ def test_a_deadline_among_the_references_leaves_the_time_to_the_delivered_model(
     assert f" of 400 held-out tasks are solved {moment}," in read_ending(tmp_path, state="stopped").splitlines()[0]
 
 
+def test_the_next_nights_keep_the_delivered_checkpoint_of_a_cycle_whose_end_is_dropped(tmp_path, night):
+    play(first := make_with_references(night, tmp_path, (0.1, 0.4, 0.8, 0.4), 1900))
+    assert (best := first.folder.best) == (2, len(read_updates(tmp_path, 2)))
+    for seconds in (10, 9000):
+        play(later := make_with_references(night, tmp_path, (0.1, 0.4, 0.2, 0.4), seconds))
+        assert later.folder.best == best
+        assert (tmp_path / "final_model/README.md").exists()
+    assert later.folder.reference_cycles == {1: "kept", 2: "dropped"}
+    assert "trained on the tasks' references, in cycles 1, 2" in read_ending(tmp_path)
+
+
+def test_a_slow_decline_is_measured_against_the_peak_of_validation(tmp_path, night):
+    run = fake_references.make(tmp_path, (0.1, 0.3, 0.3), prompts_per_update=34)
+    run.held_out, run.sheet = {}, TimeSheet(lambda: night.now)
+    answer, update = run.generator.answer, run.trainer.update
+
+    def lose_two_an_hour(request, served):
+        if request.for_training or request.cycle < 2:
+            return answer(request, served)
+        rank = sorted(run.folder.list_validation()).index(request.prompt.id)
+        return "good" if rank < 58 - 2 * len(read_updates(tmp_path, 2)) else "bad"
+
+    async def train(*arguments):
+        night.now += HOUR
+        await update(*arguments)
+
+    run.generator.answer, run.trainer.update = lose_two_an_hour, train
+    play(run)
+    assert run.folder.best == (2, 2)
+
+
+def test_a_night_too_short_for_an_update_says_how_long_one_takes(tmp_path, night, caplog):
+    play(night.make(tmp_path, hours=2))
+    with caplog.at_level("INFO", "haloforge"):
+        play(night.make(tmp_path, hours=0.25))
+    assert "another update and a measurement need about 20:38" in caplog.text
+
+
 def test_references_that_lose_at_the_deadline_are_named_as_the_cause(tmp_path, night):
     statistics = play(make_with_references(night, tmp_path, (0.5, 0.2, 0.5), 1400))
     assert (statistics["cycles"][1]["references"], statistics["best_cycle"]) == ("tried", 0)
-    assert "likely cause: the references did not help" in read_ending(tmp_path, state="stopped")
+    assert "likely cause: the references have not helped" in read_ending(tmp_path, state="stopped")

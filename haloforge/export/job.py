@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import re
 import shutil
 import time
 from collections.abc import Callable, Sequence
@@ -13,11 +14,11 @@ from tempfile import TemporaryDirectory
 
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
-from haloforge.core.errors import BadInput
+from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.export import full_model, gguf, judging, loading, onnx
-from haloforge.export.licences import copy_licences
 from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource, choose_output_folder, find_source
+from haloforge.model import hub
 from haloforge.model.vision import count_most_images
 
 log = logging.getLogger("haloforge")
@@ -30,6 +31,7 @@ KEPT_SHARE = 0.9
 """A quantised file must keep this share of what the unquantised model solves beyond the baseline."""
 TIME_MARGIN = 1.25
 """The next file may take so many times as long to measure as the slowest so far."""
+_LICENCE_FILE = re.compile(r"(licen[cs]e|notice|use_policy)[^/]*", re.IGNORECASE)
 
 
 def export_model(
@@ -215,3 +217,26 @@ def _report_loss(
     words += [f"{rate:.3f} in {kind}" for kind, rate in rates.items() if rate is not None]
     unmeasured = "" if name in rates else f"; {name} is kept, and was not measured"
     return f"greedy on {len(source.tasks)} tasks: {', '.join(words)}{unmeasured}"
+
+
+def copy_licences(base: Path, out: Path) -> None:
+    """Copy the base's licence files, which must be passed on with it. Those of a hub's model are fetched if need be."""
+    files = [file for file in base.iterdir() if file.is_file() and _LICENCE_FILE.fullmatch(file.name)]
+    for file in files:
+        shutil.copyfile(file, out / file.name)
+    if not files and (name := hub.find_hub_id(base)):
+        try:
+            with hub.translate_hub_errors(name, "model", ""):
+                _fetch_licences(name, base.name, out)
+        except HaloforgeError:
+            log.warning("the licence of %s could not be fetched: add it before you pass this model on", name)
+
+
+def _fetch_licences(name: str, revision: str, out: Path) -> None:
+    """Fetch past the hub's cache: a further file in the base's folder would change the fingerprint that runs record."""
+    from huggingface_hub import HfApi, hf_hub_download
+
+    about = HfApi().model_info(name, revision=revision, timeout=hub.HUB_TIMEOUT_S)
+    with TemporaryDirectory(prefix="haloforge-licence-") as scratch:
+        for file in filter(_LICENCE_FILE.fullmatch, (one.rfilename for one in about.siblings or ())):
+            shutil.copyfile(hf_hub_download(name, file, revision=revision, cache_dir=scratch), out / file)

@@ -219,25 +219,25 @@ def _plan_one_gpu(
     sleep_mode: SleepMode, block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu, need: MemoryNeeds
 ) -> GpuPlan:
     """Plan engine and trainer on one GPU: side by side, or by turns, each with all but what the other keeps."""
-    free, by_turns, without_cache = count_usable_bytes(gpu), sleep_mode != "no", need.engine_bytes_without_cache
+    usable_bytes, by_turns, without_cache = count_usable_bytes(gpu), sleep_mode != "no", need.engine_bytes_without_cache
     typed_engine, typed_trainer = _to_bytes(block.engine_memory_gib), _to_bytes(block.trainer_memory_gib)
     typed_cache = _to_bytes(kv_cache_gib)
     # Weights that wait in RAM are still in the way where that is the GPU's memory too.
     engine_weights, trainer_weights = (need.weights, need.base + need.adapter) if gpu.unified else (0, 0)
-    beside_trainer = ENGINE_RUNTIME_BYTES + engine_weights if sleep_mode == "sleep" else 0
+    held_by_engine = ENGINE_RUNTIME_BYTES + engine_weights if sleep_mode == "sleep" else 0
     if by_turns:
-        trainer = typed_trainer or free - beside_trainer
-        beside_engine = TRAINER_RUNTIME_BYTES + trainer_weights
+        trainer_bytes = typed_trainer or usable_bytes - held_by_engine
+        held_by_trainer = TRAINER_RUNTIME_BYTES + trainer_weights
     else:
         full_engine = typed_engine or max(need.max_engine_bytes, without_cache + typed_cache)
-        spare = max(0, free - full_engine - need.trainer)
-        beside_engine = trainer = typed_trainer or need.trainer + min(need.welcome, spare)
+        spare_bytes = max(0, usable_bytes - full_engine - need.trainer)
+        held_by_trainer = trainer_bytes = typed_trainer or need.trainer + min(need.welcome, spare_bytes)
+    engine_room, trainer_room = usable_bytes - held_by_trainer, usable_bytes - held_by_engine
     least_engine, least_trainer = without_cache + max(typed_cache, need.cache), typed_trainer or need.trainer
-    engine = typed_engine or min(free - beside_engine, max(_limit_engine_bytes(gpu, need), least_engine))
-    engine_fits, trainer_fits = least_engine <= engine <= free - beside_engine, least_trainer <= free - beside_trainer
-    if not (engine_fits and trainer_fits):
-        with_trainer = f", beside {beside_engine / GIB:.1f} of the sleeping trainer" if by_turns else ""
-        with_engine = f", beside {beside_trainer / GIB:.1f} of the sleeping engine" if beside_trainer else ""
+    engine_bytes = typed_engine or min(engine_room, max(_limit_engine_bytes(gpu, need), least_engine))
+    if not (least_engine <= engine_bytes <= engine_room and least_trainer <= trainer_room):
+        with_trainer = f", beside {held_by_trainer / GIB:.1f} of the sleeping trainer" if by_turns else ""
+        with_engine = f", beside {held_by_engine / GIB:.1f} of the sleeping engine" if held_by_engine else ""
         your_cache = f", of yours {kv_cache_gib:g}" if kv_cache_gib else ""
         budgets = {"engine_memory_gib": block.engine_memory_gib, "trainer_memory_gib": block.trainer_memory_gib}
         typed = " and ".join(f"placement.{key} is {size:g}" for key, size in budgets.items() if size)
@@ -245,12 +245,12 @@ def _plan_one_gpu(
             f"placement {sleep_mode if by_turns else 'shared'} does not fit {gpu.name}: the engine needs at least "
             f"{least_engine / GIB:.1f} GiB (weights {need.weights / GIB:.1f}, KV cache for {need.longest_tokens} "
             f"tokens {need.cache / GIB:.1f}{your_cache}){with_trainer}, and the trainer {least_trainer / GIB:.1f}"
-            f"{with_engine}, but only {free / GIB:.1f} of {gpu.total_bytes / GIB:.1f} GiB can be had"
+            f"{with_engine}, but only {usable_bytes / GIB:.1f} of {gpu.total_bytes / GIB:.1f} GiB can be had"
             + (f", and {typed}" if typed else "")
         )
-    cache, share = typed_cache or engine - without_cache, _round_share(engine, gpu)
+    cache_bytes, share = typed_cache or engine_bytes - without_cache, _round_share(engine_bytes, gpu)
     plan = GpuPlan("shared", engine_gpus=0.5, trainer_gpus=0.5, engine_share=share, sleep_mode=sleep_mode)
-    return _count_cache(replace(plan, kv_cache_bytes=cache, trainer_bytes=trainer), cache, gpu, need)
+    return _count_cache(replace(plan, kv_cache_bytes=cache_bytes, trainer_bytes=trainer_bytes), cache_bytes, gpu, need)
 
 
 def _require_two_gpus(for_engine: int, for_trainer: int, is_one_node: bool) -> None:

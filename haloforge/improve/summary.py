@@ -52,8 +52,8 @@ def summarise(
         results: the measurements that finished.
         failures: the reason of each failed step, by name.
     """
-    last, best = choose_reported(folder, choice), choice.locate_model(folder)
-    before, after = results[Measurement.START], results.get(last)
+    reported, best_model = choose_reported(folder, choice), choice.locate_model(folder)
+    before, after = results[Measurement.START], results.get(reported)
     verdict = describe_gain(before, after) if after else "No trained model was measured."
     sentences = [describe_training(folder, choice), describe_harms(choice)]
     if Measurement.ORDINARY_END in results:
@@ -61,16 +61,16 @@ def summarise(
     if folder.report.exists() and after:
         sentences.append(f"The answers that were won and lost are in {format_path(folder.report)}.")
     sentences += [f"The step {name!r} failed: {reason.rstrip('.')}." for name, reason in failures.items()]
-    if best and EXPORT_STEP in failures:
-        sentences.append(f"The best model is in {format_path(best)}; the same command tries the export again.")
-    elif best:
+    if best_model and EXPORT_STEP in failures:
+        sentences.append(f"The best model is in {format_path(best_model)}; the same command tries the export again.")
+    elif best_model:
         sentences += [describe_doubt(before, after), describe_file(folder.export)]
         sentences.append(describe_use(folder.export, before) + describe_prompt(folder))
     elif choice.harms:
         sentences.append("No model was better without harm, so keep using the model as it was; nothing is exported.")
     else:
-        subject = "In validation no cycle" if last == Measurement.RAFT else "No cycle"
-        measured = "That is the last cycle. " if last == Measurement.RAFT and after else ""
+        subject = "In validation no cycle" if reported == Measurement.RAFT else "No cycle"
+        measured = "That is the last cycle. " if reported == Measurement.RAFT and after else ""
         advice = f"so keep using that; nothing is exported: haloforge ui {shlex.quote(str(folder.run))}"
         sentences.append(f"{measured}{subject} was better than the model as it was, {advice}")
     return "\n".join([verdict, "", *format_table(results, trained_kinds), "", *filter(None, sentences)])

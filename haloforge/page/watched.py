@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -16,19 +16,39 @@ from haloforge.core.errors import BadInput
 from haloforge.core.launch import format_command
 from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.page.following import Stamp, read_stamp
-from haloforge.page.now import Now, describe_status
 from haloforge.page.samples import MAX_SAMPLES, SampleIndex
 from haloforge.page.summary import list_criteria, summarise_run
 from haloforge.page.tasks import TaskIndex
 from haloforge.progress.listeners import PROGRESS_FILE
 from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
-from haloforge.run.folders.stopping import find_driver
+from haloforge.run.folders.stopping import can_stop_here, find_driver, format_stop_command
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
+from haloforge.run.reports.report import has_given_up
 from haloforge.run.reports.status import RunStatus, is_run_folder, read_status
 
 MAX_RUNS = 8
 """The most runs on one page, where each is compared with every other."""
+MAX_WARNINGS = 10
+
+
+@dataclass(frozen=True)
+class Now:
+    """What a run does at this moment, in the words of `haloforge status`. static/now.js shows it."""
+
+    state: str
+    """The state from `haloforge status`, or `waiting` or `unreadable`."""
+    headline: str
+    lines: list[str] = field(default_factory=list)
+    share: float = 0.0
+    """How much of the stage is done."""
+    warnings: list[str] = field(default_factory=list)
+    """The run's warnings, newest first."""
+    can_stop: bool = False
+    command: tuple[str, str] | None = None
+    """A suggested command, as (purpose, command line)."""
+
+
 _WAITING = Now("waiting", "the run has not begun yet")
 
 
@@ -111,3 +131,23 @@ def watch_runs(folders: Sequence[Path]) -> list[WatchedRun]:
         raise BadInput(f"{len(folders)} runs are named, and one page shows up to {MAX_RUNS}")
     differ = len({folder.name for folder in folders}) == len(folders)
     return [WatchedRun(folder, folder.name if differ else paths.format_path(folder)) for folder in folders]
+
+
+def describe_status(status: RunStatus) -> Now:
+    told, lines, stage = status.describe(), status.progress_lines, status.stage
+    share = stage["done"] / stage["total"] if stage and stage["total"] else 0.0
+    facts = {"machines": ", ".join(told["machines"]), "dashboard": told["dashboard"], "model": told["model"]}
+    lines.append(" · ".join(f"{name}: {value}" for name, value in facts.items() if value))
+    warnings = told["warnings"][::-1]
+    if len(warnings) > MAX_WARNINGS:
+        warnings[MAX_WARNINGS:] = [f"{len(warnings) - MAX_WARNINGS} earlier warnings are in {told['log']}"]
+    can_stop = can_stop_here(status.folder)
+    return Now(status.state, status.headline, [*filter(None, lines)], share, warnings, can_stop, _suggest(status))
+
+
+def _suggest(status: RunStatus) -> tuple[str, str] | None:
+    if status.holder and (line := format_stop_command(status.holder)):
+        return "To stop it", line
+    if status.state == "stopped" and not has_given_up(status.statistics):
+        return "To continue", status.launch.format_raft("--output", status.folder.absolute())
+    return None

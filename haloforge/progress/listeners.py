@@ -31,7 +31,7 @@ PROGRESS_FILE = "progress.json"
 LINE_EVERY_S = 10.0
 """Log lines of one stage come at most this often."""
 WAITING_LINE_EVERY_S = 120.0
-"""The same, while a stage's counts stand still."""
+"""Log lines come at most this often while a stage's counts stand still."""
 FILE_EVERY_S = 2.0
 """progress.json is rewritten about this often. If it is much older, the driver hangs."""
 TICK_S = 0.5

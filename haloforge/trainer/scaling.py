@@ -12,7 +12,7 @@ from haloforge.trainer.model_trainer import TRAINING_STATE
 
 
 def is_scalable(adapter: Path) -> bool:
-    """Whether it is a LoRA whose whole update is proportional to its alpha."""
+    """Whether the adapter is a LoRA whose whole update is proportional to its alpha."""
     config = read_adapter_config(adapter)
     return "lora_alpha" in config and not any(map(config.get, ("use_dora", "alpha_pattern", "modules_to_save")))
 

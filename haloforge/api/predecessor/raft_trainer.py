@@ -17,7 +17,7 @@ DEFAULT_BASE = "Qwen/Qwen2.5-Coder-7B"
 
 @dataclass
 class RAFTConfig:
-    """If it names no model, RAFT starts from models/sft/final_model, or else from Qwen2.5-Coder-7B."""
+    """halo-forge's settings. Without a model, RAFT starts from models/sft/final_model, or else Qwen2.5-Coder-7B."""
 
     base_model: str | None = setting("model.name")
     sft_checkpoint: str | None = setting("sft_checkpoint")

@@ -13,23 +13,26 @@ from typing import Any
 from haloforge.config import RaftConfig, select_identity
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.files import RowFile
 from haloforge.core.records import ProjectForm, Task, TrainingExample
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks
 from haloforge.jobs.preparation.lengths import check_lengths, fit_answer_length
 from haloforge.jobs.preparation.memory import require_raft_memory
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_language_hint
-from haloforge.jobs.preparation.queries import drop_unusable_queries
 from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
 from haloforge.jobs.preparation.replay import read_replay_examples
 from haloforge.jobs.preparation.start import find_start, require_method, warn_of_limits
 from haloforge.jobs.preparation.tasks import choose_tasks, make_bad_rows
+from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
 from haloforge.judge.verifiers import check_ready, kind_of
 from haloforge.judge.verifiers.base import format_reasons
+from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form
+from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.targets import check_lora_settings
@@ -181,3 +184,35 @@ def _drop_leaks(prepared: PreparedRun, stored_identity: Mapping[str, Any]) -> Pr
         return left
     fewer = replace(prepared, prompts=drop_leaks(prepared.prompts, prepared.held_out, skips_boilerplate=False))
     return fewer if is_as_begun(fewer) else left
+
+
+def drop_unusable_queries(
+    prompts: dict[str, Task], held_out: Mapping[str, Mapping[str, Task]], config: RaftConfig, resumed: Path | None
+) -> dict[str, Task]:
+    """Return the prompts without SQL tasks whose reference fails, or that any empty result would pass.
+
+    Such held-out tasks are only named, so that figures stay comparable with published ones.
+
+    Args:
+        resumed: the folder of a run that has begun. It keeps its choice, which depends on its release's copies.
+
+    Raises:
+        BadInput: no prompt is left.
+    """
+    if is_custom(config.verifier.type) or not any(
+        task.database for group in (prompts, *held_out.values()) for task in group.values()
+    ):
+        return prompts
+    begun_with = (
+        {row["id"] for row in RowFile(resumed / EXCERPTS_FILE).read() if not row["held_out"]} if resumed else set()
+    )
+    copies = config.verifier.args.get("copies", True) and not begun_with
+    verifier = SqlVerifier(copies=copies, memory_mb=config.limits.memory_mb, allow_weak=config.allow_weak)
+    if begun_with:
+        dropped = verifier.find_unusable([task for id_, task in prompts.items() if id_ not in begun_with])
+        return {id_: task for id_, task in prompts.items() if id_ not in dropped}
+    usable = verifier.drop_unusable([*prompts.values()], config.prompts)
+    for name, group in held_out.items():
+        if weak := verifier.find_unusable([*group.values()]):
+            log.warning("in the held-out set %s, these measure nothing: %s", name, format_reasons(weak))
+    return {prompt.id: prompt for prompt in usable}

@@ -49,7 +49,7 @@ class Reply:
 
     @property
     def problem(self) -> str:
-        """What it lacks, with the server's words."""
+        """What the reply lacks, with the server's words."""
         return ": ".join(filter(None, (self.lacks, self.details)))
 
 

@@ -154,17 +154,20 @@ def _list_recent_attempts(history: Sequence[tuple[int, UpdateEntry]]) -> list[_A
 
 def _find_jump(earlier: Sequence[UpdateEntry], entry: UpdateEntry, staleness: int) -> str | None:
     """Describe a jump of endless answers, if the weights have been trained since the update before was sampled."""
-    if len(earlier) <= staleness or not (cause := earlier[-1 - staleness])["report"] or "undone" in cause:
-        return None
+    cause = earlier[-1 - staleness] if len(earlier) > staleness else None
     healthy = [one for one in earlier if "unended" in one and "undone" not in one][-COMPARED_UPDATES:]
-    if not (alike := [one for one in healthy if _was_sampled_alike(one["decided"], entry["decided"])]):
+    compared = [one for one in healthy if _was_sampled_alike(one["decided"], entry["decided"])]
+    if not (cause and cause["report"] and compared) or "undone" in cause:
         return None
-    before, now, both = (
-        sum(one["unended"] for one in some) / _count_samples(some) for some in (alike, [entry], [*alike, entry])
-    )
-    error = math.sqrt(both * (1 - both) * (1 / len(entry["prompts"]) + 1 / sum(len(one["prompts"]) for one in alike)))
-    has_jumped = now - before > max(MIN_JUMP, MIN_JUMP_ERRORS * error)
+    before, now, pooled = map(_measure_unended_share, (compared, [entry], [*compared, entry]))
+    prompts_before = sum(len(one["prompts"]) for one in compared)
+    standard_error = math.sqrt(pooled * (1 - pooled) * (1 / len(entry["prompts"]) + 1 / prompts_before))
+    has_jumped = now - before > max(MIN_JUMP, MIN_JUMP_ERRORS * standard_error)
     return f"{now:.0%} of the answers do not end, against {before:.0%} before" if has_jumped else None
+
+
+def _measure_unended_share(updates: Sequence[UpdateEntry]) -> float:
+    return sum(one["unended"] for one in updates) / _count_samples(updates)
 
 
 def _was_sampled_alike(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:

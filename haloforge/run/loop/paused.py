@@ -14,7 +14,7 @@ from haloforge.run.folders.run import make_sample_row, parse_sample_row
 
 
 class PausedAnswers:
-    """Holds those that paused in update `since` or later."""
+    """The answers that paused in update `since` or later."""
 
     def __init__(self, file: RowFile, since: int) -> None:
         self._file = file

@@ -123,12 +123,11 @@ def select_best(
     cap = len(ranked) if one_group else raft.max_kept_per_prompt
     kept: list[VerifiedSample] = []
     for group in [ranked] if one_group else group_by_prompt(ranked).values():
-        share = max(1, math.ceil(raft.keep_top_percent * len(group) - 1e-9))
-        kept += group[: min(share, cap)]
-        reasons |= {
-            one.sample.id: skip_reasons.BEYOND_SHARE if share <= cap else skip_reasons.BEYOND_CAP
-            for one in group[min(share, cap) :]
-        }
+        within_share = max(1, math.ceil(raft.keep_top_percent * len(group) - 1e-9))
+        count = min(within_share, cap)
+        reason = skip_reasons.BEYOND_SHARE if within_share <= cap else skip_reasons.BEYOND_CAP
+        kept += group[:count]
+        reasons |= {one.sample.id: reason for one in group[count:]}
     taken = {one.sample.id for one in kept}
     others = [one for one in ranked if one.sample.id not in taken]
     kept += others[: max(0, raft.min_samples - len(kept))]

@@ -40,20 +40,22 @@ DECODED_SAMPLES, DECODED_TOKENS, DECODING_TEMPERATURE = 2, 9, 2.0
 def select_sampled_tokens(folder: RunFolder, cycle: int, samples: int) -> list[TrainingExample]:
     """Choose from a cycle of so many samples: kept ones first, spread over the prompts in a fixed order."""
     run = folder.statistics["run"]
-    whole = run.get("noise") is not None and NOISE_CONTEXT_KEY not in run  # noise holds for tokens of its kind only
-    least, wanted = RELIABLE_TOKENS if whole else MIN_TOKENS, samples / SAMPLES_PER_CHECKED_SAMPLE
+    # A stored noise holds only for tokens of the kind that it was measured on.
+    scores_whole_samples = run.get("noise") is not None and NOISE_CONTEXT_KEY not in run
+    min_tokens = RELIABLE_TOKENS if scores_whole_samples else MIN_TOKENS
+    min_samples = samples / SAMPLES_PER_CHECKED_SAMPLE
     kept = {row["id"] for row in folder.rows(cycle, "kept").read()}
     rows = heapq.nsmallest(
-        least + math.ceil(wanted),  # enough even if each has a single token
+        min_tokens + math.ceil(min_samples),  # enough even if each has a single token
         folder.rows(cycle, TRAINING_FILES[0] if cycle else EVALUATION_FILES[0]).read(),
         key=lambda row: (row["id"] not in kept, row["index"], derive_seed(0, row["prompt_id"]), row["id"]),
     )
     chosen, tokens = list[TrainingExample](), 0
     for row in rows:
-        if tokens >= least and len(chosen) >= wanted:
+        if tokens >= min_tokens and len(chosen) >= min_samples:
             break
         example = make_training_example(parse_sample_row(row))
-        if not (whole or example.seen):  # an image needs all of its prompt
+        if not (scores_whole_samples or example.seen):  # an image needs all of its prompt
             context, answer = example.prompt_token_ids[-CONTEXT_TOKENS:], example.token_ids[:ANSWER_TOKENS]
             example = TrainingExample(example.id, context, answer)
         if 0 < len(example.token_ids) <= MAX_TOKENS - tokens:

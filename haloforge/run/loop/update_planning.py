@@ -108,13 +108,8 @@ def decide_update_size(
     if size == "auto" and control_of:
         size = read_update_size(control_of)
     if size == "auto":
-        whole = sync_restarts or config.raft.whole_cycle_setting or prompts <= DEFAULT_UPDATE_SIZE
-        in_flight = gpu_engines * config.in_flight // config.raft.samples_per_prompt
-        of_cycle = config.raft.count_cycle_prompts(prompts)
-        ahead = min(BATCHES_AHEAD * in_flight, of_cycle // MIN_UPDATES) if overlaps else 0
-        filling = int(MIN_BATCHES_AHEAD * in_flight) if overlaps else in_flight
-        full = min(recipe.SAMPLES_PER_UPDATE // config.raft.samples_per_prompt, of_cycle // MIN_FULL_UPDATES)
-        size = "all" if whole else max(DEFAULT_UPDATE_SIZE, full, min(filling, of_cycle // 2), ahead)
+        is_one_update = sync_restarts or config.raft.whole_cycle_setting or prompts <= DEFAULT_UPDATE_SIZE
+        size = "all" if is_one_update else _count_update_prompts(config, prompts, gpu_engines, overlaps)
     warn_of_idle_settings(
         config,
         (size == "all" and was_auto, ON_POLICY_KEYS, "here, where a cycle is one update"),
@@ -125,6 +120,16 @@ def decide_update_size(
         ),
     )
     return config.with_values({"raft.prompts_per_update": size})
+
+
+def _count_update_prompts(config: RaftConfig, prompts: int, gpu_engines: int, overlaps: bool) -> int:
+    """Return the most prompts that the recipe, a full batch or generating ahead asks for."""
+    per_batch = gpu_engines * config.in_flight // config.raft.samples_per_prompt
+    per_cycle = config.raft.count_cycle_prompts(prompts)
+    for_recipe = min(recipe.SAMPLES_PER_UPDATE // config.raft.samples_per_prompt, per_cycle // MIN_FULL_UPDATES)
+    for_full_batch = min(int(MIN_BATCHES_AHEAD * per_batch) if overlaps else per_batch, per_cycle // 2)
+    for_overlap = min(BATCHES_AHEAD * per_batch, per_cycle // MIN_UPDATES) if overlaps else 0
+    return max(DEFAULT_UPDATE_SIZE, for_recipe, for_full_batch, for_overlap)
 
 
 def read_update_size(folder: Path) -> int | Literal["all"]:
@@ -145,7 +150,7 @@ def plan_updates(
     samples = 1 if is_of_references else raft.samples_per_prompt
     counts = allocate_samples(ids, samples, outcomes if raft.dynamic_sampling else {}, cycle)
     groups = split_evenly(counts, raft.update_size * raft.samples_per_prompt) if raft.update_size else [counts]
-    prefills, kept = _plan_prefills(prompts, outcomes), list[int]()
+    prefills, kept_counts = _plan_prefills(prompts, outcomes), list[int]()
     if control_of:
         run = RunFolder(control_of)
         rows = run.read_updates([cycle])
@@ -155,9 +160,9 @@ def plan_updates(
             )
         prefills = {id_: text for row in rows for id_, text in row.get("openings", {}).items()}
         if not raft.update_size:
-            kept = [sum(1 for _ in run.rows(cycle, "kept").read())]
+            kept_counts = [sum(1 for _ in run.rows(cycle, "kept").read())]
         elif rows:
-            groups, kept = [row["prompts"] for row in rows], [row["kept"] for row in rows]
+            groups, kept_counts = [row["prompts"] for row in rows], [row["kept"] for row in rows]
             _require_prompts(prompts, groups, control_of)
     return [
         Update(
@@ -166,7 +171,7 @@ def plan_updates(
             is_last=number == len(groups),
             counts=group,
             prefills={id_: prefills[id_] for id_ in group if raft.prefill_from_reference and prefills.get(id_)},
-            control_count=kept[number - 1] if kept else None,
+            control_count=kept_counts[number - 1] if kept_counts else None,
             is_of_references=is_of_references,
         )
         for number, group in enumerate(groups, 1)

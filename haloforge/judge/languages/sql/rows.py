@@ -119,7 +119,7 @@ def _find_query_field(row: Row) -> str:
 
 
 def _parse_expected_rows(value: object) -> str:
-    """Return them as JSON, or "" if there are none. A row may be a list, an object, or a single value."""
+    """Return the expected rows as JSON, or "" if there are none. A row may be a list, an object, or one value."""
     if value is None:
         return ""
     rows = parse_structure(value) if isinstance(value, str) else value

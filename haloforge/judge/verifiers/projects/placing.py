@@ -155,7 +155,7 @@ def _cut_python_body(code: str, mask: str, start: int) -> str:
 
 
 def _cut_braced_body(code: str, mask: str, start: int, language: str) -> str:
-    """Only the head is parsed, so that errors in the body or around the function do not matter."""
+    """Return the body of the function at `start`. Only its head is parsed, so errors elsewhere do not matter."""
     depth, opened, tries = 0, -1, 0
     for at in range(start, len(mask)):
         if not depth and mask[at] in "{;":

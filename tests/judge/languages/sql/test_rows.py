@@ -13,8 +13,7 @@ from haloforge import build_sql_prompt
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.data.files import extract_question, read_all_rows, write_rows
-from haloforge.jobs.preparation.queries import drop_unusable_queries
-from haloforge.jobs.preparation.raft import prepare_run
+from haloforge.jobs.preparation.raft import drop_unusable_queries, prepare_run
 from haloforge.judge.languages.sql import databases
 from haloforge.judge.tasks.prompts import parse_prompt, read_prompts, write_prompts
 from haloforge.judge.tasks.typed import read_tests

@@ -50,7 +50,7 @@ class SftTrainingBlock(OptimizerBlock):
     save_total_limit: Positive | None = 3
     """Newest checkpoints that are kept, and the best one besides; null: all."""
     logging_steps: Positive = 10
-    """Optimizer steps per row of train_loss, which is their mean; a checkpoint also ends a row."""
+    """Optimizer steps per row of train_loss, which is their mean; the first step and each checkpoint also end one."""
     quantize: Literal["q4_0"] | None = None
     """Quantisation-aware training, for method lora (docs/guides/export.md#quantisation-aware-training).
     lora.dropout has no effect."""

@@ -83,6 +83,7 @@ class CheckpointCallback(TrainerCallback):
         step, steps, checkpoints = state.global_step, self._log.steps, self._checkpoints
         is_late = checkpoints.ends_at is not None and any(gather_from_ranks(checkpoints.is_out_of_time))
         control.should_training_stop |= is_late
+        control.should_log |= step == 1  # the time left is estimated from the rows
         save = is_late or is_due(step, checkpoints.schedule.save_steps, steps)
         if self._evaluate is not None and (is_late or is_due(step, checkpoints.schedule.eval_steps, steps)):
             loss = self._evaluate()

@@ -476,6 +476,7 @@ def test_a_training_goes_on_from_any_checkpoint_to_the_same_bytes(base, tmp_path
     written: list[Path] = []
     report = run_sft(job, tmp_path / "a", rows.append, on_checkpoint=written.append)
 
+    assert [row["step"] for row in rows if "train_loss" in row][:2] == [1, 3]
     measured = {row["step"]: row["eval_loss"] for row in rows if "eval_loss" in row}
     assert report.best_step == min((step for step in measured if step), key=lambda step: measured[step])
     assert report.best_step < report.update.optimizer_steps, "this test wants a best that is not the last"

@@ -58,6 +58,7 @@ from haloforge.judge.languages.python.runs import (
 from haloforge.judge.languages.python.wire import parse_short_int
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.sandbox import MIB, Flavour, Limits
+from haloforge.judge.tasks.files import log_progress
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import IdleSandboxes, Verifier, format_reasons, make_printable, refuse_answers
 from haloforge.judge.verifiers.limits import check_reference, compute_reference_limit, compute_wall_limit_s
@@ -283,7 +284,8 @@ class PythonTests(Verifier):
     def _find_modes(self, tasks: Sequence[Task]) -> list[JudgingMode]:
         """Return each task's mode. Only references run in parallel: threads would slow the in-process work down."""
         with ThreadPoolExecutor(self.max_workers) as pool:
-            list(pool.map(self.mode, [task for task in tasks if task.reference]))
+            modes = pool.map(self.mode, [task for task in tasks if task.reference])
+            list(log_progress(modes, "ran the references of", "tasks"))
         return [self.mode(task) for task in tasks]
 
     def prepare(self, languages: Sequence[str] = ()) -> str:

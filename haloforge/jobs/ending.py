@@ -53,10 +53,11 @@ def _explain(run: RunFolder, config: dict[str, Any], finding: findings.Finding, 
         tasks, has_file = samples.tasks.rows, bool(config.get("evaluation", {}).get("prompts"))
         if (held_out := sum(task.held_out for task in tasks)) < advice.FEW_HELD_OUT:
             return f"{advice.explain_few_held_out(held_out, len(tasks), has_file)} (in a new run)"
-    has_raft_trained = any(tried[len(run.reference_cycles) :])
-    if run.reference_cycles and "validation" in run.cycle(1) and not (run.best.cycle or has_raft_trained):
+    has_raft_begun = len(tried) > len(run.reference_cycles)
+    if run.reference_cycles and "validation" in run.cycle(1) and not (run.best.cycle or has_raft_begun):
         return "the references have not helped on the validation prompts, and RAFT has not trained: let the run go on"
-    if finding.word in (findings.WORSE, findings.NO_CHANGE):
+    is_another_delivered = run.list_validation() and run.best.cycle and find_passed_over(run.statistics)
+    if finding.word in (findings.WORSE, findings.NO_CHANGE) and not is_another_delivered:
         return advice.explain_no_gain(run, finding.word == findings.WORSE)
     return None
 

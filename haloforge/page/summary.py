@@ -14,7 +14,7 @@ from haloforge.page import curves
 from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.samples import SampleIndex
 from haloforge.page.tasks import name_group
-from haloforge.run.folders.run import VALIDATION_SET, CycleEntry, Statistics
+from haloforge.run.folders.run import VALIDATION_SET, CycleEntry, Statistics, is_dropped
 from haloforge.run.reports.report import describe_references, name_best, name_moment
 
 
@@ -59,12 +59,13 @@ def find_judged(statistics: Statistics) -> CycleEntry | None:
 
 
 def find_passed_over(statistics: Statistics) -> CycleEntry | None:
-    """Return the judged cycle if `final_model` is an earlier one."""
+    """Return the judged cycle if it was dropped, or `final_model` is an earlier one."""
     judged, best = find_judged(statistics), statistics["best_cycle"]
     if not judged or best is None:
         return None
     is_earlier_update = statistics["run"].get("best_update") not in (None, judged.get("eval_update"))
-    return judged if best < judged["cycle"] or (best == judged["cycle"] and is_earlier_update) else None
+    is_earlier = best < judged["cycle"] or (best == judged["cycle"] and is_earlier_update)
+    return judged if is_earlier or is_dropped(judged) else None
 
 
 def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | None = None) -> Finding:

@@ -364,11 +364,10 @@ class RunFolder(OutputFolder):
             shutil.rmtree(folder)
 
     def list_greedy_rates(self) -> list[tuple[int, float]]:
-        """List each evaluated cycle with its greedy rate on the first held-out set."""
-        measured = [
-            (e["cycle"], next(iter(e["eval"].values()))) for e in self.statistics["cycles"] if get_whole_figures(e)
-        ]
-        return [(cycle, figures["greedy"]) for cycle, figures in measured if "greedy" in figures]
+        """List each evaluated cycle that is not dropped with its greedy rate on the first held-out set."""
+        measured = [entry for entry in self.statistics["cycles"] if get_whole_figures(entry) and not is_dropped(entry)]
+        first_sets = {entry["cycle"]: next(iter(entry["eval"].values())) for entry in measured}
+        return [(cycle, figures["greedy"]) for cycle, figures in first_sets.items() if "greedy" in figures]
 
     def link(self, name: str, target: Path) -> None:
         """Point `name` at a folder: a relative link inside the run folder, an absolute one outside."""

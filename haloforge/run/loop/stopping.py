@@ -84,7 +84,7 @@ def _has_kept_nothing(folder: RunFolder, cycle: int) -> bool:
 
 def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> bool:
     """Whether, up to `cycle`, too many evaluations in a row brought no new best greedy rate on the first set."""
-    if not rule.enabled:
+    if not rule.enabled or cycle in folder.reference_cycles:  # validation ends those
         return False
     best, without_gain = float("-inf"), 0
     for number, greedy in folder.list_greedy_rates():

@@ -175,9 +175,14 @@ def name_moment(entry: CycleEntry) -> str:
 
 
 def name_best(statistics: Statistics) -> str:
-    """Say which cycle `final_model` is from, and which update if that is not the cycle's end."""
-    update = statistics["run"].get("best_update")
-    return f"{statistics['best_cycle']}{f' after update {update}' if update else ''}"
+    """Say which cycle `final_model` is from. Within one, add the update, and any rates that the tables lack."""
+    best, update = statistics["best_cycle"], statistics["run"].get("best_update")
+    if not update:
+        return str(best)
+    entry = next(entry for entry in statistics["cycles"] if entry["cycle"] == best)
+    sets = entry.get("earlier_evals", {}).get(str(update), {})
+    rates = "".join(f" (greedy on {name}: {format_share(figures.get('greedy'))})" for name, figures in sets.items())
+    return f"{best} after update {update}{rates}"
 
 
 def describe_references(statistics: Statistics) -> str:

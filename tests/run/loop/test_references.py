@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from haloforge.config import recipe
-from haloforge.config.raft import EvaluationBlock
+from haloforge.config.raft import EvaluationBlock, RaftEarlyStoppingBlock
+from haloforge.core.errors import RunStopped
 from haloforge.progress.listeners import format_counts
 from haloforge.progress.stages import ProgressListener
 from haloforge.run.loop import evaluation
@@ -64,6 +65,22 @@ def test_a_trial_on_a_small_part_of_the_references_only_has_to_lose_nothing(tmp_
     first = next(request.id for request in run.generator.requests if request.for_training)
     assert run.generator.from_adapter[first] == (read_adapter(tmp_path / "cycle_2_final") if best else 0)
     assert run.trainer.restored[0] == (tmp_path / "cycle_2_final" if best else None)
+
+
+def test_early_stopping_leaves_the_references_to_validation(tmp_path, monkeypatch):
+    monkeypatch.setattr(recipe, "TRIAL_REFERENCES", 100)
+    run = make(tmp_path, (0.0, 0.0, 0.6, 0.6, 0.6, 0.9, 0.9))
+    run.config.early_stopping = RaftEarlyStoppingBlock(enabled=True, patience=1)
+    assert list_kinds(play(run)) == ["kept", "kept", "kept", "raft"]
+
+
+def test_a_run_that_gives_up_after_dropped_references_is_not_told_to_go_on(tmp_path):
+    run = make(tmp_path, (0.3, 0.1, 0.3, 0.3))
+    answer = run.generator.answer
+    run.generator.answer = lambda request, served: "bad" if request.for_training else answer(request, served)
+    with pytest.raises(RunStopped):
+        play(run)
+    assert "let the run go on" not in read_ending(tmp_path, state="stopped")
 
 
 def test_only_references_that_pass_are_learned_and_raft_goes_on_gently_from_their_average(tmp_path):

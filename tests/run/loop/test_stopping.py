@@ -241,7 +241,15 @@ def test_the_next_nights_keep_the_delivered_checkpoint_of_a_cycle_whose_end_is_d
         assert later.folder.best == best
         assert (tmp_path / "final_model/README.md").exists()
     assert later.folder.reference_cycles == {1: "kept", 2: "dropped"}
-    assert "trained on the tasks' references, in cycles 1, 2" in read_ending(tmp_path)
+    assert "trained on the tasks' references, in cycles 1, 2" in (ending := read_ending(tmp_path))
+    assert f"best cycle: 2 after update {best.update} (greedy on test: 0.800)" in ending
+
+
+def test_no_cause_is_sought_in_a_later_model_that_was_not_delivered(tmp_path, night):
+    play(make_with_references(night, tmp_path, (0.1, 0.4, 0.8, 0.1), 1900))
+    play(make_with_references(night, tmp_path, (0.1, 0.4, 0.2, 0.1), 9000))
+    assert "which was not chosen" in (ending := read_ending(tmp_path))
+    assert "likely cause" not in ending
 
 
 def test_a_slow_decline_is_measured_against_the_peak_of_validation(tmp_path, night):

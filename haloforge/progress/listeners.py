@@ -65,8 +65,8 @@ def format_counts(stage: Mapping[str, Any]) -> str:
         parts.append(f"loss {stage['loss']:.4f}")
     if samples and stage["total"] is not None and stage["cycle"] is not None:
         parts.append(f"generated {stage['drawn']}")
-    if stage["rate"] is not None:
-        parts.append(f"{stage['rate']:.1f} {stage['unit']}/s")
+    if (rate := stage["rate"]) is not None:
+        parts.append(f"{rate:{'.1f' if rate >= 0.1 else '.1g'}} {stage['unit']}/s")
     if stage["tokens_per_s"] is not None:
         parts.append(f"{stage['tokens_per_s']:.0f} tokens/s")
     return ", ".join([*parts, format_duration(stage["seconds"])])

@@ -302,3 +302,9 @@ def test_the_eta_of_mining_is_that_of_its_limit_if_that_comes_first():
     assert stage.eta_s == 190
     stage.found = 17
     assert stage.eta_s == 10
+
+
+def test_a_slow_rate_is_not_shown_as_zero():
+    stage = Stage("train", unit="steps", total=25, done=10)
+    stage.started, stage.ended = 0.0, 1700.0
+    assert ", 0.006 steps/s, " in listeners.format_counts(stage.record())

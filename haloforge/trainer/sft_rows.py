@@ -259,7 +259,7 @@ def _read_task(row: Row) -> Row:
     if name := read_first_field(row, ("response", "completion")):
         return {**asked, "completion": row[name]}
     task = add_solution(task)
-    if task.reference is None and "solutions" not in row:
+    if task.reference is None and not row.keys() & {"solutions", "canonical_solution"}:
         raise BadInput(f'the row is a task of {task.origin.set_name} without an answer to learn; add "reference"')
     if task.reference is None:
         return {**asked, "completion": ""}

@@ -136,6 +136,14 @@ def test_an_answer_in_two_messages_is_one(read):
     assert [row.completion for row in read({"messages": messages})] == ["Here it is.\n\nx = 1", "B"]
 
 
+def test_a_public_task_whose_solution_is_null_is_left_out(read, caplog):
+    task = {"task_id": "MBJSP/700", "prompt": "function f(x) {\n", "entry_point": "f", "language": "javascript"}
+    task |= {"test": "if (f(1) !== 1) throw 'wrong';", "description": "Return x."}
+    rows = read(task | {"canonical_solution": None}, task | {"canonical_solution": "  return x;\n}"})
+    assert ["return x;" in row.completion for row in rows] == [True]
+    assert "an empty answer is not trained on (in 1 of the rows)" in caplog.text
+
+
 def test_an_empty_file_is_named(read):
     with pytest.raises(BadInput, match="has no rows"):
         read("")

@@ -65,7 +65,7 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
 
 
 def _choose_by_held_out(
-    folder: RunFolder, prompts: Mapping[str, Task], rates: Mapping[Checkpoint, float], latest: Checkpoint
+    folder: RunFolder, prompts: Mapping[str, Task], rates: dict[Checkpoint, float], latest: Checkpoint
 ) -> Checkpoint:
     """Choose among the wholly measured checkpoints in `rates`. The latest, if measured only in part, must gain."""
     read = partial(read_held_out, folder, prompts=prompts)

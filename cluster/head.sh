@@ -27,7 +27,8 @@ for taken in "$port" "$dashboard"; do
   fi
 done
 if ! have_token; then
-  "$python" -m ray.scripts.scripts get-auth-token --generate >/dev/null
+  mkdir -p "$(dirname "$token_file")" # `ray get-auth-token --generate` cannot write to RAY_AUTH_TOKEN_PATH
+  (umask 077 && "$python" -c 'import secrets; print(secrets.token_hex(32), end="")' >"$token_file")
   chown --reference="${token_file%/*}" "$token_file" 2>/dev/null || true # under docker, root writes to the user's folder
 fi
 use_token

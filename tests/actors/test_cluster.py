@@ -258,6 +258,17 @@ def test_a_head_on_a_port_in_use_is_refused_by_its_number(tmp_path, listening):
     assert f"port {listening[1]} on 127.0.0.1 is in use" in done.stderr
 
 
+@pytest.mark.long
+def test_a_head_makes_its_token_where_rays_variable_says(tmp_path):
+    token, ports = tmp_path / "keys/token", (f"--port={free_port()}", f"--dashboard-port={free_port()}")
+    try:
+        began = script("head.sh", "--num-cpus=1", *ports, home=tmp_path, RAY_AUTH_TOKEN_PATH=str(token))
+    finally:
+        script("stop.sh", home=tmp_path)
+    assert began.returncode == 0, began.stdout + began.stderr
+    assert (len(token.read_text()), token.stat().st_mode & 0o777) == (64, 0o600)
+
+
 def test_the_python_on_the_path_serves_where_there_is_no_environment(tmp_path):
     shutil.copytree(ROOT / "cluster", tmp_path / "cluster")
     variables = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}", "HOME": str(tmp_path)}

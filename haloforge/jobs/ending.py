@@ -11,6 +11,7 @@ from haloforge.core.launch import Launch, format_command
 from haloforge.page import findings
 from haloforge.page.samples import SampleIndex
 from haloforge.page.summary import find_passed_over, judge_run, list_criteria
+from haloforge.progress.listeners import LOG_FILE, RESTART_NOTICE
 from haloforge.run.folders.run import TRAINING_FILES, Checkpoint, RunFolder
 from haloforge.run.reports import advice, report
 from haloforge.run.reports.model_card import format_serve_command, name_model
@@ -27,10 +28,11 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
     lines = [f"{finding.word}: {finding.reason}"]
     if state != "running" and (cause := _explain(run, config, finding, samples)):
         lines.append(f"likely cause: {cause}")
-    if machines := _count_verdicts(run):
-        lines.append(
-            "training samples verified: " + ", ".join(f"{count} by {node}" for node, count in machines.most_common())
-        )
+    if by_node := [f"{count} by {node}" for node, count in _count_verdicts(run).most_common()]:
+        lines.append(f"training samples verified: {', '.join(by_node)}")
+    log_file = run.path / LOG_FILE
+    if log_file.is_file() and (restarts := log_file.read_bytes().count(RESTART_NOTICE.encode())):
+        lines.append(f"restarts after a failure: {restarts}; their causes are in {log_file}")
     lines += _describe_model(run)
     can_go_on = not report.has_given_up(statistics)
     if can_go_on and state == "stopped":

@@ -18,10 +18,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from haloforge.core import errors
-from haloforge.core.errors import find_first_error
 from haloforge.model.checkpoint import read_json_object
 from haloforge.processes.children import run_child
-from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, format_duration, log_to_file
+from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, RESTART_NOTICE, format_duration, log_to_file
 from haloforge.progress.stages import ProgressListener, Stage
 
 log = logging.getLogger("haloforge")
@@ -58,7 +57,7 @@ def run_with_restarts(attempt: Callable[[RunWatch], Coroutine[Any, Any, _T]], fo
         try:
             return asyncio.run(attempt(watch))
         except (errors.ProcessLost, ExceptionGroup) as e:
-            if not isinstance(lost := find_first_error(e), errors.ProcessLost):
+            if not isinstance(lost := errors.find_first_error(e), errors.ProcessLost):
                 raise
         failures.add(str(lost))
 
@@ -90,7 +89,7 @@ class FailureCount:
         self._count = self._count + 1 if self._work == before else 1
         if self._count == MAX_FAILURES:
             raise errors.RunStopped(f"the run ended {self._count} times at the same work, and is given up: {cause}")
-        log.warning("starting the run again: %s", cause)
+        log.warning("%s: %s", RESTART_NOTICE, cause)
         time.sleep(CLEANUP_S)
 
 

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("haloforge")
 
 LOG_FILE = "raft.log"
+RESTART_NOTICE = "starting the run again"
 PROGRESS_FILE = "progress.json"
 LINE_EVERY_S = 10.0
 """Log lines of one stage come at most this often."""

@@ -15,12 +15,14 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line
 from haloforge.core.launch import Launch, format_command, read_launch
 from haloforge.core.records import Task
+from haloforge.jobs import restarts
 from haloforge.jobs.ending import format_ending
 from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.jobs.preparation.tasks import find_task_file
 from haloforge.jobs.preparation.warnings import check_prospects
 from haloforge.page.summary import find_passed_over
+from haloforge.progress.listeners import log_to_file
 from haloforge.run.folders.output import resolve_config
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports import advice
@@ -47,6 +49,16 @@ def test_a_run_ends_with_its_sentence_and_the_cause_of_no_gain(tmp_path, run, fi
     assert len(lines) <= 12
     named = {line.partition(":")[0] for line in lines}
     assert named >= {"model", "the run trained on no references", "use", "export", "two more cycles"}
+
+
+def test_a_run_that_healed_itself_says_how_often(tmp_path, monkeypatch):
+    run = play_run(tmp_path / "run")
+    assert "restarts" not in read_ending(run)
+    monkeypatch.setattr(restarts, "CLEANUP_S", 0)
+    with log_to_file(run / "raft.log"):
+        for cause in ("trainer-0 died", "no progress"):
+            restarts.FailureCount(run).add(cause)
+    assert f"restarts after a failure: 2; their causes are in {run}/raft.log" in read_ending(run).splitlines()
 
 
 def write_run(path, *cycles, updates=(), **identity):

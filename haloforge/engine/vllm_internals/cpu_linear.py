@@ -18,7 +18,7 @@ MIN_WEIGHTS = 2**18
 MAX_DISTINCT_SHARE = 0.9
 """If more of the rows are distinct, copying them costs about as much as it saves."""
 MAX_PACKING_ERROR = 1e-6
-"""As a share of the weights' norm, about float32's own error in a product. Weights that were saved in 16 bits pass."""
+"""The share of the weights' norm that packing may lose: about float32's own error. Weights saved in 16 bits pass."""
 
 
 def choose_kernel(choose_vllm_kernel: Callable[[Any, bool], None], layer: Any, remove_weight: bool) -> None:

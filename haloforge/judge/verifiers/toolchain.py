@@ -53,9 +53,10 @@ def is_visible(path: str) -> bool:
 @cache
 def locate_tool(tool: str, path: str) -> Tool | None:
     """Return the tool at `path` with the folders that sandboxes need for it, or None if these are unknown."""
-    find = None if is_visible(path) else load_tool_function(tool, "locator")
+    if not is_visible(path) and (locate := load_tool_function(tool, "locator")):
+        return locate(path)
     # A link out of /usr to another compiler is for who shows its folder by verifier.mounts.
-    return find(path) if find else Tool(path) if _VISIBLE.match(os.path.normpath(path)) else None
+    return Tool(path) if _VISIBLE.match(os.path.normpath(path)) else None
 
 
 def load_tool_function(tool: str, field: str) -> Any:

@@ -166,8 +166,8 @@ class Cycle:
             self.waiting.append(make_training_example(one.sample, weight))
 
     def _read_waiting(self) -> list[TrainingExample]:
-        since = self.done[self.trained[-1]["update"] if self.trained else 0 :]
-        if not (count := sum(entry["kept"] for entry in since)):
+        last_trained = max((entry["update"] for entry in self.trained), default=0)
+        if not (count := sum(entry["kept"] for entry in self.done[last_trained:])):
             return []
         weights = {row["id"]: row.get("weight", 1.0) for row in deque(self._kept_file.read(), maxlen=count)}
         stored = self._folder.rows(self.number, TRAINING_FILES[0]).read()

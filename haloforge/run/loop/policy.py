@@ -160,7 +160,7 @@ class SamplingPolicy:
         return recipe.EXPLORATION_SCALE if decisions.has_stalled and self._explores else None
 
     def _limit_budget(self, tokens: float) -> int | None:
-        """None: no answer pauses. Advantages need all of a prompt's samples in one update."""
+        """Return the tokens after which an answer pauses, or None. Advantages need a prompt's samples together."""
         raft, budget = self._config.raft, max(MIN_BUDGET, round(tokens))
         can_pause = raft.adaptive and raft.sample_weight != "relative"
         return budget if can_pause and budget < self._config.generation.max_new_tokens else None

@@ -100,7 +100,7 @@ def test_other_groups_import_exactly_the_entry_points_that_the_judges_page_names
 
     chapter = (ROOT / "haloforge/judge/README.md").read_text().partition("\n## Entry points\n")[2]
     for_all, for_data = map(list_named, chapter.split("\n### "))
-    assert list_used({"", *ROOMS} - {*GROUPS["judge"], "data"}) == for_all
+    assert list_used({"", *ROOMS} - {"judge", "data"}) == for_all
     assert list_used(["data"]) - for_all == for_data
 
 

@@ -6,6 +6,7 @@ output_dir: runs/demo-mbpp
 seed: 1
 
 raft:
+  references: false
   num_cycles: 2
   samples_per_prompt: 2
   prompts_per_update: 48

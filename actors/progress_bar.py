@@ -22,7 +22,8 @@ PERCENTS = 100
 
 class ProgressActor:
     def __init__(self) -> None:
-        self._reached, self._changed = 0, threading.Condition()
+        self._reached = 0
+        self._changed = threading.Condition()
 
     def wait_for(self, percent: int) -> None:
         with self._changed:

@@ -261,7 +261,9 @@ class TrainerRanks:
 
     async def follow(self, call: Awaitable[Any], on_progress: Callable[[TrainerProgress], Awaitable[None]]) -> Any:
         """Return the result of a call that trains. Pass on the first rank's progress meanwhile, and after its end."""
-        training, seen, has_ended = asyncio.ensure_future(call), 0, False
+        training = asyncio.ensure_future(call)
+        seen = 0
+        has_ended = False
         training.add_done_callback(lambda done: done.cancelled() or done.exception())  # mark the error as retrieved
         try:
             while not has_ended:

@@ -59,7 +59,8 @@ def judge_answers(
     benchmark.check()
     began = time.monotonic()
     results = judge_texts(benchmark.config, answers, quiet)
-    counts, verified = Counter[str](), []
+    counts = Counter[str]()
+    verified = []
     for answer, result in zip(answers, results, strict=True):
         counts[answer.task.id] += 1
         sample = Sample(answer.id, answer.task.id, 0, counts[answer.task.id], answer.text, (), (), "stop")

@@ -73,7 +73,8 @@ def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any
         if name in found and found[name] != value:
             other = spellings[name] if path == name else path
             raise BadInput(f"{source}: {name} stands there twice, once as {other}; leave one of them out")
-        found[name], spellings[name] = value, path
+        found[name] = value
+        spellings[name] = path
     asked = {
         path.rpartition(".")[2] for path, value in values.items() if value and not path.startswith(USER_KEY_PREFIXES)
     }

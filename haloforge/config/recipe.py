@@ -25,7 +25,8 @@ MIN_REFERENCE_STEPS = 2 * WARMUP_STEPS
 """Few references get smaller steps, and then more epochs. Otherwise their cycle would end with the warm-up."""
 DROPOUT = 0.0
 """Each sample is trained on once, and dropout costs a sixth of a step on a CPU."""
-TEMPERATURE, STALLED_TEMPERATURE = 0.7, 1.0
+TEMPERATURE = 0.7
+STALLED_TEMPERATURE = 1.0
 KEPT_SHARE = 1.0
 """All right answers have the same reward, so a smaller share would drop some of them at random."""
 EXPLORATION_SCALE = 0.4

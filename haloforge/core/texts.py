@@ -78,7 +78,10 @@ class _UnpackedFile(io.RawIOBase):
     """Counts the bytes that come out of a decompressor."""
 
     def __init__(self, unpacked: io.BufferedIOBase, what: str, path: Path) -> None:
-        self._unpacked, self._what, self._path, self._size = unpacked, what, path, 0
+        self._unpacked = unpacked
+        self._what = what
+        self._path = path
+        self._size = 0
 
     def readable(self) -> bool:
         return True

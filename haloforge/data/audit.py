@@ -84,7 +84,8 @@ def audit(
         count: the number of mutants per reference; with 0, only references are judged.
         on_finding: called for each as it is found, from any thread.
     """
-    allow_weak, packages = getattr(judge.verifier, "allow_weak", False), getattr(judge.verifier, "python_packages", ())
+    allow_weak = getattr(judge.verifier, "allow_weak", False)
+    packages = getattr(judge.verifier, "python_packages", ())
     runner = OutputRunner(judge.slots, allow_weak=allow_weak, python_packages=packages)
     unusable = SqlVerifier(judge.slots, allow_weak=allow_weak).find_unusable(tasks)
     gate = Gate(judge.verify)

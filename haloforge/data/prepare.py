@@ -129,7 +129,8 @@ class FurtherTests:
             self.missing += 1
             return row
         if name != self._open:
-            self._open, self._found = "", {}
+            self._open = ""
+            self._found = {}
             for _, case in read_rows(self._file(name), "file of tests"):
                 kept = {"input": case["input"], "output": case["output"]}
                 self._found.setdefault(str(case["problem_id"]), []).append(kept)
@@ -208,7 +209,8 @@ def _read_usable_rows(
             left_out.add(f"of the split {other}, and --split is {split}", place)
             continue
         try:
-            if (changed := rows.convert_row(row)) is None:
+            changed = rows.convert_row(row)
+            if changed is None:
                 left_out.add("not of a form that can be judged, or without an answer", place)
             else:
                 yield place, file.parent, changed

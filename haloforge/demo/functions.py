@@ -245,7 +245,8 @@ def draw_cases(kind: Kind, rng: random.Random, tries: int) -> tuple[Kind, list[t
     If so many `tries` give no cases that tell a constant from a right answer, the template is filled anew.
     """
     while True:
-        a, (c, d) = rng.randint(2, 9), rng.sample(_LETTERS, 2)
+        a = rng.randint(2, 9)
+        c, d = rng.sample(_LETTERS, 2)
         parts = {"A": a, "B": a + rng.randint(5, 20), "C": c, "D": d}
         filled = Kind(*(Template(text.replace("$A_", "${A}_")).substitute(parts) for text in kind))
         cases: dict[str, tuple[list[Any], Any]] = {}

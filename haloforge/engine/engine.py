@@ -71,7 +71,8 @@ class VllmEngine:
     """
 
     def __init__(self, settings: EngineSettings, warn: Callable[[str], None] = log.warning) -> None:
-        self.settings, self._warn = settings, warn
+        self.settings = settings
+        self._warn = warn
         self._engine: Any = None
         self._scratch: str | None = None
         self._processes: list[Any] = []

@@ -29,7 +29,8 @@ RUN_PACKAGES = ("ray", "torch", "transformers", "peft", "trl", "vllm", "tensorbo
 
 def require_packages(*names: str) -> None:
     """Raises MissingTool if a module is not installed."""
-    if absent := [name for name in names if importlib.util.find_spec(name) is None]:
+    absent = [name for name in names if importlib.util.find_spec(name) is None]
+    if absent:
         raise missing_packages(absent)
 
 

@@ -54,7 +54,9 @@ class ImproveFolder:
         self.validation = path / "validation.jsonl"
         """The tasks that choose the model and its quantisation. Older folders lack the file."""
         self.run, self.export, self.teacher_answers = path / "run", path / "export", path / "teacher.jsonl"
-        self.sft, self.sft_settings, self.raft_settings = path / "sft", path / "sft.yaml", path / "raft.yaml"
+        self.sft = path / "sft"
+        self.sft_settings = path / "sft.yaml"
+        self.raft_settings = path / "raft.yaml"
         """Only folders of 0.3.0 have these: fine-tuning was a step of its own, from whose model RAFT may start."""
         self.provisional = path / "provisional.json"
         """Marks that training has failed, so that the same command tries it again."""
@@ -62,7 +64,8 @@ class ImproveFolder:
         self.speed = path / "speed"
         """The first, short measurements. They do not tie the folder to its request."""
         self.replay_tasks, self.replay = path / "replay-tasks.jsonl", path / "replay.jsonl"
-        self.ordinary_validation, self.snapshot = path / "ordinary-validation.jsonl", path / "tasks.sqlite"
+        self.ordinary_validation = path / "ordinary-validation.jsonl"
+        self.snapshot = path / "tasks.sqlite"
         self.validation_set = {VALIDATION_SET: str(self.validation)}
         """The run's `evaluation.prompts`."""
 

@@ -228,7 +228,8 @@ class Pipeline:
 
     def _train(self) -> None:
         """Run the job of `raft train`. Its failure ends the pipeline only if nothing has been trained."""
-        folder, deadline = self._folder, self._training_deadline
+        folder = self._folder
+        deadline = self._training_deadline
         try:
             with self._steps.limit_time(self._add_slack(deadline)):  # a cycle may take longer than was expected
                 settings = self._finish_fine_tuning(deadline) if folder.sft.exists() else folder.settings
@@ -275,7 +276,8 @@ class Pipeline:
         raft_gained = bool(cycles) and _has_gained(RunFolder.read(folder.run))
         has_gained = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(1)}
         choice = self._choose([stage for stage, gained in has_gained.items() if gained])
-        best, reported = choice.locate_model(folder), summary.choose_reported(folder, choice)
+        best = choice.locate_model(folder)
+        reported = summary.choose_reported(folder, choice)
         if best and best != folder.run:
             with allow_failure():
                 experiment.measure_held_out(reported, "--model", best)

@@ -53,7 +53,8 @@ def summarise(
         failures: the reason of each failed step, by name.
     """
     reported, best_model = choose_reported(folder, choice), choice.locate_model(folder)
-    before, after = results[Measurement.START], results.get(reported)
+    before = results[Measurement.START]
+    after = results.get(reported)
     verdict = describe_gain(before, after) if after else "No trained model was measured."
     sentences = [describe_training(folder, choice), describe_harms(choice)]
     if Measurement.ORDINARY_END in results:

@@ -121,7 +121,8 @@ class TaskMaker:
     def _mine(self, step: str, limit: int, kinds: Sequence[str]) -> None:
         _, prompt_tokens = defaults.choose_mining_size(self.duration_s)
         options = ["--limit", str(limit), "--prompt-tokens", str(prompt_tokens), "--easy", *self.mining]
-        if packages := ",".join(self.config.verifier.python_packages):
+        packages = ",".join(self.config.verifier.python_packages)
+        if packages:
             options += ["--packages", packages]
         if kinds != KIND_NAMES:
             options += ["--kinds", ",".join(kinds)]

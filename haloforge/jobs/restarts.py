@@ -109,7 +109,8 @@ class RunWatch(ProgressListener):
         self._patience = self._usual_patience = patience
         self._file, self._clock = folder / PROGRESS_FILE, clock
         self._earlier_start = read_json_object(self._file).get("started_at")
-        self._longest_pause_s, self._first_pause_s = 0.0, FIRST_PAUSE_S
+        self._longest_pause_s = 0.0
+        self._first_pause_s = FIRST_PAUSE_S
         self._work = 0
         self._stall: str | None = None
         self._timeout: asyncio.Timeout | None = None
@@ -118,7 +119,8 @@ class RunWatch(ProgressListener):
     def _begin_attempt(self) -> None:
         self._stage: Stage | None = None
         self._position: object = None
-        self._moved_at, self._is_starting = self._clock(), True
+        self._moved_at = self._clock()
+        self._is_starting = True
         self._cycles: set[int] = set()
         """The cycles in which this attempt was seen. Once there are three, the middle one was seen whole."""
 
@@ -138,7 +140,8 @@ class RunWatch(ProgressListener):
             async with asyncio.timeout(None) as self._timeout:
                 yield
         except TimeoutError:
-            if stall := self.take_stall():
+            stall = self.take_stall()
+            if stall:
                 raise errors.ProcessLost(stall) from None
             raise
         finally:

@@ -26,7 +26,8 @@ class WeightFiles:
     """The tensors of a full model's folder. They are memory-mapped, and read only when used."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder, self._files = folder, _map_files(folder)
+        self._folder = folder
+        self._files = _map_files(folder)
         self.tensors = {name: tensor for tensors in self._files.values() for name, tensor in tensors.items()}
 
     def write_copy(
@@ -60,7 +61,8 @@ class WeightFiles:
         """
         import torch
 
-        stored, target = self.tensors, getattr(torch, dtype)
+        stored = self.tensors
+        target = getattr(torch, dtype)
         floats = [tensor for tensor in stored.values() if tensor.is_floating_point() and tensor.element_size() > 1]
         cast = {torch.float16, torch.bfloat16, max(floats, key=torch.numel).dtype}
 

@@ -134,7 +134,9 @@ def watch_runs(folders: Sequence[Path]) -> list[WatchedRun]:
 
 
 def describe_status(status: RunStatus) -> Now:
-    told, lines, stage = status.describe(), status.progress_lines, status.stage
+    told = status.describe()
+    lines = status.progress_lines
+    stage = status.stage
     share = stage["done"] / stage["total"] if stage and stage["total"] else 0.0
     facts = {"machines": ", ".join(told["machines"]), "dashboard": told["dashboard"], "model": told["model"]}
     lines.append(" · ".join(f"{name}: {value}" for name, value in facts.items() if value))

@@ -139,7 +139,9 @@ class LogLines(ProgressListener):
         self._position: object = None
 
     def begin(self, stage: Stage) -> None:
-        self._stage, self._said, self._position = stage, self._clock(), stage.position
+        self._stage = stage
+        self._said = self._clock()
+        self._position = stage.position
         unit = stage.unit.removesuffix("s") if stage.total == 1 else stage.unit
         total = f": {stage.total} {unit}" if stage.total is not None else ""
         cached = f", {stage.cached} done already" if stage.cached else ""
@@ -160,7 +162,8 @@ class LogLines(ProgressListener):
         self._stage = None
 
     def _say(self, stage: Stage) -> None:
-        self._said, self._position = self._clock(), stage.position
+        self._said = self._clock()
+        self._position = stage.position
         record = stage.record()
         log.log(self._level, "%s: %s", format_title(record), format_counts(record))
 

@@ -41,7 +41,8 @@ def assess_model(model: KnownModel, machine: HardwareBudget) -> ModelFit | None:
     if not model.config:
         return None
     with model.folder() as folder:
-        least, here = _make_sizing(folder).least_gpu, _make_sizing(folder, machine)
+        least = _make_sizing(folder).least_gpu
+        here = _make_sizing(folder, machine)
         if machine.gpus:
             alone = replace(here, trains=False)
             largest = max(gpu.free_bytes for gpu in machine.gpus)

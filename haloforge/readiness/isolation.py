@@ -77,7 +77,8 @@ def _needs_everywhere() -> Iterator[str]:
             "a seccomp profile is active (a container's?), and most profiles refuse namespaces and mounts: start the "
             "container with --security-opt seccomp=unconfined, in Kubernetes seccompProfile: Unconfined"
         )
-    if masked := list_masked_proc():
+    masked = list_masked_proc()
+    if masked:
         yield (
             f"an unmasked /proc: the container masks {', '.join(masked[:3])}{' …' if len(masked) > 3 else ''}, so an "
             "ordinary user cannot mount a new one: start the container with --security-opt systempaths=unconfined, in "

@@ -84,7 +84,8 @@ def judge_programs() -> list[str]:
     from haloforge.judge.verifiers.self_test import run_self_test
 
     _, found = run_self_test(["execution"])
-    if broken := [one for one in found if one.works is False]:
+    broken = [one for one in found if one.works is False]
+    if broken:
         words = "\n".join(f"{one.language}: {one.details}" for one in broken)
         raise RunStopped(f"{words}\n→ reinstall the compilers of these languages (docs/reference/languages.md)")
     return [f"{one.language}: {one.details}" for one in found if one.works]

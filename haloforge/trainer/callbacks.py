@@ -44,7 +44,9 @@ class ContinuedSteps(TrainerCallback):
     """Warms up an optimizer that has taken `earlier_steps`, and continues the running mean of the weights in RAM."""
 
     def __init__(self, plan: UpdatePlan, earlier_steps: int, average: Weights | None) -> None:
-        self._plan, self._step, self.average = plan, earlier_steps, dict(average or {})
+        self._plan = plan
+        self._step = earlier_steps
+        self.average = dict(average or {})
 
     def on_step_begin(self, args: Any, state: Any, control: Any, optimizer: Any = None, **_: Any) -> None:
         self._step += 1

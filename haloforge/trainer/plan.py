@@ -177,7 +177,9 @@ def fit_groups(examples: Sequence[TrainingExample], plan: UpdatePlan) -> UpdateP
 
 def order_whole_groups(examples: Sequence[TrainingExample], steps: StepPlan, seed: int) -> list[list[int]]:
     """Return micro-batches that divide no prompt's samples."""
-    rng, groups, count = random.Random(seed), _list_groups(examples), ceil(len(examples) / steps.batch_size)
+    rng = random.Random(seed)
+    groups = _list_groups(examples)
+    count = ceil(len(examples) / steps.batch_size)
     epochs = (rng.sample([*groups.values()], len(groups)) for _ in range(steps.epochs))
     return [[index for group in shuffled[at::count] for index in group] for shuffled in epochs for at in range(count)]
 

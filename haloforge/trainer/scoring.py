@@ -162,7 +162,8 @@ def _group_into_batches(sequences: Sequence[TrainingExample], tree: bool) -> Ite
             held = (len(batch) + 1) * len(rows[i])
         if batch and held > BATCH_TOKENS:
             yield batch
-            batch, held = [], len(rows[i])
+            batch = []
+            held = len(rows[i])
         batch.append(i)
     if batch:
         yield batch

@@ -88,7 +88,8 @@ def _plant_bugs(file: SourceFile, function: Function, spot: Spot) -> Iterator[tu
     variables = _list_variables(whole, spot.node.start_byte)
     members = [node for node in walk(whole) if node.type in _MEMBERS and not _is_called(node)]
     for node in walk(spot.node):
-        text, given = read_node(node), node.child_by_field_name("arguments")
+        text = read_node(node)
+        given = node.child_by_field_name("arguments")
         if node.type == "identifier" and text in variables and _is_read(node):
             yield from (("name", change((node, other))) for other in variables[-6:])
         elif node in members:

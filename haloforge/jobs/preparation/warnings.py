@@ -26,7 +26,9 @@ log = logging.getLogger("haloforge")
 
 def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     """Log a warning for each setting that was changed but has no effect in this run."""
-    raft, evaluation, tasks = config.raft, config.evaluation, prepared.every_prompt
+    raft = config.raft
+    evaluation = config.evaluation
+    tasks = prepared.every_prompt
     warn_of_idle_settings(
         config,
         *list_training_rules(config),

@@ -100,7 +100,8 @@ def _extract_once(text: str, wanted: str | None, entry_points: Sequence[str], pr
         left = [b for b in left if b.language in (lead.language, "")]
     if len(left) == 1:
         return Extracted(resolve_own_files([lead.code], lead.language or wanted, lead.code)[0], lead.language or None)
-    language, left = lead.language or wanted or detect_language(lead.code), left[-MAX_BLOCKS:]
+    language = lead.language or wanted or detect_language(lead.code)
+    left = left[-MAX_BLOCKS:]
     left = [b for at, b in enumerate(left) if not any(_repeats_part(b.code, one.code, language) for one in left[:at])]
     ranks = [0 if b.fenced and b.language == lead.language else 1 if b.fenced else 2 for b in left]
     ranks = [3 if is_copied(b.code, prompt, language) else rank for b, rank in zip(left, ranks, strict=True)]

@@ -43,7 +43,8 @@ def mask_literals(code: str, language: str, directives: bool = False, filler: st
     literals = _compile_literals(language)
     pieces, at = [], 0
     while match := literals.search(code, at):
-        end, depth = match.end(), int(match.lastgroup == "nested")
+        end = match.end()
+        depth = int(match.lastgroup == "nested")
         while depth:
             found = _NESTED_COMMENT.search(code, end)
             end, depth = (found.end(), depth + (1 if found[0] == "/*" else -1)) if found else (len(code), 0)
@@ -82,7 +83,10 @@ class Declaration:
 def find_declarations(mask: str, language: str, start: int = 0, end: int | None = None) -> Iterator[Declaration]:
     """Yield the declarations in `mask[start:end]`, in order. `mask` comes from `mask_literals(…, directives=True)`."""
     end = len(mask) if end is None else end
-    head, brackets, at, syntax = start, 0, start, SYNTAX[language]
+    head = start
+    brackets = 0
+    at = start
+    syntax = SYNTAX[language]
     first, last = start, ""  # where the head's words begin; its last character that is no blank
     while at < end:
         ch = mask[at]

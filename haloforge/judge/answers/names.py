@@ -95,7 +95,8 @@ def list_uses(declared: Iterable[Declared]) -> set[str]:
 def list_declared(code: str, language: str, skips_prose: bool = False) -> Sequence[Declared]:
     """Return the outermost declarations of Python, or of a language with braces. A prompt needs `skips_prose`."""
     if language == "python":
-        tree, starts = parse_python(code), [0, *(end.end() for end in re.finditer(r"\r\n?|\n", code)), len(code) + 1]
+        tree = parse_python(code)
+        starts = [0, *(end.end() for end in re.finditer(r"\r\n?|\n", code)), len(code) + 1]
         return [_read_statement(node, code, starts) for node in tree.body] if tree else []
     mask = mask_literals(code, language, filler='"')
     for line in re.finditer(r"^\w.* .*", code, re.M) if skips_prose else ():
@@ -309,7 +310,8 @@ def parse_go_imports(text: str) -> dict[str, str]:
 
 def parse_rust_use(line: str) -> dict[str, str]:
     """Map each name that a Rust `use` imports to its full path. External crates give an empty result."""
-    found, prefixes = {}, [""]
+    found = {}
+    prefixes = [""]
     for path, mark in re.findall(r"([^{},;]*)([{},;]|$)", line.partition("use")[2]):
         full = (prefixes[-1] + " ".join(path.split())).removesuffix("::self")
         if mark != "{" and path.strip() and full.lstrip(":").partition("::")[0] in _STANDARD_CRATES:

@@ -191,7 +191,9 @@ def _explain_json_error(error: Exception) -> str:
 
 def _json_values(text: str, path: Path, line: int) -> Iterator[tuple[str, Any]]:
     """Yield consecutive objects, and the elements of consecutive arrays. `line` counts the lines before the text."""
-    at, number, is_in_list = 0, 0, False
+    at = 0
+    number = 0
+    is_in_list = False
     while found := _NEXT_VALUE.search(text, at):
         at = found.start()
         if text[at] == ("]" if is_in_list else "["):
@@ -268,7 +270,8 @@ def _read_table(text: str, path: Path) -> Iterator[tuple[str, Any]]:
             place, row = sheets.name_cells(line, names, path)
             yield place, row | _keep_empty_reply(names, row)
         elif width <= 1 or sum(bool(cell.strip()) for cell in line[1]) > 1:
-            names, header = sheets.parse_headings(line, path), line[1] if width > 1 else None
+            names = sheets.parse_headings(line, path)
+            header = line[1] if width > 1 else None
 
 
 def _is_parquet(path: Path) -> bool:

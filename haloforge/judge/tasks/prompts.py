@@ -372,7 +372,8 @@ def format_prompt_row(task: Task) -> Row:
         "language", "entry_point", "time_limit_s", "memory_mb", "compare", "validator_flags", "cflags", "code_path",
         "cmd", "reference",
     ):  # fmt: skip
-        if (value := getattr(task, name)) is not None:
+        value = getattr(task, name)
+        if value is not None:
             row[name] = value
     row |= {name: value for name in ("graded_as", "in_process") if (value := getattr(task, name))}
     if task.place:

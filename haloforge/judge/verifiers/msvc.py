@@ -181,7 +181,8 @@ class RemoteMSVCVerifier(Verifier):
         trial.folder = self.machine.put(SOURCE_FILES[trial.language], trial.program.code)
         trial.level, trial.trust = self.level, "remote"
         try:
-            linked, defines = has_main(trial.program.code), ["/DONLINE_JUDGE"] if trial.cases else []
+            linked = has_main(trial.program.code)
+            defines = ["/DONLINE_JUDGE"] if trial.cases else []
             result = self._cl(trial.folder, SOURCE_FILES[trial.language], linked, *defines)
             lines = self._lines(result, trial.folder)
             errors = [line for line, kind, _ in lines if "error" in kind]

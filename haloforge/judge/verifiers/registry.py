@@ -147,7 +147,8 @@ def get_verifier(type: str, **args: Any) -> Verifier:
     def is_dropped(name: str) -> bool:
         return name not in taken and (name in COMMON_ARGUMENTS or args[name] == _DEFAULT_ARGUMENTS.get(name, ...))
 
-    own, is_chain = kind.__module__.startswith("haloforge."), kind is ChainedVerifier  # a chain hands all to its stages
+    own = kind.__module__.startswith("haloforge.")
+    is_chain = kind is ChainedVerifier  # a chain hands all to its stages
     args = {name: value for name, value in args.items() if is_chain or not is_dropped(name)}
     strange = [name for name in args if name not in taken] if own and not is_chain else []
     if strange:

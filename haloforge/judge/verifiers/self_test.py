@@ -151,7 +151,8 @@ def _test_language(verifier: ProgramVerifier, language: str) -> tuple[bool | Non
         return None, f"not tried: {', '.join(absent)} absent; {suggest_installation(*absent)}"
     if language not in TEST_PROGRAMS:
         return None, "not tried: haloforge has no test program in this language"
-    program, runs = TEST_PROGRAMS[language], row.here().run is not None
+    program = TEST_PROGRAMS[language]
+    runs = row.here().run is not None
     task = Task("self-test", "", language, cases=_CASES if runs else ())
     if verifier.cases(task) is None:
         return None, "not tried: this machine can build such programs but not run them"

@@ -79,7 +79,8 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
 
 def parse_message(body: Mapping[str, Any]) -> Reply:
     """Read the reply of Anthropic's `/messages`, which counts cached tokens apart."""
-    (text, thought), usage = _split_content([*body["content"]]), body.get("usage") or {}
+    text, thought = _split_content([*body["content"]])
+    usage = body.get("usage") or {}
     read = sum(count or 0 for name, count in usage.items() if name.endswith("input_tokens"))
     return Reply(text, read, usage.get("output_tokens") or 0, find_lack(text, body["stop_reason"]), thought=thought)
 

@@ -142,7 +142,8 @@ def _list_recent_attempts(history: Sequence[tuple[int, UpdateEntry]]) -> list[_A
     """List the prompts of the newest updates, back to EARLIER_PASSES passing samples, the most solved first."""
     attempts: list[_Attempt] = []
     for cycle, row in dropwhile(lambda update: not update[1]["solved"], reversed(history)):
-        prefills, temperature = row.get("openings", {}), row.get("decided", {}).get("temperature")
+        prefills = row.get("openings", {})
+        temperature = row.get("decided", {}).get("temperature")
         attempts += [
             _Attempt(cycle, id_, count, row["solved"].get(id_, 0), prefills.get(id_), temperature)
             for id_, count in row["prompts"].items()

@@ -58,11 +58,17 @@ class Cycle:
         self, prompts: TrainingPrompts, policy: SamplingPolicy, monitor: Monitor, initial_adapter: Path | None
     ) -> None:
         config, folder, number, staleness = prompts.config, prompts.folder, policy.cycle, policy.staleness
-        self.policy, self.number, self.plan, self.staleness = policy, number, policy.updates, staleness
+        self.policy = policy
+        self.number = number
+        self.plan = policy.updates
+        self.staleness = staleness
         self.initial_adapter = initial_adapter
         """The adapter that the cycle began with. None: the base model."""
         self.is_of_references, self.number_in_stage = policy.is_of_references, policy.number_in_stage
-        self._prompts, self._config, self._folder, self._monitor = prompts.by_id, config, folder, monitor
+        self._prompts = prompts.by_id
+        self._config = config
+        self._folder = folder
+        self._monitor = monitor
         self._updates_file, self._kept_file = folder.rows(number, "updates"), folder.rows(number, "kept")
         self.done = folder.read_updates([number])
         self._drop_unfinished_updates()

@@ -194,7 +194,8 @@ class Evaluator:
         entry = self.folder.cycle(cycle)
         if not self.held_out or ("eval" in entry and "eval_unfinished" not in entry):
             return
-        requests, checkpoint = list(self._make_requests(cycle)), Checkpoint(cycle, entry.get("eval_update"))
+        requests = list(self._make_requests(cycle))
+        checkpoint = Checkpoint(cycle, entry.get("eval_update"))
         files = self.folder.evaluation_rows(checkpoint)
         if cycle == 0 and self.same_start:
             _reuse_samples(self.same_start.evaluation_rows(checkpoint)[0], files[0], requests)

@@ -36,7 +36,8 @@ def choose_final_model(folder: RunFolder, prompts: Mapping[str, Task], start_ada
 
     Of the checkpoints within cycles, only the chosen one, the latest and the one that solves most are kept.
     """
-    checkpoints, link = folder.list_checkpoints(), folder.path / "final_model"
+    checkpoints = folder.list_checkpoints()
+    link = folder.path / "final_model"
     *_, latest = checkpoints
     if not latest.cycle:
         folder.statistics["best_cycle"] = None

@@ -92,7 +92,9 @@ class SamplingPolicy:
         self._config, followed = config, RunFolder(control_of) if control_of else folder
         self._followed = {row["update"]: row for row in followed.read_updates([cycle])} if control_of else {}
         """In a control, its run's updates of this cycle, which take the place of its own."""
-        self.cycle, self.staleness, self.number_in_stage = cycle, staleness, prompts.count_in_stage(cycle)
+        self.cycle = cycle
+        self.staleness = staleness
+        self.number_in_stage = prompts.count_in_stage(cycle)
         self.is_of_references = cycle in folder.reference_cycles
         self._refines = config.raft.reacts_to_stalls and config.raft.refine
         self._explores = config.raft.reacts_to_stalls and not (config.raft.refine or is_fine_tuned)

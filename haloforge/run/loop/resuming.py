@@ -24,7 +24,8 @@ def is_cycle_trained(folder: RunFolder, cycle: int) -> bool:
 
 def is_adapter_whole(adapter: Path) -> bool:
     """Whether the weights, the report, and any optimizer's state and average have all reached the disk."""
-    optimizer, has_report = adapter / OPTIMIZER_FILE, bool(read_json_object(adapter / UPDATE_REPORT_FILE))
+    optimizer = adapter / OPTIMIZER_FILE
+    has_report = bool(read_json_object(adapter / UPDATE_REPORT_FILE))
     has_weights = is_whole(adapter) and is_whole(find_average(adapter))
     return has_weights and has_report and (not optimizer.exists() or zipfile.is_zipfile(optimizer))
 

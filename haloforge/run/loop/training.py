@@ -153,7 +153,8 @@ class Training:
         else:  # without examples the trainer writes its weights unchanged
             await self.trainer.update([], 0.0, 0, cycle.number, self.folder.final(cycle.number), lambda _: None)
         self.record_report(cycle.number)
-        if "loss_before" in (entry := self.folder.cycle(cycle.number)):
+        entry = self.folder.cycle(cycle.number)
+        if "loss_before" in entry:
             figures = (entry["kept"], entry["optimizer_steps"], entry["loss_before"], entry["loss_after"])
             log.info("cycle %d: trained on %d samples, %d steps, loss %.4f → %.4f", cycle.number, *figures)
             for notice in () if self.config.raft.update_size else entry["notices"]:

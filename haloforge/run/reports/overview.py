@@ -27,7 +27,10 @@ class Overview(ProgressListener):
         self, folder: RunFolder, samples: int, deadline: Deadline | None, publish: Callable[[float, str], None]
     ) -> None:
         """Args: samples: the number of samples in a cycle."""
-        self._folder, self._samples, self._deadline, self._publish = folder, samples, deadline, publish
+        self._folder = folder
+        self._samples = samples
+        self._deadline = deadline
+        self._publish = publish
         self._allowed_s = deadline.seconds_left if deadline else 0.0
         self._stages: dict[str, Stage] = {}
         """The latest stage of each name."""
@@ -38,7 +41,8 @@ class Overview(ProgressListener):
         self._stage = self._stages[stage.name] = stage
 
     def tick(self) -> None:
-        if (stage := self._stage) is None or time.monotonic() - self._published < FILE_EVERY_S:
+        stage = self._stage
+        if stage is None or time.monotonic() - self._published < FILE_EVERY_S:
             return
         self._published = time.monotonic()
         sampled = stage.reached / stage.total if stage.updates and stage.total else 0.0

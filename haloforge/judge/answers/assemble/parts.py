@@ -183,7 +183,8 @@ class Assembly:
 
         Where the task's set stops at the function's end, it is kept only if the body uses something of it.
         """
-        mask, used = self.mask(rest), find_identifiers(self.mask(body))
+        mask = self.mask(rest)
+        used = find_identifiers(self.mask(body))
         declared = list_declared(rest, self.language)
         if self.language in get_profile(self.prompt.graded_as).stop and not list_names(declared) & used:
             return ""

@@ -54,7 +54,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     member = _member(mask, secret, in_class=count_open_braces(mask) < 0)
     whole = program.code.rstrip("\n") + "\n" + tests[:head] + "\n" + member + "\n" + tests[head:]
     ours = f"{secret.name}.cs"
-    text, values = _HARNESS, {"NAME": secret.name, "BYTES": NONCE_BYTES, "GIVEN": secret.failure_key, "KEY": secret.key}
+    text = _HARNESS
+    values = {"NAME": secret.name, "BYTES": NONCE_BYTES, "GIVEN": secret.failure_key, "KEY": secret.key}
     for word, value in values.items():
         text = text.replace(word, str(value))
     return HarnessProgram({program.main: whole, ours: text}, ours, 1, harness_files=(program.main, ours))

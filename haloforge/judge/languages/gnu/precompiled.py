@@ -101,7 +101,8 @@ def find_leading_headers(code: str) -> tuple[str, ...]:
     found: dict[str, None] = {}
     at = 0
     while step := _STEP.match(code, at):
-        if header := step["header"]:
+        header = step["header"]
+        if header:
             if header not in UNORDERED_HEADERS and header not in ORDERED_HEADERS:
                 break
             found[header] = None

@@ -38,7 +38,8 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     of_tests = {} if beside else _imports(tests)
     if of_tests:  # they cannot stand behind the answer's functions
         tests = _cut(tests, _find_headers(task.mask(tests)))
-    mask, package = task.mask(code), _package(code, task)
+    mask = task.mask(code)
+    package = _package(code, task)
     own = task.items(mask)
     if beside:
         wanted = _package(tests, task) or package or "main"

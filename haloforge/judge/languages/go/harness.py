@@ -145,7 +145,8 @@ def find_examples(tests: str) -> tuple[Example, ...]:
         name = find_function_name(item, "go") or ""
         if re.match(r"Example(?![a-z])", name) and re.search(r"\(\s*\)$", item.head) and item.head.startswith("func "):
             text = _last_comment(tests[item.brace : item.end])
-            if marker := _OUTPUT.match(text):
+            marker = _OUTPUT.match(text)
+            if marker:
                 found.append(Example(name, text[marker.end() :], bool(marker[1])))
     return tuple(found)
 

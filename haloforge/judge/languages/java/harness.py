@@ -112,7 +112,8 @@ def _write_list(names: list[str]) -> str:
 
 def _guard_equals(code: str, secret: HarnessSecret) -> str:
     """Make each `equals` of the answer ask the harness to confirm a yes. Line numbers are kept."""
-    name, edits = secret.name, []
+    name = secret.name
+    edits = []
     for found in _EQUALS.finditer(mask_literals(code, "java")):
         body = f"return {name}equals({found[1]}) && p{name}.{name}.confirm(this, {found[1]});"
         edits.append((found.end(), found.end(), f" {body} }} private boolean {name}equals(Object {found[1]}) {{"))

@@ -51,7 +51,8 @@ def find_main_class(code: str) -> str:
 
 def fit_any_file(code: str) -> str:
     """Remove `package` and each top-level `public`, which would dictate the file's name. Line numbers are kept."""
-    mask, edits = mask_literals(code, "java"), []
+    mask = mask_literals(code, "java")
+    edits = []
     for item in find_declarations(mask, "java"):
         if re.match(r"package\s", item.head):
             edits.append((item.start, item.end, "\n" * code.count("\n", item.start, item.end)))

@@ -142,7 +142,8 @@ def plan_suite(
     if not imported and not _INDIRECT.search(tests):
         _require_use(tree, asked, names)
     helpers = {name: form for name, form in _functions(given).items() if name in _globals(tests)[0]}
-    suite, marks = Suite(kind, tests, asked=asked, helpers=helpers, modules=modules), MarkInserter()
+    suite = Suite(kind, tests, asked=asked, helpers=helpers, modules=modules)
+    marks = MarkInserter()
     if kind == PYTEST:
         future = [node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"]
         head = parse_module(f"{given}\n" + f"from solution import {', '.join(asked)}" * bool(asked)).body
@@ -238,7 +239,8 @@ def _names(
         found = assembling.find_bound_names(node) - given - set(names)
         if found:
             given |= found
-            text, is_import = ast.unparse(node), isinstance(node, ast.Import | ast.ImportFrom)
+            text = ast.unparse(node)
+            is_import = isinstance(node, ast.Import | ast.ImportFrom)
             parts.append(f"try: {text}\nexcept ImportError: pass" if is_import else text)
     for name in sorted(_modules_used(nodes) & wanted - given - set(names)):
         given.add(name)

@@ -240,7 +240,8 @@ class _Result(unittest.TestResult):
 
 def _unittest(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any]:
     loader = unittest.TestLoader()
-    tests, result = unittest.TestSuite(), _Result()
+    tests = unittest.TestSuite()
+    result = _Result()
     failed: list[list[str]] = []
     try:
         if suite["program"]:

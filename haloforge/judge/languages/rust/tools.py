@@ -34,5 +34,6 @@ def _rustup_toolchains() -> Iterator[str]:
         default = str(tomllib.loads((home / "settings.toml").read_text()).get("default_toolchain", ""))
     except (OSError, ValueError):
         default = ""
-    wanted, folders = os.environ.get("RUSTUP_TOOLCHAIN") or default, sorted((home / "toolchains").glob("*"))
+    wanted = os.environ.get("RUSTUP_TOOLCHAIN") or default
+    folders = sorted((home / "toolchains").glob("*"))
     yield from map(str, sorted(folders, key=lambda folder: not folder.name.startswith(wanted)))

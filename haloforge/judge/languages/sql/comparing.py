@@ -88,7 +88,8 @@ class Expected:
             backwards: the rows when SQLite reads each table from its end.
             is_secret: they come from a column of secrets, so no verdict shows them.
         """
-        self._rule, self._is_secret = rule, is_secret
+        self._rule = rule
+        self._is_secret = is_secret
         self.rows = self._normalise(rows)
         up, down = map(self._normalise, tie_variants or (rows, rows))
         turned = self.rows if backwards is None else self._normalise(backwards)

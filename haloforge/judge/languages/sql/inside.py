@@ -128,7 +128,8 @@ def print_values(path: bytes) -> None:
 
     Left out are addresses, secrets, a column that has mostly secrets, and a row that names one, as settings do.
     """
-    connection, columns = open_database(path.decode()), []
+    connection = open_database(path.decode())
+    columns = []
     for table, _ in list_objects(connection, "table"):
         with suppress(sqlite3.OperationalError):  # a virtual table of an extension
             rows = connection.execute(f"SELECT * FROM {quote_name(table)} LIMIT {SCANNED_ROWS}")

@@ -49,7 +49,8 @@ class CompileServerPool:
         """Compile on a server. Return None if it is unsure of the result, or anything went wrong."""
         with suppress(SandboxFault, MissingTool, ValueError), ExitStack() as unless_kept:
             try:
-                (opened, left), limit_s = self._idle.get_nowait(), COMPILE_TIMEOUT_S
+                opened, left = self._idle.get_nowait()
+                limit_s = COMPILE_TIMEOUT_S
                 unless_kept.callback(opened.close)
             except queue.Empty:
                 server = self._describe(self._level)

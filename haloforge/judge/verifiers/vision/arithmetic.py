@@ -144,7 +144,8 @@ class _Reader:
     """Calculates a text of numbers, brackets and + - * / × ÷ %. Raises ValueError where it is malformed."""
 
     def __init__(self, text: str, percent: Fraction) -> None:
-        self.text, self.percent = text, percent
+        self.text = text
+        self.percent = percent
         self.operands: list[Operand] = []
         self._left = _TOKEN.findall(text)[::-1]
 

@@ -112,7 +112,8 @@ def find_entry_points(task: Task) -> tuple[str, ...]:
 
 def find_given_code(task: Task, names: tuple[str, ...]) -> list[ast.stmt]:
     """Return what the prompt's code defines besides what it asks for: imports, constants, helpers."""
-    began, kinds = _began(task), (*IMPORT_NODES, *DEFINITION_NODES, ast.Assign, ast.AnnAssign)
+    began = _began(task)
+    kinds = (*IMPORT_NODES, *DEFINITION_NODES, ast.Assign, ast.AnnAssign)
     nodes = began.tree.body[:-1] if began else []
     return [node for node in nodes if isinstance(node, kinds) and not find_bound_names(node) & {*names}]
 
@@ -124,7 +125,8 @@ def _began(task: Task) -> _OpenPrompt | None:
         margin = last.removesuffix(last.lstrip(" \t"))
         for indent in (margin, margin + "    "):
             closed = f"{code.rstrip()}\n{indent}pass\n"
-            if (tree := parse_python(closed)) and (function := _last_function(tree)):
+            tree = parse_python(closed)
+            if tree and (function := _last_function(tree)):
                 return _OpenPrompt(code, closed, tree, function, indent)
     return None
 
@@ -217,7 +219,8 @@ def _is_main_guard(node: ast.stmt) -> bool:
 def _called(tests: str, names: tuple[str, ...]) -> str:
     """Append calls of `check` and of `test…` functions that the tests define but never call."""
     tree = parse_python(tests)
-    if tree is None or not (defined := [node for node in tree.body if isinstance(node, ast.FunctionDef)]):
+    defined = [node for node in tree.body if isinstance(node, ast.FunctionDef)] if tree else []
+    if tree is None or not defined:
         return tests
     called = list_callees(tree)
     extra: list[str] = []

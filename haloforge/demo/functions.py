@@ -15,7 +15,6 @@ from typing import Any, NamedTuple
 
 from haloforge.core.files import format_json_line, write_shared_folder
 from haloforge.core.records import Task
-from haloforge.demo.replay_kinds import REPLAY_KINDS
 from haloforge.engine.seeds import derive_seed
 from haloforge.judge.tasks.prompts import format_prompt_row
 
@@ -178,6 +177,69 @@ HELD_OUT_KINDS = (
          "n > 1 and all(n % d for d in range(2, n))"),
 )  # fmt: skip
 
+REPLAY_KINDS = (
+    ("shipping_cost(numbers)", "the cost of sending parcels of these weights: 3 for each that weighs at most $A, and 5 "
+     "for each heavier one", "sum(3 if x <= $A else 5 for x in numbers)"),
+    ("basket_price(numbers)", "the total of the prices, where the cheapest item is free and $A is added for delivery",
+     "sum(numbers) - min(numbers) + $A"),
+    ("jury_score(numbers)", "the sum of the marks after one highest and one lowest mark have been dropped",
+     "sum(sorted(numbers)[1:-1])"),
+    ("weekly_pay(n)", "the pay for n hours: 10 for each of the first $B hours, and 15 for each further hour",
+     "10 * n + 5 * max(0, n - $B)"),
+    ("ticket_price(n)", "the price for a visitor of age n: 0 below age $A, 4 below age $B, and otherwise 9",
+     "0 if n < $A else 4 if n < $B else 9"),
+    ("boxes_needed(a, b)", "how many boxes a apples and b pears need together, if a box holds $A fruits",
+     "-(-(a + b) // $A)"),
+    ("format_days(n)", "n days as whole weeks and remaining days, in the form '2w 3d'", "f'{n // 7}w {n % 7}d'"),
+    ("fewest_coins(n)", "the smallest number of coins worth 10, 5 and 1 that add up to n",
+     "n // 10 + n % 10 // 5 + n % 5"),
+    ("count_rises(numbers)", "how many readings are higher than the reading before them",
+     "sum(b > a for a, b in zip(numbers, numbers[1:]))"),
+    ("largest_jump(numbers)", "the largest absolute difference between two neighbours in the list",
+     "max(abs(b - a) for a, b in zip(numbers, numbers[1:]))"),
+    ("count_peaks(numbers)", "how many inner elements are greater than both of their neighbours",
+     "sum(a < b > c for a, b, c in zip(numbers, numbers[1:], numbers[2:]))"),
+    ("best_window(numbers)", "the largest sum of three consecutive elements",
+     "max(map(sum, zip(numbers, numbers[1:], numbers[2:])))"),
+    ("above_average(numbers)", "a sorted list of the numbers that are greater than the average of the list",
+     "sorted(x for x in numbers if x * len(numbers) > sum(numbers))"),
+    ("shift_to_zero(numbers)", "a list in which the smallest number is subtracted from each, and the result doubled",
+     "[2 * (x - min(numbers)) for x in numbers]"),
+    ("small_first(numbers)", "one list of the numbers below $A followed by all others, each part in its old order",
+     "sorted(numbers, key=lambda x: x >= $A)"),
+    ("swap_ends(numbers)", "a copy of the list in which the first and the last element have changed places",
+     "[numbers[-1], *numbers[1:-1], numbers[0]]"),
+    ("rotate_left(numbers, n)", "the list rotated n places to the left, where n may exceed its length",
+     "numbers[n % len(numbers):] + numbers[:n % len(numbers)]"),
+    ("count_pairs(numbers)", "how many pairs of positions i < j hold numbers that differ by less than $A",
+     "sum(abs(x - y) < $A for i, x in enumerate(numbers) for y in numbers[:i])"),
+    ("over_budget(numbers)", "the first index at which the running total exceeds $B, or -1 if it never does",
+     "next((i for i in range(len(numbers)) if sum(numbers[:i + 1]) > $B), -1)"),
+    ("missing_seats(numbers)", "a sorted list of the integers from 1 to the list's maximum that are not in the list",
+     "[x for x in range(1, max(numbers)) if x not in numbers]"),
+    ("summarise(numbers)", "a dict with the keys 'low', 'high' and 'total' for the minimum, maximum and sum",
+     "{'low': min(numbers), 'high': max(numbers), 'total': sum(numbers)}"),
+    ("top_three(numbers, others)", "the three largest numbers of both lists together, from large to small",
+     "sorted(numbers + others)[:-4:-1]"),
+    ("group_by_initial(words)", "a dict from each first letter to the list of the words that begin with it",
+     "{w[0]: [v for v in words if v[0] == w[0]] for w in words}"),
+    ("pad_words(words)", "a list of the words, each padded with dots on the right to the length of the longest",
+     "[w.ljust(max(map(len, words)), '.') for w in words]"),
+    ("number_lines(words)", "a list of the words in alphabetical order, numbered in the form '1. apple'",
+     "[f'{i}. {w}' for i, w in enumerate(sorted(words), 1)]"),
+    ("camel_case(text)", "the words of text joined without spaces, all but the first with a capital first letter",
+     "text[0] + text.title().replace(' ', '')[1:]"),
+    ("censor(text)", "the text with each word that contains '$C' replaced by '***'",
+     "' '.join('***' if '$C' in w else w for w in text.split())"),
+    ("make_slug(text)", "the first three letters of each word of text, joined by hyphens",
+     "'-'.join(w[:3] for w in text.split())"),
+    ("length_table(text)", "a dict from each word length in text to the number of words of that length",
+     "{len(w): sum(len(v) == len(w) for v in text.split()) for w in text.split()}"),
+    ("word_score(word)", "the score of word: 5 points for each '$C', 3 for each '$D', and 1 for any other letter",
+     "len(word) + 4 * word.count('$C') + 2 * word.count('$D')"),
+)  # fmt: skip
+"""Signature, description and answer; none is from a benchmark. Each takes several steps: a project's gaps teach a
+model to answer in one line and to skip steps, and replayed one-liners would teach the same."""
 _WORDS = (
     "apple", "banana", "cat", "dog", "egg", "fish", "garden", "house", "island", "juice", "kite", "lemon", "moon",
     "night", "ocean", "paper", "queen", "river", "stone", "tree", "umbrella", "violet", "water", "yellow", "zebra",

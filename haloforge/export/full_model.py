@@ -109,3 +109,26 @@ def _drop_other_copy(file: Path) -> None:
     config = json.loads(file.read_text(encoding="utf-8"))
     if config.pop("chat_template", None):
         file.write_text(json.dumps(config, indent=2, ensure_ascii=False) + "\n", encoding="utf-8")
+
+
+def load_full_model(folder: Path, trust_remote_code: bool) -> None:
+    """Load tokenizer and model with transformers, onto the meta device, where the weights take no memory."""
+    import transformers
+
+    transformers.logging.disable_progress_bar()
+    options = {"trust_remote_code": trust_remote_code}
+    try:
+        load_tokenizer(folder, trust_remote_code)
+        config = transformers.AutoConfig.from_pretrained(folder, **options)
+        has_images = type(config) in transformers.MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING
+        kind = transformers.AutoModelForImageTextToText if has_images else transformers.AutoModelForCausalLM
+        _, found = kind.from_pretrained(
+            folder, device_map="meta", output_loading_info=True, ignore_mismatched_sizes=True, **options
+        )
+    except Exception as e:  # a model's own code may raise anything
+        raise RunStopped(f"{folder} is written, but transformers cannot load it: {e}") from e
+    if faulty := sorted({*found["missing_keys"], *(name for name, *_ in found["mismatched_keys"])}):
+        raise RunStopped(
+            f"{folder} is written, but {len(faulty)} of the tensors that its config.json asks for are missing or have "
+            f"another shape, such as {faulty[0]}"
+        )

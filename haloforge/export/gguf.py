@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib.util
 import logging
 import os
 import sys
@@ -20,6 +21,14 @@ QUANTISATION_TYPES = {"q4_0": 2, "q4_k_m": 15, "q5_k_m": 17, "q6_k": 18, "q8_0":
 """llama.cpp's numbers of its file types, the smallest file first."""
 SMALLEST = "smallest"
 """In place of a type: the first of them that answers nearly as well as f16."""
+_LOAD_GGUF = """
+import sys, xllamacpp
+settings = xllamacpp.CommonParams()
+settings.model.path, settings.n_ctx, settings.n_parallel, settings.warmup = sys.argv[1], 256, 1, False
+settings.cpuparams.n_threads = 1
+reply = xllamacpp.Server(settings).handle_completions({"prompt": [1], "max_tokens": 1, "grammar": 'root ::= "a"'})
+sys.exit(0 if "choices" in reply else str(reply))
+"""
 
 
 class Tools(NamedTuple):
@@ -73,3 +82,13 @@ def quantise(source: Path, target: Path, kind: str, quantiser: Sequence[str]) ->
         raise RunStopped(f"llama.cpp cannot quantise this model: {explain_failure(done)}")
     if fallback := next((line for line in done.stderr.splitlines() if "fallback" in line), None):
         log.info("%s", fallback.strip())
+
+
+def load_gguf(file: Path) -> None:
+    """Load the file and compute one token, in a process of its own, because llama.cpp may abort. Raises RunStopped."""
+    if importlib.util.find_spec("xllamacpp") is None:
+        log.warning("%s was not test-loaded, because this Python lacks %s", file.name, llama_cpp.PACKAGE)
+        return
+    done = run_program(sys.executable, "-c", _LOAD_GGUF, file)
+    if done.returncode:
+        raise RunStopped(f"llama.cpp cannot load {file.name}: {explain_failure(done)}")

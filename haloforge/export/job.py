@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, HaloforgeError
-from haloforge.export import full_model, gguf, judging, loading, onnx
+from haloforge.export import full_model, gguf, judging, onnx
 from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource, choose_output_folder, find_source
 from haloforge.model import hub
@@ -94,7 +94,7 @@ def export_model(
     if form == "merged":
         full_model.write_full_model(source, out, dtype)
         copy_licences(Path(source.start.base_dir), out)
-        loading.load_full_model(out, source.config.model.trust_remote_code)
+        full_model.load_full_model(out, source.config.model.trust_remote_code)
         rate = _measure(source, out, lambda: judging.answer_by_vllm(source, out))
         return out, _report_loss(source, out, form, {form: rate}, check)
     out.mkdir(parents=True, exist_ok=True)
@@ -102,7 +102,7 @@ def export_model(
         if form == "onnx":
             onnx.write_onnx(full_model.write_full_model(source, Path(scratch) / "model", dtype), out)
             copy_licences(Path(source.start.base_dir), out)
-            loading.load_onnx(out)
+            onnx.load_onnx(out)
             rate = _measure(source, out, lambda: judging.answer_by_onnxruntime(source, out))
             return out, _report_loss(source, out, form, {form: rate}, check)
         whole = full_model.write_full_model(source, Path(scratch) / "model", dtype or "float16")
@@ -152,7 +152,7 @@ class _GgufFiles:
 
     def _load(self, kind: str) -> Path:
         if kind not in self._loaded:
-            loading.load_gguf(self._make(kind))
+            gguf.load_gguf(self._make(kind))
             self._loaded.add(kind)
         return self._files[kind]
 

@@ -28,3 +28,12 @@ def write_onnx(model: Path, out: Path) -> None:
         done = run_program(*builder, "-i", model, "-o", out, "-p", "fp32", "-e", "cpu", "-c", scratch)
     if done.returncode or not (out / "model.onnx").is_file():
         raise RunStopped(f"onnxruntime-genai's builder cannot convert this model: {explain_failure(done)}")
+
+
+def load_onnx(folder: Path) -> None:
+    import onnxruntime_genai as genai
+
+    try:
+        genai.Tokenizer(genai.Model(str(folder)))
+    except RuntimeError as e:
+        raise RunStopped(f"{folder} is written, but onnxruntime-genai cannot load it: {e}") from e

@@ -12,8 +12,8 @@ import pytest
 from haloforge.core.errors import BadInput
 from haloforge.data import geoquery
 from haloforge.data.prepare import prepare_data
-from haloforge.jobs.preparation.few_shot import add_few_shot, read_few_shot, refuse_leaked_answers
-from haloforge.jobs.preparation.leaks import drop_leaks
+from haloforge.jobs.preparation.leaks import drop_leaks, refuse_leaked_answers
+from haloforge.jobs.preparation.tasks import add_few_shot, read_few_shot
 from haloforge.judge.tasks.prompts import read_prompts
 from tests.support.shop import write_database
 

@@ -8,7 +8,8 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import PASSED, Task
 from haloforge.demo.builtin import find_builtin_file
 from haloforge.demo.programs import PROGRAM_FILES, make_program_tasks
-from haloforge.jobs.preparation.few_shot import read_few_shot, refuse_leaked_answers
+from haloforge.jobs.preparation.leaks import refuse_leaked_answers
+from haloforge.jobs.preparation.tasks import read_few_shot
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import MultiLanguageVerifier
 

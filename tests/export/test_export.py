@@ -12,7 +12,7 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import LINE_TOKENS, Place, Task
-from haloforge.export import job, judging, loading
+from haloforge.export import job, judging, onnx
 from haloforge.export.full_model import read_dtype, write_full_model
 from haloforge.export.judging import cut_at_stop
 from haloforge.export.modelfile import build_modelfile, convert_template
@@ -152,7 +152,7 @@ def test_a_full_model_is_loaded_once_and_a_missing_tensor_is_named(tmp_path, fam
 
 def test_an_onnx_folder_that_does_not_load_is_named(tmp_path):
     with pytest.raises(RunStopped, match=r"onnxruntime-genai cannot load it: .*genai_config\.json"):
-        loading.load_onnx(tmp_path)
+        onnx.load_onnx(tmp_path)
 
 
 def test_the_licence_of_a_model_from_the_hub_is_fetched_without_changing_its_folder(tmp_path, monkeypatch, caplog):

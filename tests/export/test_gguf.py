@@ -12,7 +12,7 @@ import pytest
 
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, RunStopped
-from haloforge.export import gguf, job, judging, llama_cpp, loading
+from haloforge.export import gguf, job, judging, llama_cpp
 from haloforge.export.modelfile import build_modelfile
 from haloforge.model.checkpoint import find_model
 from haloforge.model.infill import INFILL_FORMATS
@@ -46,7 +46,7 @@ def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home
     monkeypatch.setattr(gguf, "find_tools", lambda *_: gguf.Tools(tmp_path, ()))
     monkeypatch.setattr(gguf, "convert_model", lambda model, file, converter: file.write_text("f16"))
     monkeypatch.setattr(gguf, "quantise", lambda whole, file, kind, quantiser: file.write_text(kind))
-    monkeypatch.setattr(loading, "load_gguf", lambda file: loaded.append(file.read_text()))
+    monkeypatch.setattr(gguf, "load_gguf", lambda file: loaded.append(file.read_text()))
     monkeypatch.setattr(judging, "answer_by_llama_cpp", lambda source, file, model: file.read_text())
     monkeypatch.setattr(judging, "measure_greedy_rate", lambda source, kind: rates[kind])
     model, out = str(build_model(tmp_path / "m", "llama")), tmp_path / "out"

@@ -7,25 +7,31 @@ hint is made of fixed words, and never of a verdict with parts taken out.
 
 from __future__ import annotations
 
+import itertools
 import logging
 import re
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
+from typing import Self
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.files import RowFile, read_whole_lines
-from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, Turn, VerifyResult
+from haloforge.core.records import INFRA_ERROR, PASSED, Answer, SampleRequest, Task, Turn, VerifyResult
 from haloforge.data.generating import get_backend
 from haloforge.data.generating.backends import Backend, Spent
-from haloforge.data.generating.local import LocalBackend
 from haloforge.data.overlap import find_leaks
+from haloforge.engine.local import make_local_engine
+from haloforge.engine.settings import EngineSettings
+from haloforge.hardware.packages import require_packages
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
+from haloforge.model.checkpoint import find_model, read_context_length, resolve_start_point
+from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
 from haloforge.model.server.workers import run_workers
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
@@ -50,6 +56,7 @@ _HINTS = {
 }
 _SLIPS = re.compile(r"\b(?:Name|UnboundLocal|Import|ModuleNotFound|Attribute|Index|Key|ZeroDivision|Recursion)Error\b")
 """The Python exceptions that careless mistakes raise."""
+CONTEXT_TOKENS, REPLY_TOKENS = 4096, 1024
 
 
 def find_teacher(backend: str, model: str | None, url: str | None) -> Backend:
@@ -201,3 +208,41 @@ def describe_try(reply: str, hint: str) -> str:
 def describe_failure(result: VerifyResult) -> str:
     """Return the whole failure, for people to read. No model may see it."""
     return "\n".join(filter(None, (result.details or result.status, result.error)))[:FAILURE_CHARACTERS]
+
+
+class LocalBackend:
+    """A teacher on this machine, in haloforge's own engine. It decodes greedily and stops after a code block."""
+
+    at_once = 32
+
+    def __init__(self, model: str | None) -> None:
+        """Check the model and the packages without loading anything. Raises BadInput or MissingTool."""
+        if not model:
+            raise BadInput("backend local needs a model: --model FOLDER, or a hub id")
+        require_packages("torch", "transformers", "vllm")
+        self.model, self._start = model, resolve_start_point(find_model(model))
+        if self._start.adapter_dir:
+            raise BadInput(f"{model} is an adapter: make a full model of it with `haloforge export`")
+        context = min(CONTEXT_TOKENS, read_context_length(self._start.base_dir) or CONTEXT_TOKENS)
+        self._reply_tokens, self._numbers = min(REPLY_TOKENS, context // 2), itertools.count()
+        self._engine = make_local_engine(
+            EngineSettings(self._start.base_dir, max_model_len=context, max_num_seqs=self.at_once, stop=("\n```\n",))
+        )
+
+    async def __aenter__(self) -> Self:
+        self._start.fetch_weights()
+        await self._engine.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._engine.close()
+
+    async def ask(self, system: str, question: str) -> Reply:
+        name = str(next(self._numbers))
+        task = Task(name, question, before=(Turn("system", system),))
+        try:
+            sample = await self._engine.sample(SampleRequest(name, task, 0, 0, 0, 0.0, self._reply_tokens))
+        except BadInput:  # the question leaves no room for it
+            return Reply("", 0, 0, TOO_LONG)
+        lacks = CUT_OFF if sample.finish_reason == "length" else None if sample.text.strip() else EMPTY
+        return Reply(sample.text, len(sample.prompt_token_ids), len(sample.token_ids), lacks)

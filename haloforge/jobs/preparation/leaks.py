@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
+from haloforge.data.likeness import normalise_text
 from haloforge.data.overlap import find_leaks
 
 log = logging.getLogger("haloforge")
+
+MIN_LEAK_CHARACTERS = 40
+"""A shorter text may be in the few-shot context by chance, and does not count as a leak."""
 
 
 def drop_benchmark_tasks(prompts: Mapping[str, Task], file: str) -> dict[str, Task]:
@@ -49,3 +53,13 @@ def drop_leaks(
         )
     gone = {leak.text_index for leak in found}
     return {id_: prompts[id_] for at, id_ in enumerate(ids) if at not in gone}
+
+
+def refuse_leaked_answers(prompts: Iterable[Task], held_out: Iterable[Task]) -> None:
+    """Raise BadInput if a prompt's few-shot context contains the text or the solution of a held-out task."""
+    contexts = {normalise_text("\n".join(turn.text for turn in turns)) for turns in {one.few_shot for one in prompts}}
+    for prompt in held_out:
+        for what, text in (("text", prompt.text), ("solution", prompt.reference or "")):
+            text = normalise_text(text)
+            if len(text) >= MIN_LEAK_CHARACTERS and any(text in context for context in contexts):
+                raise BadInput(f"the few-shot context contains the {what} of the held-out task {prompt.id}: remove it")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import random
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -12,15 +13,17 @@ from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import suggest_upload
-from haloforge.core.records import Task
+from haloforge.core.records import Task, Turn
+from haloforge.core.texts import read_text
 from haloforge.data.overlap import assign_groups
 from haloforge.demo.builtin import find_builtin_demo, find_builtin_file
 from haloforge.demo.folder import DemoFolder
 from haloforge.engine.seeds import derive_seed
-from haloforge.jobs.preparation.few_shot import add_few_shot, read_few_shot, refuse_leaked_answers
+from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, read_prompts, refuse_evaluation_data
 from haloforge.judge.verifiers.custom import is_custom
+from haloforge.trainer.sft_rows import read_sft_rows
 
 log = logging.getLogger("haloforge")
 
@@ -141,3 +144,29 @@ def choose_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: Ba
         held_out = {name: add_few_shot(group, few_shot) for name, group in held_out.items()}
         refuse_leaked_answers(prompts.values(), [p for group in held_out.values() for p in group.values()])
     return Tasks(demo, prompts, held_out)
+
+
+def read_few_shot(path: Path) -> tuple[Turn, ...]:
+    """Read rows of questions and answers as earlier turns, or any other file as a text to put before the task."""
+    if path.suffix in (".jsonl", ".json", ".csv", ".parquet"):
+        turns: list[Turn] = []
+        for row in read_sft_rows(path):
+            if row.prompt is None:
+                raise BadInput(f"generation.few_shot: a row of {path} has no question; expected prompt and completion")
+            turns += [*row.before, Turn("user", row.prompt), Turn("assistant", row.completion)]
+        return tuple(turns)
+    text = read_text(path, "few-shot context").strip()
+    if not text:
+        raise BadInput(f"generation.few_shot: {path} is empty")
+    return (Turn("user", text),)
+
+
+def add_few_shot(prompts: Mapping[str, Task], few_shot: tuple[Turn, ...]) -> dict[str, Task]:
+    """Give the context to each prompt that has none of its own. Raise BadInput for a prompt with images.
+
+    It is for sampling only: training leaves it out, so the model learns to do without it (context distillation).
+    """
+    changed = {id_: one if one.few_shot else replace(one, few_shot=few_shot) for id_, one in prompts.items()}
+    if id_ := next((id_ for id_, prompt in changed.items() if prompt.few_shot and prompt.images), None):
+        raise BadInput(f"prompt {id_} has images, which do not go with few-shot context: leave out generation.few_shot")
+    return changed

@@ -13,14 +13,14 @@ import math
 import os
 import shutil
 import time
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from statistics import fmean
 from typing import Any, cast
 
-from haloforge.core.files import make_folder, sync_paths
+from haloforge.core.files import RowFile, make_folder, sync_paths
 from haloforge.core.records import Sample, TrainingExample
 from haloforge.model.project_form import record_form
 from haloforge.run.folders.run import (
@@ -29,12 +29,12 @@ from haloforge.run.folders.run import (
     RunFolder,
     StageSeconds,
     UpdateEntry,
+    make_sample_row,
     make_verdict_row,
     parse_sample_row,
 )
 from haloforge.run.loop.diagnostics import warn_of_empty_updates
 from haloforge.run.loop.monitor import Monitor
-from haloforge.run.loop.paused import PausedAnswers
 from haloforge.run.loop.policy import DECIDED, SamplingPolicy, observe_answers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
@@ -327,3 +327,36 @@ def _link_or_copy(file: str, to: str) -> None:
         os.link(file, to)
     except OSError:  # not every file system has hard links
         shutil.copy(file, to)
+
+
+class PausedAnswers:
+    """The answers that used up the token budget of update `since` or a later one, also kept in cycle_N_paused.jsonl.
+
+    No update waits for its longest answers while the engine stands nearly empty. They pause, and go on beside a later
+    update's samples, under its weights. Only counts of tokens decide that, so a resumed run pauses the same answers.
+    """
+
+    def __init__(self, file: RowFile, since: int) -> None:
+        self._file = file
+        self._by_update: dict[int, list[Sample]] = defaultdict(list)
+        for row in file.read():
+            if row["update"] >= since:
+                self._by_update[row["update"]].append(parse_sample_row(row))
+
+    def of_update(self, update: int) -> list[Sample]:
+        return self._by_update.get(update, [])
+
+    def list_prompts(self) -> set[str]:
+        return {sample.prompt_id for samples in self._by_update.values() for sample in samples}
+
+    def add(self, update: int, sample: Sample) -> None:
+        self._by_update[update].append(sample)
+        self._file.append({"update": update, **make_sample_row(sample, "")})
+
+    def release(self, before: int) -> None:
+        """Force the answers to the disk, and forget those of the updates before this one, which have gone on."""
+        sync_paths(self._file.path)
+        self._by_update.pop(before - 1, None)
+
+    def close(self) -> None:
+        self._file.close()

@@ -9,7 +9,8 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Task, Turn
-from haloforge.jobs.preparation.few_shot import add_few_shot, read_few_shot, refuse_leaked_answers
+from haloforge.jobs.preparation.leaks import refuse_leaked_answers
+from haloforge.jobs.preparation.tasks import add_few_shot, read_few_shot
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
 from haloforge.run.reports import report
 from tests.support.fake_runs import HELD_OUT, TRAINED, make_run, play

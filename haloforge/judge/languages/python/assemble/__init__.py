@@ -219,8 +219,10 @@ def _is_main_guard(node: ast.stmt) -> bool:
 def _called(tests: str, names: tuple[str, ...]) -> str:
     """Append calls of `check` and of `test…` functions that the tests define but never call."""
     tree = parse_python(tests)
-    defined = [node for node in tree.body if isinstance(node, ast.FunctionDef)] if tree else []
-    if tree is None or not defined:
+    if tree is None:
+        return tests
+    defined = [node for node in tree.body if isinstance(node, ast.FunctionDef)]
+    if not defined:
         return tests
     called = list_callees(tree)
     extra: list[str] = []

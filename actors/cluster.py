@@ -430,7 +430,6 @@ async def run_on_node(node: Node, name: str, function: Any, *arguments: Any, **o
 
 
 def is_alive(node: Node) -> bool:
-    """Whether Ray still lists the node as alive."""
     return any(n["NodeID"] == node.id and n["Alive"] for n in ray.nodes())
 
 

@@ -15,7 +15,6 @@ FileChunk = tuple[str, bytes]
 
 
 def list_files(folder: Path) -> list[str]:
-    """Return the sorted relative paths of all files under a folder."""
     return sorted(str(p.relative_to(folder)) for p in folder.rglob("*") if p.is_file())
 
 

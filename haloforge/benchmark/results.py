@@ -50,7 +50,6 @@ def format_cost(value: float | None) -> str:
 
 
 def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequence[str]) -> Table:
-    """A row for each name with its figures."""
     from rich.table import Table
     from rich.text import Text
 

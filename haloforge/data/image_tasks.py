@@ -20,7 +20,6 @@ from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 from haloforge.judge.tasks.shapes import find_set_format, translate_row
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)
-"""The public sets with images."""
 
 
 def load_image_tasks(

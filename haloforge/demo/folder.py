@@ -77,7 +77,6 @@ class DemoStart(StartPoint):
 
     @property
     def digest(self) -> str:
-        """The recipe's digest."""
         return self.demo.digest
 
     @property

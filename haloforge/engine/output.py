@@ -37,7 +37,6 @@ def redirect_output(file: Path) -> Iterator[None]:
 
 
 def find_last_error(file: Path) -> str | None:
-    """Return the last error line in the output, or None if there is none."""
     try:
         text = file.read_text(encoding="utf-8", errors="replace")
     except OSError:

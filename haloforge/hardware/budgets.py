@@ -205,7 +205,6 @@ def _count_cache(plan: GpuPlan, cache_bytes: int, gpu: Gpu, need: MemoryNeeds) -
 
 
 def count_usable_bytes(gpu: Gpu) -> int:
-    """Return the GPU's free bytes, less a margin."""
     return max(0, gpu.free_bytes - max(int(SPARE_SHARE * gpu.free_bytes), MIN_SPARE_BYTES))
 
 

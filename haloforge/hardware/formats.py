@@ -107,7 +107,6 @@ def choose_engine_dtype(wanted: Literal["auto"] | Dtype, device: Device) -> Dtyp
 
 
 def choose_trainer_bf16(wanted: Literal["auto"] | bool, device: Device) -> bool:
-    """Whether a trainer computes in BF16, else in float32."""
     return device.bf16 if wanted == "auto" else wanted
 
 

@@ -62,7 +62,6 @@ class MemoryNeeds:
     kv_per_token: int
     """Keys and values of one token, all layers."""
     longest_tokens: int
-    """Tokens of the longest sequence."""
     requests: int = 1
     """The number of requests that the engine works on at once."""
     step_bytes: int = 0

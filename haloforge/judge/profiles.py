@@ -368,5 +368,4 @@ OWN_PROFILE = Profile("", "", marks=())
 
 
 def get_profile(name: str) -> Profile:
-    """Return the profile that a task is graded as."""
     return PROFILES.get(name, OWN_PROFILE)

@@ -32,7 +32,6 @@ _IMAGE_TOKEN_KEYS = ("image_token_id", "image_token_index", "video_token_id", "v
 
 
 def count_most_images(tasks: Iterable[Task]) -> int:
-    """Return the largest number of images in any of the tasks."""
     return max((len(task.images) for task in tasks), default=0)
 
 

@@ -10,7 +10,6 @@ from itertools import islice
 from haloforge.core.errors import BadInput
 
 MAX_SOCKET_PATH_BYTES = 107
-"""Bytes of a socket's path on Linux."""
 RANDOM_SUFFIX_LENGTH = 8
 """Characters that mkdtemp adds."""
 RAY_SOCKET_FOLDER = "haloforge-ray-", len("/session_2026-12-31_23-59-59_123456_1234567/sockets/dash_TaskEventsHead")

@@ -21,12 +21,10 @@ class Check:
 
 
 def make_check(name: str, found: str, good: bool, remedy: str) -> Check:
-    """Return a check that has the remedy only if it has failed."""
     return Check(name, found, good, "" if good else remedy)
 
 
 def format_checks(checks: Iterable[Check]) -> Iterator[str]:
-    """Format the checks as lines for a terminal."""
     for check in checks:
         yield f"{check.name:<10}{'' if check.good else 'PROBLEM: '}{check.found}"
         if check.remedy:

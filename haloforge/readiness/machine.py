@@ -44,7 +44,6 @@ class Machine:
 
     @cached_property
     def usable_gpus(self) -> tuple[Gpu, ...]:
-        """The GPUs that a run can use."""
         return select_usable_gpus(self.gpus, self.torch_build)
 
     @cached_property

@@ -24,7 +24,6 @@ HARMFUL_VARIABLES = ("HSA_OVERRIDE_GFX_VERSION", "ROCR_VISIBLE_DEVICES", "HSA_XN
 
 
 def check_any_amd(machine: Machine) -> Iterator[Check]:
-    """Check what every AMD GPU needs."""
     if machine.has_module("amdsmi"):
         yield Check("amdsmi", "installed")
     else:

@@ -35,5 +35,4 @@ def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
 
 
 def open_run_cache(config: RaftConfig, machines: Fingerprints) -> VerdictCache:
-    """Open the run's verdict cache for verifiers on machines with these fingerprints."""
     return open_verdict_cache(config.verifier.type, build_verifier_arguments(config), machines, config.verifiers.cache)

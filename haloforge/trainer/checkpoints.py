@@ -32,10 +32,8 @@ class CheckpointState:
 
     schedule: CheckpointSchedule
     folder: Path
-    """The folder in which checkpoints are written."""
     history: EvalHistory
     resume: Path | None = None
-    """The checkpoint to resume from."""
     best: Path | None = None
     """The checkpoint with the lowest eval_loss, once there is one."""
     on_checkpoint: Callable[[Path], None] | None = None

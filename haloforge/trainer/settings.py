@@ -50,7 +50,6 @@ class TrainerSettings:
     """Whether activations are recomputed to save memory. auto does so on a GPU that needs it."""
     trust_remote_code: bool = False
     images: bool = False
-    """Whether samples have images."""
     max_pixels: int = 0
     """Larger images are scaled down to this many pixels, as in the engine."""
     on_gpu: bool = False
@@ -97,7 +96,6 @@ def build_trainer_settings(
     merged: bool = False,
     images: bool = False,
 ) -> TrainerSettings:
-    """Build the settings of a RAFT run's trainer."""
     assert config.generation.dtype != "auto"
     return replace(
         _build_common_settings(config, base, threads),
@@ -112,7 +110,6 @@ def build_trainer_settings(
 
 
 def build_sft_settings(config: SftConfig, base: str, threads: int | None) -> TrainerSettings:
-    """Build the settings of the trainer that runs an SFT."""
     return replace(_build_common_settings(config, base, threads), rounds_to_q4_0=config.training.quantize == "q4_0")
 
 

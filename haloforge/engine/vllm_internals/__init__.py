@@ -53,7 +53,6 @@ def is_repetitive(token_ids: Sequence[int], rule: Any) -> bool:
 
 
 def list_cpu_head_sizes() -> list[int]:
-    """List the attention head sizes that the CPU build supports."""
     from vllm.v1.attention.backends.cpu_attn import CPUAttentionBackend
 
     return CPUAttentionBackend.get_supported_head_sizes()

@@ -219,7 +219,6 @@ def find_open_scopes(mask: str) -> list[int]:
 
 
 def find_identifiers(mask: str) -> set[str]:
-    """Return the identifiers in a masked program."""
     return set(re.findall(r"[A-Za-z_]\w*", mask))
 
 

@@ -26,7 +26,6 @@ MINED = {name: language.mining for name, language in LANGUAGES.items() if langua
 
 
 def get_title(name: str) -> str:
-    """Return the display name of a language."""
     return LANGUAGES[name].title if name in LANGUAGES else name
 
 

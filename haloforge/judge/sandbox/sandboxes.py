@@ -357,7 +357,6 @@ class Sandbox:
 
 
 _open: WeakSet[Sandbox] = WeakSet()
-"""The open sandboxes of this process."""
 
 
 def _after_fork() -> None:

@@ -15,7 +15,6 @@ _HIDDEN = (".meta", ".docs", ".approaches", ".articles", "target")
 
 
 def find_exercises(folder: Path) -> list[Path]:
-    """Return the exercises in or below `folder`, sorted."""
     return sorted(found.parent.parent for found in folder.rglob(str(EXERCISE_CONFIG)))
 
 

@@ -105,7 +105,6 @@ def rebase_paths(row: Row, folder: Path, file: Path) -> Row:
 
 
 def make_white_image(image: ImageFile) -> ImageFile:
-    """Return a white image of the same size."""
     return _white(*read_image_size(image))
 
 
@@ -197,7 +196,6 @@ def _texts(row: Row, name: str) -> tuple[str, ...]:
 
 
 def is_image_name(name: str) -> bool:
-    """Return whether the file name has an image suffix."""
     return bool(_SUFFIX.search(name))
 
 
@@ -269,7 +267,6 @@ def _write_image(data: bytes, which: str, folder: Path | None = None) -> ImageFi
 
 
 def _find_written_image(digest: str) -> Path | None:
-    """Return the file that `_write_image` has made for this image."""
     return next((paths.home() / "pictures" / digest[:2]).glob(f"{digest}.*"), None)
 
 

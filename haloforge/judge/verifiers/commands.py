@@ -59,7 +59,6 @@ class SubprocessVerifier(Verifier):
 
     @cached_property
     def _program(self) -> Tool:
-        """The program that the command starts with."""
         word = self.command.split()[0]
         path = shutil.which(word) or word
         found = None if is_visible(path) else find_python_tool(path)

@@ -95,7 +95,6 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
 
 
 def read_forecast(folder: Path) -> Forecast:
-    """Read the latest forecast of a run folder."""
     return Forecast(**read_json_object(folder / FORECAST_FILE))
 
 

@@ -32,7 +32,6 @@ class Selection(NamedTuple):
 def select_samples(
     verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], config: RaftConfig, update: Update
 ) -> Selection:
-    """Select an update's samples by the rule that the config names."""
     selection = _apply_rule(verified, prompts, config, update)
     for reason in (skip_reasons.CUT_OFF, skip_reasons.RIGHT_BUT_CUT_OFF):
         if update.max_tokens and reason in selection.left_out:  # the limit was not generation.max_new_tokens

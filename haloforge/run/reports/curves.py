@@ -27,7 +27,6 @@ def make_metrics_row(cycle: int, row: Mapping[str, float]) -> dict[str, float | 
 
 
 def select_step_scalars(row: Mapping[str, float]) -> dict[str, float]:
-    """The scalars of a training's log row, by tag."""
     return {name: row[name] for name in ("train_loss", "eval_loss", "learning_rate") if name in row}
 
 

@@ -47,7 +47,6 @@ def write_card(model: Path, base: Path, name: str, statistics: Statistics | None
 
 
 def name_model(folder: Path) -> str:
-    """Return a model's hub id, or else its path."""
     return hub.find_hub_id(folder) or str(folder)
 
 

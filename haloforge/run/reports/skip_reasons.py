@@ -106,7 +106,6 @@ def format_skip_reasons(entries: Iterable[CycleEntry], settings: Mapping[str, An
 
 
 def join_skip_reasons(entry: CycleEntry, settings: Mapping[str, Any]) -> str:
-    """Format a cycle's reasons as a single line."""
     return "; ".join(line.strip() for line in format_skip_reasons([entry], settings))
 
 

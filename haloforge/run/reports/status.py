@@ -174,7 +174,6 @@ def find_run_folder(run: str | None) -> Path:
 
 
 def is_sft_folder(folder: Path) -> bool:
-    """Whether an SFT writes or wrote the folder."""
     return any((folder / name).exists() for name in ("sft_statistics.json", "sft.log"))
 
 

@@ -24,7 +24,6 @@ from haloforge.judge.languages.python.assemble.grading import set_up_answer
 __all__ = ["SOURCE_FILES", "Program", "assemble_program", "find_entry_points"]
 
 SOURCE_FILES = {name: row.file for name, row in LANGUAGES.items()}
-"""The name of a program's source file in each language."""
 
 _ASSEMBLERS = {name: row for name, row in LANGUAGES.items() if row.assembler}
 

@@ -159,5 +159,4 @@ def splice_answer(code: str, task: Task) -> str:
 
 
 def find_function(module: ast.Module, name: str) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
-    """Return the function of that name at the top of a module."""
     return next((node for node in module.body if isinstance(node, FUNCTION_NODES) and node.name == name), None)

@@ -173,7 +173,6 @@ def read_package_name(code: str) -> str:
 
 
 def list_imports(code: str) -> set[str]:
-    """Return the paths that a file imports."""
     mask = mask_literals(code, "go")
     found: set[str] = set()
     for item in find_declarations(mask, "go"):

@@ -200,7 +200,6 @@ def _where(error: BaseException, suite: dict[str, Any]) -> str:
 
 
 def _describe_error(error: BaseException) -> str:
-    """Return the error's type and message."""
     try:
         words = str(error)
     except BaseException as e:

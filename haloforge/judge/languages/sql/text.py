@@ -78,7 +78,6 @@ def quote_names_strictly(query: str) -> str:
 
 
 def calls(query: str, *functions: str) -> bool:
-    """Whether the query calls one of these functions."""
     return bool(re.search(rf"\b(?:{'|'.join(functions)})\s*\(", mask(query), re.I))
 
 

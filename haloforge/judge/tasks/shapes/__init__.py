@@ -139,7 +139,6 @@ def read_path(row: Row, path: str) -> Any:
 
 
 def is_of_set(profile: Profile, row: Row) -> bool:
-    """Whether the row has the shape of that set."""
     return any(all(read_path(row, path) is not None for path in mark.split()) for mark in profile.marks) and all(
         re.fullmatch(pattern, str(row.get(name))) for name, pattern in profile.where.items()
     )

@@ -66,7 +66,6 @@ class Step:
 
 
 def find_steps(text: str) -> list[Step]:
-    """Return the steps in `text`, in their order."""
     text = text[:_MOST_READ]
     for pattern, instead in _OTHER_WAYS:
         text = pattern.sub(instead, text)

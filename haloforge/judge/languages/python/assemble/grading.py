@@ -118,7 +118,6 @@ def _adapt_entry_point(tree: ast.Module, task: Task) -> str:
 
 
 def wants_solution_class(task: Task) -> bool:
-    """Whether an answer is a `class Solution`."""
     return bool(_CLASS.search(task.text) or _CLASS.search(task.tests))
 
 

@@ -26,6 +26,7 @@ from tests.support.cli import app
 from tests.support.fake_runs import begun
 from tests.support.paths import ROOT
 from tests.support.processes import start_fake_driver
+from tests.support.tiny_models import build_model
 
 pytestmark = pytest.mark.xdist_group("assistant")
 
@@ -262,7 +263,8 @@ def wait_for_status(call, run, is_reached):
 @pytest.mark.long
 def test_a_run_that_is_still_reading_its_inputs_outlives_the_client_and_can_be_stopped(tmp_path):
     os.mkfifo(tmp_path / "endless.jsonl")
-    settings = {"model": "absent", "prompts": "endless.jsonl", "generation.max_new_tokens": 8}
+    build_model(tmp_path / "model")
+    settings = {"model": "model", "prompts": "endless.jsonl", "generation.max_new_tokens": 8}
     with connect(tmp_path) as call:
         assert "collected" not in call("verify", code=RIGHT, tests=STRONG, prompt="Double it.")
         with pytest.raises(Refused, match="prompts missing"):

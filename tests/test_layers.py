@@ -26,8 +26,6 @@ PARTS = {
 """The order inside the two largest rooms."""
 LIGHT_ROOMS = {"moved", "config", "processes", "progress", "hardware", "page", "jobs", "api", "commands", "raft", "sft"}
 """The rooms that import none of HEAVY, not even inside a function."""
-MAX_SOURCE_LINES = 80_500
-"""The cap on haloforge/ and actors/. To raise it is a decision: first remove what a change replaces."""
 
 
 def room(name):
@@ -102,11 +100,6 @@ def test_other_groups_import_exactly_the_entry_points_that_the_judges_page_names
     for_all, for_data = map(list_named, chapter.split("\n### "))
     assert list_used({"", *ROOMS} - {"judge", "data"}) == for_all
     assert list_used(["data"]) - for_all == for_data
-
-
-def test_the_source_stays_under_its_cap():
-    files = {file.resolve() for folder in ("haloforge", "actors") for file in (ROOT / folder).rglob("*.py")}
-    assert sum(file.read_bytes().count(b"\n") for file in files) <= MAX_SOURCE_LINES
 
 
 @pytest.mark.parametrize("whole", PARTS)

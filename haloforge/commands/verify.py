@@ -163,7 +163,8 @@ async def open_judge(job: VerifyJob, no_cache: bool) -> AsyncIterator[tuple[Answ
     from haloforge.actors.cluster_verifiers import start_verifiers
 
     async with start_verifiers(job.cluster, job.kind, job.settings, job.languages) as pool:
-        with contextlib.closing(open_verdict_cache(job.kind, job.settings, pool.fingerprints, not no_cache)) as cache:
+        cache = open_verdict_cache(job.kind, job.settings, pool.fingerprints, not no_cache, job.has_users_verifier)
+        with contextlib.closing(cache):
             yield pool, cache
 
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.long_numbers import to_json
 from haloforge.core.records import Task
 from haloforge.core.texts import detect_encoding
 from haloforge.judge.answers.detect import parse_language
@@ -65,12 +66,18 @@ class VerifyJob:
     cluster: str | None
 
     @property
+    def has_users_verifier(self) -> bool:
+        return is_users_own(self.judge.verifier)
+
+    @property
     def made_from(self) -> dict[str, Any]:
         """What must match before an existing output file may be continued."""
         digest = hashlib.sha256()
         for a in sorted(self.answers, key=lambda a: a.id):
             task = replace(a.task, graded_as="")  # outputs of versions without that field go on
             whole = [a.id, a.text, a.as_it_stands, serialise_deciding_fields(task).decode()]
+            if self.has_users_verifier and task.metadata:
+                whole.append(to_json(task.metadata, default=repr))
             digest.update(json.dumps(whole).encode())
         for bad in sorted(self.bad, key=lambda bad: bad.id):
             digest.update(json.dumps([bad.id]).encode())

@@ -128,7 +128,7 @@ class Judge:
     def open_cache(self) -> VerdictCache:
         """Open the verdict cache for the caller's thread. The caller closes it."""
         machines = {THIS_NODE: self.verifier.fingerprint()} if self._on_disk else {}
-        return open_verdict_cache(self._name, self._arguments, machines, self._on_disk)
+        return open_verdict_cache(self._name, self._arguments, machines, self._on_disk, is_users_own(self.verifier))
 
     def judge_rows(self, rows: Iterable[Mapping[str, Any]]) -> list[VerifyResult]:
         """Return the verdicts on rows that have a task and a `completion`, in any form that `make_plain_row` takes.

@@ -8,6 +8,7 @@ from haloforge.config import RaftConfig, VerifierBlock
 from haloforge.core.errors import BadInput
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
+from haloforge.judge.verifiers.custom import names_users_own
 
 
 def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
@@ -35,4 +36,6 @@ def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
 
 
 def open_run_cache(config: RaftConfig, machines: Fingerprints) -> VerdictCache:
-    return open_verdict_cache(config.verifier.type, build_verifier_arguments(config), machines, config.verifiers.cache)
+    kind = config.verifier.type
+    arguments = build_verifier_arguments(config)
+    return open_verdict_cache(kind, arguments, machines, config.verifiers.cache, names_users_own(kind, arguments))

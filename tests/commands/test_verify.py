@@ -246,6 +246,29 @@ def test_what_decides_a_verdict_decides_whether_an_output_is_gone_on_with(place)
     assert Path("out.jsonl").read_bytes() == before
 
 
+GUESS = """
+from haloforge.judge.verifiers import GCCVerifier, VerifyResult
+
+class Guess(GCCVerifier):  # it inherits a fingerprint, which is what lets built-in verdicts reach the disk
+    def verify(self, code, task=None):
+        right = code == str(task.metadata.get("secret", task.id))
+        return VerifyResult(right, float(right))
+"""
+
+
+def test_a_users_verifier_shares_no_verdict_between_rows_or_with_a_changed_file(place):
+    Path("reward.py").write_text(GUESS)
+    row = {"prompt": "Guess.", "completion": "1", "tests_kind": "compile_only"}
+    columns = [{"id": "a", "secret": 1}, {"id": "b", "secret": 2}, {"id": "c", "secret": True}, {"id": 1}, {"id": 2}]
+    write("rows.jsonl", [row | own for own in columns])
+    command = ("--input", "rows.jsonl", "--verifier", "reward.py:Guess", "--output", "verdicts.jsonl")
+    verify(*command, code=1)
+    assert {verdict["id"] for verdict in read("verdicts.jsonl") if verdict["status"] == PASSED} == {"a", "1"}
+
+    write("rows.jsonl", [row | own | {"secret": 3} for own in columns])
+    assert "answers" in verify(*command, code=2)[1]
+
+
 def test_a_file_that_is_not_ours_is_not_touched(place):
     Path("mine.txt").write_text("notes\n")
     _, err = verify("--input", "in.jsonl", "--output", "mine.txt", code=2)

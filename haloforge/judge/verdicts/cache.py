@@ -28,10 +28,15 @@ MAX_REMEMBERED = 10_000
 
 
 class VerdictCache:
-    """The cache that is asked before an answer is dispatched. It compares whole answers and tasks, not just digests."""
+    """The cache that is asked before an answer is dispatched. It compares whole answers and tasks, not just digests.
 
-    def __init__(self, store: VerdictStore | StoresByNode | None = None) -> None:
+    Args:
+        reads_whole_rows: the verifier may read a row's id and any of its columns, so no two rows share a verdict.
+    """
+
+    def __init__(self, store: VerdictStore | StoresByNode | None = None, reads_whole_rows: bool = False) -> None:
         self._store = store
+        self._reads_whole_rows = reads_whole_rows
         self._known: OrderedDict[Key, VerifyResult] = OrderedDict()
         self._awaited: dict[Key, asyncio.Future[VerifyResult]] = {}
         self._numbers: dict[int, tuple[Task, int]] = {}
@@ -87,19 +92,22 @@ class VerdictCache:
         return self._number(answer.task), answer.text, answer.as_it_stands
 
     def _number(self, task: Task) -> int:
-        """Return a number that is shared by tasks with the same content, whatever their ids."""
-        known = self._numbers.get(id(task))
-        if known is None:
-            plain = dataclasses.replace(
-                task, id="", metadata=task.metadata if task.origin.unread_tests else {}, few_shot=()
-            )
-            alike = self._alike.setdefault(_digest(plain), [])
-            number = next((n for other, n in alike if other == plain), None)
-            if number is None:
-                number = len(self._numbers)
-                alike.append((plain, number))
-            known = self._numbers[id(task)] = (task, number)  # keep a reference, so that its id() is not reused
-        return known[1]
+        """Return a number that is shared by the tasks that the verifier cannot tell apart."""
+        if id(task) not in self._numbers:
+            unused = len(self._numbers)
+            number = unused if self._reads_whole_rows else self._number_by_content(task, unused)
+            self._numbers[id(task)] = (task, number)  # keep a reference, so that its id() is not reused
+        return self._numbers[id(task)][1]
+
+    def _number_by_content(self, task: Task, unused: int) -> int:
+        """Return the number of an earlier task that is equal in all that built-in verifiers read, or else `unused`."""
+        content = dataclasses.replace(task, id="", metadata={}, few_shot=())
+        candidates = self._alike.setdefault(_digest(content), [])
+        for earlier, number in candidates:
+            if earlier == content and earlier.origin.solution == content.origin.solution:
+                return number
+        candidates.append((content, unused))
+        return unused
 
     @staticmethod
     def _measured_limit_hit(result: VerifyResult) -> bool:
@@ -111,8 +119,15 @@ class VerdictCache:
         return result.status not in UNDECIDED and result.metadata.get("ended_by") != "wall_limit"
 
 
-def open_verdict_cache(kind: str, arguments: Mapping[str, Any], machines: Fingerprints, on_disk: bool) -> VerdictCache:
-    """Open the cache of one command. With `on_disk` it shares verdicts with all other commands."""
+def open_verdict_cache(
+    kind: str, arguments: Mapping[str, Any], machines: Fingerprints, on_disk: bool, is_users_own: bool = False
+) -> VerdictCache:
+    """Open the cache of one command. With `on_disk` it shares verdicts with all other commands.
+
+    The verdicts of a user's own verifier are never on disk, whose keys have neither its code nor a row's own columns.
+    """
+    if is_users_own:
+        return VerdictCache(reads_whole_rows=True)
     if not on_disk:
         return VerdictCache()
     from haloforge.judge.verdicts import store

@@ -58,6 +58,14 @@ def is_custom(named: str) -> bool:
     return ":" in named or "." in named
 
 
+def names_users_own(kind: str, arguments: Mapping[str, Any]) -> bool:
+    """Whether these settings name a user's class, as the verifier or as a stage of a chain. Nothing is imported."""
+    if kind != "chain":
+        return is_custom(kind)
+    stages = arguments.get("stages") or ()
+    return any(names_users_own(stage.get("type") or stage["class"], stage.get("args") or {}) for stage in stages)
+
+
 def find_class(named: str) -> type[Verifier]:
     """Import the class `module:Class`, `module.Class` or `file.py:Class`.
 

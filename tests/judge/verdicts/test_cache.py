@@ -15,12 +15,14 @@ from typing import Any
 
 import pytest
 
+from haloforge.config import RaftConfig
 from haloforge.core.records import Answer, Case, Checker, Task, Turn, VerifyResult
 from haloforge.judge.code_digest import VERIFIER_PARTS, digest_code, digest_verifier_code
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verdicts.store import VerdictStore, locate_store
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.cache_keys import describe_circumstances, serialise_deciding_fields
+from haloforge.run.verifier_settings import open_run_cache
 
 TASK = Task("double", "double n", "c", (Case("2\n", "4\n"),), entry_point="f", metadata={"note": 1})
 PASSED = VerifyResult(True, 1.0, "1 of 1 cases", None, {"language": "c", "node": "10.0.0.7"}, "passed", 1, 1, 0.25)
@@ -140,6 +142,21 @@ def test_memory_keeps_the_verdicts_that_were_asked_for_last(monkeypatch):
     monkeypatch.setattr("haloforge.judge.verdicts.cache.MAX_REMEMBERED", 2)
     cache = VerdictCache()
     assert [judged(cache, text).cached for text in "abacab"] == [False, False, True, False, True, False]
+
+
+@pytest.mark.parametrize(
+    ("verifier", "is_shared"),
+    [
+        ({"type": "gcc"}, True),
+        ({"type": "reward.py:Guess"}, False),
+        ({"type": "chain", "stages": [{"type": "gcc"}, {"class": "reward.py:Guess"}]}, False),
+    ],
+)
+def test_a_run_shares_verdicts_between_rows_only_with_built_in_verifiers(home, verifier, is_shared):
+    cache = open_run_cache(RaftConfig.model_validate({"verifier": verifier}), {"": MACHINE})
+    judged(cache)
+    assert judged(cache).cached
+    assert judged(cache, task=replace(TASK, metadata={"note": 2})).cached == is_shared
 
 
 def test_digests_alone_never_decide(file, monkeypatch):

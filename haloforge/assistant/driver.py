@@ -28,7 +28,7 @@ from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs import raft
 from haloforge.judge.verifiers.base import make_printable
 from haloforge.progress.terminal import exit_on_error
-from haloforge.run.folders.output import LOCK_FILE
+from haloforge.run.folders.layouts import LOCK_FILE
 from haloforge.run.reports.status import is_run_folder
 
 DRIVER_LOCK = ".driver.lock"

@@ -20,10 +20,17 @@ from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.verifiers import check_ready
+from haloforge.run.folders import layouts
 from haloforge.run.folders.output import OutputFolder
 from haloforge.run.verifier_settings import build_verifier_arguments
 
-IDENTITY_FILE = "identity.json"
+IDENTITY_FILE = layouts.BENCHMARK_SAMPLES.record
+
+
+class SamplesFolder(OutputFolder):
+    """The samples and verdicts of one result file."""
+
+    LAYOUT = layouts.BENCHMARK_SAMPLES
 
 
 @dataclass(frozen=True)
@@ -48,8 +55,8 @@ class Benchmark:
             raise BadInput(f"{self.name} has no tasks")
 
     @property
-    def folder(self) -> OutputFolder:
-        return OutputFolder(find_samples_folder(self.output))
+    def folder(self) -> SamplesFolder:
+        return SamplesFolder(find_samples_folder(self.output))
 
     @cached_property
     def digest(self) -> str:

@@ -150,9 +150,14 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
     from haloforge.jobs.preparation.warnings import check_prospects, warn_of_missing_hints, warn_of_unused_settings
 
     folder = RunFolder(paths.resolve_output(resolved.config.output_dir))
+    folder.require_own(fresh)
     if not fresh:
         folder.load()
+
     config, prepared = check_run(resolved.config, folder.statistics["run"].get("identity"))
+    if fresh:
+        folder.require_inputs_stay([*output_folder.list_named_paths(config), *prepared.start.folders])
+
     warn_of_unused_settings(config, prepared)
     if not folder.statistics["cycles"]:
         check_prospects(config, prepared)

@@ -31,7 +31,7 @@ from haloforge.model.project_form import record_form, set_form
 from haloforge.progress.listeners import log_to_file
 from haloforge.progress.stages import Stage
 from haloforge.progress.terminal import show
-from haloforge.run.folders.output import METRICS_KEYS
+from haloforge.run.folders.output import METRICS_KEYS, list_named_paths
 from haloforge.run.folders.sft import LOG_FILE, SftFolder
 from haloforge.run.reports.model_card import make_portable
 from haloforge.run.reports.tracking import start_trackers
@@ -75,7 +75,7 @@ def run_job(
         fresh: move an earlier training in the folder aside.
         checkpoint: the one to resume from. None: the newest complete one, if there is any.
     """
-    config, prepared, folder = _check_inputs(resolved.config, checkpoint)
+    config, prepared, folder = _check_inputs(resolved.config, fresh, checkpoint)
     warn_of_idle_settings(config, (deadline is None, "training.deadline_decay", "without --hours"))
     prepared.start.fetch_weights()
     with folder.hold(fresh), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE):
@@ -92,14 +92,19 @@ def run_job(
     return folder
 
 
-def _check_inputs(config: SftConfig, checkpoint: Path | None) -> tuple[SftConfig, PreparedSft, SftFolder]:
+def _check_inputs(config: SftConfig, fresh: bool, checkpoint: Path | None) -> tuple[SftConfig, PreparedSft, SftFolder]:
     folder = SftFolder(paths.resolve_output(config.output_dir))
     if checkpoint is not None and checkpoint.resolve().parent != folder.path.resolve():
         raise BadInput(
             f"--resume {checkpoint} is not in the output folder {folder.path}: leave --output out, or use "
             f"--output {checkpoint.parent}"
         )
+    folder.require_own(fresh)
+
     prepared = prepare_sft(config)
+    if fresh:
+        folder.require_inputs_stay([*list_named_paths(config), *prepared.start.folders])
+
     warn_of_idle_settings(
         config,
         *list_training_rules(config),
@@ -216,7 +221,7 @@ def apply_device_format(config: SftConfig, device: Device) -> SftConfig:
 
 def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint: Path | None = None) -> None:
     """Check everything but the cluster, and print what would be trained."""
-    config, prepared, folder = _check_inputs(resolved.config, checkpoint)
+    config, prepared, folder = _check_inputs(resolved.config, fresh, checkpoint)
     folder.require_place()
     if not fresh:
         folder.load()

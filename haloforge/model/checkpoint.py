@@ -71,13 +71,13 @@ class StartPoint:
     @property
     def digest(self) -> str:
         """Fingerprints of the folders; the same files give the same digest wherever they lie."""
-        return " ".join(map(fingerprint, self._folders()))
+        return " ".join(map(fingerprint, self.folders))
 
     def renew_digest(self, stored: dict[str, Any], key: str = "start_digest") -> None:
         """If a stored identity has an earlier digest of this very start point, put today's in its place."""
-        if stored.get(key) == " ".join(fingerprint(folder, hub.is_fetched_by_us) for folder in self._folders()):
+        if stored.get(key) == " ".join(fingerprint(folder, hub.is_fetched_by_us) for folder in self.folders):
             stored[key] = self.digest
-        elif stored.get(key) == " ".join(map(fingerprint_by_sizes, self._folders())):
+        elif stored.get(key) == " ".join(map(fingerprint_by_sizes, self.folders)):
             log.warning(
                 "this output was begun by a release that knew weights only by their size: if those of %s are not the "
                 "ones that it began with, begin anew",
@@ -85,17 +85,18 @@ class StartPoint:
             )
             stored[key] = self.digest
 
-    def _folders(self) -> list[Path]:
+    @property
+    def folders(self) -> list[Path]:
         return [Path(folder) for folder in (self.base_dir, self.adapter_dir) if folder]
 
     @property
     def has_weights(self) -> bool:
         """False while the weights of a model on the hub have not been fetched."""
-        return all(is_whole(folder) for folder in self._folders())
+        return all(is_whole(folder) for folder in self.folders)
 
     def fetch_weights(self) -> None:
         """Fetch the weights that are still on the hub. Raises BadInput or RunStopped if that fails."""
-        for folder in self._folders():
+        for folder in self.folders:
             if not is_whole(folder):
                 hub.fetch_weights(folder)
                 if not is_whole(folder):

@@ -103,6 +103,11 @@ def explain_incomplete(checkpoint: Path) -> str | None:
     return None if progress.get("step") == step else f"it was written after step {progress.get('step')}"
 
 
+def is_of_another_trainer(model: Path) -> bool:
+    """Whether transformers' Trainer saved this folder for somebody else. haloforge does not store its arguments."""
+    return (model / "training_args.bin").exists() and not (model / PROGRESS_FILE).exists()
+
+
 def list_complete_checkpoints(folder: Path) -> list[Path]:
     """List the complete checkpoints in an output folder, oldest first."""
     complete = (path for path in folder.glob("checkpoint-*") if not explain_incomplete(path))

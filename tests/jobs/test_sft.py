@@ -423,7 +423,7 @@ TABLE = [
     ([*GOOD[:4], "--resume", "other/checkpoint-4"], ["cannot resume from", "optimizer.pt", "checkpoint-2"]),
     ([*GOOD[:4], "--resume", "other/checkpoint-2", "--set", "seed=9"], ["other settings", "seed: 0 → 9"]),
     ([*GOOD[:4], "--output", "data.jsonl/out"], ["cannot write 16 MiB to the output folder", "Not a directory"]),
-    ([*GOOD[:4], "--output", "stranger"], ["stranger holds a model or checkpoints", "sft_statistics.json"]),
+    ([*GOOD[:4], "--output", "stranger"], ["stranger/checkpoint-9", "did not write it"]),
     ([*GOOD[:4], "--output", "locked"], ["locked is being written by pid"]),
 ]
 

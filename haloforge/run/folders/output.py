@@ -11,8 +11,9 @@ import errno
 import json
 import logging
 import os
+import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -27,12 +28,13 @@ from haloforge.core import files, paths
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import suggest_upload
+from haloforge.core.ownership import refuse_foreign
 from haloforge.core.sealing import seal_secrets
+from haloforge.run.folders.layouts import LOCK_FILE, Layout, find_owner
 
 log = logging.getLogger("haloforge")
 
 CONFIG_FILE = "resolved_config.yaml"
-LOCK_FILE = ".lock"
 METRICS_FILE = "metrics.jsonl"
 METRICS_KEYS = ("step", "epoch", "train_loss", "eval_loss", "learning_rate")
 """Keys of every row; a value that the row does not measure is null. Losses are in nats per completion token."""
@@ -52,6 +54,8 @@ ConfigT = TypeVar("ConfigT", bound=RaftConfig | SftConfig)
 class OutputFolder:
     """All writing of one command's output folder."""
 
+    LAYOUT: Layout | None = None
+    """The names that the command writes. Without a layout, the folder is only locked."""
     SPARED_FILES: tuple[str, ...] = ()
     """Files that are written twice, because nothing could rebuild them."""
 
@@ -69,27 +73,70 @@ class OutputFolder:
             yield
 
     def open(self) -> None:
-        """Create, lock and load the folder. Raises BadInput if another driver writes it, or it cannot be written."""
-        probe = self.path / ".room"
+        """Create, lock and load the folder.
+
+        Raises:
+            BadInput: it has foreign files under our names, another driver writes it, or it cannot be written.
+        """
+        self.require_own()
         try:
             self.path.mkdir(parents=True, exist_ok=True)
-            probe.write_bytes(bytes(ROOM_BYTES))
-            probe.unlink()
+            with tempfile.TemporaryFile(dir=self.path) as probe:
+                probe.write(bytes(ROOM_BYTES))
             self._lock = files.FileLock(self.path / LOCK_FILE)
             self._lock.write(files.name_this_process())
+            if self.LAYOUT and not self.LAYOUT.owns(self.path):
+                (self.path / self.LAYOUT.first_file).touch()
         except files.LockHeld as holder:
             raise BadInput(
                 f"{self.path} is being written by {holder}; stop that run or choose another --output"
             ) from None
         except OSError as e:
-            with contextlib.suppress(OSError):
-                probe.unlink(missing_ok=True)
             remedy = "make room there or choose" if e.errno == errno.ENOSPC else "choose"
             raise BadInput(
                 f"cannot write {ROOM_BYTES >> 20} MiB to the output folder {self.path}: {e.strerror}; {remedy} another "
                 "output_dir (--output)"
             ) from e
         self.load()
+
+    def require_own(self, fresh: bool = False) -> None:
+        """Raise BadInput if the command would replace something that it did not write. This check writes nothing.
+
+        Args:
+            fresh: the earlier run will be moved aside, so it is not in the way, even if it is another command's.
+        """
+        foreign = self.list_foreign_entries()
+        owner = find_owner(self.path)
+        if foreign and owner not in (None, self.LAYOUT):
+            if not fresh:
+                raise BadInput(
+                    f"{self.path} holds the results of another command; choose another --output, or use --fresh to "
+                    "move them aside"
+                )
+            earlier_run = _list_earlier_run(self.path)
+            foreign = [path for path in foreign if path not in earlier_run]
+        refuse_foreign(foreign)
+
+    def list_foreign_entries(self) -> list[Path]:
+        return self.LAYOUT.list_foreign_entries(self.path) if self.LAYOUT else []
+
+    def require_inputs_stay(self, inputs: Iterable[Path]) -> None:
+        """Raise BadInput if --fresh would move one of the command's inputs."""
+        moved = _list_earlier_run(self.path)
+        if not moved:
+            return
+
+        folder = self.path.resolve()
+        for given in inputs:
+            # The path may pass through a link that is moved, or be a link to something that is moved.
+            places = [part.parent.resolve() / part.name for part in (given, *given.parents)]
+            target = given.resolve()
+            places += [target, *target.parents]
+            if target == folder or any(folder / entry.name in places for entry in moved):
+                raise BadInput(
+                    f"--fresh would move {given} aside with the earlier run, but this command reads it; choose "
+                    "another --output, or use a copy that lies elsewhere"
+                )
 
     def load(self) -> None:
         """Read the stored statistics, in a kind of folder that has any."""
@@ -110,22 +157,35 @@ class OutputFolder:
             self._lock = None
 
     def set_aside(self) -> Path | None:
-        """Move an earlier run's folder to `<name>.before-<time>` (--fresh); None where there is none.
+        """Move an earlier run to `<name>.before-<time>` (--fresh), and return that; None where there is no run.
 
-        Raises BadInput where a driver is writing it, or it cannot be moved.
+        Whatever else the folder has stays where it is.
+
+        Raises:
+            BadInput: the folder has foreign files under our names, a driver is writing it, or it cannot be moved.
         """
-        if not self.path.is_dir() or not any(self.path.iterdir()):
+        self.require_own(fresh=True)
+        if not _list_earlier_run(self.path):
             return None
-        lock = OutputFolder(self.path)
-        lock.open()  # refused while another driver writes it
-        lock.close()
-        aside = self.path.with_name(f"{self.path.name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
-        try:
-            self.path.rename(aside)
-        except OSError as e:
-            raise BadInput(
-                f"cannot rename {self.path} to {aside}: {e.strerror}; rename it yourself, or choose another --output"
-            ) from e
+
+        folder = self.path.resolve()
+        aside = _name_aside(folder)
+        with contextlib.closing(OutputFolder(folder)) as locked:
+            locked.open()  # refused while another driver writes it
+            earlier_run = _list_earlier_run(folder)
+            has_other_entries = len(earlier_run) < len(list(folder.iterdir()))
+            try:
+                if has_other_entries or self.path.is_symlink() or Path.cwd().is_relative_to(folder):
+                    aside.mkdir()
+                    for entry in earlier_run:
+                        entry.rename(aside / entry.name)
+                else:
+                    folder.rename(aside)
+            except OSError as e:
+                raise BadInput(
+                    f"cannot move the run in {self.path} to {aside}: {e.strerror}; move it yourself, or choose "
+                    "another --output"
+                ) from e
         return aside
 
     def write_json(self, name: str, value: Any) -> None:
@@ -146,7 +206,15 @@ class OutputFolder:
     def read_config(self) -> dict[str, Any] | None:
         """The resolved config that this run was started with, or None in a new folder."""
         file = self.path / CONFIG_FILE
-        return rename_former_keys(yaml.safe_load(self.read_text(CONFIG_FILE)) or {}) if file.exists() else None
+        if not file.is_file():
+            return None
+        try:
+            stored = yaml.safe_load(self.read_text(CONFIG_FILE)) or {}
+        except (yaml.YAMLError, ValueError):
+            stored = None
+        if not isinstance(stored, dict):
+            raise BadInput(f"{file} is not the settings of a haloforge run; choose another --output, or move it away")
+        return rename_former_keys(stored)
 
     def write_config(self, config: dict[str, Any]) -> None:
         self.write_text(
@@ -160,6 +228,36 @@ class OutputFolder:
                 f"{self.path} holds a run with other settings:\n  " + "\n  ".join(changed) + "\n"
                 "  use --fresh to move it aside, choose another --output, or use the settings that it was started with"
             )
+
+
+def list_named_paths(config: Block) -> list[Path]:
+    """List the existing files and folders that the settings name, apart from the output folder."""
+    found = []
+    waiting: list[Any] = [config.model_dump(mode="json", exclude={"output_dir"}, exclude_defaults=True)]
+    while waiting:
+        value = waiting.pop()
+        if isinstance(value, dict):
+            waiting += value.values()
+        elif isinstance(value, list):
+            waiting += value
+        elif isinstance(value, str) and value:
+            with contextlib.suppress(BadInput, OSError, ValueError, RuntimeError):  # most texts are no paths
+                found.append(paths.find_input(value, "input"))
+    return found
+
+
+def _list_earlier_run(folder: Path) -> list[Path]:
+    """List the entries that --fresh moves."""
+    owner = find_owner(folder)
+    return owner.list_entries(folder) if owner else []
+
+
+def _name_aside(folder: Path) -> Path:
+    while True:
+        aside = folder.with_name(f"{folder.name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
+        if not aside.exists():
+            return aside
+        time.sleep(0.2)  # the name is free again in the next second
 
 
 def resolve_config(
@@ -183,6 +281,8 @@ def resolve_config(
     variables = [ConfigLayer(f"environment variable {name}", values) for name, values in around.items()]
     resolved = schema.resolve(kind, [*variables, *layers])
     folder = OutputFolder(paths.resolve_output(resolved.config.output_dir))
+    if fresh and file:
+        folder.require_inputs_stay([file])
     if not fresh and (before := folder.read_config()) is not None:
         if set(before) - set(kind.model_fields):
             raise BadInput(f"{folder.path} holds the results of another command; choose another --output")

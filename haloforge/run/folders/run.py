@@ -12,17 +12,24 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import logging
 import shutil
+import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, NotRequired, TypedDict, cast
 
 from haloforge.core.files import RowFile
+from haloforge.core.fingerprints import fingerprint
+from haloforge.core.ownership import has_content
 from haloforge.core.records import ImageFile, Sample, Seen, VerifyResult
 from haloforge.progress.time_sheet import TimeSheet
+from haloforge.run.folders import layouts
 from haloforge.run.folders.output import CONFIG_FILE, OutputFolder
 
-STATISTICS_FILE = "raft_statistics.json"
+log = logging.getLogger("haloforge")
+
+STATISTICS_FILE = layouts.RAFT.record
 # Each pair names a cycle's file of samples and its file of verdicts, as `RunFolder.rows` takes them.
 TRAINING_FILES = ("samples", "verified")
 EVALUATION_FILES = ("eval_samples", "eval_verified")
@@ -228,6 +235,7 @@ class Checkpoint(NamedTuple):
 class RunFolder(OutputFolder):
     """All reading and writing of one run's folder."""
 
+    LAYOUT = layouts.RAFT
     SPARED_FILES = (STATISTICS_FILE, CONFIG_FILE)
 
     def __init__(self, path: Path) -> None:
@@ -245,6 +253,24 @@ class RunFolder(OutputFolder):
         """Read the stored statistics, if there are any."""
         if (self.path / STATISTICS_FILE).exists():
             self.statistics = json.loads(self.read_text(STATISTICS_FILE))
+
+    def list_foreign_entries(self) -> list[Path]:
+        """Also lists a `final_model` that somebody has put in the place of the run's link."""
+        foreign = super().list_foreign_entries()
+        model = self.path / "final_model"
+        if not foreign and has_content(model) and not model.is_symlink() and not self._is_copy_of_best(model):
+            return [model]
+        return foreign
+
+    def _is_copy_of_best(self, model: Path) -> bool:
+        """Whether a folder has the files of the best checkpoint, as after a copy of the run that followed links."""
+        run = RunFolder.read(self.path)
+        if run.statistics["best_cycle"] is None or not model.is_dir():
+            return False
+        if run.best.cycle:
+            original = run.locate(run.best)
+            return original.is_dir() and fingerprint(model) == fingerprint(original)
+        return fingerprint(model) in run.statistics["run"].get("identity", {}).get("start_digest", "").split()
 
     def rows(self, cycle: int, name: str) -> RowFile:
         return RowFile(self.path / f"cycle_{cycle}_{name}.jsonl")
@@ -377,7 +403,10 @@ class RunFolder(OutputFolder):
         aside.symlink_to(target.name if inside else target.absolute(), target_is_directory=True)
         current = self.path / name
         if current.is_dir() and not current.is_symlink():
-            shutil.rmtree(current)
+            # `open` has accepted it as a copy of a checkpoint, but it may have changed since.
+            kept = current.with_name(f"{name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
+            current.rename(kept)
+            log.warning("%s was a folder, not the run's link; it is now %s", current, kept)
         aside.replace(current)
 
     def unlink(self, name: str) -> None:

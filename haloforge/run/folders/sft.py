@@ -19,21 +19,24 @@ from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, format_json_line, stop_on_write_error
+from haloforge.run.folders import layouts
 from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS, OutputFolder
-from haloforge.run.folders.tensorboard_log import TensorBoardLog
+from haloforge.run.folders.tensorboard_log import TensorBoardLog, remove_event_files
 from haloforge.trainer import checkpoints
 from haloforge.trainer.sft import FINAL_MODEL, SftReport
 
 log = logging.getLogger("haloforge")
 
-STATISTICS = "sft_statistics.json"
-LOG_FILE = "sft.log"
+STATISTICS = layouts.SFT.record
+LOG_FILE = layouts.SFT.first_file
 OWN_FILES = re.compile(rf"(checkpoint-\d+|{FINAL_MODEL})(\.part)?")
 """The names of the folders that a training writes here."""
 
 
 class SftFolder(OutputFolder):
     """All reading and writing of one SFT's output folder."""
+
+    LAYOUT = layouts.SFT
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
@@ -43,14 +46,18 @@ class SftFolder(OutputFolder):
         self._board: TensorBoardLog | None = None
 
     def load(self) -> None:
-        """Read the statistics, if the folder exists. Raises BadInput if another program wrote it."""
+        """Read the statistics, if there are any."""
         if (self.path / STATISTICS).exists():
             self.statistics = json.loads((self.path / STATISTICS).read_text(encoding="utf-8"))
-        elif any(self.path.glob("checkpoint-*")) or self.final_model.exists():
-            raise BadInput(
-                f"{self.path} holds a model or checkpoints but no {STATISTICS}, so this version of haloforge did not "
-                "write it; choose another --output, or use --fresh to move it aside"
-            )
+
+    def list_foreign_entries(self) -> list[Path]:
+        """Also lists the models that another trainer has saved here since this folder was taken."""
+        if foreign := super().list_foreign_entries():
+            return foreign
+        models = [path for path in layouts.SFT.list_entries(self.path) if OWN_FILES.fullmatch(path.name)]
+        if not (self.path / STATISTICS).exists():  # ours are written after the statistics
+            return models
+        return [path for path in models if checkpoints.is_of_another_trainer(path)]
 
     def close(self) -> None:
         self._metrics.close()
@@ -126,7 +133,7 @@ class SftFolder(OutputFolder):
         self._metrics.close()  # it is open after a restart
         kept = [row for row in self._metrics.read() if row["step"] <= step] if step else []
         self.write_text(METRICS_FILE, "".join(map(format_json_line, kept)))
-        shutil.rmtree(self.path / LOGS_FOLDER, ignore_errors=True)
+        remove_event_files(self.path / LOGS_FOLDER)
         self._board = TensorBoardLog(self.path / LOGS_FOLDER)
         for row in kept:
             self._board.add(int(row["step"]), _select_scalars(row))

@@ -20,7 +20,7 @@ from typing import Literal
 
 from haloforge.core.files import find_lock_holder
 from haloforge.progress.listeners import PROGRESS_FILE
-from haloforge.run.folders.output import LOCK_FILE
+from haloforge.run.folders.layouts import LOCK_FILE
 
 SILENT_S = 30.0
 """A driver that has written no progress.json for so many seconds hangs, or has ended."""

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+
+_OWN_EVENT_FILE = re.compile(r"events\.out\.tfevents\.\d+\.\d{6}")
+"""Other writers put the name of their host after the time."""
 
 
 class TensorBoardLog:
@@ -34,6 +38,13 @@ class TensorBoardLog:
                 writer.write(Event(wall_time=time.time(), file_version="brain.Event:2").SerializeToString())
             writer.write(Event(wall_time=time.time(), step=step, summary=summary).SerializeToString())
         self._written |= {(tag, step) for tag in fresh}
+
+
+def remove_event_files(folder: Path) -> None:
+    """Remove the files that a TensorBoardLog has written into the folder, and leave all others."""
+    for file in folder.glob("events.out.tfevents.*"):
+        if _OWN_EVENT_FILE.fullmatch(file.name):
+            file.unlink()
 
 
 def _scalars(folder: Path) -> Iterator[tuple[str, int]]:

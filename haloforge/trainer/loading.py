@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
@@ -59,7 +60,12 @@ def load_base(settings: TrainerSettings, device: torch.device, notices: list[str
 
     def load(attention: str) -> Any:
         return kind.from_pretrained(
-            s.model_dir, dtype=dtype, attn_implementation=attention, trust_remote_code=s.trust_remote_code, **more
+            s.model_dir,
+            dtype=dtype,
+            attn_implementation=attention,
+            trust_remote_code=s.trust_remote_code,
+            use_kernels=_wants_hub_kernels(),
+            **more,
         )
 
     try:
@@ -88,6 +94,14 @@ def load_base(settings: TrainerSettings, device: torch.device, notices: list[str
 
         shard_base(model, device)
     return model.eval() if more else model.to(device).eval()
+
+
+def _wants_hub_kernels() -> bool:
+    """Tell whether the user has asked for kernels from the Hugging Face Hub, by transformers' own variable.
+
+    Newer releases of transformers use them by default. That would download and run code that no pin names.
+    """
+    return os.environ.get("USE_HUB_KERNELS", "").upper() in ("1", "ON", "TRUE", "YES")
 
 
 def set_checkpointing(model: Any, wanted: bool) -> None:

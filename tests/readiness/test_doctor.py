@@ -17,7 +17,7 @@ from haloforge.readiness import Check, format_checks, hardware, places, software
 from tests.support import recorded_machines as recorded
 from tests.support.recorded_machines import machine
 
-RUN = {"transformers": "5.19.0", "peft": "0.22.0", "trl": "1.20.0", "accelerate": "1.15.0", "datasets": "5.2.0"}
+RUN = {"transformers": "5.19.0", "peft": "0.22.0", "trl": "1.21.0", "accelerate": "1.16.0", "datasets": "5.2.0"}
 
 
 def problems(checks):

@@ -580,3 +580,18 @@ def test_the_rounding_of_logits_is_that_of_two_programs_that_round_by_themselves
     assert torch.allclose((one - other).pow(2).mean(0).sqrt(), said, rtol=0.06)
     exact = compute_rounding_variance(logits, table, targets, "float32").sqrt()
     assert (exact < 1e-5).all()
+
+
+@pytest.mark.parametrize(("variable", "wanted"), [(None, False), ("0", False), ("1", True), ("yes", True)])
+def test_kernels_from_the_hub_are_used_only_on_request(base, monkeypatch, variable, wanted):
+    from transformers import PreTrainedModel
+
+    monkeypatch.delenv("USE_HUB_KERNELS", raising=False)
+    if variable is not None:
+        monkeypatch.setenv("USE_HUB_KERNELS", variable)
+    asked = []
+    monkeypatch.setattr(PreTrainedModel, "set_use_kernels", lambda model, use, *_, **__: asked.append(use))
+
+    ModelTrainer(settings(base))
+
+    assert asked == [wanted]

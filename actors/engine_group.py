@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from haloforge.actors.calls import is_held_out
 from haloforge.actors.generator import RayGenerator
@@ -56,8 +56,10 @@ class EngineGroup:
         loads = [(request.prompt.id not in running, running.total()) for running in self._running]
         return loads.index(min(loads))
 
-    async def score(self, sequences: Sequence[TrainingExample]) -> list[tuple[float, ...]]:
-        return await self.engines[0].score(sequences)
+    async def score(
+        self, sequences: Sequence[TrainingExample], adapter: Literal["current", "none"] = "current"
+    ) -> list[tuple[float, ...]]:
+        return await self.engines[0].score(sequences, adapter)
 
     async def load_adapter(self, folder: Path, cycle: int) -> None:
         self._in_sync = len(self.engines) == 1

@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import ray
 
@@ -90,8 +90,10 @@ class GeneratorActor(BatchedSampling):
         self._tokens += len(sample.token_ids) - len(request.begun)
         return sample
 
-    async def score(self, sequences: Sequence[TrainingExample]) -> list[tuple[float, ...]]:
-        return await self._engine.score(sequences)
+    async def score(
+        self, sequences: Sequence[TrainingExample], adapter: Literal["current", "none"] = "current"
+    ) -> list[tuple[float, ...]]:
+        return await self._engine.score(sequences, adapter)
 
     async def expect_adapter(self, name: str, size: int) -> None:
         """Prepare to receive an adapter whose files have `size` bytes in all."""
@@ -224,8 +226,10 @@ class RayGenerator:
         """Answer with the adapter that is served now, even if the next one reaches the engine before this request."""
         return await self._batcher.sample(replace(request, adapter_id=self._adapter_id))
 
-    async def score(self, sequences: Sequence[TrainingExample]) -> list[tuple[float, ...]]:
-        return await self._call("score", f"score · cycle {self._cycle}", sequences)
+    async def score(
+        self, sequences: Sequence[TrainingExample], adapter: Literal["current", "none"] = "current"
+    ) -> list[tuple[float, ...]]:
+        return await self._call("score", f"score · cycle {self._cycle}", sequences, adapter)
 
     async def load_adapter(self, folder: Path, cycle: int) -> None:
         self._cycle = cycle

@@ -9,7 +9,9 @@ small share of the update's effect. If the update moved the log-probabilities by
 tell the adapters apart and (a) alone decides.
 
 Part (c), decoding: tokens that the engine samples under an adapter come with the log-probabilities that it gives them
-when it scores, which (b) has compared. On a GPU, decoding runs in captured graphs that scoring never uses.
+when it scores, which (b) has compared. On a GPU, decoding runs in captured graphs that scoring never uses. Rounding
+separates the two by an amount that depends on model and device, so no tolerance in nats would fit. The yardstick is the
+base model's score of each token instead, and a sign test over the tokens decides.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ import math
 import statistics
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from haloforge.core.errors import WeightSyncFailed
 
@@ -32,11 +34,30 @@ SIGNAL_FACTOR = 2.0
 """Part (b) applies only if the update moved the trainer's own scores by this many times the noise."""
 RELIABLE_TOKENS = 256
 """Noise that was measured on fewer tokens may have come out too low by chance, so it is scaled up."""
-DECODING_TOLERANCE = 0.25
-"""Part (c) accepts this median difference in nats, two rounding steps of a BF16 logit between 16 and 32."""
+SIGN_TEST_Z = 4.0
+"""Part (c) fails at this many standard deviations above half of the tokens. Chance gets there once in 30,000 tests."""
 
 TokenLogprobs = Sequence[Sequence[float]]
 """Log-probabilities at temperature 1 for each sample and completion token."""
+
+
+class DecodedToken(NamedTuple):
+    """Three log-probabilities of a token that the engine has sampled under an adapter."""
+
+    decoded: float
+    """The one that came with the sample."""
+    with_adapter: float
+    """The engine's score with the adapter."""
+    with_base: float
+    """The engine's score with the base model alone."""
+
+    @property
+    def error(self) -> float:
+        return abs(self.decoded - self.with_adapter)
+
+    @property
+    def adapter_effect(self) -> float:
+        return abs(self.with_adapter - self.with_base)
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,24 +251,41 @@ def check_sync(
     return SyncCheck(exact, tokens, rms_new, rms_old, rms_update, noise, rounding, decided_by)
 
 
-def check_decoding(adapter: str, pairs: Sequence[tuple[float, float]], noise: float) -> float:
-    """Run part (c), and return the median difference, which a single token that rounds badly does not move.
-
-    Args:
-        pairs: each token's log-probability from decoding and from scoring.
-        noise: the RMS difference between engine and trainer under this adapter.
+def check_decoding(adapter: str, tokens: Sequence[DecodedToken]) -> float:
+    """Run part (c), and return the median difference between decoding and scoring, in nats.
 
     Raises:
-        WeightSyncFailed: the two log-probabilities of the tokens differ.
+        WeightSyncFailed: decoding follows the base model, or neither the base model nor the adapter.
     """
-    difference = statistics.median([abs(a - b) for a, b in pairs] or [0.0])
-    if not difference <= max(DECODING_TOLERANCE, NOISE_FACTOR * noise):
+    fault = _find_decoding_fault(tokens)
+    if fault:
         raise WeightSyncFailed(
-            f"the sync check of {adapter} failed, part (c) decoding: the engine samples with other log-probabilities "
-            f"than it scores, by a median of {difference:.3g} over {len(pairs)} tokens: set generation.enforce_eager: "
-            "true"
+            f"the sync check of {adapter} failed, part (c) decoding: {fault}: set generation.enforce_eager: true"
         )
-    return difference
+    return statistics.median([token.error for token in tokens] or [0.0])
+
+
+def _find_decoding_fault(tokens: Sequence[DecodedToken]) -> str | None:
+    if not all(math.isfinite(logprob) for token in tokens for logprob in token):
+        return "a log-probability is not finite"
+
+    # A token whose score the adapter does not change cannot show whether the adapter was used.
+    changed = [token for token in tokens if token.adapter_effect > NOISE_FLOOR]
+
+    like_base = sum(abs(token.decoded - token.with_base) < token.error for token in changed)
+    if _exceeds_chance(like_base, len(changed)):
+        return f"the engine sampled {like_base} of {len(changed)} tokens more like the base model than like the adapter"
+
+    like_neither = sum(token.error > SIGNAL_FACTOR * token.adapter_effect for token in changed)
+    if _exceeds_chance(like_neither, len(changed)):
+        return f"the engine sampled {like_neither} of {len(changed)} tokens like neither the base model nor the adapter"
+    return None
+
+
+def _exceeds_chance(count: int, total: int) -> bool:
+    """Run a one-sided sign test. Rounding alone misleads on half of the tokens at most, however weak the adapter."""
+    standard_deviation = math.sqrt(total) / 2
+    return count > total / 2 + SIGN_TEST_Z * standard_deviation
 
 
 def _describe_differences(exact: ExactReport) -> str:

@@ -31,8 +31,8 @@ class OtherTensors(Engine):
 
 
 class OldScores(Engine):
-    async def score(self, sequences):
-        return await (FakeGenerator() if self.served else super()).score(sequences)
+    async def score(self, sequences, adapter="current"):
+        return await (FakeGenerator() if self.served else super()).score(sequences, adapter)
 
 
 def make_run_on(path, *engines):

@@ -9,7 +9,14 @@ import random
 import pytest
 
 from haloforge.core.errors import WeightSyncFailed
-from haloforge.engine.sync_check import ExactReport, check_decoding, check_first_sync, check_sync, rms_difference
+from haloforge.engine.sync_check import (
+    DecodedToken,
+    ExactReport,
+    check_decoding,
+    check_first_sync,
+    check_sync,
+    rms_difference,
+)
 
 GOOD = ExactReport("cycle-2-load-2", matched=28)
 RNG = random.Random(0)
@@ -145,8 +152,38 @@ def test_the_rounding_of_the_adapter_adds_to_the_noise_in_squares_and_no_more():
         check_sync(exact, engine, new, old, noise=0.03, rounding=0.01)
 
 
-def test_decoding_may_differ_by_bf16_rounding_and_in_a_few_tokens_but_not_throughout():
-    rounded = [(-9.0, -9.125)] * 13 + [(-9.0, -12.0)] * 3
-    assert check_decoding("a", rounded, noise=0.0) == 0.125
-    with pytest.raises(WeightSyncFailed, match=r"part \(c\) decoding"):
-        check_decoding("a", [(-9.0, -9.5)] * 16, noise=0.14)
+def draw_decoded_tokens(seed, effect, noise, decodes_with="adapter"):
+    """64 tokens whose scores the adapter moves by about `effect`. Each log-probability is rounded apart."""
+    chance = random.Random(seed)
+    tokens = []
+    for _ in range(64):
+        base = chance.uniform(-12, -4)
+        exact = {"base": base, "adapter": base + chance.gauss(0, effect), "garbage": chance.uniform(-12, -4)}
+        logprobs = [exact[weights] + chance.gauss(0, noise) for weights in (decodes_with, "adapter", "base")]
+        tokens.append(DecodedToken(*logprobs))
+    return tokens
+
+
+@pytest.mark.parametrize("effect", [0.0, 0.01, 0.3, 3.0])
+@pytest.mark.parametrize("noise", [0.0, 1e-5, 0.05, 0.5])
+def test_right_decoding_passes_whatever_the_noise_and_the_adapters_effect(effect, noise):
+    for seed in range(200):
+        assert check_decoding("a", draw_decoded_tokens(seed, effect, noise)) <= 2 * noise
+
+
+@pytest.mark.parametrize(("effect", "noise"), [(0.002, 1e-5), (0.2, 0.015), (3.0, 0.2)])
+def test_decoding_without_the_adapter_fails_however_little_the_adapter_changes(effect, noise):
+    for seed in range(200):
+        with pytest.raises(WeightSyncFailed, match=r"part \(c\) decoding: .* like the base model.*enforce_eager"):
+            check_decoding("a", draw_decoded_tokens(seed, effect, noise, decodes_with="base"))
+
+
+def test_decoding_that_is_far_from_both_scores_fails():
+    with pytest.raises(WeightSyncFailed, match="like neither"):
+        check_decoding("a", draw_decoded_tokens(0, 0.2, 0.02, decodes_with="garbage"))
+    with pytest.raises(WeightSyncFailed, match="not finite"):
+        check_decoding("a", [*draw_decoded_tokens(0, 0.2, 0.02), DecodedToken(float("nan"), -5.0, -6.0)])
+
+
+def test_an_adapter_that_changes_nothing_passes_although_decoding_rounds_otherwise():
+    assert check_decoding("a", [DecodedToken(-9.125, -9.0, -9.0)] * 64) == 0.125

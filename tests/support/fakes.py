@@ -90,8 +90,9 @@ class FakeGenerator:
             request.temperature,
         )
 
-    async def score(self, sequences: Sequence[TrainingExample]) -> list[tuple[float, ...]]:
-        return [(self.get_logprob(),) * len(s.token_ids) for s in sequences]
+    async def score(self, sequences: Sequence[TrainingExample], adapter: str = "current") -> list[tuple[float, ...]]:
+        logprob = -0.5 if adapter == "none" else self.get_logprob()
+        return [(logprob,) * len(s.token_ids) for s in sequences]
 
     def get_logprob(self) -> float:
         return -0.5 - (RANDOM if self.random else 0.1 * self.served)

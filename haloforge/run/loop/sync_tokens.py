@@ -12,9 +12,9 @@ import math
 from collections.abc import Mapping
 from dataclasses import replace
 
-from haloforge.core.records import SampleRequest, Task, TrainingExample
+from haloforge.core.records import Form, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
-from haloforge.engine.sync_check import RELIABLE_TOKENS
+from haloforge.engine.sync_check import RELIABLE_TOKENS, DecodedToken
 from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RunFolder, parse_sample_row
 from haloforge.run.loop.protocols import Generator
 from haloforge.run.loop.training_prompts import make_training_example
@@ -33,7 +33,10 @@ START_PROMPTS, START_CHARACTERS = 4, 200
 """An adapter that a run starts from is checked on the ends of this many prompts."""
 START_IMAGE_PROMPTS, START_IMAGE_TOKENS = 2, 8
 """With images, which can take seconds each on a CPU, short answers to fewer prompts are scored."""
-DECODED_SAMPLES, DECODED_TOKENS, DECODING_TEMPERATURE = 2, 9, 2.0
+DECODED_SAMPLES = 4
+DECODED_TOKENS = 17
+"""The length of each sample. Without their first tokens, the samples give the sign test 64 tokens."""
+DECODING_TEMPERATURE = 2.0
 """Decoding is checked on unlikely tokens, because an adapter hardly moves the score of a certain one."""
 
 
@@ -76,24 +79,35 @@ async def make_start_tokens(
     return [await _render(generator, prompt, RELIABLE_TOKENS // START_PROMPTS) for prompt in shortest]
 
 
-async def decode_and_score(engine: Generator) -> list[tuple[float, float]]:
-    """Sample a few tokens, and return each one's log-probability from decoding and from scoring.
-
-    A sample's first token is left out, because it comes from the prefill.
-    """
-    prompt = Task("decoding", "Write.")
-    requests = (
-        SampleRequest(f"check/{n}", prompt, 0, n, n, DECODING_TEMPERATURE, DECODED_TOKENS, wants_logprobs=True)
-        for n in range(DECODED_SAMPLES)
-    )
-    samples = await asyncio.gather(*map(engine.sample, requests))
-    scores = await engine.score([TrainingExample(one.id, one.prompt_token_ids, one.token_ids) for one in samples])
-    return [
-        (decoded, scored)
-        for sample, of_sample in zip(samples, scores, strict=True)
-        for decoded, scored in zip((sample.logprobs or ())[1:], of_sample[1:], strict=True)
-        if decoded is not None
+async def decode_and_score(engine: Generator) -> list[DecodedToken]:
+    """Sample a few tokens under the served adapter, and score them with and without it."""
+    requests = [
+        SampleRequest(
+            id=f"check/{number}",
+            prompt=Task("decoding", "Write."),
+            cycle=0,
+            index=number,
+            seed=number,
+            temperature=DECODING_TEMPERATURE,
+            max_new_tokens=DECODED_TOKENS,
+            form=Form(continues=True),  # a chat template and a system prompt would be most of the cost
+            wants_logprobs=True,
+        )
+        for number in range(DECODED_SAMPLES)
     ]
+    samples = await asyncio.gather(*map(engine.sample, requests))
+
+    sequences = [TrainingExample(sample.id, sample.prompt_token_ids, sample.token_ids) for sample in samples]
+    with_adapter = await engine.score(sequences)
+    with_base = await engine.score(sequences, "none")
+
+    tokens = []
+    for sample, adapter_scores, base_scores in zip(samples, with_adapter, with_base, strict=True):
+        for position, decoded in enumerate(sample.logprobs or ()):
+            # The first token comes from the prefill, and an end token that was appended has no log-probability.
+            if position > 0 and decoded is not None:
+                tokens.append(DecodedToken(decoded, adapter_scores[position], base_scores[position]))
+    return tokens
 
 
 async def _render(generator: Generator, prompt: Task, most: int) -> TrainingExample:

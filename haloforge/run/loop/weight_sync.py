@@ -198,7 +198,7 @@ class WeightSync:
         if isinstance(served, MergedModel):
             return result
         engines = await asyncio.gather(*map(decode_and_score, self.engines))
-        return result | {"decoding": max(check_decoding(served.adapter, one, result["rms_new"]) for one in engines)}
+        return result | {"decoding": max(check_decoding(served.adapter, tokens) for tokens in engines)}
 
     def _record_check(self, cycle: int, result: dict[str, Any], began: float, loaded: float) -> None:
         entry = self.folder.cycle(cycle)

@@ -200,7 +200,7 @@ def test_where_the_last_cycle_trained_nothing_the_one_before_is_the_best(tmp_pat
 
 def test_an_engine_that_leaves_adapters_out_is_found_before_anything_is_sampled(tmp_path):
     class Bare(FakeGenerator):
-        async def score(self, sequences):
+        async def score(self, sequences, adapter="current"):
             return [tuple(-0.5 for _ in s.token_ids) for s in sequences]
 
     class Renamed(FakeGenerator):
@@ -287,7 +287,7 @@ def test_a_weight_sync_that_fails_its_check_ends_the_run(tmp_path):
 
 def test_scores_of_the_old_adapter_end_the_run_although_the_tensors_agree(tmp_path):
     class Unmoved(FakeGenerator):
-        async def score(self, sequences):
+        async def score(self, sequences, adapter="current"):
             return [tuple(-0.5 - self.random * RANDOM for _ in s.token_ids) for s in sequences]
 
     with pytest.raises(WeightSyncFailed, match="behaviour"):

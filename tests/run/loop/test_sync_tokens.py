@@ -15,9 +15,9 @@ class Wordy(FakeGenerator):
         super().__init__(lambda request, served: "good " * 30)
         self.scored = []
 
-    async def score(self, sequences):
+    async def score(self, sequences, adapter="current"):
         self.scored.append(sum(len(one.prompt_token_ids + one.token_ids) for one in sequences))
-        return await super().score(sequences)
+        return await super().score(sequences, adapter)
 
 
 @pytest.fixture
@@ -27,8 +27,8 @@ def run(tmp_path):
 
 
 def test_no_check_scores_a_whole_long_sample(run):
-    assert len(run.generator.scored) == 6
-    assert max(run.generator.scored) <= 64
+    assert len(run.generator.scored) == 8
+    assert max(run.generator.scored) <= 100
 
 
 def test_noise_from_few_tokens_gets_a_margin(run):

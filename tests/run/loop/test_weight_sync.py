@@ -34,7 +34,7 @@ def test_an_engine_that_decodes_without_its_adapter_stops_the_run(tmp_path, from
             return replace(sample, logprobs=(-0.5,) * len(sample.token_ids)) if is_broken else sample
 
     run = make_run(tmp_path, DecodesWithBase(), num_cycles=4)
-    with pytest.raises(WeightSyncFailed, match=r"decoding: .* over 16 tokens: set generation\.enforce_eager"):
+    with pytest.raises(WeightSyncFailed, match=r"decoding: .* 64 of 64 tokens more like the base model"):
         play(run)
     assert sum("/eval/" not in request.id for request in run.generator.requests) == samples
 
@@ -52,8 +52,9 @@ def test_an_engine_that_is_noisier_than_another_from_the_start_passes_and_is_rec
         name = "generator"
 
     class Noisy(Engine):
-        async def score(self, sequences):
-            return [tuple(score + 0.009 for score in scores) for scores in await super().score(sequences)]
+        async def score(self, sequences, adapter="current"):
+            rows = await super().score(sequences, adapter)
+            return [tuple(score + 0.009 for score in scores) for scores in rows]
 
     engines = [Engine(), Noisy()]
     run = make_run(tmp_path, EngineGroup(engines), num_cycles=1)

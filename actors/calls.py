@@ -18,6 +18,7 @@ from ray.exceptions import RayTaskError
 
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import HaloforgeError, ProcessLost, RunStopped, find_first_error
+from haloforge.engine.output import DEVICE_ERROR
 from haloforge.hardware import devices
 from haloforge.progress.terminal import summarise_error
 
@@ -30,8 +31,6 @@ LOST_WORKER_ERRORS = (
 )
 """Ray raises these when a process or a node is gone, or does not answer."""
 FULL_STORE_ERRORS = (exceptions.ObjectStoreFullError, exceptions.OutOfDiskError)
-DEVICE_ERROR = re.compile(r"AcceleratorError|\b(CUDA|HIP|NCCL|cuDNN) error|BLAS_STATUS_|Triton Error|by GPU node")
-"""Matches the errors of a GPU or its driver. The process cannot go on after one, but a new process often can."""
 CALL_TIMEOUT_S = 2 * 3600.0
 """The limit for a call to a verifier or its node. `verify --cluster` has no watch that would notice a hang."""
 

@@ -26,6 +26,7 @@ from typing import Any, Literal, TypeVar
 from haloforge.core.errors import BadInput, ProcessLost, RunStopped
 from haloforge.core.records import ImageFile, Sample, SampleRequest, Seen, TrainingExample
 from haloforge.engine import output, vllm_internals
+from haloforge.engine.graph_failures import GraphFailure
 from haloforge.engine.launch import SOCKET_NAME_LENGTH, START_LIMIT_VARIABLE, build_engine_arguments, set_environment
 from haloforge.engine.requests import RequestCodec
 from haloforge.engine.settings import EngineSettings
@@ -73,6 +74,7 @@ class VllmEngine:
     def __init__(self, settings: EngineSettings, warn: Callable[[str], None] = log.warning) -> None:
         self.settings = settings
         self._warn = warn
+        self._graph_failure = GraphFailure(settings.model_dir)
         self._engine: Any = None
         self._scratch: str | None = None
         self._processes: list[Any] = []
@@ -136,27 +138,60 @@ class VllmEngine:
             raise
 
     def _launch(self, arguments: dict[str, Any], forks: bool = False) -> Any:
-        """Start vLLM. Retry without graphs if it hangs, and with fewer requests if its cache cannot hold them."""
+        """Start vLLM with graphs, if they are wanted, and without them if that hangs or crashes, or did so lately."""
+        if arguments["enforce_eager"]:
+            return self._launch_in_time(arguments, forks)
+
+        earlier_problem = self._graph_failure.recall()
+        if earlier_problem:
+            self._warn(
+                f"the engine runs without graphs, because they failed here within the last day ({earlier_problem}); "
+                f"to try them again, delete {self._graph_failure.file}"
+            )
+            return self._launch_without_graphs(arguments)
+
+        try:
+            return self._launch_in_time(arguments, forks)
+        except ProcessLost as e:
+            problem = str(e)
+        except RuntimeError as e:
+            cause = output.find_last_error(self._output)
+            if not output.may_come_from_graphs(cause):
+                raise
+            problem = f"vLLM crashed in its start ({cause or e})"
+
+        self._warn(f"{problem}, and now runs without graphs, as with generation.enforce_eager: true")
+        # This comes first, because a GPU that has just failed may take this process with it.
+        self._graph_failure.remember(problem)
+        try:
+            return self._launch_without_graphs(arguments)
+        except (ValueError, RuntimeError):
+            if not output.DEVICE_ERROR.search(output.find_last_error(self._output) or ""):
+                self._graph_failure.forget()  # the GPU works, so graphs were not to blame
+            raise
+
+    def _launch_without_graphs(self, arguments: dict[str, Any]) -> Any:
+        self.settings = replace(self.settings, enforce_eager=True)
+        return self._launch_in_time(arguments | {"enforce_eager": True})
+
+    def _launch_in_time(self, arguments: dict[str, Any], forks: bool = False) -> Any:
+        """Start vLLM, with fewer requests if its cache cannot hold them. Raises ProcessLost if it hangs."""
         limit_s = float(os.environ[START_LIMIT_VARIABLE])
+        self._output.unlink(missing_ok=True)  # an earlier try's errors must not be taken for this one's
         capture = contextlib.nullcontext() if self.settings.debug else output.redirect_output(self._output)
         try:
             with _kill_new_processes_after(limit_s), capture:
                 return vllm_internals.start_engine(arguments, forks)
         except TimeoutError as e:
-            problem = f"vLLM did not start within {limit_s:.0f} s ({START_LIMIT_VARIABLE})"
-            if arguments["enforce_eager"]:
-                raise ProcessLost(problem) from e
-            changes: dict[str, Any] = {"enforce_eager": True}
-            self._warn(f"{problem}, and now runs without graphs, as with generation.enforce_eager: true")
+            raise ProcessLost(f"vLLM did not start within {limit_s:.0f} s ({START_LIMIT_VARIABLE})") from e
         except (ValueError, RuntimeError) as e:
             most = output.find_request_limit(output.find_last_error(self._output) or str(e))
             if not most or most >= arguments["max_num_seqs"]:
                 raise
-            changes = {"max_num_seqs": most}
-            self._warn(f"the engine's cache has room for only {most} requests at once")
-        self.settings = replace(self.settings, **changes)
-        self._output.unlink(missing_ok=True)
-        return self._launch(arguments | changes)
+
+        self._warn(f"the engine's cache has room for only {most} requests at once")
+        self.settings = replace(self.settings, max_num_seqs=most)
+        return self._launch_in_time(arguments | {"max_num_seqs": most})
 
     async def _kill_if_hung(self) -> None:
         """Kill the engine once it stops answering, so that every call that waits for it ends with ProcessLost."""

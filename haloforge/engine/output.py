@@ -15,6 +15,9 @@ from pathlib import Path
 _ERROR = re.compile(r"\b[\w.]*(?:Error|Exception): \S.*|(?:Memory access fault|HW Exception) by GPU.*")
 _ELSEWHERE = re.compile(r"(?:[Ss]ee|check) (?:the )?(?:root cause|stack trace|above)|initialization failed due to")
 """Matches errors that only point to an earlier one."""
+DEVICE_ERROR = re.compile(r"AcceleratorError|\b(CUDA|HIP|NCCL|cuDNN) error|BLAS_STATUS_|Triton Error|by GPU node")
+"""Matches the errors of a GPU or its driver. The process cannot go on after one, but a new process often can."""
+_COMPILER_ERROR = re.compile(r"InductorError|torch\._(dynamo|inductor)\.")
 
 
 @contextlib.contextmanager
@@ -47,6 +50,11 @@ def find_last_error(file: Path) -> str | None:
 
 def is_out_of_memory(error: str) -> bool:
     return "OutOfMemory" in error or "out of memory" in error.lower()
+
+
+def may_come_from_graphs(error: str | None) -> bool:
+    """Tell whether graph capture or compilation may have caused this error. A crash by a signal leaves None."""
+    return error is None or bool(DEVICE_ERROR.search(error) or _COMPILER_ERROR.search(error))
 
 
 def find_request_limit(error: str) -> int | None:

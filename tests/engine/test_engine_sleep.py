@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import multiprocessing
 import os
-import time
-from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -235,31 +232,9 @@ def test_an_engine_with_too_few_blocks_for_its_states_starts_again_with_vllms_nu
     monkeypatch.setenv("VLLM_ENGINE_READY_TIMEOUT_S", "600")
     engine = VllmEngine(EngineSettings("model", max_num_seqs=256))
     engine._scratch = str(tmp_path)
-    assert (
-        engine._launch({"max_num_seqs": 256}) == {"max_num_seqs": engine.settings.max_num_seqs} == {"max_num_seqs": 34}
-    )
-
-
-@pytest.mark.parametrize("hangs_without_graphs", [False, True])
-def test_a_start_that_hangs_is_killed_and_tried_without_graphs(tmp_path, monkeypatch, caplog, hangs_without_graphs):
-    def start_fake_engine(arguments, forks):
-        if hangs_without_graphs or not arguments["enforce_eager"]:
-            warm_up = multiprocessing.get_context("fork").Process(target=time.sleep, args=(20,))
-            warm_up.start()
-            warm_up.join()
-            if warm_up.exitcode == 0:
-                pytest.fail("nothing ended the start")
-            raise RuntimeError("Engine core initialization failed. See root cause above.")
-
-    monkeypatch.setattr(vllm_internals, "start_engine", start_fake_engine)
-    monkeypatch.setattr("haloforge.engine.engine.DEATH_CHECK_INTERVAL_S", 0.05)
-    monkeypatch.setenv("VLLM_ENGINE_READY_TIMEOUT_S", "0.1")
-    engine = VllmEngine(EngineSettings("model"))
-    engine._scratch = str(tmp_path)
-    with pytest.raises(ProcessLost, match="did not start within") if hangs_without_graphs else nullcontext():
-        engine._launch({"enforce_eager": False})
-    assert engine.settings.enforce_eager
-    assert "now runs without graphs" in caplog.text
+    started_with = engine._launch({"max_num_seqs": 256, "enforce_eager": False})
+    assert started_with == {"max_num_seqs": 34, "enforce_eager": False}
+    assert engine.settings.max_num_seqs == 34
 
 
 def test_ranks_are_rounded_up_to_what_vllm_allows_and_larger_ones_refused():
@@ -278,7 +253,7 @@ def test_ranks_are_rounded_up_to_what_vllm_allows_and_larger_ones_refused():
 @pytest.mark.parametrize(
     ("sleep_mode", "torch_version", "own", "expected"),
     [
-        ("sleep", "2.13.0+cu130", None, "pinned_max_round_threshold_mb:1"),
+        ("sleep", "2.13.0+cu130", None, "pinned_max_cached_size_mb:1"),
         ("sleep", "2.9.1", None, None),
         ("sleep", "2.13.0", "max_split_size_mb:64", "max_split_size_mb:64"),
         ("no", "2.13.0", None, None),

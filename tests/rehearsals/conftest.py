@@ -38,6 +38,7 @@ def rehearse(tmp_path_factory):
         folder = tmp_path_factory.mktemp(module)
         variables = {
             "PYTHONPATH": os.pathsep.join(map(str, (ROOT, *map(install_apart, packages)))),
+            "HALOFORGE_HOME": str(folder / "home"),
             "TRITON_CACHE_DIR": str(folder / "triton"),
             "VLLM_CACHE_ROOT": str(folder / "vllm"),
             "VLLM_NO_USAGE_STATS": "1",

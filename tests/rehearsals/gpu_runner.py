@@ -27,6 +27,7 @@ from tests.support.fake_runs import make_run
 from tests.support.fakes import FakeTrainer
 from tests.support.tiny_models import build_adapter, build_model
 
+CRASHING_MODEL = "crashing-model"
 DECODES_WITHOUT_ADAPTER = multiprocessing.get_context("fork").Event()
 
 
@@ -51,14 +52,17 @@ def select_gpu_runner() -> None:
 
 
 def plant_faults() -> None:
-    """Make a start with graphs hang, and decoding lose its adapter on request. A forked engine inherits both."""
+    """Make a start with graphs crash or hang, and decoding lose its adapter on request. A forked engine inherits it."""
     from vllm.v1.engine.core import EngineCore
     from vllm.v1.worker.gpu.lora_utils import LoraState
 
     initialise, route, start = EngineCore.__init__, LoraState.make_lora_inputs, vllm_internals.start_engine
 
-    def hang_with_graphs(core, config, *args, **kwargs):
-        time.sleep(0 if config.model_config.enforce_eager else 3600)
+    def fail_with_graphs(core, config, *args, **kwargs):
+        if not config.model_config.enforce_eager:
+            if config.model_config.model.endswith(CRASHING_MODEL):
+                raise RuntimeError("HIP error: operation not permitted when stream is capturing")
+            time.sleep(3600)
         initialise(core, config, *args, **kwargs)
 
     def route_tokens(state, ids, index, scheduled_tokens):
@@ -71,9 +75,8 @@ def plant_faults() -> None:
         os.environ[launch.START_LIMIT_VARIABLE] = "1800"  # for the next start, which may be slow
         return start(arguments, True)
 
-    EngineCore.__init__, LoraState.make_lora_inputs = hang_with_graphs, route_tokens
+    EngineCore.__init__, LoraState.make_lora_inputs = fail_with_graphs, route_tokens
     vllm_internals.start_engine = start_forked
-    os.environ[launch.START_LIMIT_VARIABLE] = "20"
 
 
 class ScoringTrainer(FakeTrainer):
@@ -144,18 +147,34 @@ async def rehearse(engine: our_engine.VllmEngine, model: Path) -> dict:
     return found
 
 
+def make_engine(model: Path, notices: list[str]) -> our_engine.VllmEngine:
+    sizes = {"max_num_seqs": 4, "max_num_batched_tokens": 48, "kv_cache_memory_bytes": 2**20}
+    return our_engine.VllmEngine(EngineSettings(str(model), "float16", 96, sleep_mode="sleep", **sizes), notices.append)
+
+
+async def start_after_crash() -> list[str]:
+    """Start an engine that crashes with graphs, and return its warnings."""
+    notices: list[str] = []
+    engine = make_engine(build_model(Path(CRASHING_MODEL).resolve(), layers=1), notices)
+    await engine.start()
+    await engine.close()
+    return notices
+
+
 async def main() -> None:
     select_gpu_runner()
     plant_faults()
+    crash_notices = await start_after_crash()
+
     our_engine.PING_INTERVAL_S = 1.0
+    os.environ[launch.START_LIMIT_VARIABLE] = "20"
     model = build_model(Path("model").resolve(), layers=1)
-    sizes = {"max_num_seqs": 4, "max_num_batched_tokens": 48, "kv_cache_memory_bytes": 2**20}
     notices: list[str] = []
-    settings = EngineSettings(str(model), "float16", 96, sleep_mode="sleep", **sizes)
-    engine = our_engine.VllmEngine(settings, notices.append)
+    engine = make_engine(model, notices)
     await engine.start()
     try:
-        Path("found.json").write_text(json.dumps(await rehearse(engine, model) | {"notices": notices}))
+        found = await rehearse(engine, model)
+        Path("found.json").write_text(json.dumps(found | {"notices": notices, "crash notices": crash_notices}))
     finally:
         await engine.close()
 

@@ -72,5 +72,12 @@ def test_an_engine_that_hangs_in_its_start_comes_up_without_graphs(found):
 
 
 @on_runner
+def test_an_engine_that_crashes_in_its_start_comes_up_without_graphs(found):
+    (notice,) = found["crash notices"]
+    assert "HIP error: operation not permitted" in notice
+    assert "now runs without graphs" in notice
+
+
+@on_runner
 def test_an_engine_that_freezes_later_is_lost_and_not_waited_for(found):
     assert found["frozen engine"].startswith("ProcessLost")

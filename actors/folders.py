@@ -46,6 +46,7 @@ class IncomingFolder:
         with file.open("ab") as stream:
             stream.write(data)
 
-    def finish(self) -> Path:
-        replace_folder(self._partial, self.target)
+    def finish(self, sync: bool = True) -> Path:
+        """Give the folder its name. Without `sync` a power failure may damage it, which a scratch folder can bear."""
+        replace_folder(self._partial, self.target, sync)
         return self.target

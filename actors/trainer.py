@@ -29,7 +29,7 @@ from haloforge.processes import leash
 from haloforge.processes.tuning import (
     KEPT_MEMORY,
     THREAD_WAITING,
-    limit_pinned_rounding,
+    limit_pinned_cache,
     pause_collector,
     preload_jemalloc,
 )
@@ -69,7 +69,7 @@ class TrainerActor:
         tempfile.tempdir = str(self._scratch)
         self._settings, self._rank = settings, rank
         if settings.on_gpu:  # torch reads this when it is loaded, which has not happened yet
-            os.environ.update(limit_pinned_rounding())
+            os.environ.update(limit_pinned_cache())
         self._updates = 0
         self._activity = "idle"
         self._log: list[LogRow] = []
@@ -122,7 +122,7 @@ class TrainerActor:
                 except TrainingOutOfMemory as e:
                     raise self._add_advice(e, max(len(example.prompt_token_ids) for example in examples)) from None
             else:
-                self._trainer.save(out)
+                self._trainer.save(out, sync=False)
         report["log"] = self._log
         (out / UPDATE_REPORT_FILE).write_text(json.dumps(report), encoding="utf-8")
         self._updates += 1
@@ -189,7 +189,7 @@ class TrainerActor:
         self._incoming.add(chunk)
 
     def finish_folder(self) -> str:
-        return str(self._incoming.finish())
+        return str(self._incoming.finish(sync=False))
 
     def read_folder(self, folder: str) -> Iterator[FileChunk]:
         yield from read_folder(Path(folder))

@@ -96,12 +96,13 @@ def write_text(path: Path, text: str, sync: bool = True) -> None:
 
 
 @contextmanager
-def make_folder(folder: Path, shared: bool = False) -> Iterator[Path]:
+def make_folder(folder: Path, shared: bool = False, sync: bool = True) -> Iterator[Path]:
     """Yield a temporary path at which to make a folder, and rename it to `folder` when the block ends.
 
     Args:
         shared: other processes may make the same folder at the same time, as they do under HALOFORGE_HOME. Each then
             has a path of its own, and the first to finish wins. Otherwise the new folder replaces an earlier one.
+        sync: as for `replace_folder`.
     """
     owner = f".{os.getpid()}" if shared else ""
     aside = folder.with_name(f".{folder.name}{owner}.part")
@@ -109,7 +110,10 @@ def make_folder(folder: Path, shared: bool = False) -> Iterator[Path]:
     shutil.rmtree(aside, ignore_errors=True)
     try:
         yield aside
-        (rename_unless_there if shared else replace_folder)(aside, folder)
+        if shared:
+            rename_unless_there(aside, folder)
+        else:
+            replace_folder(aside, folder, sync)
     finally:
         shutil.rmtree(aside, ignore_errors=True)
 
@@ -124,15 +128,21 @@ def write_shared_folder(folder: Path, files: Mapping[str, bytes]) -> None:
                 (aside / name).write_bytes(content)
 
 
-def replace_folder(new: Path, folder: Path) -> None:
-    """Rename a finished folder to `folder`; an earlier one is removed only when the new one is on the disk."""
-    sync_paths(*new.rglob("*"), new)
+def replace_folder(new: Path, folder: Path, sync: bool = True) -> None:
+    """Rename a finished folder to `folder`; an earlier one is removed only when the new one is on the disk.
+
+    Args:
+        sync: wait for the disk. Only a scratch folder, which nothing reads after a power failure, does without.
+    """
+    if sync:
+        sync_paths(*new.rglob("*"), new)
     old = folder.with_name(f".{folder.name}.old")
     shutil.rmtree(old, ignore_errors=True)
     if folder.exists():
         folder.rename(old)
     new.rename(folder)
-    sync_paths(folder.parent)
+    if sync:
+        sync_paths(folder.parent)
     shutil.rmtree(old, ignore_errors=True)
 
 

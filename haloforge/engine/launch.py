@@ -20,7 +20,7 @@ from haloforge.hardware.packages import read_pins, require_kernel_compiler, requ
 from haloforge.model.architectures import SUPPORT, Support, name_architecture
 from haloforge.model.checkpoint import read_config
 from haloforge.model.shape import read_model_shape
-from haloforge.processes.tuning import THREAD_WAITING, limit_pinned_rounding
+from haloforge.processes.tuning import THREAD_WAITING, limit_pinned_cache
 
 WORKER_EXTENSION = "haloforge.engine.vllm_internals.served_lora.ServedLora"
 CPU_WORKER = "haloforge.engine.vllm_internals.cpu_worker.Worker"
@@ -174,7 +174,7 @@ def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
     if read_package_builds().get("vllm") == "cpu":
         os.environ.update(build_cpu_variables(settings))
     if settings.sleep_mode == "sleep":
-        os.environ.update(limit_pinned_rounding())
+        os.environ.update(limit_pinned_cache())
     os.environ.update(
         VLLM_RPC_BASE_PATH=scratch,
         TMPDIR=scratch,

@@ -33,16 +33,20 @@ def preload_jemalloc() -> dict[str, str]:
     return {"LD_PRELOAD": library, "MALLOC_CONF": options}
 
 
-def limit_pinned_rounding() -> dict[str, str]:
-    """Return the variable that stops torch from rounding large blocks of pinned RAM up to a power of two.
+def limit_pinned_cache() -> dict[str, str]:
+    """Return the variable with which torch neither caches large blocks of pinned RAM nor rounds their size up.
 
-    The rounding can nearly double the RAM of a sleeping model. Nothing is returned if the user has configured the
-    allocator, or if torch is too old to know the option, which it would refuse.
+    Rounding to a power of two can nearly double the RAM of a sleeping model. `pinned_max_round_threshold_mb` would stop
+    that too, but is unsafe: torch 2.13 then reuses a cached block for any request of the same power of two, even a
+    larger one, and vLLM writes past its end.
+
+    Nothing is returned if the user has configured the allocator, or if torch is too old to know the option, which it
+    would refuse.
     """
     is_configured = any(f"PYTORCH_{kind}ALLOC_CONF" in os.environ for kind in ("", "CUDA_", "HIP_"))
     if is_configured or tuple(map(int, re.findall(r"\d+", metadata.version("torch"))[:2])) < (2, 13):
         return {}
-    return {"PYTORCH_ALLOC_CONF": "pinned_max_round_threshold_mb:1"}
+    return {"PYTORCH_ALLOC_CONF": "pinned_max_cached_size_mb:1"}
 
 
 @contextmanager

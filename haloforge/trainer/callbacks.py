@@ -41,12 +41,21 @@ class LogCallback(TrainerCallback):
 
 
 class ContinuedSteps(TrainerCallback):
-    """Warms up an optimizer that has taken `earlier_steps`, and continues the running mean of the weights in RAM."""
+    """Warms up an optimizer that has taken `earlier_steps`, and continues the running mean of the weights.
 
-    def __init__(self, plan: UpdatePlan, earlier_steps: int, average: Weights | None) -> None:
+    The mean stays on `device` during the training, so that a step on a GPU does not wait for copies to RAM.
+    """
+
+    def __init__(self, plan: UpdatePlan, earlier_steps: int, average: Weights | None, device: Any) -> None:
         self._plan = plan
         self._step = earlier_steps
-        self.average = dict(average or {})
+        self._device = device
+        self._average = {name: mean.to(device) for name, mean in (average or {}).items()}
+
+    def take_average(self) -> Weights:
+        """Move the mean to RAM, where it waits for the next update, and return it."""
+        self._average = {name: mean.cpu() for name, mean in self._average.items()}
+        return self._average
 
     def on_step_begin(self, args: Any, state: Any, control: Any, optimizer: Any = None, **_: Any) -> None:
         self._step += 1
@@ -57,8 +66,8 @@ class ContinuedSteps(TrainerCallback):
         if self._plan.average_steps:
             share = max(1 / self._plan.average_steps, YOUNG_AVERAGE_PARTS / (self._step + YOUNG_AVERAGE_PARTS - 1))
             for name, weight in get_trainable(model).items():
-                latest = weight.detach().cpu()
-                self.average[name] = self.average.get(name, latest).lerp(latest, share)
+                latest = weight.detach().to(self._device)
+                self._average[name] = self._average.get(name, latest).lerp(latest, share)
 
 
 class CheckpointCallback(TrainerCallback):

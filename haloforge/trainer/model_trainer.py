@@ -175,7 +175,8 @@ class ModelTrainer:
         self._previous = before
         optimizer = Path(current) / OPTIMIZER_FILE if current else None
         is_saved = optimizer is not None and optimizer.is_file()
-        state = torch.load(optimizer, weights_only=True) if is_saved else None
+        # The file may come from a GPU that this machine lacks. The optimizer moves its state to the weights' device.
+        state = torch.load(optimizer, map_location="cpu", weights_only=True) if is_saved else None
         self.optimizer_state = None if state and "param_groups" in state else state  # that is an SFT checkpoint's
 
     def _load(self, folder: str | Path | None) -> None:
@@ -186,11 +187,15 @@ class ModelTrainer:
         self._model = self._base = load_base(settings, self.device, [])
         self._probes.model = self._base
 
-    def save(self, out_dir: str | Path) -> None:
-        """Write the current weights atomically, as a plain PEFT adapter or a full model, with any TRAINING_STATE."""
+    def save(self, out_dir: str | Path, sync: bool = True) -> None:
+        """Write the current weights atomically, as a plain PEFT adapter or a full model, with any TRAINING_STATE.
+
+        Args:
+            sync: wait until the disk has the files. A scratch copy needs no such wait.
+        """
         import torch
 
-        with make_folder(Path(out_dir)) as folder:
+        with make_folder(Path(out_dir), sync=sync) as folder:
             self._write(folder, self.settings.written_dtype)
             if self.optimizer_state:
                 torch.save(self.optimizer_state, folder / OPTIMIZER_FILE)
@@ -201,7 +206,7 @@ class ModelTrainer:
     def write_random_adapter(self, out_dir: str | Path) -> None:
         """Give the adapter random weights and save it, to test the weight sync. `restore` brings back a new one."""
         randomise_adapter(self._model)
-        self.save(out_dir)
+        self.save(out_dir, sync=False)
 
     def _write(self, folder: Path, dtype: str) -> None:
         """Write a full model in `dtype`, or an adapter, which is always float32."""
@@ -222,6 +227,8 @@ class ModelTrainer:
     ) -> UpdateReport:
         """Run one RAFT update on the examples' completion tokens, and write the result to `out_dir` atomically.
 
+        `out_dir` is scratch space, so the update does not wait for the disk. The driver does, for its own copy.
+
         The same examples, plan and starting weights give the same bytes. The weights from before the cycle's first
         update are kept, to be scored as "previous". `on_log` gets rows of step, epoch, train_loss and learning_rate.
 
@@ -235,14 +242,17 @@ class ModelTrainer:
         begins_cycle = plan.number in (None, 1)
         state = self.optimizer_state if plan.number and (plan.keeps_optimizer or not begins_cycle) else None
         earlier_steps = max((int(one["step"]) for one in (state or {}).values()), default=0)
-        continued = ContinuedSteps(plan, earlier_steps, self._average)
+        # A GPU has room for one more copy of an adapter, but not of a whole model.
+        average_device = self.device if self.settings.has_adapter else "cpu"
+        continued = ContinuedSteps(plan, earlier_steps, self._average, average_device)
         with self._training(examples, plan) as training:
             callbacks = [*self._make_sparse_masks(), LogCallback(on_log, training.setup.steps)]
             state = fit(training.setup, [*callbacks, continued] if plan.number else callbacks, state)
         if begins_cycle or self._previous is None:
             self._previous = training.weights_before
-        self.optimizer_state, self._average = (state, continued.average) if plan.number else (None, None)
-        self.save(out_dir)
+        self.optimizer_state = state if plan.number else None
+        self._average = continued.take_average() if plan.number else None
+        self.save(out_dir, sync=False)
         return training.report(training.setup.steps.steps, measure_change(self._model, self._previous))
 
     def fine_tune_with_checkpoints(

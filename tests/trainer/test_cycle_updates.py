@@ -10,6 +10,7 @@ import torch
 from safetensors.torch import load_file
 
 from haloforge.core.records import TrainingExample
+from haloforge.trainer.callbacks import ContinuedSteps
 from haloforge.trainer.loss import sum_losses
 from haloforge.trainer.model_trainer import ModelTrainer
 from haloforge.trainer.plan import CyclePart, UpdatePlan, fit_groups, order_whole_groups, plan_part, plan_steps
@@ -68,6 +69,31 @@ def test_warm_up_optimizer_and_average_go_on_across_cycles_and_restores(base, tm
             wanted = (1 - share) * wanted + share * step[name]
         assert torch.allclose(average, wanted, atol=1e-6)
     assert (tmp_path / "6/average/adapter_config.json").read_text() == (tmp_path / "6/adapter_config.json").read_text()
+
+
+def test_the_average_stays_on_the_device_from_step_to_step():
+    """The meta device stands in for a GPU. Its tensors have no values, so a copy to RAM would raise an error."""
+    layer = torch.nn.Linear(2, 2, bias=False, device="meta")
+    steps = ContinuedSteps(GENTLE, 3, {"weight": torch.ones(2, 2)}, layer.weight.device)
+    for _ in range(2):
+        steps.on_step_end(None, None, None, model=layer)
+    assert steps._average["weight"].is_meta
+
+
+def test_an_optimizer_that_a_gpu_has_saved_is_continued_on_a_cpu(base, tmp_path, monkeypatch):
+    through = ModelTrainer(settings(base))
+    with monkeypatch.context() as on_gpu:
+        on_gpu.setattr(torch.serialization, "location_tag", lambda storage: "cuda:0")
+        train(through, 1, tmp_path / "first")
+    assert b"cuda:0" in (tmp_path / "first/optimizer.pt").read_bytes()
+    train(through, 2, tmp_path / "through")
+
+    resumed = ModelTrainer(settings(base))
+    resumed.restore(tmp_path / "first", None)
+    train(resumed, 2, tmp_path / "resumed")
+
+    weights = [(tmp_path / name / "adapter_model.safetensors").read_bytes() for name in ("through", "resumed")]
+    assert weights[0] == weights[1]
 
 
 def test_the_optimizer_of_a_fine_tunings_checkpoint_is_not_continued(base, tmp_path):

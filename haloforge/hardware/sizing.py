@@ -15,7 +15,7 @@ from typing import Any
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.blocks import ADAPTER_METHODS, Method
 from haloforge.core.errors import BadInput
-from haloforge.hardware import builds, devices, formats
+from haloforge.hardware import builds, devices, formats, kernel_limit
 from haloforge.hardware.budgets import (
     MAX_ENGINE_GPU_SHARE,
     GpuPlan,
@@ -209,12 +209,21 @@ class Sizing:
         return found
 
     def remedy(self) -> str:
-        """Suggest the GPU, or else the first setting or combination, that makes it fit, and ways for a large model."""
+        """Suggest the GPU, the kernel's limit or else the settings that make it fit, and ways for a large model."""
         for number, gpu in enumerate(self.engine_gpus if self.trainer_gpus is None else ()):
             with suppress(BadInput):  # the settings ask for several GPUs
                 if replace(self, engine_gpus=[gpu]).fits():
                     variable = "HIP_VISIBLE_DEVICES" if gpu.vendor == "amd" else "CUDA_VISIBLE_DEVICES"
                     return f"It fits on GPU {number} ({gpu.name}) alone: name only that one in {variable}"
+
+        is_one_gpu = len(self.engine_gpus) == 1 and self.trainer_gpus is None
+        raised = kernel_limit.raise_limit(self.engine_gpus[0], self.ram) if is_one_gpu else None
+        if raised and replace(self, engine_gpus=[raised]).fits():
+            advice = f"It fits as it is once {kernel_limit.describe_raising(raised)}"
+            return f"{advice}. With the present limit: {self._suggest_settings()}"
+        return self._suggest_settings()
+
+    def _suggest_settings(self) -> str:
         values = next((values for values in self._changes() if self._change(values).fits()), None)
         if values is not None:
             words = "It fits with " + " and ".join(_format_setting(key, value) for key, value in values.items())
@@ -319,7 +328,7 @@ def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, r
 
     A model whose sizes are not known is left to the trainer.
 
-    Args: gpu: the trainer's GPU. ram: its node's total RAM, which counts only without a GPU.
+    Args: gpu: the trainer's GPU. ram: its node's total RAM.
     """
 
     def estimate(changes: Mapping[str, Any]) -> MemoryNeeds:
@@ -359,6 +368,10 @@ def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, r
         remedy = f"it fits with method {' or '.join(others)}" if others else "use a smaller model"
         if gpu and "lora" not in others:
             remedy += f". {describe_smaller_trainers(lambda changes: estimate(changes).trainer, gpu.total_bytes)}"
+
+        raised = kernel_limit.raise_limit(gpu, ram) if gpu else None
+        if raised and estimate({}).trainer <= raised.total_bytes:
+            remedy = f"it fits as it is once {kernel_limit.describe_raising(raised)}. With the present limit, {remedy}"
         raise NotEnoughMemory(f"{lacking}; {remedy}")
 
 

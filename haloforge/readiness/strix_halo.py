@@ -8,10 +8,15 @@ from collections.abc import Iterator
 
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.formats import STRIX_HALO_VARIABLES
+from haloforge.hardware.kernel_limit import (
+    PAGE_SIZE,
+    explain_setting_limit,
+    recommend_limit_gib,
+    round_up_installed_gib,
+)
 from haloforge.readiness import Check, make_check
 from haloforge.readiness.machine import Machine
 
-PAGE_SIZE = 4096
 MIN_KERNEL_VERSION = (6, 18, 4)
 """The first kernel of kernel.org with all that gfx1151 needs."""
 MIN_UBUNTU_KERNEL = (6, 17, 0, 19)
@@ -49,7 +54,7 @@ def check_strix_halo(machine: Machine) -> Iterator[Check]:
 
 def estimate_installed_gib(machine: Machine) -> int:
     """Estimate the installed RAM in GiB: the kernel's total plus the BIOS carve-out, rounded up."""
-    return -(-(machine.memory("MemTotal") + _vram(machine)) // (16 * GIB)) * 16
+    return round_up_installed_gib(machine.memory("MemTotal") + _vram(machine))
 
 
 def _vram(machine: Machine) -> int:
@@ -64,11 +69,6 @@ def check_carve_out(machine: Machine) -> Check:
     return make_check("carve-out", found, size <= CARVE_OUT_BYTES, remedy)
 
 
-def recommend_limit_gib(installed: int) -> int:
-    """Return how many of the installed GiB the GPU should get. Compilers and the system need the rest."""
-    return min(installed * 13 // 16, installed - 16)
-
-
 def check_memory_limit(machine: Machine) -> Check:
     """Check the kernel's limit for graphics, half of the memory unless it is set."""
     pages = machine.number("sys/module/ttm/parameters/pages_limit")
@@ -79,13 +79,7 @@ def check_memory_limit(machine: Machine) -> Check:
     found = f"the GPU may use {pages * PAGE_SIZE / GIB:.1f} of {installed} GiB (ttm.pages_limit={pages})"
     if pages * PAGE_SIZE >= min(0.6 * installed, wanted) * GIB:
         return Check("gpu limit", found)
-    return Check(
-        "gpu limit",
-        f"{found}, which is the kernel's default",
-        False,
-        f"add ttm.pages_limit={wanted * GIB // PAGE_SIZE} ({wanted} GiB) to the kernel's command line and restart, or: "
-        f"sudo amd-ttm --set {wanted}",
-    )
+    return Check("gpu limit", f"{found}, which is the kernel's default", False, explain_setting_limit(wanted))
 
 
 def check_kernel(machine: Machine) -> Check:

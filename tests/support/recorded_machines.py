@@ -23,10 +23,15 @@ def basics(root: Path, *, total: int, free: int, kernel: str, flags: str = "avx2
 
 
 def strix_halo(
-    root: Path, *, limit_gib: float = 104, carve_out: int = GIB // 2, kernel: str = "6.18.9-200.fc43.x86_64"
+    root: Path,
+    *,
+    installed_gib: int = 128,
+    limit_gib: float = 104,
+    carve_out: int = GIB // 2,
+    kernel: str = "6.18.9-200.fc43.x86_64",
 ) -> Path:
-    """A Ryzen AI Max+ 395 with 128 GiB."""
-    total = 126 * GIB - carve_out
+    """A Ryzen AI Max+ 395."""
+    total = (installed_gib - 2) * GIB - carve_out
     basics(root, total=total, free=total - 6 * GIB, kernel=kernel)
     nodes = root / "sys/class/kfd/kfd/topology/nodes"
     write(nodes / "0/properties", "cpu_cores_count 32\nsimd_count 0\ngfx_target_version 0")

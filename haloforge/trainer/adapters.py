@@ -10,7 +10,7 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.trainer.settings import TrainerSettings
 
-RANDOM_WEIGHT_STD = 0.02
+RANDOM_WEIGHT_STD = 0.04
 """The standard deviation of a random adapter's B matrices, large enough to stand out from rounding in BF16."""
 
 

@@ -84,6 +84,29 @@ def read_pins(*lists: str) -> dict[str, str]:
     return dict(line.split("==") for line in lines if line and not line.startswith("#"))
 
 
+def parse_vllm_release(version: str) -> str:
+    """Return the release that a build of vLLM was made from, such as 0.32.0 for 0.32.0+rocm723.
+
+    A build from a release's own commit, with local changes, is numbered as the next patch with `.dev0`. AMD's are.
+    """
+    public = version.partition("+")[0]
+    at_tag = re.fullmatch(r"(\d+\.\d+)\.([1-9]\d*)\.dev0", public)
+    if at_tag:
+        return f"{at_tag[1]}.{int(at_tag[2]) - 1}"
+    return public
+
+
+def explain_other_vllm(version: str) -> str | None:
+    """Return a warning about this version of vLLM, or None if it is a build of the pinned release."""
+    pinned = read_pins("cuda")["vllm"]
+    if parse_vllm_release(version) == pinned:
+        return None
+    return (
+        f"vLLM {version} is not {pinned}, the release that haloforge is tested with and whose private parts it reads: "
+        f"if the engine or a sync check fails, install {pinned} (docs/getting-started/install.md)"
+    )
+
+
 def normalise_name(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 

@@ -24,7 +24,13 @@ from tempfile import TemporaryDirectory
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.tools import run_tool
 from haloforge.hardware.builds import read_torch_target
-from haloforge.hardware.packages import normalise_name, read_pins, require_kernel_compiler, require_libnuma
+from haloforge.hardware.packages import (
+    normalise_name,
+    parse_vllm_release,
+    read_pins,
+    require_kernel_compiler,
+    require_libnuma,
+)
 from haloforge.progress.terminal import exit_on_error
 from haloforge.readiness import uv
 
@@ -198,7 +204,7 @@ def require_rocm_builds(untested: bool = False) -> None:
         raise BadInput(
             f"rocm needs torch and vllm built for ROCm, which PyPI does not have; {sys.prefix} has {found}. {way}"
         )
-    if have["vllm"].partition("+")[0] not in (pinned, *OTHER_TRIED_VLLM) and not untested:
+    if parse_vllm_release(have["vllm"]) not in (pinned, *OTHER_TRIED_VLLM) and not untested:
         raise BadInput(
             f"vllm {have['vllm']} was not tried with haloforge, which reads its private parts; {pinned} was. {way}. "
             "To try yours all the same, add --untested"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import tempfile
 from dataclasses import replace
 from pathlib import Path
@@ -14,9 +15,11 @@ from haloforge.actors import generator, sft, trainer
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
 from haloforge.engine.settings import EngineSettings
 from haloforge.processes import leash
-from haloforge.trainer.plan import UpdatePlan
+from haloforge.trainer.plan import CyclePart, UpdatePlan
 from haloforge.trainer.settings import TrainerSettings
 from haloforge.trainer.sft import SftJob
+from tests.support.tiny_models import build_model
+from tests.support.training import examples, settings
 
 NODE = Node("ab" * 28, "10.0.0.1", "box", 2, 2)
 
@@ -103,6 +106,40 @@ def test_what_a_later_start_of_the_engine_had_to_change_is_logged_once(monkeypat
     monkeypatch.setattr(generator.VllmEngine, "wake", wake)
     asyncio.run(play())
     assert caplog.messages == ["it now runs without graphs"]
+
+
+@pytest.mark.parametrize(("version", "warnings"), [("0.32.0+rocm723", 0), ("0.23.0+rocm714", 1)])
+def test_a_run_is_warned_of_another_vllm_even_if_that_does_not_start(monkeypatch, caplog, version, warnings):
+    async def fail(engine):
+        raise RuntimeError("no start")
+
+    async def play():
+        handle = generator.RayGenerator(EngineSettings("model"), {}, {})
+        with pytest.raises(RuntimeError, match="no start"):
+            await handle.start()
+        await handle.close()
+
+    monkeypatch.setattr(generator, "describe_process", lambda: {"versions": {"vllm": version}})
+    monkeypatch.setattr(generator, "check_code", lambda *_: None)
+    monkeypatch.setattr(generator.VllmEngine, "start", fail)
+    asyncio.run(play())
+    assert caplog.text.count(f"vLLM {version} is not 0.32.0") == warnings
+
+
+def test_an_update_waits_for_the_disk_only_for_the_copy_in_the_run_folder(tmp_path, monkeypatch):
+    async def play():
+        handle = trainer.RayTrainer(trainer_settings, UpdatePlan(learning_rate=1e-3, min_steps=0), {}, {})
+        await handle._ranks.call("start", "load model")
+        await handle.update(examples(2), 1e-3, 0, 1, run / "update", lambda row: None, CyclePart(1, 2))
+
+    trainer_settings = settings(build_model(tmp_path / "model"))
+    run = tmp_path / "run"
+    synced = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(Path(f"/proc/self/fd/{descriptor}").resolve()))
+    asyncio.run(play())
+
+    assert {"adapter_model.safetensors", "optimizer.pt", "run"} <= {path.name for path in synced}
+    assert [path for path in synced if not path.is_relative_to(run)] == []
 
 
 def test_an_adapter_reaches_the_engine_without_the_optimizers_state(tmp_path, monkeypatch):

@@ -197,8 +197,9 @@ def test_a_vllm_for_rocm_that_was_not_tried_is_refused_with_the_one_that_was(mon
     with pytest.raises(BadInput, match=r"0\.34\.0\+rocm100 was not tried.*vllm==0\.32\.0\+rocm723.*--untested"):
         installing.set_up("rocm", dry_run=True)
     installing.set_up("rocm", dry_run=True, untested=True)
-    have["vllm"] = "0.32.0+rocm723"
-    installing.set_up("rocm", dry_run=True)
+    for build_of_the_pinned_release in ("0.32.0+rocm723", "0.32.1.dev0+g5df63a720"):
+        have["vllm"] = build_of_the_pinned_release
+        installing.set_up("rocm", dry_run=True)
 
 
 def test_what_vllms_build_for_rocm_pins_itself_is_not_replaced(monkeypatch, tmp_path, capsys):

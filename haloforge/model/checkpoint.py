@@ -204,15 +204,18 @@ def is_complete_adapter(folder: str | Path) -> bool:
 
 
 def read_adapter_shape(folder: str | Path) -> tuple[int, tuple[str, ...]]:
-    """Return the rank and the target modules of an adapter.
+    """Return the rank of an adapter, and the last names of the modules that it changes.
+
+    The names come from its tensors, because PEFT's `target_modules` may also be a pattern or whole paths.
 
     Raises:
-        BadInput: it is no LoRA adapter, or names its modules by a pattern.
+        BadInput: it is no LoRA adapter.
     """
-    config = read_adapter_config(folder)
-    rank, modules = config.get("r"), config.get("target_modules")
-    if not isinstance(rank, int) or not isinstance(modules, list):
-        raise BadInput(f"{folder} is not a LoRA adapter with r and a list of target_modules in adapter_config.json")
+    rank = read_adapter_config(folder).get("r")
+    if not isinstance(rank, int):
+        raise BadInput(f"{folder} is not a LoRA adapter: its adapter_config.json has no r")
+    names = read_tensor_shapes(Path(folder, "adapter_model.safetensors"))
+    modules = {name.partition(".lora_")[0].rpartition(".")[2] for name in names if ".lora_" in name}
     return rank, tuple(sorted(modules))
 
 
@@ -228,6 +231,11 @@ def require_fit(adapter: Path, base: Path) -> None:
     Raises:
         BadInput: names the first module that the base lacks or has in another size.
     """
+    if read_adapter_config(adapter).get("layer_replication"):
+        raise BadInput(
+            f"adapter {adapter} repeats layers of its base (layer_replication), which vLLM does not serve and which "
+            "cannot be merged into a model: start from its base, or from a plain LoRA adapter"
+        )
     if "quantization_config" in read_config(base):  # packed weights have shapes of their own
         return
     shapes = {_TEXT_PART.sub("model.", name): shape for name, shape in read_weight_shapes(base).items()}

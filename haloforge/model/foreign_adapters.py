@@ -1,4 +1,4 @@
-"""What adapters of other trainers may have besides LoRA matrices: whole layers, and a vocabulary of their own."""
+"""What adapters of other trainers may have besides plain LoRA: PEFT's variants, whole layers, a vocabulary."""
 
 from __future__ import annotations
 
@@ -13,6 +13,23 @@ from haloforge.model.checkpoint import (
     read_tensor_shapes,
     read_text_config,
 )
+
+NOT_SERVED_SETTINGS = (
+    "modules_to_save",
+    "trainable_token_indices",
+    "rank_pattern",
+    "alpha_pattern",
+    "lora_bias",
+    "target_parameters",
+    "use_bdlora",
+    "kasa_config",
+    "monteclora_config",
+)
+"""Settings of PEFT that the engine does not serve, or that the check of the weight sync cannot compare."""
+NOT_MERGED_SETTINGS = ("alora_invocation_tokens", "arrow_config", "use_qalora")
+"""Settings of PEFT whose effect is no change of the base's weights, so that merging is no remedy."""
+PLAIN_INITS = ("true", "false", "gaussian", "eva", "orthogonal", "mica", "lora_ga")
+"""The values of `init_lora_weights` that vLLM accepts. With others, PEFT changes the base as it loads the adapter."""
 
 
 def count_token_rows(adapter: Path) -> int | None:
@@ -35,20 +52,52 @@ def require_usable_adapter(start: StartPoint, is_served: bool) -> None:
         return
     adapter, base = Path(start.adapter_dir), Path(start.base_dir)
     config = read_adapter_config(adapter)
-    rows, known = count_token_rows(adapter), read_text_config(base).get("vocab_size")
-    whole = [key for key in ("modules_to_save", "trainable_token_indices") if config.get(key)]
+    unmergeable = [key for key in NOT_MERGED_SETTINGS if config.get(key)]
+    if is_served and (unmergeable or config.get("num_virtual_tokens")):
+        raise BadInput(
+            f"adapter {adapter} uses {unmergeable[0] if unmergeable else config['peft_type']}, which vLLM does not "
+            "serve and which cannot be merged into a model: start from its base, or from a plain LoRA adapter"
+        )
+
+    rows = count_token_rows(adapter)
+    known = read_text_config(base).get("vocab_size")
+    new_tokens = sorted(_list_added_tokens(adapter) - _list_added_tokens(base)) if rows else []
+    feature = _find_unserved_feature(adapter) if is_served else None
     if rows and known and rows != known:
         what = f"a vocabulary of {rows} tokens, and its base one of {known}"
-    elif rows and (new := sorted(_list_added_tokens(adapter) - _list_added_tokens(base))):
-        what = f"tokens that its base lacks, such as {new[0]!r}"
-    elif is_served and whole and not config.get("use_dora"):
-        what = f"trained more than LoRA matrices ({whole[0]}), which vLLM does not serve"
+    elif new_tokens:
+        what = f"tokens that its base lacks, such as {new_tokens[0]!r}"
+    elif feature:
+        what = f"more than plain LoRA matrices ({feature}), which the engine does not serve"
     else:
         return
     raise BadInput(
         f"adapter {adapter} has {what}: make a full model of it with `haloforge export {adapter} --format merged`, "
         "and use that"
     )
+
+
+def _find_unserved_feature(adapter: Path) -> str | None:
+    """Name what keeps the adapter from being served, in the words of its own files."""
+    config = read_adapter_config(adapter)
+    if config.get("peft_type") != "LORA":
+        return f"peft_type {config.get('peft_type')}"
+    init = str(config.get("init_lora_weights", True))
+    if init.lower() not in PLAIN_INITS:
+        return f"init_lora_weights {init}"
+    if config.get("use_dora"):  # the engine gets it merged, so it may have whatever PEFT can merge
+        return None
+
+    for key in NOT_SERVED_SETTINGS:
+        if config.get(key):
+            return key
+    if config.get("bias", "none") != "none":
+        return f"bias {config['bias']}"
+    # The tensors also show what a later release of PEFT adds.
+    for name in read_tensor_shapes(adapter / "adapter_model.safetensors"):
+        if not name.endswith((".lora_A.weight", ".lora_B.weight")):
+            return name
+    return None
 
 
 def _list_added_tokens(folder: Path) -> set[str]:

@@ -43,7 +43,7 @@ _TOKENIZER_FILES = (
 )
 _MULTIMODAL_NAME = re.compile(r"\.(text_model|language_model)\.")
 """An adapter that was trained with images names the layers of the whole model, not those of its text part alone."""
-_BASE_CHANGING_INITS = ("pissa", "olora", "corda", "loftq", "lora_ga")
+_BASE_CHANGING_INITS = ("pissa", "olora", "corda", "astra", "loftq", "lora_ga")
 """Values of `init_lora_weights` with which PEFT rewrites the base weights as it loads the adapter."""
 _CHUNK_WEIGHTS = 1 << 20
 

@@ -29,6 +29,7 @@ from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
 from haloforge.model.foreign_adapters import require_usable_adapter
 from haloforge.model.project_form import apply_form, decide_form, set_form
+from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
@@ -58,6 +59,8 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     config = fit_to_context(benchmark.config, start.base_dir)
     folder = benchmark.folder
     stored = {} if fresh else read_json_object(folder.path / IDENTITY_FILE)
+    if not stored or "chat_template" in stored.get("model", {}):  # samples of an earlier release keep their prompts
+        config = inherit_prompt_format(config, start)
     if "generation" in stored:
         begun_with = schema.fill_defaults(stored, blocks=False)["generation"]
         if config.generation.project_form == "auto":
@@ -67,7 +70,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     is_of_project = any(task.place for task in benchmark.tasks.values())
     config = decide_form(config, start, is_of_project)
     benchmark = replace(benchmark, config=config, tasks=apply_form(benchmark.tasks, config))
-    tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code)
+    tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
     chat = bool(tokenizer.chat_template)
     asked = {id_: build_question(benchmark.name, name_function(task), chat) for id_, task in benchmark.tasks.items()}
     if ends_on_token := stored.get("ends_on_token") if stored else True:  # an earlier result keeps its prompts
@@ -89,6 +92,8 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         counts = ("start", "tasks", "model", "seed", "generation", "verifier", "limits")
         settings = {key: whole[key] for key in counts} | {"ends_on_token": ends_on_token}
         folder.require_same(before, settings)
+        if stored and "chat_template" not in stored["model"]:
+            del settings["model"]["chat_template"]  # the folder stays recognisable as an earlier release's
         folder.write_json(IDENTITY_FILE, settings)
         attempt = partial(_drive, benchmark, start, asked, first, folder, quiet)
         verified, blank, timing, dtype = run_with_restarts(attempt, folder.path)
@@ -168,7 +173,13 @@ def read_trained_texts(start: StartPoint) -> set[str]:
     looked_at: set[Path] = set()
     while waiting:
         folder = waiting.pop().resolve().parent  # the model's folder lies in that of its run
-        if folder in looked_at or (config := OutputFolder(folder).read_config()) is None:
+        if folder in looked_at:
+            continue
+        try:
+            config = OutputFolder(folder).read_config()
+        except BadInput:  # another program's file of that name
+            continue
+        if config is None:
             continue
         looked_at.add(folder)
         # A cycle may take only some of the tasks.

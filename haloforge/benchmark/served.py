@@ -105,6 +105,8 @@ async def _measure(
     is_generous = chat and "max_new_tokens" not in config.generation.model_fields_set and before.get("generous", True)
     if server.form == "auto" and chat and "base" in re.split(r"[\W_]", client.model.lower()):
         log.warning("%s is asked by chat; if it is a base model, add --form completion", client.model)
+    if config.model.chat_template:
+        log.warning("model.chat_template has no effect with --url, because the server applies its own template")
     if not chat and config.model.chat_template_kwargs:
         log.warning("model.chat_template_kwargs has no effect with --form completion, which uses no chat template")
     at_once = server.at_once or (PROVIDER_AT_ONCE if client.address.is_encrypted else 1)

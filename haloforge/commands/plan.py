@@ -168,12 +168,13 @@ def compute_cache_bytes(sizing: Sizing, plan: GpuPlan, free: int) -> int:
 def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
     """Return the base model's folder, the tokens of the longest prompt, and the sizes of all."""
     from haloforge.jobs.preparation.raft import prepare_run
+    from haloforge.jobs.preparation.start import ask_as_trained
     from haloforge.model.checkpoint import find_model, read_adapter_config
 
     if config.start_point is None:
         raise BadInput("model missing: name it with --model or --checkpoint, or in the config")
     if config.prompts:
-        prepared = prepare_run(config)
+        prepared = prepare_run(ask_as_trained(config))
         assert prepared.first_prompt is not None
         return prepared.start.base_dir, prepared.first_prompt.longest_tokens, prepared.first_prompt.sizes
     folder = find_model(config.start_point)

@@ -42,6 +42,8 @@ Seed = Annotated[int, Field(ge=0, lt=2**31)]
 
 TODAY = datetime.date.fromtimestamp(time.time())
 """The day on which this process began: it does not change at midnight."""
+TEMPLATE_TEXT_KEY = "template text"
+"""No variable of a template can have this name."""
 
 
 class ModelBlock(Block):
@@ -53,6 +55,9 @@ class ModelBlock(Block):
     attn_implementation: str | None = None
     """Attention of the trainer: sdpa, eager, flash_attention_2, …; unset: sdpa, or eager with a notice if the model
     lacks sdpa."""
+    chat_template: str | None = None
+    """The text of a Jinja chat template to use instead of the base model's; unset: that of the adapter, if it has its
+    own."""
     chat_template_kwargs: dict[str, Any] = Field(default_factory=dict)
     """Variables for the model's chat template, in prompts and in fine-tuning: {enable_thinking: false} turns off the
     reasoning of many models. A name that the template does not know does no harm; a warning says so."""
@@ -61,9 +66,15 @@ class ModelBlock(Block):
     keeps it, so that a run has the same prompts on every day."""
 
     @property
-    def template(self) -> dict[str, Any]:
+    def template_variables(self) -> dict[str, Any]:
         """All that the chat template gets beside the conversation."""
         return {"strftime_now": self.chat_template_date.strftime, **self.chat_template_kwargs}
+
+    @property
+    def template(self) -> dict[str, Any]:
+        """What `load_tokenizer` takes: the template's variables, and its text if that replaces the base model's."""
+        text = {TEMPLATE_TEXT_KEY: self.chat_template} if self.chat_template else {}
+        return self.template_variables | text
 
 
 Method = Literal["lora", "qlora", "dora", "sparse", "full"]

@@ -15,7 +15,8 @@ from haloforge.core.files import measure_free_disk
 from haloforge.export.source import ExportSource
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.model.checkpoint import count_parameters, read_config
-from haloforge.model.rendering import load_tokenizer
+from haloforge.model.prompt_format import TEMPLATE_FILE, record_prompt_format
+from haloforge.model.rendering import build_plain_template, load_tokenizer
 from haloforge.run.reports.model_card import write_card
 from haloforge.trainer.merging import merge_adapter, write_stop_tokens
 
@@ -51,6 +52,7 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
     else:
         shutil.copytree(base, out, ignore=shutil.ignore_patterns(".*", "update_report.json"), dirs_exist_ok=True)
     model, system_prompt = source.config.model, source.config.generation.system_prompt
+    record_prompt_format(out, source.config)
     write_stop_tokens(out, model.trust_remote_code)
     fix_prompt(out, model.chat_template_kwargs, system_prompt, model.trust_remote_code)
     statistics = source.run.statistics if source.run else None
@@ -77,12 +79,16 @@ def fix_prompt(
     if system_prompt:
         turn = _quote({"role": "system", "content": system_prompt})
         lines += ["if messages[0]['role'] != 'system'", f"set messages = [{turn}] + messages", "endif"]
-    template = tokenizer.chat_template if lines else None
+
+    template = tokenizer.chat_template
     if isinstance(template, Mapping):  # some models have a second one, for tools
         template = template.get("default")
-    if template:
+    if system_prompt and not template:
+        template = build_plain_template(tokenizer)
+    if template and lines:
         preamble = "".join("{% " + line + " %}" for line in lines)
-        (model / "chat_template.jinja").write_text(preamble + template, encoding="utf-8")
+        (model / TEMPLATE_FILE).write_text(preamble + template, encoding="utf-8")
+    if (model / TEMPLATE_FILE).exists():
         _drop_other_copy(model / "tokenizer_config.json")
 
 

@@ -140,7 +140,7 @@ class _GgufFiles:
         file = self._out / f"{self.source.name}-{kind}.gguf"
         self._files[kind] = Path(shutil.move(self._make(kind), file))
         copy_licences(Path(self.source.start.base_dir), self._out)
-        modelfile = build_modelfile(self._model, file.name, self.source.config.model.template)
+        modelfile = build_modelfile(self._model, file.name, self.source.config.model.template_variables)
         (self._out / "Modelfile").write_text(modelfile, encoding="utf-8")
         return self._load(kind)
 

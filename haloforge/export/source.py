@@ -18,6 +18,7 @@ from haloforge.jobs.preparation.tasks import read_all_tasks, read_tasks
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
 from haloforge.model.project_form import apply_form, decide_form
+from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.sft import STATISTICS
@@ -66,7 +67,7 @@ def find_source(name: str, prompts: str | None, most: int, config: RaftConfig | 
     if (folder / STATISTICS_FILE).is_file():
         return _decide_form(_read_run(folder, prompts, most))
     start = resolve_start_point(find_model(name))
-    config = config or RaftConfig()
+    config = inherit_prompt_format(config or RaftConfig(), start)
     tasks = _take_first(read_tasks(prompts, untested=config.verifier.untested), most) if prompts else {}
     config = fit_to_context(config, start.base_dir) if tasks else config
     return _decide_form(ExportSource(start, folder.name or "model", config, tasks))

@@ -27,7 +27,7 @@ from haloforge.jobs.preparation.memory import require_sft_memory
 from haloforge.jobs.preparation.sft import PreparedSft, prepare_sft
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
-from haloforge.model.project_form import record_form, set_form
+from haloforge.model.prompt_format import record_prompt_format
 from haloforge.progress.listeners import log_to_file
 from haloforge.progress.stages import Stage
 from haloforge.progress.terminal import show
@@ -100,8 +100,11 @@ def _check_inputs(config: SftConfig, fresh: bool, checkpoint: Path | None) -> tu
             f"--output {checkpoint.parent}"
         )
     folder.require_own(fresh)
+    if not fresh:
+        folder.load()
 
-    prepared = prepare_sft(config)
+    prepared = prepare_sft(config, is_resumed="identity" in folder.statistics["run"])
+    config = prepared.config
     if fresh:
         folder.require_inputs_stay([*list_named_paths(config), *prepared.start.folders])
 
@@ -113,7 +116,7 @@ def _check_inputs(config: SftConfig, fresh: bool, checkpoint: Path | None) -> tu
         (not any(row.before for row in prepared.rows), "data.train_on", "on rows that have one answer each"),
     )
     require_sft_memory(config, prepared.start.base_dir)
-    return set_form(config, prepared.project_form), prepared, folder
+    return config, prepared, folder
 
 
 def _require_same_training(folder: SftFolder, config: SftConfig, prepared: PreparedSft) -> None:
@@ -156,7 +159,7 @@ async def _train_on_ray(
             log.info("continuing from %s", resumed)
 
         def on_checkpoint(arrived: Path) -> None:
-            record_form(arrived, config.generation.project_form)
+            record_prompt_format(arrived, config)
             folder.on_checkpoint(arrived, config.training.save_total_limit)
             log.info("checkpoint: %s", arrived)
 
@@ -181,7 +184,7 @@ async def _train_on_ray(
                 on_checkpoint=on_checkpoint,
                 on_work=watch.note_work,
             )
-    record_form(folder.final_model, config.generation.project_form)
+    record_prompt_format(folder.final_model, config)
     make_portable(folder.final_model, Path(start.base_dir), folder.path.name)
     folder.finish(report)
     if (steps := report.update.optimizer_steps) < FEW_STEPS:
@@ -223,10 +226,8 @@ def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint
     """Check everything but the cluster, and print what would be trained."""
     config, prepared, folder = _check_inputs(resolved.config, fresh, checkpoint)
     folder.require_place()
-    if not fresh:
-        folder.load()
-        if prepared.start.has_weights:
-            _require_same_training(folder, config, prepared)
+    if not fresh and prepared.start.has_weights:
+        _require_same_training(folder, config, prepared)
     from_ = None if fresh else require_complete(checkpoint) if checkpoint else folder.find_newest_checkpoint()
     train_rows, eval_rows = split_rows(prepared.rows, config.data.validation_split, config.seed)
     start = prepared.start

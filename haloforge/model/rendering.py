@@ -27,6 +27,7 @@ from pathlib import Path
 from textwrap import indent
 from typing import TYPE_CHECKING, Any
 
+from haloforge.config.blocks import TEMPLATE_TEXT_KEY
 from haloforge.core.errors import BadInput
 from haloforge.core.gaps import find_gap
 from haloforge.core.records import Form, Task, Turn
@@ -91,7 +92,7 @@ def load_tokenizer(
     Where pad and EOS are the same id, nobody may mask labels by id: an EOS that belongs to an answer is trained.
 
     Args:
-        template: variables that its chat template gets each time (`ModelBlock.template`).
+        template: variables that its chat template gets each time, and perhaps another template (`ModelBlock.template`).
 
     Raises:
         BadInput: the folder has no loadable tokenizer, or the tokenizer has no EOS token.
@@ -111,14 +112,17 @@ def load_tokenizer(
     if tokenizer.pad_token_id is None:
         tokenizer.pad_token = tokenizer.eos_token
     tokenizer.padding_side = "right"
-    if template:
+
+    variables = dict(template or {})
+    tokenizer.chat_template = variables.pop(TEMPLATE_TEXT_KEY, tokenizer.chat_template)
+    if variables:
         ours = {*inspect.signature(tokenizer.apply_chat_template).parameters} - {"tools", "documents"}
-        if taken := sorted(ours & {*template}):
+        if taken := sorted(ours & {*variables}):
             raise BadInput(
                 f"model.chat_template_kwargs has {', '.join(taken)}, which haloforge decides itself; expected "
                 "variables of the model's chat template, such as enable_thinking"
             )
-        tokenizer.apply_chat_template = partial(tokenizer.apply_chat_template, **template)
+        tokenizer.apply_chat_template = partial(tokenizer.apply_chat_template, **variables)
     return tokenizer
 
 
@@ -268,6 +272,18 @@ def _format_plain(turn: Turn) -> str:
     if turn.role == "system":
         return f"{turn.text}\n\n"
     return f"{turn.text}\n" if turn.role == "assistant" else PLAIN_TASK + turn.text + PLAIN_ANSWER
+
+
+def build_plain_template(tokenizer: PreTrainedTokenizerBase) -> str:
+    """Return the plain form as a Jinja chat template, for runtimes that can ask a model in no other way."""
+    has_bos = _encode_opening(tokenizer, "x")[:1] == [tokenizer.bos_token_id]
+    template = "{{ bos_token }}" if has_bos else ""
+    template += "{% for message in messages %}"
+    for role in ("system", "user", "assistant"):
+        before, _, behind = _format_plain(Turn(role, _PROBE)).partition(_PROBE)
+        text = f"{json.dumps(before)} + message['content'] + {json.dumps(behind)}"
+        template += "{% if message['role'] == '" + role + "' %}{{ " + text + " }}{% endif %}"
+    return template + "{% endfor %}"
 
 
 def render_text(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:

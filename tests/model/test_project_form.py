@@ -124,7 +124,7 @@ def test_the_form_follows_the_setting_then_the_adapter_then_the_models_tokens(to
         decide(plain, form="infill")
     (tmp_path / "rows.jsonl").write_text(json.dumps(format_prompt_row(GAP)))
     prepared = prepare_sft(SftConfig(model=str(filling), data={"train_file": str(tmp_path / "rows.jsonl")}))
-    assert (prepared.project_form, prepared.rows[0].completion) == ("infill", "    m = n")
+    assert (prepared.config.generation.project_form, prepared.rows[0].completion) == ("infill", "    m = n")
 
 
 @pytest.mark.parametrize("kind", [RaftConfig, SftConfig])

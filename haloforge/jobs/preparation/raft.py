@@ -22,7 +22,7 @@ from haloforge.jobs.preparation.memory import require_raft_memory
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_language_hint
 from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
 from haloforge.jobs.preparation.replay import read_replay_examples
-from haloforge.jobs.preparation.start import find_start, require_method, warn_of_limits
+from haloforge.jobs.preparation.start import ask_as_trained, find_start, require_method, warn_of_limits
 from haloforge.jobs.preparation.tasks import choose_tasks, make_bad_rows
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
@@ -107,7 +107,11 @@ class PreparedRun:
 def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = None) -> tuple[RaftConfig, PreparedRun]:
     """Prepare a run that must work on this machine. The config comes back with its answer length and form decided."""
     require_trackers(config)
-    prepared = prepare_run(config := fit_answer_length(config), stored_identity)
+    config = fit_answer_length(config)
+    if not stored_identity:
+        config = ask_as_trained(config)
+
+    prepared = prepare_run(config, stored_identity)
     assert prepared.first_prompt is not None
     require_raft_memory(config, prepared.start.base_dir, prepared.first_prompt)
     return set_form(config, prepared.project_form), prepared

@@ -13,7 +13,6 @@ from haloforge.config import SftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import suggest_upload
-from haloforge.core.records import ProjectForm
 from haloforge.demo.builtin import DEMO_LANGUAGES, ensure_practice
 from haloforge.hardware.packages import require_packages
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
@@ -21,6 +20,7 @@ from haloforge.jobs.preparation.replay import mix_in_replay
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
 from haloforge.model.checkpoint import StartPoint, find_model, read_context_length, resolve_start_point
 from haloforge.model.project_form import decide_form
+from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.rendering import load_tokenizer, render_example, warn_of_unused_variables
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.trainer.sft import count_long_rows
@@ -37,12 +37,12 @@ DEFAULT_MODEL = "Qwen/Qwen2.5-Coder-7B"
 class PreparedSft:
     """The checked inputs of an SFT."""
 
+    config: SftConfig
+    """The settings, with the prompt format and `generation.project_form` decided."""
     start: StartPoint
     rows: Sequence[SftRow]
     first_prompt: RenderedPrompt | None = None
     """The first question, as the model gets it."""
-    project_form: ProjectForm = "auto"
-    """The decided `generation.project_form`."""
 
     def identity(self, config: SftConfig) -> dict[str, Any]:
         """What must stay the same if this training is resumed."""
@@ -51,8 +51,12 @@ class PreparedSft:
         return {**schema.select_sft_identity(config), "start_digest": self.start.digest, "data_digest": data}
 
 
-def prepare_sft(config: SftConfig) -> PreparedSft:
-    """Read and check the inputs. Raises BadInput or MissingTool."""
+def prepare_sft(config: SftConfig, is_resumed: bool = False) -> PreparedSft:
+    """Read and check the inputs. Raises BadInput or MissingTool.
+
+    Args:
+        is_resumed: the config has the prompt format that the training began with, so none is inherited.
+    """
     require_packages("ray", "torch", "transformers", "peft", "trl", "tensorboard")
     require_trackers(config)
     if not config.data.train_file:
@@ -68,11 +72,15 @@ def prepare_sft(config: SftConfig) -> PreparedSft:
     require_method(config, start)
     warn_of_limits(config, start)
     check_lora_settings(config, start)
-    form = decide_form(config, start, any(row.form.prefill for row in rows)).generation.project_form
-    rows = [row.convert(form) for row in mix_in_replay(rows, config)]
+
+    if not is_resumed:
+        config = inherit_prompt_format(config, start)
+    config = decide_form(config, start, any(row.form.prefill for row in rows))
+    rows = [row.convert(config.generation.project_form) for row in mix_in_replay(rows, config)]
+
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
     warn_of_long_rows(tokenizer, rows, config, config.data.max_seq_length or read_context_length(start.base_dir))
-    return PreparedSft(start.with_permanent_folders(), rows, render_first_question(tokenizer, rows, config), form)
+    return PreparedSft(config, start.with_permanent_folders(), rows, render_first_question(tokenizer, rows, config))
 
 
 def warn_of_long_rows(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig, limit: int | None) -> None:

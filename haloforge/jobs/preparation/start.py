@@ -21,6 +21,7 @@ from haloforge.model.checkpoint import (
     resolve_start_point,
 )
 from haloforge.model.foreign_adapters import require_usable_adapter
+from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.shape import read_model_shape
 from haloforge.trainer.loading import require_bitsandbytes
 
@@ -36,6 +37,13 @@ def find_start(config: RaftConfig, demo: DemoFolder | None = None) -> StartPoint
         return demo.start
     base = config.model.name if config.sft_checkpoint and config.model.name else None
     return resolve_start_point(find_model(name), find_model(base) if base else None)
+
+
+def ask_as_trained(config: RaftConfig) -> RaftConfig:
+    """Apply `inherit_prompt_format` with the model that a new run starts from. A resumed run has stored the result."""
+    if not config.start_point or not config.prompts or config.start_point.startswith(paths.BUILTIN_PREFIX):
+        return config
+    return inherit_prompt_format(config, find_start(config))
 
 
 def require_method(config: RaftConfig | SftConfig, start: StartPoint) -> None:

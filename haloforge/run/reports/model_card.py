@@ -20,7 +20,8 @@ def make_portable(model: Path, base: Path, name: str, statistics: Statistics | N
     """Let a model's folder load by itself on another machine. `statistics` are those of its run; None for an SFT."""
     if config := read_adapter_config(model):
         for file in list_tokenizer_files(base):
-            shutil.copyfile(file, model / file.name)
+            if not (model / file.name).exists():  # the adapter may have a chat template of its own
+                shutil.copyfile(file, model / file.name)
         if hub_id := hub.find_hub_id(base):
             config |= {"base_model_name_or_path": hub_id, "revision": base.name}
             write_text(model / "adapter_config.json", json.dumps(config, indent=2) + "\n")

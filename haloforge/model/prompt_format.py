@@ -1,0 +1,143 @@
+"""The prompt format that a model was trained in: its chat template, the template's variables and its system prompt.
+
+Training writes the format into the model's folder. Whatever asks the model later, be it another training, a benchmark
+or an export, takes it over into its settings with `inherit_prompt_format`, and reads only those from then on.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from haloforge.config import RaftConfig, SftConfig
+from haloforge.config.former_keys import rename_former_keys
+from haloforge.core.errors import BadInput
+from haloforge.core.files import write_text
+from haloforge.core.sealing import seal_secrets, unseal_secrets
+from haloforge.model.checkpoint import StartPoint, read_json_object
+from haloforge.model.project_form import ConfigT, record_form
+
+log = logging.getLogger("haloforge")
+
+RECORD_FILE = "prompt_format.json"
+TEMPLATE_FILE = "chat_template.jinja"
+_TRAINED_MODEL = re.compile(r"final_model|checkpoint-\d+|cycle_\d+_\w+")
+"""The names of the models in the folder of a run or a fine-tuning."""
+
+
+@dataclass(frozen=True)
+class PromptFormat:
+    system_prompt: str | None = None
+    chat_template_kwargs: dict[str, Any] = field(default_factory=dict)
+    chat_template: str | None = None
+    """An adapter's template, if it differs from its base's."""
+
+
+def inherit_prompt_format(config: ConfigT, start: StartPoint) -> ConfigT:
+    """Return the config with the format that the model was trained in, wherever the user has not set another.
+
+    Raises:
+        BadInput: the model's record cannot be read, or has a secret that was not kept on this machine.
+    """
+    trained = read_prompt_format(start)
+    inherited: dict[str, Any] = {}
+    if trained.chat_template and "chat_template" not in config.model.model_fields_set:
+        inherited["model.chat_template"] = trained.chat_template
+    if trained.system_prompt and "system_prompt" not in config.generation.model_fields_set:
+        inherited["generation.system_prompt"] = trained.system_prompt
+
+    own_variables = config.model.chat_template_kwargs
+    wants_no_variables = not own_variables and "chat_template_kwargs" in config.model.model_fields_set
+    if trained.chat_template_kwargs.keys() - own_variables.keys() and not wants_no_variables:
+        inherited["model.chat_template_kwargs"] = trained.chat_template_kwargs | own_variables
+
+    if inherited:
+        log.info("asking %s as it was trained, with its own %s", start.folders[-1], ", ".join(inherited))
+    return config.with_values(unseal_secrets(inherited))
+
+
+def read_prompt_format(start: StartPoint) -> PromptFormat:
+    """Read what the model's folder says about its format. Secrets in it are sealed."""
+    model = start.folders[-1].resolve()
+    recorded = _read_record(model) if (model / RECORD_FILE).exists() else _read_settings_of_training(model)
+    if not start.adapter_dir:
+        return recorded
+
+    base = Path(start.base_dir)
+    template = read_chat_template(model) or read_chat_template(base) or ""
+    variables = _find_changed_tokens(model, base, template) | recorded.chat_template_kwargs
+    is_own = template and template != read_chat_template(base)
+    return replace(recorded, chat_template=template if is_own else None, chat_template_kwargs=variables)
+
+
+def record_prompt_format(model: Path, config: RaftConfig | SftConfig) -> None:
+    """Write the format into the folder of a model that was just trained with these settings."""
+    record_form(model, config.generation.project_form)
+    if config.model.chat_template:
+        write_text(model / TEMPLATE_FILE, config.model.chat_template)
+
+    record = {
+        "system_prompt": config.generation.system_prompt,
+        "chat_template_kwargs": config.model.model_dump(mode="json")["chat_template_kwargs"],
+    }
+    if any(record.values()):
+        write_text(model / RECORD_FILE, json.dumps(seal_secrets(record, keep=True), ensure_ascii=False) + "\n")
+    else:
+        (model / RECORD_FILE).unlink(missing_ok=True)  # a full model begins as a copy of its base's files
+
+
+def read_chat_template(folder: Path) -> str | None:
+    """Read a folder's chat template from the places where transformers looks, without loading the tokenizer."""
+    if (folder / TEMPLATE_FILE).is_file():
+        return (folder / TEMPLATE_FILE).read_text(encoding="utf-8", errors="replace")
+    for name in ("tokenizer_config.json", "chat_template.json"):
+        template = read_json_object(folder / name).get("chat_template")
+        if isinstance(template, list):  # some models have a second one, for tools
+            template = next((named["template"] for named in template if named["name"] == "default"), None)
+        if isinstance(template, str):
+            return template
+    return None
+
+
+def _read_record(model: Path) -> PromptFormat:
+    record = read_json_object(model / RECORD_FILE)
+    system_prompt = record.get("system_prompt")
+    variables = record.get("chat_template_kwargs")
+    if not isinstance(system_prompt, str | None) or not isinstance(variables, dict):
+        raise BadInput(
+            f"{model / RECORD_FILE} is damaged; expected system_prompt and chat_template_kwargs. Copy it again, or "
+            "delete it and give these settings yourself"
+        )
+    return PromptFormat(system_prompt, variables)
+
+
+def _read_settings_of_training(model: Path) -> PromptFormat:
+    """Read the format from the output folder that the model lies in. Releases without the record kept it only there."""
+    if not _TRAINED_MODEL.fullmatch(model.name):
+        return PromptFormat()
+    try:
+        settings = rename_former_keys(yaml.safe_load(model.with_name("resolved_config.yaml").read_bytes()))
+        return PromptFormat(settings["generation"]["system_prompt"], settings["model"].get("chat_template_kwargs", {}))
+    except (OSError, yaml.YAMLError, KeyError, TypeError, AttributeError):  # another trainer's folder
+        return PromptFormat()
+
+
+def _find_changed_tokens(adapter: Path, base: Path, template: str) -> dict[str, str]:
+    """Find the special tokens that the template writes, and that the adapter's tokenizer names unlike its base's."""
+    changed = {}
+    for name in ("bos_token", "eos_token"):
+        token = _read_special_token(adapter, name)
+        if token and name in template and token != _read_special_token(base, name):
+            changed[name] = token
+    return changed
+
+
+def _read_special_token(folder: Path, name: str) -> str | None:
+    token = read_json_object(folder / "tokenizer_config.json").get(name)
+    return token.get("content") if isinstance(token, dict) else token

@@ -10,8 +10,9 @@ tell the adapters apart and (a) alone decides.
 
 Part (c), decoding: tokens that the engine samples under an adapter come with the log-probabilities that it gives them
 when it scores, which (b) has compared. On a GPU, decoding runs in captured graphs that scoring never uses. Rounding
-separates the two by an amount that depends on model and device, so no tolerance in nats would fit. The yardstick is the
-base model's score of each token instead, and a sign test over the tokens decides.
+separates the two by an amount that depends on model and device, so the yardstick is the base model's score of each
+token. A sign test finds decoding that follows the base model, however weak the adapter is. Decoding also fails if it is
+off by more than a small share of the adapter's effect, and by more than rounding could explain.
 """
 
 from __future__ import annotations
@@ -36,6 +37,8 @@ RELIABLE_TOKENS = 256
 """Noise that was measured on fewer tokens may have come out too low by chance, so it is scaled up."""
 SIGN_TEST_Z = 4.0
 """Part (c) fails at this many standard deviations above half of the tokens. Chance gets there once in 30,000 tests."""
+MAX_DECODING_ROUNDING = 0.25
+"""Rounding cannot explain a larger median difference in nats. It is two steps of a BF16 logit between 16 and 32."""
 
 TokenLogprobs = Sequence[Sequence[float]]
 """Log-probabilities at temperature 1 for each sample and completion token."""
@@ -276,9 +279,14 @@ def _find_decoding_fault(tokens: Sequence[DecodedToken]) -> str | None:
     if _exceeds_chance(like_base, len(changed)):
         return f"the engine sampled {like_base} of {len(changed)} tokens more like the base model than like the adapter"
 
-    like_neither = sum(token.error > SIGNAL_FACTOR * token.adapter_effect for token in changed)
-    if _exceeds_chance(like_neither, len(changed)):
-        return f"the engine sampled {like_neither} of {len(changed)} tokens like neither the base model nor the adapter"
+    # A prompt that was read with the adapter can keep decoding without it far from the base model too.
+    error = statistics.median([token.error for token in tokens] or [0.0])
+    effect = statistics.median([token.adapter_effect for token in tokens] or [0.0])
+    if error > max(UPDATE_SHARE * effect, MAX_DECODING_ROUNDING):
+        return (
+            f"the engine samples like neither the base model nor the adapter, a median of {error:.3g} nats from the "
+            f"adapter's scores, which are {effect:.3g} from the base model's"
+        )
     return None
 
 

@@ -165,7 +165,7 @@ def draw_decoded_tokens(seed, effect, noise, decodes_with="adapter"):
 
 
 @pytest.mark.parametrize("effect", [0.0, 0.01, 0.3, 3.0])
-@pytest.mark.parametrize("noise", [0.0, 1e-5, 0.05, 0.5])
+@pytest.mark.parametrize("noise", [0.0, 1e-5, 0.05, 0.15])
 def test_right_decoding_passes_whatever_the_noise_and_the_adapters_effect(effect, noise):
     for seed in range(200):
         assert check_decoding("a", draw_decoded_tokens(seed, effect, noise)) <= 2 * noise
@@ -183,6 +183,15 @@ def test_decoding_that_is_far_from_both_scores_fails():
         check_decoding("a", draw_decoded_tokens(0, 0.2, 0.02, decodes_with="garbage"))
     with pytest.raises(WeightSyncFailed, match="not finite"):
         check_decoding("a", [*draw_decoded_tokens(0, 0.2, 0.02), DecodedToken(float("nan"), -5.0, -6.0)])
+
+
+def test_decoding_that_has_only_a_part_of_a_strong_adapters_effect_fails():
+    halfway = [DecodedToken(decoded=-7.2, with_adapter=-8.0, with_base=-6.0)] * 64
+    with pytest.raises(WeightSyncFailed, match="like neither"):
+        check_decoding("a", halfway)
+
+    nearly_all = [DecodedToken(decoded=-7.7, with_adapter=-8.0, with_base=-6.0)] * 64
+    assert check_decoding("a", nearly_all) == pytest.approx(0.3)
 
 
 def test_an_adapter_that_changes_nothing_passes_although_decoding_rounds_otherwise():

@@ -10,7 +10,7 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.trainer.settings import TrainerSettings
 
-RANDOM_WEIGHT_STD = 0.04
+RANDOM_WEIGHT_STD = 0.08
 """The standard deviation of a random adapter's B matrices, large enough to stand out from rounding in BF16."""
 
 

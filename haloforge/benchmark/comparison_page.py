@@ -13,6 +13,7 @@ from haloforge.benchmark.ranking import Ranking, Results
 from haloforge.benchmark.results import COST_COLUMNS, format_cost, get_cost, list_kinds
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, write_text
+from haloforge.core.ownership import has_mark, require_own_file
 from haloforge.core.secrecy import hide_secrets
 from haloforge.page.curves import compute_interval
 from haloforge.page.document import STATIC
@@ -22,6 +23,14 @@ SHOWN_TASKS = 200
 SHOWN_CHARACTERS = 4000
 SERIES = 5
 """Colours that the style sheet has."""
+
+
+_HEADING = "<h1>haloforge benchmark compare</h1>"
+
+
+def require_own_page(page: Path) -> None:
+    """Raise BadInput if there is a file at this path that is no page of a ranking."""
+    require_own_file(page, lambda file: has_mark(file, _HEADING))
 
 
 def write_comparison_page(ranking: Ranking, files: Mapping[str, Path], page: Path) -> None:
@@ -38,7 +47,7 @@ def write_comparison_page(ranking: Ranking, files: Mapping[str, Path], page: Pat
         """<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">"""
         f"<title>{escape(' · '.join(ranked))}</title>"
         f"<style>{''.join(sheet.read_text(encoding='utf-8') for sheet in sheets)}</style>"
-        f"<body><h1>haloforge benchmark compare</h1>{_render_ranking(ranking)}{_render_differences(ranking)}"
+        f"<body>{_HEADING}{_render_ranking(ranking)}{_render_differences(ranking)}"
         f"{_render_tasks(ranked, files)}</body></html>\n"
     )
     try:

@@ -13,6 +13,7 @@ from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
+from haloforge.core.ownership import is_json_with, require_own_file
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
 from haloforge.engine import seeds
 from haloforge.jobs.preparation.tasks import make_bad_rows
@@ -21,7 +22,7 @@ from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.verifiers import check_ready
 from haloforge.run.folders import layouts
-from haloforge.run.folders.output import OutputFolder
+from haloforge.run.folders.output import OutputFolder, list_named_paths
 from haloforge.run.verifier_settings import build_verifier_arguments
 
 IDENTITY_FILE = layouts.BENCHMARK_SAMPLES.record
@@ -63,10 +64,12 @@ class Benchmark:
         rows = (repr(sorted(format_placeless_row(task).items())) for task in self.tasks.values())
         return hashlib.sha256("\0".join(rows).encode()).hexdigest()[:16]
 
-    def check(self) -> None:
-        """Raises BadInput or MissingTool if the output is a folder, or this machine cannot verify the answers."""
-        if self.output.is_dir():
-            raise BadInput(f"--output is the folder {self.output}; name a file for the result, such as result.json")
+    def check(self, fresh: bool = False) -> None:
+        """Raises BadInput or MissingTool if the outputs are not ours, or this machine cannot verify the answers."""
+        require_own_result(self.output, fresh)
+        if fresh:
+            self.folder.require_inputs_stay(list_named_paths(self.config))
+
         bad = replace(make_bad_rows(self.config), skip=False)
         check_ready(self.config.verifier.type, build_verifier_arguments(self.config), [*self.tasks.values()], bad=bad)
 
@@ -100,6 +103,14 @@ class Measurement:
 
 def make_judge(config: RaftConfig) -> Judge:
     return Judge(config.verifier.type, build_verifier_arguments(config), config.verifiers.cache)
+
+
+def require_own_result(result: Path, fresh: bool = False) -> None:
+    """Raise BadInput if a benchmark with this result file would replace something that no benchmark wrote."""
+    if result.is_dir():
+        raise BadInput(f"--output is the folder {result}; name a file for the result, such as result.json")
+    require_own_file(result, lambda file: is_json_with(file, "model_path", "pass_at_k"))
+    SamplesFolder(find_samples_folder(result)).require_own(fresh)
 
 
 def find_samples_folder(result: Path) -> Path:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
 from haloforge import config as schema
 from haloforge.benchmark import comparing
+from haloforge.benchmark.definition import require_own_result
 from haloforge.benchmark.experiment import AFTER, BEFORE, Experiment, list_cycle_models
 from haloforge.benchmark.results import Result, read_result
 from haloforge.benchmark.steps import Steps
 from haloforge.config.idle import is_for_training
+from haloforge.core.ownership import has_mark, require_own_file
+from haloforge.model.checkpoint import read_json_object
 from haloforge.run.folders.output import OutputFolder, resolve_config
 from haloforge.run.folders.run import RunFolder
 
@@ -22,6 +25,22 @@ MODEL_SUITES = {
     "all": ("Qwen/Qwen2.5-Coder-0.5B", "Qwen/Qwen2.5-Coder-1.5B", "Qwen/Qwen2.5-Coder-3B"),
 }
 SUMMARY_FIGURES = ("tasks", "greedy", "greedy_ci", "pass_rate", "pass_at_k", "pass_at_k_ci")
+SUMMARY_FILE = "summary.json"
+RUN_FOLDER = "raft"
+
+
+def require_own_outputs(top: Path, model_folders: Iterable[Path]) -> None:
+    """Raise BadInput if any step would replace what haloforge did not write. The later steps start only after hours."""
+    require_own_file(top / SUMMARY_FILE, _is_summary)
+    for folder in model_folders:
+        for name in (BEFORE, AFTER):
+            require_own_result(folder / f"{name}.json")
+        RunFolder(folder / RUN_FOLDER).require_own()
+
+
+def _is_summary(file: Path) -> bool:
+    models = read_json_object(file).get("models")
+    return isinstance(models, dict) and has_mark(file, '"difference"')
 
 
 def measure_before_and_after(
@@ -44,7 +63,7 @@ def measure_before_and_after(
     Args:
         overrides: values of `--set`.
     """
-    run = folder / "raft"
+    run = folder / RUN_FOLDER
     fixed = {"model.name": model, "prompts": prompts, "evaluation.prompts": held_out}
     settings = {**fixed, "raft.num_cycles": cycles, "output_dir": str(run)}
     # A mistake in RAFT's settings should not wait for the first measurement.
@@ -80,4 +99,4 @@ def _select_figures(result: Result) -> dict[str, Any]:
 
 
 def write_summary(folder: Path, models: dict[str, dict[str, Any]]) -> None:
-    OutputFolder(folder).write_json("summary.json", {"models": models})
+    OutputFolder(folder).write_json(SUMMARY_FILE, {"models": models})

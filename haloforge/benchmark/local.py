@@ -53,7 +53,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     from haloforge.model.rendering import load_tokenizer
 
     require_packages("ray", "torch", "transformers", "vllm")
-    benchmark.check()
+    benchmark.check(fresh)
     start = find_start_point(model)
     require_usable_adapter(start, is_served=True)
     config = fit_to_context(benchmark.config, start.base_dir)

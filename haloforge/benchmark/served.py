@@ -91,7 +91,7 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
         benchmark = replace(benchmark, config=benchmark.config.with_values({"generation.max_new_tokens": limit}))
     if server.form == "completion" and any(task.images for task in benchmark.tasks.values()):
         raise BadInput("tasks with images are asked by chat: leave --form out")
-    benchmark.check()
+    benchmark.check(fresh)
     with (folder := benchmark.folder).hold(fresh):
         return asyncio.run(_measure(benchmark, client, server, folder, quiet))
 

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True)
 
+COMPARISON_PAGE = "compare.html"
+
 Model = Annotated[str | None, typer.Option(help="model or adapter (folder or hub id), or the folder of a run")]
 AnyModel = Annotated[
     list[str] | None,
@@ -98,6 +100,7 @@ def run(
         task_file = prompts or settings.prompts
         if not task_file:
             raise BadInput("name the tasks with --prompts")
+        settings = settings.with_values({"prompts": task_file})
         from haloforge.benchmark.forms import add_examples
         from haloforge.data.questions import read_questions
         from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks
@@ -203,7 +206,13 @@ def full(
     debug: Debug = False,
 ) -> None:
     """Measure a model, improve it with RAFT, and measure it again on tasks that it never saw."""
-    from haloforge.benchmark.full import MODEL_SUITES, measure_before_and_after, write_summary
+    from haloforge.benchmark.full import (
+        MODEL_SUITES,
+        SUMMARY_FILE,
+        measure_before_and_after,
+        require_own_outputs,
+        write_summary,
+    )
     from haloforge.processes.engine_link import offer_engine_server
 
     with exit_on_error(debug, quiet), offer_engine_server():
@@ -211,10 +220,13 @@ def full(
             raise BadInput("name a model with --model, or several with --suite")
         summary: dict[str, Any] = {}
         top = paths.resolve_output(output)
-        for name in MODEL_SUITES[suite] if suite else (str(model),):
+        folders = {name: top / Path(name).name for name in MODEL_SUITES[suite]} if suite else {str(model): top}
+        require_own_outputs(top, folders.values())
+
+        for name, folder in folders.items():
             summary[name] = measure_before_and_after(
                 name,
-                top / Path(name).name if suite else top,
+                folder,
                 prompts=prompts,
                 held_out=held_out,
                 cycles=cycles,
@@ -227,7 +239,7 @@ def full(
             write_summary(top, summary)
             difference = summary[name]["difference"]
             show(name, *([difference] if isinstance(difference, str) else difference))
-        show(f"summary: {paths.format_path(top / 'summary.json')}")
+        show(f"summary: {paths.format_path(top / SUMMARY_FILE)}")
 
 
 def resolve_settings(config: str | None, set_: list[str] | None, typed: dict[str, Any]) -> RaftConfig:
@@ -326,6 +338,8 @@ def measure_and_rank(
     benchmark: Benchmark, models: Sequence[str], folder: Path, fresh: bool, quiet: bool, server: Server | None
 ) -> None:
     """Measure each model in turn, and print the ranking. One that fails does not keep the others from it."""
+    from haloforge.benchmark.comparison_page import require_own_page
+    from haloforge.benchmark.definition import require_own_result
     from haloforge.benchmark.job import measure_model
     from haloforge.benchmark.local import find_start_point
 
@@ -333,18 +347,23 @@ def measure_and_rank(
         raise BadInput(f"--output is the file {folder.name}; for several models name a folder")
     for model in () if server else models:
         find_start_point(model)
+
     are_distinct = len({Path(model).name for model in models}) == len(models)
+    names = {model: Path(model).name if are_distinct else model.strip("./").replace("/", "--") for model in models}
+    results = {model: folder / f"{name}-{benchmark.name}.json" for model, name in names.items()}
+    for file in results.values():
+        require_own_result(file, fresh)
+    require_own_page(folder / COMPARISON_PAGE)
+
     files, failures = {}, []
-    for model in models:
-        name = Path(model).name if are_distinct else model.strip("./").replace("/", "--")
-        file = folder / f"{name}-{benchmark.name}.json"
+    for model, file in results.items():
         try:
             measure_model(replace(benchmark, output=file), model, fresh, quiet, server)
         except RunStopped as e:
             failures.append(f"{model} is not ranked: {e}")
             show(failures[-1])
         else:
-            files[name] = file
+            files[names[model]] = file
             show(f"result: {paths.format_path(file)}")
     if files:
         print_ranking(files)
@@ -354,18 +373,23 @@ def measure_and_rank(
 
 def print_ranking(files: Mapping[str, Path], page: Path | None = None) -> None:
     """Print the ranking of these results by name, and write its page, by default beside the first of them."""
-    from haloforge.benchmark.comparison_page import write_comparison_page
+    from haloforge.benchmark.comparison_page import require_own_page, write_comparison_page
     from haloforge.benchmark.ranking import rank_results
     from haloforge.benchmark.results import build_result_table, read_result
+
+    folder = next(iter(files.values())).parent
+    if page is None and os.access(folder, os.W_OK):
+        page = folder / COMPARISON_PAGE
+    if page:
+        require_own_page(page)
 
     ranking = rank_results({name: read_result(file) for name, file in files.items()}, files)
     show(ranking.scope, *ranking.warnings, build_result_table(ranking.list_rows(), ranking.ks), *ranking.list_notes())
     for lines in ranking.differences:
         show("", *lines)
     show("", ranking.verdict)
-    folder = next(iter(files.values())).parent
-    if page or os.access(folder, os.W_OK):
-        write_comparison_page(ranking, files, page := page or folder / "compare.html")
+    if page:
+        write_comparison_page(ranking, files, page)
         show(f"page: {paths.format_path(page)}")
 
 

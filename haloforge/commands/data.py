@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
@@ -13,6 +14,7 @@ from haloforge.commands import mining
 from haloforge.commands.options import Debug, SkipBad
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES, BadInput
+from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.core.records import Task
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
@@ -110,7 +112,7 @@ def split(
     debug: Debug = False,
 ) -> None:
     """Split a file into training and held-out rows. Rows on one problem or function stay together."""
-    from haloforge.data.files import extract_question, read_all_rows, write_rows
+    from haloforge.data.files import SPLIT_COMMAND, extract_question, read_all_rows, write_selections
     from haloforge.data.overlap import assign_parts as divide
     from haloforge.data.splitting import LEFT_OUT, SURPLUS, is_mined, split_mined_rows
 
@@ -126,10 +128,14 @@ def split(
         else:
             parts = divide([extract_question(row, path.parent) for row in rows], [*shares.values()], seed)
         folder = paths.resolve_output(output) if output else path.parent
-        for number, name in enumerate(shares):
-            chosen = [row for row, part in zip(rows, parts, strict=True) if part == number]
-            write_rows(folder / name, chosen, path.parent)
-            show(f"{len(chosen)} rows: {paths.format_path(folder / name)}")
+        selections = {
+            folder / name: [row for row, part in zip(rows, parts, strict=True) if part == number]
+            for number, name in enumerate(shares)
+        }
+        write_selections(selections, SPLIT_COMMAND, [path])
+
+        for written, chosen in selections.items():
+            show(f"{len(chosen)} rows: {paths.format_path(written)}")
         if LEFT_OUT in parts:
             show(f"{parts.count(LEFT_OUT)} rows are left out: a training prompt shows their answers")
         if SURPLUS in parts:
@@ -145,21 +151,24 @@ def decontaminate(
     debug: Debug = False,
 ) -> None:
     """Remove rows that overlap with what a model is measured with, and say which and why."""
-    from haloforge.data.files import find_leaking_rows, read_all_rows, write_rows
+    from haloforge.data.files import find_leaking_rows, read_all_rows, write_selections
 
     with exit_on_error(debug):
         path = paths.find_input(file, "input")
         rows = read_all_rows(path)
         found = find_leaking_rows(rows, path.parent, against, words)
         clean = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.clean.jsonl")
-        write_rows(clean, [row for at, row in enumerate(rows) if at not in found], path.parent)
-        show(f"{len(rows) - len(found)} of {len(rows)} rows are left: {paths.format_path(clean)}")
+        dropped = clean.with_name(f"{clean.stem}.dropped.jsonl")
+
+        selections = {clean: [row for at, row in enumerate(rows) if at not in found]}
         if found:
-            dropped = clean.with_name(f"{clean.stem}.dropped.jsonl")
-            reasons_of = [
+            selections[dropped] = [
                 {**rows[at], "overlap": leak.reason, "overlaps_with": leak.measured_name} for at, leak in found.items()
             ]
-            write_rows(dropped, reasons_of, path.parent)
+        write_selections(selections, "data decontaminate", [path, *map(Path, against)])
+
+        show(f"{len(rows) - len(found)} of {len(rows)} rows are left: {paths.format_path(clean)}")
+        if found:
             show(f"dropped, with the reason of each: {paths.format_path(dropped)}")
 
 
@@ -202,6 +211,11 @@ def validate(
         report = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.audit.jsonl")
         if report.is_dir():
             raise BadInput(f"--output {output} is a folder; expected a file, such as findings.jsonl")
+        held = report.with_name(f"{path.stem}.held.jsonl")
+        require_own_file(report, lambda file: has_rows_with(file, "id", "tried", "accepted"), [path])
+        # The tasks that hold look like the user's own. They are only ever written beside the findings.
+        require_own_file(held, lambda _: report.exists(), [path])
+
         with stop_on_write_error(report):
             report.parent.mkdir(parents=True, exist_ok=True)
         settings = dict(parse_setting(text, "--args", "cpu_s=2") for text in args or [])
@@ -215,7 +229,6 @@ def validate(
             out.writelines(format_json_line(make_finding_row(finding)) for finding in findings)
         show(*describe_findings(findings), *bad.summarise(), f"all findings: {paths.format_path(report)}")
         if loose := Counter(finding.not_held.partition(":")[0] for finding in findings if finding.not_held):
-            held = report.with_name(f"{path.stem}.held.jsonl")
             write_prompts(held, [task for task, finding in zip(prompts, findings, strict=True) if not finding.not_held])
             show(*format_reasons("left out", loose), f"the other tasks: {paths.format_path(held)}")
         wrong = any(finding.reference and not finding.reference.success for finding in findings)

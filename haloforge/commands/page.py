@@ -11,6 +11,7 @@ import typer
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.ownership import has_mark, require_own_file
 from haloforge.progress.terminal import exit_on_error, show
 from haloforge.run.reports.status import find_run_folder, require_run_folder
 
@@ -45,6 +46,7 @@ def write_report(
         target = paths.resolve_output(output) if output else folders[0]
         if target.is_dir() or (output and output.endswith("/")):
             target /= "report.html"
+        require_own_file(target, lambda file: has_mark(file, "· haloforge</title>"))
         report.write_report(folders, target)
         show(f"report: {paths.format_path(target)}")
 

@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 import typer
 
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
+from haloforge.core.ownership import has_mark, require_own_file
 from haloforge.progress.terminal import exit_on_error, show
 from haloforge.readiness.selftest import SEPARATOR_LINE, STEPS, Steps
 
@@ -47,6 +48,9 @@ def write_report(
     """Test haloforge on this machine and write a report. Exits with 1 if something does not work."""
     with exit_on_error(quiet=True):
         from haloforge.readiness import machine_report
+
+        if not output.is_dir():  # `write_report` refuses a folder
+            require_own_file(output, lambda file: has_mark(file, "# haloforge on this machine"))
 
         show(f"this takes up to {minutes:g} minutes")
         works = machine_report.write_report(model, output, minutes)

@@ -16,6 +16,7 @@ from haloforge import config as schema
 from haloforge.commands.options import AsJson, Debug, show_json
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
+from haloforge.core.ownership import has_content, is_json_with, require_own_file
 from haloforge.core.records import COMPILED, INFRA_ERROR, STATUSES, UNKNOWN, VerifyResult
 from haloforge.judge.judging import AnswerJudge, verify_answers
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
@@ -111,6 +112,8 @@ async def run_job(
     from haloforge.judge.verdicts.summary import summarise_verdict
 
     rows = VerdictRows(paths.resolve_output(output), job.made_from) if output else None
+    if rows is not None and not has_content(rows.path):  # otherwise `rows` checks both files as it opens them
+        require_own_file(rows.note, lambda file: is_json_with(file, "made_from"))
     with rows or contextlib.nullcontext(), cancel_on_sigterm():
         done = rows.done if rows else {}
         total = len(job.answers) + len(job.bad)

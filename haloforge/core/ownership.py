@@ -1,28 +1,52 @@
 """The rule for every output: haloforge removes or overwrites only what it wrote.
 
 Before a command starts its work, it looks at whatever lies under the names that it is going to write, and refuses if
-any of that is somebody else's. haloforge.run.folders.layouts applies the rule to the folders of runs.
+any of that is somebody else's. A file is recognised by its content, so that those of earlier releases and of other
+machines count as ours too. haloforge.run.folders.layouts recognises the folders of runs.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
+from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.long_numbers import from_json
 
 MAX_NAMED_PATHS = 5
+MARKED_BYTES = 2**18
 
 
-def refuse_foreign(paths: Sequence[Path]) -> None:
-    """Raise BadInput if there are any such paths, which haloforge did not write and would have to replace."""
-    if not paths:
+def require_own_file(file: Path, is_ours: Callable[[Path], bool], inputs: Iterable[Path] = ()) -> None:
+    """Raise BadInput if writing this file would replace one of the command's inputs, or what haloforge did not write.
+
+    Args:
+        is_ours: recognises the file as this command's. It is asked only about a regular file that has content.
+    """
+    if not has_content(file):
         return
-    named = ", ".join(map(str, paths[:MAX_NAMED_PATHS]))
-    if len(paths) > MAX_NAMED_PATHS:
-        named += f" and {len(paths) - MAX_NAMED_PATHS} more"
-    pronoun = "it" if len(paths) == 1 else "them"
+    if any(file.resolve() == given.resolve() for given in inputs):
+        raise BadInput(f"this command would replace {file}, which it reads; choose another --output")
+
+    with suppress(OSError):  # what cannot be read is not known to be ours
+        if file.is_file() and is_ours(file):
+            return
+    refuse_foreign([file])
+
+
+def refuse_foreign(foreign: Sequence[Path]) -> None:
+    """Raise BadInput if there are any such paths, which haloforge did not write and would have to replace."""
+    if not foreign:
+        return
+    named = ", ".join(map(str, foreign[:MAX_NAMED_PATHS]))
+    if len(foreign) > MAX_NAMED_PATHS:
+        named += f" and {len(foreign) - MAX_NAMED_PATHS} more"
+    pronoun = "it" if len(foreign) == 1 else "them"
     raise BadInput(
         f"this command would replace {named}, but did not write {pronoun}; choose another --output, or move "
         f"{pronoun} away"
@@ -45,3 +69,46 @@ def is_json_with(file: Path, *keys: str) -> bool:
     except (OSError, ValueError):
         return False
     return isinstance(value, dict) and all(key in value for key in keys)
+
+
+def has_rows_with(file: Path, *keys: str) -> bool:
+    """Whether every line of the file is a JSON object that has all these keys."""
+    return has_only_rows(file, lambda row: all(key in row for key in keys))
+
+
+def has_only_rows(file: Path, is_ours: Callable[[dict[str, Any]], bool]) -> bool:
+    """Whether every line of the file is a JSON object that passes the test. A crash may have torn the last one."""
+    with file.open("rb") as lines:
+        for line in lines:
+            try:
+                row = from_json(line)
+            except ValueError:
+                return not line.endswith(b"\n") and line.startswith((b'{"', b"\0"))
+            if not isinstance(row, dict) or not is_ours(row):
+                return False
+    return True
+
+
+def has_mark(file: Path, mark: str) -> bool:
+    """Whether a text that haloforge puts into such a file stands near its beginning."""
+    with file.open("rb") as content:
+        return mark.encode() in content.read(MARKED_BYTES)
+
+
+def remember_written(file: Path, command: str) -> None:
+    """Remember a file that bears no sign of haloforge, such as a part of the user's own rows, for `was_written`."""
+    with suppress(OSError):  # without the note, the next command only refuses to replace the file
+        note = _locate_note(file, command)
+        note.parent.mkdir(parents=True, exist_ok=True)
+        note.touch()
+
+
+def was_written(file: Path, command: str) -> bool:
+    """Whether the command wrote the file, and nobody has changed it since."""
+    return _locate_note(file, command).exists()
+
+
+def _locate_note(file: Path, command: str) -> Path:
+    with file.open("rb") as content:
+        digest = hashlib.file_digest(content, lambda: hashlib.sha256(command.encode())).hexdigest()
+    return paths.home() / "written" / digest

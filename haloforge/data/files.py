@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line, replace_file
+from haloforge.core.ownership import remember_written, require_own_file, was_written
 from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
 from haloforge.judge.languages.sql.rows import is_sql_row, rebase_database
@@ -20,6 +21,8 @@ from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
 from haloforge.judge.tasks.shapes.image_questions import gather_images
 from haloforge.trainer.sft_rows import parse_sft_row
+
+SPLIT_COMMAND = "data split"
 
 
 def read_all_rows(path: Path) -> list[Row]:
@@ -35,9 +38,34 @@ def write_rows(path: Path, rows: Iterable[Row], folder: Path) -> None:
     """Write rows atomically, rebasing their relative paths from `folder` to the new file."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with replace_file(path) as file:
-        for row in rows:
-            moved = rebase_project(rebase_paths(_name_images(row), folder, path), folder, path)
-            file.write(format_json_line(rebase_database(moved, folder, path)))
+        file.writelines(_format_lines(path, rows, folder))
+
+
+def write_selections(selections: Mapping[Path, Sequence[Row]], command: str, inputs: Sequence[Path]) -> None:
+    """Write each selection of the rows of the first input to its file.
+
+    Raises:
+        BadInput: a file would replace an input, or rows that the command did not write. No file is written then.
+    """
+    folder = inputs[0].parent
+
+    def is_ours(file: Path) -> bool:
+        if was_written(file, command):
+            return True
+        # Earlier releases kept no note, but writing the same rows again loses nothing.
+        return file.read_bytes() == "".join(_format_lines(file, selections[file], folder)).encode()
+
+    for file in selections:
+        require_own_file(file, is_ours, inputs)
+    for file, rows in selections.items():
+        write_rows(file, rows, folder)
+        remember_written(file, command)
+
+
+def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:
+    for row in rows:
+        moved = rebase_project(rebase_paths(_name_images(row), folder, path), folder, path)
+        yield format_json_line(rebase_database(moved, folder, path))
 
 
 def _name_images(row: Row) -> Row:

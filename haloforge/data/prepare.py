@@ -18,6 +18,7 @@ from typing import Literal
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line, replace_file
+from haloforge.core.ownership import has_only_rows, require_own_file
 from haloforge.core.records import Task, Turn
 from haloforge.data.hub import HubSource, fetch_file, fetch_files
 from haloforge.data.reasons import Reasons
@@ -79,6 +80,8 @@ def prepare_data(
         template: of the field `text` of rows for SFT.
         all_tests: fetch the tests, too, that a set has in files of their own.
     """
+    require_own_file(output, lambda file: has_only_rows(file, _is_prepared), [Path(input)] if input else [])
+
     data, split = _find_set_and_split(name, split)
     may_learn_answers = (data.has_answers or data.sft_rows) and split not in data.for_evaluation
     format = format or ("sft" if may_learn_answers else "prompts")
@@ -198,6 +201,12 @@ def _describe_set(name: str, data: DataSet, split: str) -> Row:
     """Return the metadata that every row of the split carries."""
     marked = {EVALUATION_KEY: True} if split in data.for_evaluation else {}
     return {"source": name, "split": split, "licence": data.licence, **marked}
+
+
+def _is_prepared(row: Row) -> bool:
+    """Whether the row has what `_describe_set` gives it. A row for SFT has that under `metadata`."""
+    about = row.get("metadata", row)
+    return isinstance(about, dict) and about.keys() >= {"source", "split", "licence"}
 
 
 def _read_usable_rows(

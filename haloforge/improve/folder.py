@@ -12,12 +12,15 @@ import yaml
 from pydantic import BaseModel
 
 from haloforge import config as schema
+from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.experiment import AFTER, BEFORE, list_cycle_models
 from haloforge.benchmark.steps import STEPS_FILE
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_write_error, write_text
+from haloforge.core.ownership import is_json_with, remember_written
 from haloforge.core.sealing import seal_secrets
+from haloforge.data.files import SPLIT_COMMAND
 from haloforge.data.questions import ShownDatabase
 from haloforge.improve import defaults
 from haloforge.improve.planning import UNPLANNED, Plan
@@ -85,7 +88,7 @@ class ImproveFolder:
             BadInput: the folder holds something else, or was created by a different request.
         """
         file = self.path / REQUEST_FILE
-        if not file.exists() and (self.path.is_file() or any(self.path.glob("*"))):
+        if not self._is_ours() and (self.path.is_file() or any(self.path.glob("*"))):
             raise BadInput(f"{self.path} is not empty: choose another --output")
         has_samples = any(self.run.glob("cycle_*")) or any(self.path.glob("*.samples/*.jsonl"))
         if not has_samples:
@@ -99,6 +102,15 @@ class ImproveFolder:
             write_settings(self.settings, config)
         return config
 
+    def _is_ours(self) -> bool:
+        """Whether `create` has begun here. It writes the request and then the settings, into an empty folder."""
+        request = self.path / REQUEST_FILE
+        if request.exists() and find_samples_folder(self.locate_result(Measurement.START)).is_dir():
+            return True
+        if not is_json_with(request, "source"):
+            return False
+        return self.settings.exists() or list(self.path.glob("[!.]*")) == [request]
+
     def create(self, request: Mapping[str, Any], overrides: Mapping[str, Any]) -> RaftConfig:
         """Store the request and its settings. `overrides` are the user's settings for `raft train`, by dotted key."""
         has_own_sets = any(key.startswith(("evaluation.holdout", "evaluation.prompts")) for key in overrides)
@@ -107,6 +119,11 @@ class ImproveFolder:
         settings |= {"prompts": str(self.train), "output_dir": str(self.run)}
         config = schema.resolve(RaftConfig, [schema.ConfigLayer("command line", settings)]).config
         config = defaults.turn_off_reasoning(config)
+
+        if SPLIT_STEP in read_json_object(self.path / STEPS_FILE):  # an earlier release kept no note of these files
+            for part in filter(Path.exists, (self.train, self.held_out, self.validation)):
+                remember_written(part, SPLIT_COMMAND)
+
         with stop_on_write_error(self.path):
             self.path.mkdir(parents=True, exist_ok=True)
             (self.path / STEPS_FILE).unlink(missing_ok=True)

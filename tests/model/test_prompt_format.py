@@ -11,11 +11,11 @@ from haloforge.benchmark import local
 from haloforge.benchmark.definition import Benchmark
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Task
 from haloforge.export.job import export_model
 from haloforge.export.modelfile import build_modelfile
 from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.sft import prepare_sft
+from haloforge.jobs.preparation.tasks import read_tasks
 from haloforge.model.checkpoint import resolve_start_point
 from haloforge.model.prompt_format import RECORD_FILE, inherit_prompt_format, record_prompt_format
 from haloforge.model.rendering import load_tokenizer, render_prompt
@@ -80,8 +80,7 @@ def ask_in_benchmark(model, output, monkeypatch):
         return [], [], {}, "float32"
 
     monkeypatch.setattr(local, "_drive", fake_drive)
-    monkeypatch.setattr(Benchmark, "check", lambda self: None)
-    benchmark = Benchmark(RaftConfig(), "tasks", {"a": Task("a", QUESTION)}, output)
+    benchmark = Benchmark(RaftConfig(), "tasks", read_tasks("tasks.jsonl"), output)
     local.measure_local_model(benchmark, str(model), fresh=False, quiet=True)
     return asked[0]
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
+from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.data.audit import audit
 from haloforge.data.generating.backends import Backend, Spent
 from haloforge.data.generating.topics import TopicSpec
@@ -96,8 +97,12 @@ class TrainingDataGenerator:
         return [Wish(f"{spec.name}/{c}/{number}", c, level) for number, level in rounds for c in spec.categories]
 
     async def _generate(self, path: Path) -> Generated:
+        kept = RowFile(path)
+        refused = RowFile(path.with_name(f"{path.stem}.rejected.jsonl"))
+        require_own_file(kept.path, lambda file: has_rows_with(file, "wish", "prompt"))
+        require_own_file(refused.path, lambda file: has_rows_with(file, "reply"))
+
         path.parent.mkdir(parents=True, exist_ok=True)
-        kept, refused = RowFile(path), RowFile(path.with_name(f"{path.stem}.rejected.jsonl"))
         rows = list(kept.read())
         done = {str(row.get("wish")) for row in (*rows, *refused.read())}
         known = [list_word_runs(str(row["prompt"])) for row in rows]

@@ -18,7 +18,8 @@ from typing import Self
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, RunStopped
-from haloforge.core.files import RowFile, read_whole_lines
+from haloforge.core.files import RowFile
+from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.core.records import INFRA_ERROR, PASSED, Answer, SampleRequest, Task, Turn, VerifyResult
 from haloforge.data.generating import get_backend
 from haloforge.data.generating.backends import Backend, Spent
@@ -120,10 +121,10 @@ class Teacher:
 
     def _read_earlier(self) -> tuple[set[str], dict[str, list[str]]]:
         """Return the ids of the tasks that have a row, and what went wrong with each earlier answer."""
+        require_own_file(self._rows.path, lambda file: has_rows_with(file, "teacher"))
+        require_own_file(self._rejected.path, lambda file: has_rows_with(file, "reply"))
+
         rows = list(self._rows.read())
-        is_unreadable = not rows and any(read_whole_lines(self._rows.path))
-        if is_unreadable or any("teacher" not in row for row in rows):
-            raise BadInput(f"{self._rows.path} has other rows than a teacher's: choose another --output")
         failed = [row for row in self._rejected.read() if "failure" in row]
         told = {row["id"] for row in failed if "hint" not in row}
         if doubtful := [row["id"] for row in rows if row["id"] in told and "tries" not in row]:

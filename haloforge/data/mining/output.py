@@ -13,6 +13,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import FileLock, LockHeld, RowFile, stop_on_write_error
+from haloforge.core.ownership import has_only_rows, require_own_file
 from haloforge.core.paths import format_path
 from haloforge.core.records import Task
 from haloforge.data.mining.kinds import EASY_ROUND, KIND_NAMES, LAST_ROUND
@@ -31,7 +32,7 @@ MOST_NAMED = 8
 
 
 class Output:
-    """The task file and its project folder. Raises BadInput if another command writes the same file."""
+    """The task file and its project folder. Raises BadInput if they are not ours, or another command writes them."""
 
     def __init__(self, file: Path, wanted_kinds: Sequence[str], is_easy: bool) -> None:
         self.wanted_kinds, self._is_easy = list(wanted_kinds), is_easy
@@ -43,6 +44,9 @@ class Output:
         self.done: dict[str, Row] = {}
         """The last row of each batch."""
         self._tasks, self._progress = RowFile(file), RowFile(self.folder / PROGRESS_FILE)
+        require_own_file(file, lambda tasks: has_only_rows(tasks, _is_mined))
+        require_own_file(self._progress.path, lambda progress: has_only_rows(progress, _is_progress))
+
         with stop_on_write_error(self.folder):
             self.folder.mkdir(parents=True, exist_ok=True)
         try:
@@ -145,6 +149,15 @@ class Output:
         self._lock.close()
         if not self.stored and os.listdir(self.folder) == ["lock"]:
             shutil.rmtree(self.folder)
+
+
+def _is_mined(row: Row) -> bool:
+    """The first release that mined had the project's files in each row, instead of a `place`."""
+    return "source" in row and ("place" in row or row.keys() >= {"files", "code_path", "cmd"})
+
+
+def _is_progress(row: Row) -> bool:
+    return "stored" in row or "batch" in row
 
 
 def describe_mining(project: Project, output: Output, file: Path) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
@@ -12,9 +13,10 @@ import ray
 from haloforge.actors.base_models import ensure_base_model
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
 from haloforge.actors.trainer import TrainerProgress, TrainerRanks
-from haloforge.core.errors import BadInput
+from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.fingerprints import fingerprint
 from haloforge.hardware.devices import NO_GPU_ENVIRONMENT
+from haloforge.trainer.checkpoints import TrainingStopped
 from haloforge.trainer.model_trainer import LogRow
 from haloforge.trainer.sft import SftJob, SftReport
 
@@ -67,12 +69,16 @@ async def train_in_actor(
     best: Path | None = None,
     on_checkpoint: Callable[[Path], None] = lambda folder: None,
     on_work: Callable[[int], None] = lambda count: None,
+    is_hung: Callable[[], bool] = lambda: False,
 ) -> SftReport:
     """Run SFT on a node of the cluster, stream its log rows to `on_log`, and copy the model to `into`.
 
     Checkpoints are copied next to `into`, and each is passed to `on_checkpoint` after its log rows. The base model, and
     any adapter or checkpoint to resume from, are sent to the node if it lacks them. `on_work` gets a count that
     grows for as long as the model computes.
+
+    If it is cancelled, as by Ctrl-C or SIGTERM, it first saves the step that the training has reached, unless the
+    training `is_hung`. A second cancellation ends it at once.
 
     Raises:
         HaloforgeError: whatever `run_sft` raises, or ProcessLost if an actor dies.
@@ -106,9 +112,30 @@ async def train_in_actor(
     job = replace(job, adapter_dir=adapter)
     starts = [await ensure_on_node(folder, f"from/{folder.name}") if folder else None for folder in (resume, best)]
     training = ranks.call_all("train", "sft", job, description["scratch"], *starts)
-    report: SftReport = await ranks.follow(training, pass_on)
+    following = asyncio.create_task(ranks.follow(training, pass_on))
+    try:
+        report: SftReport = await asyncio.shield(following)
+    except asyncio.CancelledError:
+        if not is_hung():
+            await _save_and_stop(ranks, following)
+        raise
+    finally:
+        following.cancel()
+
     await ranks.fetch(report.model_dir, into, f"fetch {into.name}")
     await ranks.call_all("close", "close")
     for one in ranks.actors:
         ray.kill(one)
     return report
+
+
+async def _save_and_stop(ranks: TrainerRanks, following: asyncio.Task[SftReport]) -> None:
+    """Ask the training to end with a checkpoint, and wait until `following` has fetched it."""
+    try:
+        if await ranks.call_all("request_stop", "stop the training"):
+            log.warning("stopping once this optimizer step is saved; a second Ctrl-C or SIGTERM stops at once")
+            await following
+    except TrainingStopped:
+        pass
+    except HaloforgeError as e:  # the signal may have reached the trainer too
+        log.warning("the steps since the last checkpoint could not be saved: %s", e)

@@ -213,6 +213,14 @@ class TrainerActor:
         return TrainerProgress(self._log[first_row:], waiting, self._module_calls)
 
     @ray.method(concurrency_group=STATUS_GROUP)
+    def request_stop(self) -> bool:
+        """Let an SFT end with a checkpoint after the step that it is in. Return whether it has any steps to save."""
+        if self._checkpoints is None:
+            return False
+        self._checkpoints.is_stop_requested = True
+        return self._checkpoints.has_stepped
+
+    @ray.method(concurrency_group=STATUS_GROUP)
     def status(self) -> dict[str, Any]:
         last = self._log[-1] if self._log else None
         return {"doing": self._activity, "updates": self._updates, "last": last, "gpus": describe_gpus()}

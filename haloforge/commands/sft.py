@@ -33,7 +33,9 @@ def train(
     epochs: Annotated[int | None, typer.Option(help=f"passes over the data ({DEFAULTS.training.epochs})")] = None,
     learning_rate: LearningRate = None,
     resume: Annotated[str | None, typer.Option(help="checkpoint to continue from (the newest complete one)")] = None,
-    hours: Annotated[float | None, typer.Option(help="end after so many hours, with the model as it then is")] = None,
+    hours: Annotated[
+        float | None, typer.Option(help="end after so many hours with a usable model; can be resumed")
+    ] = None,
     set_: Set = None,
     fresh: Annotated[bool, typer.Option("--fresh", help="move the old output folder aside and start again")] = False,
     dry_run: DryRun = False,

@@ -73,7 +73,8 @@ def keep_going(build_command: Callable[[bool], Sequence[str]], folder: Path) -> 
     """
     watch, failures = RunWatch(folder, patience=PARENT_PATIENCE), FailureCount(folder)
     while (code := run_child(build_command(watch.has_begun()), watch.hangs)) not in FINAL_EXITS:
-        with log_to_file(folder / LOG_FILE) if folder.is_dir() else nullcontext():
+        # The child creates the log once it has found that it may write into the folder.
+        with log_to_file(folder / LOG_FILE) if (folder / LOG_FILE).exists() else nullcontext():
             failures.add(watch.take_cause(code))
     return code
 
@@ -153,6 +154,10 @@ class RunWatch(ProgressListener):
     def tick(self) -> None:
         if self._timeout and not self._stall and self._stands_still(self._stage.record() if self._stage else {}):
             self._timeout.reschedule(0)
+
+    def has_stalled(self) -> bool:
+        """Whether this watch has found the running attempt hung."""
+        return self._stall is not None
 
     def has_begun(self) -> bool:
         return read_json_object(self._file).get("started_at") not in (None, self._earlier_start)

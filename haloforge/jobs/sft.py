@@ -33,7 +33,7 @@ from haloforge.progress.stages import Stage
 from haloforge.progress.terminal import show
 from haloforge.run.folders.output import METRICS_KEYS, list_named_paths
 from haloforge.run.folders.sft import LOG_FILE, SftFolder
-from haloforge.run.reports.model_card import make_portable
+from haloforge.run.reports.model_card import make_portable, mark_as_cut_short
 from haloforge.run.reports.tracking import start_trackers
 from haloforge.run.versions import collect_versions
 from haloforge.trainer.checkpoints import require_complete
@@ -183,11 +183,15 @@ async def _train_on_ray(
                 best=best,
                 on_checkpoint=on_checkpoint,
                 on_work=watch.note_work,
+                is_hung=watch.has_stalled,
             )
     record_prompt_format(folder.final_model, config)
     make_portable(folder.final_model, Path(start.base_dir), folder.path.name)
+    if report.cut_short:
+        mark_as_cut_short(folder.final_model, report.update.optimizer_steps)
     folder.finish(report)
-    if (steps := report.update.optimizer_steps) < FEW_STEPS:
+    steps = report.update.optimizer_steps
+    if steps < FEW_STEPS and not report.cut_short:
         log.warning(
             "the training had only %d optimizer steps, so the model has hardly changed: lower "
             "training.gradient_accumulation_steps, or raise training.epochs",
@@ -254,6 +258,10 @@ def _show_result(folder: SftFolder) -> None:
         show(f"eval_loss: {result['eval_loss_before']:.4f} before training → {result['eval_loss']:.4f} ({best}{early})")
         if result["eval_loss"] >= result["eval_loss_before"]:
             log.warning("the training did not lower eval_loss: check the data and training.learning_rate")
+    if folder.is_cut_short:
+        show(
+            f"cut short: the deadline came after step {result['optimizer_steps']}; the same command goes on from there"
+        )
     options = "--checkpoint", folder.final_model, "--output", "models/raft-sft", "--tasks", "FILE"
     show(
         f"model: {folder.final_model}",

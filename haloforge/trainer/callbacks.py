@@ -7,7 +7,7 @@ from typing import Any
 
 from transformers import TrainerCallback
 
-from haloforge.trainer.checkpoints import CheckpointState, get_checkpoint_path, write_progress
+from haloforge.trainer.checkpoints import CheckpointState, TrainingStopped, get_checkpoint_path, write_progress
 from haloforge.trainer.plan import StepPlan, UpdatePlan
 from haloforge.trainer.ranks import gather_from_ranks, get_rank, wait_for_ranks
 from haloforge.trainer.schedule import is_due
@@ -71,10 +71,15 @@ class ContinuedSteps(TrainerCallback):
 
 
 class CheckpointCallback(TrainerCallback):
-    """Evaluates, saves checkpoints and stops early, by a checkpoint schedule."""
+    """Evaluates, saves checkpoints and stops early, by a checkpoint schedule.
+
+    A deadline or a request to stop adds a checkpoint, but no evaluation to its history. That would change the best step
+    and the patience that is left, and a resumed training would end with other weights than an unbroken one.
+    """
 
     def __init__(self, checkpoints: CheckpointState, evaluate: Callable[[], float] | None, log: LogCallback) -> None:
         self._checkpoints, self._evaluate, self._log = checkpoints, evaluate, log
+        self._is_stopping = False
 
     def evaluate_start(self) -> None:
         """Record the eval_loss before the first step, unless the training is being resumed."""
@@ -91,17 +96,24 @@ class CheckpointCallback(TrainerCallback):
                 group["lr"] = min(group["lr"], share * group["initial_lr"])
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        step, steps, checkpoints = state.global_step, self._log.steps, self._checkpoints
-        is_late = checkpoints.ends_at is not None and any(gather_from_ranks(checkpoints.is_out_of_time))
-        control.should_training_stop |= is_late
+        step = state.global_step
+        steps = self._log.steps
+        checkpoints = self._checkpoints
+        checkpoints.has_stepped = True
         control.should_log |= step == 1  # the time left is estimated from the rows
-        save = is_late or is_due(step, checkpoints.schedule.save_steps, steps)
-        if self._evaluate is not None and (is_late or is_due(step, checkpoints.schedule.eval_steps, steps)):
-            loss = self._evaluate()
-            self._log.emit(step, state.epoch, eval_loss=loss)
-            save |= checkpoints.history.add(step, loss)
-            if checkpoints.is_out_of_patience:
-                control.should_training_stop = save = True
+
+        save = is_due(step, checkpoints.schedule.save_steps, steps)
+        if self._evaluate is not None and is_due(step, checkpoints.schedule.eval_steps, steps):
+            save |= self._measure(state)
+
+        # All ranks must end at the same step, although their clocks and their messages differ.
+        wishes = gather_from_ranks((checkpoints.is_out_of_time, checkpoints.is_stop_requested))
+        is_late = any(is_late for is_late, _ in wishes)
+        self._is_stopping = any(is_requested for _, is_requested in wishes)
+        checkpoints.is_cut_short = is_late and step < steps.steps and not checkpoints.is_out_of_patience
+        if is_late or self._is_stopping or checkpoints.is_out_of_patience:
+            control.should_training_stop = save = True
+
         if save:
             # Logging at each checkpoint keeps a row's mean loss from spanning the step at which a training resumes.
             control.should_save = control.should_log = True
@@ -117,3 +129,20 @@ class CheckpointCallback(TrainerCallback):
             checkpoints.best = folder
         if checkpoints.on_checkpoint is not None:
             checkpoints.on_checkpoint(folder)
+
+        if self._is_stopping:
+            wait_for_ranks()  # the driver stops looking for checkpoints once any rank has ended
+            raise TrainingStopped(f"the training was stopped after step {state.global_step}")
+
+    def on_train_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        """Let the weights at a deadline compete for the final model. Their checkpoint is written already."""
+        is_measured = state.global_step in dict(self._checkpoints.history.rows)
+        if self._checkpoints.is_cut_short and self._evaluate is not None and not is_measured:
+            self._measure(state)
+
+    def _measure(self, state: Any) -> bool:
+        """Log the eval_loss and add it to the history. Return whether it is the best so far."""
+        assert self._evaluate is not None
+        loss = self._evaluate()
+        self._log.emit(state.global_step, state.epoch, eval_loss=loss)
+        return self._checkpoints.history.add(state.global_step, loss)

@@ -15,20 +15,25 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from haloforge.core.errors import BadInput
+from haloforge.core.errors import BadInput, RunStopped
 from haloforge.model.checkpoint import is_complete_adapter, is_model
 from haloforge.trainer.plan import StepPlan
 from haloforge.trainer.schedule import CheckpointSchedule, EvalHistory
 
 PROGRESS_FILE = "progress.json"
+TIME_WAS_UP = "the time was up"
 STATE_FILES = ("optimizer.pt", "scheduler.pt", "rng_state.pth", "trainer_state.json")
 _FIRST_RANK_FILES = {"rng_state.pth": "rng_state_0.pth"}
 """The name that the first rank's file has when several ranks train."""
 
 
+class TrainingStopped(RunStopped):
+    """A training has saved a checkpoint and ended, as it was asked to."""
+
+
 @dataclass(slots=True)
 class CheckpointState:
-    """The checkpoints and evaluations of an SFT. `history` and `best` change while it runs."""
+    """The checkpoints and evaluations of an SFT. The training changes it while it runs."""
 
     schedule: CheckpointSchedule
     folder: Path
@@ -40,6 +45,12 @@ class CheckpointState:
     """Called with each checkpoint once that is complete."""
     ends_at: float | None = None
     """The deadline, as a value of `time.monotonic`."""
+    has_stepped: bool = False
+    """Whether this process has taken an optimizer step, and so has work to lose."""
+    is_stop_requested: bool = False
+    """Another thread sets this to end the training at the next step's end, with a checkpoint and no final model."""
+    is_cut_short: bool = False
+    """Whether the deadline, and not early stopping, ended the training before its last step."""
 
     @property
     def is_out_of_time(self) -> bool:
@@ -56,9 +67,9 @@ class CheckpointState:
         return self.history.exhausted(self.schedule)
 
     def describe_timeout(self, taken: int, steps: StepPlan) -> tuple[str, ...]:
-        """Return a notice if the time limit, and not early stopping, ended the training before its last step."""
-        if taken < steps.steps and not self.is_out_of_patience:
-            return (f"the time was up after {taken} of {steps.steps} optimizer steps",)
+        """Return a notice if the deadline has cut the training short."""
+        if self.is_cut_short:
+            return (f"{TIME_WAS_UP} after {taken} of {steps.steps} optimizer steps",)
         return ()
 
 

@@ -50,6 +50,8 @@ class SftReport:
     stopped_early: bool = False
     """Whether early stopping triggered, which can also happen at the last step."""
     notices: tuple[str, ...] = ()
+    cut_short: bool = False
+    """Whether the deadline ended the training, so that steps are left."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,12 +117,13 @@ def run_sft(
         resume: a checkpoint of the same job to continue from.
         best: the checkpoint with the lowest eval_loss so far, if that is not `resume`.
         on_checkpoint: it is called with each checkpoint once that is complete.
-        on_start: it is called with the state that tracks the best checkpoint.
+        on_start: it is called with the state that tracks the best checkpoint, and takes a request to stop.
 
     Raises:
         BadInput: the folder is not a model folder, or no row is left to train on.
         LossNotFinite: the loss became NaN or infinite.
         RunStopped: a single row does not fit in memory, or the disk is full.
+        TrainingStopped: a stop was requested, and its checkpoint is written.
     """
     from haloforge.trainer.ranks import get_rank
 
@@ -163,6 +166,8 @@ def run_sft(
     except TrainingOutOfMemory as e:
         checkpointing = None if job.settings.gradient_checkpointing else "hardware.gradient_checkpointing"
         raise e.with_advice(f"data.max_seq_length: {e.fits}", checkpointing, "use a GPU with more memory") from None
+
+    cut_short = checkpoints is not None and checkpoints.is_cut_short
     return SftReport(
         model_dir=str(out),
         update=update,
@@ -172,8 +177,9 @@ def run_sft(
         eval_loss=update.held_out_loss,
         start_eval_loss=checkpoints.history.start if checkpoints else None,
         best_step=checkpoints.history.best[0] if checkpoints and checkpoints.history.best else None,
-        stopped_early=checkpoints is not None and checkpoints.is_out_of_patience,
+        stopped_early=checkpoints is not None and checkpoints.is_out_of_patience and not cut_short,
         notices=tuple(trainer.notices),
+        cut_short=cut_short,
     )
 
 

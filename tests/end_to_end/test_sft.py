@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import time
 from collections.abc import Sequence
@@ -13,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from haloforge.core.files import RowFile
+from haloforge.model.checkpoint import is_complete_adapter
 from tests.support.tiny_models import build_model
 from tests.support.whole_runs import command, finish, lines, nothing_left, wait_until
 
@@ -96,6 +99,34 @@ def test_the_same_command_again_does_nothing(place, killed_once):
 def test_a_training_that_is_killed_goes_on_to_the_same_bytes(place, killed_once, undisturbed, moments):
     run = killed_once if moments == (30,) else killed(place, "killed-twice", moments)
     assert result(run) == result(undisturbed)
+
+
+def test_signals_and_a_deadline_save_their_step_and_the_same_command_ends_with_the_same_weights(place, undisturbed):
+    run = place / "stopped"
+    rarely_saved = ("--set=training.save_steps=1000", "--set=training.logging_steps=1")
+
+    def find_last_step() -> int:
+        metrics = run / "metrics.jsonl"
+        return max((row["step"] for row in RowFile(metrics).read()), default=0)
+
+    # A terminal sends Ctrl-C to the whole process group.
+    for send, number, exit_code in ((os.kill, signal.SIGTERM, 143), (os.killpg, signal.SIGINT, 130)):
+        before = find_last_step()
+        process = sft(place, "stopped", *rarely_saved)
+        wait_until(lambda before=before: find_last_step() > before, process)
+        send(process.pid, number)
+        assert "stopping once this optimizer step is saved" in finish(process, exit_code)
+        assert (run / f"checkpoint-{find_last_step()}").is_dir()
+        assert not (run / "final_model").exists()
+        assert nothing_left(place)
+
+    assert "cut short" in finish(sft(place, "stopped", *rarely_saved, "--hours=0.0001"))
+    assert (run / f"checkpoint-{find_last_step()}").is_dir()
+    assert is_complete_adapter(run / "final_model")
+
+    finish(sft(place, "stopped", *rarely_saved))
+    weights = "final_model/adapter_model.safetensors"
+    assert result(run)[weights] == result(undisturbed)[weights]
 
 
 def test_resume_goes_on_from_the_checkpoint_that_is_named(place, undisturbed):

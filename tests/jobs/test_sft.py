@@ -151,8 +151,10 @@ class FakeTrainer:
         self.break_after: int | None = None
         """The step whose rows are handed out, but not its checkpoint, before the connection is lost."""
         self.error = RunStopped("sft-0 died")
+        self.deadline_at: int | None = None
+        """The step after which the time is up."""
 
-    async def __call__(self, cluster, place, job, into, on_log, *, resume, best, on_checkpoint, on_work):
+    async def __call__(self, cluster, place, job, into, on_log, *, resume, best, on_checkpoint, on_work, is_hung):
         from haloforge.trainer.model_trainer import UpdateReport
         from haloforge.trainer.sft import SftReport
 
@@ -171,9 +173,13 @@ class FakeTrainer:
                 raise self.error
             measured = [*measured, (step, loss)]
             on_checkpoint(write_checkpoint(into.parent, step, measured, Path(job.settings.model_dir)))
+            if self.deadline_at == step:
+                break
         write_adapter(into, 4, Path(job.settings.model_dir))
-        update = UpdateReport(6, 3, 3.0, 1.0, 0.5, 0.4, 1.0, 0.1, 9, 90, 1.0, 1e-4, ())
-        return SftReport(str(into), update, 9, 1, 0, 1.0, start_eval_loss=3.0, best_step=4)
+        update = UpdateReport(self.deadline_at or 6, 3, 3.0, 1.0, 0.5, 0.4, 1.0, 0.1, 9, 90, 1.0, 1e-4, ())
+        return SftReport(
+            str(into), update, 9, 1, 0, 1.0, start_eval_loss=3.0, best_step=4, cut_short=bool(self.deadline_at)
+        )
 
 
 @pytest.fixture
@@ -329,6 +335,33 @@ def test_the_best_checkpoint_outlives_the_limit_and_is_handed_on(place, trainer)
     trainer.break_after = None
     assert sft(*GOOD) == 0, "save_total_limit may change"
     assert (trainer.calls[-1].resume.name, trainer.calls[-1].best.name) == ("checkpoint-6", "checkpoint-2")
+
+
+@pytest.mark.parametrize("is_of_earlier_release", [False, True])
+def test_a_deadlines_model_is_marked_and_stays_until_the_training_has_gone_on_to_its_end(
+    place, trainer, capsys, is_of_earlier_release
+):
+    card = place / "out/final_model/README.md"
+    statistics = place / "out/sft_statistics.json"
+    trainer.deadline_at = 2
+    assert sft(*GOOD, "--hours", "1") == 0
+    assert "cut short" in capsys.readouterr().out
+    assert "Cut short" in card.read_text()
+    stored = json.loads(statistics.read_text())
+    assert (stored["finished"], stored.pop("cut_short")) == (False, True)
+    if is_of_earlier_release:
+        earlier = {"finished": True, "notices": ["the time was up after 2 of 6 optimizer steps"]}
+        statistics.write_text(json.dumps(stored | earlier))
+
+    trainer.deadline_at = None
+    trainer.break_after = 6
+    assert sft(*GOOD) == 3
+    assert trainer.calls[-1].resume.name == "checkpoint-2"
+    assert card.exists()
+
+    assert sft(*GOOD) == 0
+    assert "Cut short" not in card.read_text()
+    assert json.loads(statistics.read_text())["finished"]
 
 
 def test_other_settings_are_refused_with_the_difference_and_fresh_moves_the_folder_aside(place, trainer, capsys):

@@ -12,7 +12,13 @@ import pytest
 
 from haloforge.core.errors import BadInput, LossNotFinite
 from haloforge.core.records import TrainingExample
-from haloforge.trainer.checkpoints import get_checkpoint_path, parse_step, read_eval_history, write_progress
+from haloforge.trainer.checkpoints import (
+    TrainingStopped,
+    get_checkpoint_path,
+    parse_step,
+    read_eval_history,
+    write_progress,
+)
 from haloforge.trainer.model_trainer import ModelTrainer
 from haloforge.trainer.plan import UpdatePlan, order_batches, plan_steps
 from haloforge.trainer.schedule import CheckpointSchedule, EvalHistory
@@ -525,6 +531,29 @@ def test_a_training_whose_time_is_up_ends_with_a_measured_and_saved_model(base, 
     assert (report.update.optimizer_steps, report.best_step) == (1, 1)
     assert "the time was up after 1 of" in report.update.notices[-1]
     assert sorted(path.name for path in tmp_path.iterdir()) == ["checkpoint-1", "final_model"]
+
+
+@pytest.mark.parametrize("ended_by", ["deadline", "request"])
+def test_a_training_that_is_ended_between_two_evaluations_goes_on_to_the_bytes_of_an_unbroken_one(
+    base, tmp_path, ended_by
+):
+    # No loss falls by 100, so the second evaluation ends the training. A further one would end it earlier.
+    schedule = CheckpointSchedule(eval_steps=3, patience=1, min_delta=100.0)
+    job = SftJob(settings(base), sft_rows(40), replace(PLAN, epochs=4, min_steps=0), 0.3, schedule=schedule)
+    unbroken = run_sft(job, tmp_path / "unbroken")
+    assert unbroken.update.optimizer_steps == 6
+
+    if ended_by == "deadline":
+        report = run_sft(replace(job, schedule=replace(schedule, seconds=0)), tmp_path / "ended")
+        assert (report.cut_short, report.stopped_early) == (True, False)
+    else:
+        with pytest.raises(TrainingStopped):
+            run_sft(job, tmp_path / "ended", on_start=lambda state: setattr(state, "is_stop_requested", True))
+        assert not (tmp_path / "ended/final_model").exists()
+    resumed = run_sft(job, tmp_path / "resumed", resume=tmp_path / "ended/checkpoint-1")
+
+    assert not resumed.cut_short
+    assert the_bytes(tmp_path / "resumed/final_model") == the_bytes(tmp_path / "unbroken/final_model")
 
 
 @pytest.mark.parametrize(("decays", "left", "share"), [(True, 0.9, 1.0), (True, 0.1, 0.2), (False, 0.1, 1.0)])

@@ -69,7 +69,13 @@ class SftFolder(OutputFolder):
 
     @property
     def complete(self) -> bool:
-        return bool(self.statistics["finished"]) and self.final_model.is_dir()
+        return bool(self.statistics["finished"]) and not self.is_cut_short and self.final_model.is_dir()
+
+    @property
+    def is_cut_short(self) -> bool:
+        """Whether a deadline has ended the training. Earlier releases called it finished, and said so in a notice."""
+        has_notice = any(text.startswith(checkpoints.TIME_WAS_UP) for text in self.statistics.get("notices", ()))
+        return bool(self.statistics.get("cut_short", has_notice))
 
     def begin(self, identity: Mapping[str, Any], config: dict[str, Any], versions: dict[str, str]) -> None:
         """Remember what is trained here. Raises BadInput if the folder holds another training.
@@ -123,6 +129,8 @@ class SftFolder(OutputFolder):
     def _remove_later_than(self, step: int) -> None:
         whole = checkpoints.list_complete_checkpoints(self.path)
         kept = {path for path in whole if (checkpoints.parse_step(path) or 0) <= step}
+        if self.is_cut_short:  # the deadline's model stays usable until a new one replaces it
+            kept.add(self.final_model)
         for path in [path for path in self.path.iterdir() if OWN_FILES.fullmatch(path.name) and path not in kept]:
             if path in whole:
                 log.warning("removed %s: the training continues from step %d", path, step)
@@ -155,10 +163,11 @@ class SftFolder(OutputFolder):
                 shutil.rmtree(path)
 
     def finish(self, report: SftReport) -> None:
-        """Record the result. The folder is then complete."""
+        """Record the result. The folder is then complete, unless a deadline has cut the training short."""
         self._record()
         self.statistics |= {
-            "finished": True,
+            "finished": not report.cut_short,
+            "cut_short": report.cut_short,
             "train_rows": report.train_rows,
             "eval_rows": report.eval_rows,
             "too_long": report.too_long,

@@ -47,6 +47,13 @@ def write_card(model: Path, base: Path, name: str, statistics: Statistics | None
     write_text(model / "README.md", "\n".join(lines) + "\n")
 
 
+def mark_as_cut_short(model: Path, steps: int) -> None:
+    """Say in the card of a fine-tuned model that its training has steps left."""
+    card = model / "README.md"
+    notice = f"\n**Cut short:** a deadline ended the training after optimizer step {steps}.\n"
+    write_text(card, card.read_text(encoding="utf-8") + notice)
+
+
 def name_model(folder: Path) -> str:
     return hub.find_hub_id(folder) or str(folder)
 

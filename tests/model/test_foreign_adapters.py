@@ -6,7 +6,9 @@ import json
 
 import pytest
 
+from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
+from haloforge.jobs.preparation.start import require_method
 from haloforge.model.checkpoint import read_adapter_shape, resolve_start_point
 from haloforge.model.foreign_adapters import require_usable_adapter
 from haloforge.model.rendering import load_tokenizer
@@ -137,3 +139,13 @@ def test_plain_lora_is_served_however_it_names_its_modules(base_model, tmp_path,
 
     require_usable_adapter(resolve_start_point(tmp_path), is_served=True)
     assert read_adapter_shape(tmp_path) == (2, ("q_proj", "v_proj"))
+
+
+def test_a_run_refuses_lora_on_the_output_head(base_model, tmp_path):
+    from peft import LoraConfig
+
+    trained = train_with_peft(base_model, tmp_path, LoraConfig(target_modules=["q_proj", "lm_head"]))
+    trained.save_pretrained(tmp_path, save_embedding_layers=False)
+
+    with pytest.raises(BadInput, match=r"output head.*--format merged"):
+        require_method(RaftConfig(), resolve_start_point(tmp_path))

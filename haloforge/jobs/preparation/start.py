@@ -12,6 +12,7 @@ from haloforge.demo.folder import DemoFolder
 from haloforge.engine.settings import round_up_rank, serves_adapters
 from haloforge.model.architectures import SUPPORT, name_architecture
 from haloforge.model.checkpoint import (
+    TOKEN_LAYERS,
     StartPoint,
     find_model,
     read_adapter_config,
@@ -69,7 +70,14 @@ def require_method(config: RaftConfig | SftConfig, start: StartPoint) -> None:
     if config.training.shard and adapter and read_adapter_config(adapter).get("use_dora"):
         raise BadInput(f"{adapter} is a DoRA, which needs whole weights: leave training.shard out")
     if isinstance(config, RaftConfig) and serves_adapters(config.method, start.base_dir, adapter):
-        round_up_rank(read_adapter_shape(adapter)[0] if adapter else config.lora.r)
+        rank, modules = read_adapter_shape(adapter) if adapter else (config.lora.r, ())
+        round_up_rank(rank)
+        if set(modules) & set(TOKEN_LAYERS):
+            raise BadInput(
+                f"adapter {adapter} has LoRA on the output head, with which vLLM cannot score tokens for the check of "
+                f"the weight sync: make a full model of it with `haloforge export {adapter} --format merged`, and use "
+                "that"
+            )
 
 
 def warn_of_limits(config: RaftConfig | SftConfig, start: StartPoint) -> None:

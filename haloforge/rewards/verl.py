@@ -15,7 +15,7 @@ from typing import Any
 
 from haloforge.core.records import MATH, UNDECIDED, VerifyResult
 from haloforge.judge.tasks.files import Row, parse_structure
-from haloforge.judge.tasks.final_answers import read_answers
+from haloforge.judge.tasks.final_answers import read_ground_truth
 from haloforge.judge.tasks.plain import convert_types
 from haloforge.judge.tasks.shapes import find_set_format
 from haloforge.rewards.rows import make_messages, make_task_row, read_tasks
@@ -88,7 +88,7 @@ def task_fields(data_source: str, ground_truth: Any, extra_info: Mapping[str, An
     as_verl_has_it = {**extra, "data_source": data_source, "reward_model": {"ground_truth": ground_truth}}
     if find_set_format(as_verl_has_it):
         return as_verl_has_it
-    if not extra.get("language") and (answers := read_answers(ground_truth)):
+    if not extra.get("language") and (answers := read_ground_truth(ground_truth)):
         return {**extra, "answers": list(answers), "metric": MATH}
     return {**extra, "tests": ground_truth}
 

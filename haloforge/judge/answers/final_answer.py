@@ -99,9 +99,8 @@ def find_final_answer(text: str, as_it_stands: bool = False) -> FinalAnswer:
     """
     text = text.replace("<|begin_of_box|>", "\\boxed{").replace("<|end_of_box|>", "}")  # these marks end no turn
     reply = _drop_next_question(text if as_it_stands else remove_thoughts(text))
-    tagged = _TAG.split(reply)[1:]
-    if tagged:
-        reply = _TAG_END.split(tagged[-1])[0]
+    is_tagged = bool(_TAG.search(reply))
+    reply = _open_tags(reply)
     boxes, labels = _find_boxes(reply)[-_MOST_MARKS:], _find_labels(reply)
     if boxes and labels and labels[-1].start >= boxes[-1].end and _OPTION.fullmatch(labels[-1].content):
         value = "" if _CORRECTION.search(reply, boxes[-1].end, labels[-1].start) else boxes[-1].content
@@ -114,7 +113,37 @@ def find_final_answer(text: str, as_it_stands: bool = False) -> FinalAnswer:
         return FinalAnswer(remove_markup(inner[-1].content if inner else last), True, "" if parts == last else parts)
     if labels:
         return FinalAnswer(remove_markup(_join(_take_last_run(reply, labels, _separates_labels), " or ")))
-    return FinalAnswer(remove_markup(reply), is_marked=bool(tagged))
+    return FinalAnswer(remove_markup(reply), is_marked=is_tagged)
+
+
+def read_whole_answer(text: str, as_it_stands: bool = False) -> str:
+    """Return all that stands in `<answer>…</answer>`, or else the whole reply without its thoughts."""
+    return _open_tags(text if as_it_stands else remove_thoughts(text)).strip()
+
+
+def find_final_lines(text: str, as_it_stands: bool = False) -> str:
+    """Return a final answer that may have several lines, such as a grid.
+
+    It is the last box, else the last code block or the first paragraph behind the last label. Without a label it is
+    the last code block, all that the tags hold, or the last paragraph.
+    """
+    reply = read_whole_answer(text, as_it_stands)
+    if boxes := _find_boxes(reply):
+        return boxes[-1].content
+
+    *before, announced = _LABEL.split(reply)
+    blocks = announced.split("```")[1::2]
+    if blocks:
+        return blocks[-1].partition("\n")[2]
+    if before:
+        return re.sub(r"\A[*_]*(?=\s)", "", announced).strip().partition("\n\n")[0]
+    return reply if _TAG.search(text) else re.split(r"\n\n|:\**\n", reply)[-1]
+
+
+def _open_tags(reply: str) -> str:
+    """Return the content of the last `<answer>…</answer>`, or the reply if it has none."""
+    *before, last = _TAG.split(reply)
+    return _TAG_END.split(last)[0] if before else reply
 
 
 def list_boxes(text: str) -> list[str]:
@@ -139,6 +168,8 @@ def remove_markup(text: str) -> str:
 
 def _is_enclosed(inside: str, opening: str) -> bool:
     """Whether the marks before and behind `inside` belong to each other."""
+    if opening in ("_", "*") and inside != inside.strip():  # cells of a grid, as in `_ Q _`
+        return False
     return _find_closing_brace(inside) == len(inside) if opening.endswith("{") else opening not in inside
 
 

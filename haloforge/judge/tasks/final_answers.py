@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Mapping
+from functools import cache
 from typing import Any
 
 from haloforge.core.errors import BadInput
@@ -17,16 +18,24 @@ from haloforge.judge.tasks.files import Row, parse_structure, shorten
 _log = logging.getLogger(__name__)
 
 ANSWER_FIELDS = ("answers", "answer", "Answer", "final_answer", "expected_answer", "ground_truth")
-MAX_ANSWER_CHARACTERS = 500
+MAX_ANSWER_CHARACTERS = 10_000
 WANTED_ANSWER = (
-    f"a final answer of one line and at most {MAX_ANSWER_CHARACTERS} characters, or a worked solution that has it in "
-    "\\boxed{} or behind ####"
+    f"a final answer of at most {MAX_ANSWER_CHARACTERS:,} characters that is no program, or a worked solution that has "
+    "it in \\boxed{} or behind ####"
 )
+_MAX_RESULT_CHARACTERS = 500
+"""A longer `solution` is an explanation."""
 _OF_CODE = ("tests", "test_cases", "files", "cmd", "entry_point")
 _CODE = re.compile(
-    r"\b(?:def \w+\(|print\(|assert[ (]|lambda[ \w,]*:)|(?:^|[:;{] ?)(?:return|import|from \S+ import) \S|```|#include"
-    r"|(?<![\\$]);\s*$|\A\s*[\[{]\s*[\[{]?\s*[\"}\]]"
+    r"\b(?:def \w+\(|print\(|assert(?:\(| .*[(=])|lambda[ \w,]*:)|```|#include"
+    r"|(?:^|[:;{] ?)(?:return|import|from \S+ import) (?![\w'’,;-]+ [\w'’ ,;-]+[.!?]?$)\S"  # but no sentence
+    r"|(?:\w\(|\w =|\A(?i:select)\b).*(?<![\\$]);\s*$"
 )
+_MAY_BE_TESTS = re.compile(
+    r"\A\s*(?:[\[{]\s*)?[\[{]\s*[\]}]|\A\s*\[?\s*\{\s*[\"']|\bassert |\n.*[\w!]\(|\w\(.*\n|;\s*$"
+)
+"""Cases as JSON, and code that `_CODE` does not know."""
+_ASKS_FOR_STRUCTURE = re.compile(r"\b(?:an?|the|as|Python) (?:\w+ )?(?:list|array)\b|\bJSON\b|\bsort\b|\[[\"']", re.I)
 _NO_BARE_RESULT = re.compile(
     r"(?<![\\a-zA-Z])(?!sqrt|sin|cos|tan|log|exp|arc)[a-zA-Z_]{3,}[(\[]|\w\.[a-z]{2}|==|=>|\s--?[a-z]+(?:\s|$)"
     r"|(?i:\Aselect\b)|(?:(?<![\\\w])[a-zA-Z]{2,}\W+){4}"
@@ -48,19 +57,34 @@ def find_answer_field(row: Row) -> str:
     kind = row.get("tests_kind")
     if kind not in (None, "", "answers") or any(row.get(name) for name in _OF_CODE) or _names_language(row):
         return ""
-    if name := next((name for name in ANSWER_FIELDS if row.get(name) not in (None, "", "[]", [])), ""):
+    if name := next((name for name in ANSWER_FIELDS if _has_value(row, name)), ""):
         return name if kind or read_answers(row[name]) else ""
+
     solution = row.get("solution")
     if "```" in str(solution) or not (found := read_answers(solution)):
         return ""
-    return "" if found == (str(solution).strip(),) and _NO_BARE_RESULT.search(found[0]) else "solution"
+    is_unmarked = found == (str(solution).strip(),)
+    if is_unmarked and ("\n" in found[0] or len(found[0]) > _MAX_RESULT_CHARACTERS):
+        return ""
+    return "" if is_unmarked and (_NO_BARE_RESULT.search(found[0]) or _MAY_BE_TESTS.search(found[0])) else "solution"
+
+
+def _has_value(row: Row, name: str) -> bool:
+    """An empty list is a missing value, unless the question asks for a list."""
+    if row.get(name) == "[]":
+        return name != "answers" and bool(_ASKS_FOR_STRUCTURE.search(str(row.get("prompt"))))
+    return row.get(name) not in (None, "", [])
 
 
 def parse_solution(row: Row, name: str, question: str = "") -> Solution:
     """Parse the expected answer. Raises BadInput, also for a placeholder like N/A, or an ambiguous value like 2,5."""
-    answers = read_answers(row[name])
+    value = parse_structure(row[name]) if name == "answers" and _spells_list(row[name]) else row[name]
+    if name != "answers":
+        _check_list(name, value, question)
+    answers = read_answers(value, question)
     if not answers:
         raise BadInput(f"{name} is {shorten(row[name])}; expected {WANTED_ANSWER}")
+
     metric = fields.read_text_field(row, "metric")
     if metric not in (None, "", MATH):
         raise BadInput(f"metric is {metric!r}, which is for tasks with images; leave it out")
@@ -84,19 +108,51 @@ def _check_comma(name: str, value: str, question: str, is_list: bool) -> None:
         _log.warning("%s %r is read as two numbers; write %r if it is one", name, value, decimal)
 
 
-def read_answers(value: Any) -> tuple[str, ...]:
-    """Return the accepted final answers that a value holds; none if it is something else, such as code."""
-    if isinstance(value, str) and value.lstrip().startswith(('["', "['")):
+def _check_list(name: str, value: Any, question: str) -> None:
+    """Refuse or warn of a list that may be one answer as well as several."""
+    asks_for_list = _ASKS_FOR_STRUCTURE.search(question)
+    if asks_for_list and isinstance(value, list) and len(value) > 1:
+        raise BadInput(
+            f"{name} is {shorten(value)}, which may be one answer or several; write it as a text if the whole list is "
+            'the answer, or call the field "answers" if each member is right'
+        )
+    if not asks_for_list and _spells_list(value) and len(parse_structure(value)) > 1:
+        _warn_of_list(name)
+
+
+@cache  # once, and not for each row
+def _warn_of_list(name: str) -> None:
+    _log.warning('%s is a text that spells a list, and is read as one answer; several belong into "answers"', name)
+
+
+def _spells_list(value: Any) -> bool:
+    """Whether the value is a text such as `["a", "b"]`."""
+    return isinstance(value, str) and value.lstrip().startswith(('["', "['")) and parse_structure(value) != value
+
+
+def read_answers(value: Any, question: str = "") -> tuple[str, ...]:
+    """Return the accepted final answers that a value holds; none if it is something else, such as code.
+
+    A text is one answer, even if it spells a list. Datasets wrap a single answer as `["72"]`, so such a list is opened
+    unless the question asks for one.
+    """
+    if _spells_list(value) and len(parse_structure(value)) == 1 and not _ASKS_FOR_STRUCTURE.search(question):
         value = parse_structure(value)
-    found = [_read_answer(one) for one in (value if isinstance(value, list) else [value])]
+    found = [_read_answer(member) for member in (value if isinstance(value, list) else [value])]
     return tuple(found) if all(found) else ()
+
+
+def read_ground_truth(value: Any, question: str = "") -> tuple[str, ...]:
+    """Like `read_answers`, for verl's `ground_truth`, which may hold tests as well."""
+    answers = read_answers(value, question)
+    return () if any(map(_MAY_BE_TESTS.search, answers)) else answers
 
 
 def _read_answer(value: Any) -> str:
     if value is None or isinstance(value, Mapping | list):
         return ""
-    text = str(value).strip()
-    if last := re.search(r"^#### *(.+)\Z", text, re.M):
+    text = str(value).replace("\r\n", "\n").strip()
+    if last := re.search(r"^#### *(?![#. ]*\Z)(.+)\Z", text, re.M):  # but not the wall of a maze
         text = last[1]
     elif boxes := list_boxes(text):
         text = ", ".join(boxes)
@@ -107,7 +163,7 @@ def _read_answer(value: Any) -> str:
         text = found.text if found.is_marked else text
     if "\\begin{" in text or re.fullmatch(r"(?:\$|\\[\[(]).*(?:\$|\\[\])])\.?", text, re.S):
         text = " ".join(re.sub(r"(?<=[^$]\$)\s*\n\s*(?=\$[^$])", ", ", text).split())
-    return "" if "\n" in text or len(text) > MAX_ANSWER_CHARACTERS or _CODE.search(text) else text
+    return "" if len(text) > MAX_ANSWER_CHARACTERS or _CODE.search(text) else text
 
 
 def _names_language(row: Row) -> bool:

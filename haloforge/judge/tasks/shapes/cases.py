@@ -21,7 +21,7 @@ from haloforge.core.records import MATH
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.profiles import CALLS_HEAD, OWN_PROFILE, PROFILES, CallRule
 from haloforge.judge.tasks.files import Row, parse_structure, shorten
-from haloforge.judge.tasks.final_answers import read_answers
+from haloforge.judge.tasks.final_answers import read_ground_truth
 from haloforge.judge.tasks.shapes.common import drop_fields, join_lines, read_text_field
 
 _INNER = ("test_cases", "tests", "input_output", "verification_info", "ground_truth")
@@ -203,7 +203,7 @@ def read_reward_model(row: Row) -> Row:
     if (
         isinstance(model, Mapping)
         and row.get("ability") != "code"
-        and (found := read_answers(model.get("ground_truth")))
+        and (found := read_ground_truth(model.get("ground_truth"), str(row.get("prompt"))))
     ):
         return {"reward_model": None, "answers": list(found), "metric": MATH}
     known = PROFILES["Eurus"].where["data_source"].replace("|", ", ")

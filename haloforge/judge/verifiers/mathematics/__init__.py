@@ -1,36 +1,41 @@
-"""`math`: whether a text's final answer is the expected one. Mathematics is compared in the sandbox (inside.py)."""
+"""`math`: whether a text's final answer is the expected one.
+
+Texts are compared here (texts.py, words.py), and mathematics in the sandbox (inside.py). kinds.py tells them apart.
+"""
 
 from __future__ import annotations
 
 import json
 import re
 from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from importlib.metadata import PackageNotFoundError, version
-from typing import Any
+from typing import Any, NamedTuple
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge import sandbox
-from haloforge.judge.answers.final_answer import find_final_answer, remove_markup
+from haloforge.judge.answers.final_answer import find_final_answer, find_final_lines, read_whole_answer
 from haloforge.judge.answers.turns import remove_thoughts
-from haloforge.judge.sandbox import MIB, Limits, Outcome
-from haloforge.judge.tasks.files import log_progress
+from haloforge.judge.sandbox import MIB, Limits
 from haloforge.judge.verifiers.base import Verifier, classify_ending, format_reasons, make_printable
 from haloforge.judge.verifiers.limits import compute_wall_limit_s, retry_if_idle
-from haloforge.judge.verifiers.mathematics import words
+from haloforge.judge.verifiers.mathematics import kinds, texts, words
+from haloforge.judge.verifiers.mathematics.differences import differs_plainly
 
 _INSIDE = f"{__name__}.inside"
 _PACKAGES = ("math-verify", "latex2sympy2_extended", "sympy")
 MAX_ANSWER_CHARACTERS = 2000
 """How many characters are read from the end of a text that marks no final answer."""
-CHECKED_AT_ONCE = 200
 _WHOLE_NUMBER = re.compile(r"-?[0-9]{1,30}")
-_NUMBER = re.compile(r"-?\d{1,30}(?:\.\d{1,30})?")
-_is_readable: dict[str, bool] = {}
-"""Expected answer → whether math-verify reads it, of those that this process has checked."""
+
+
+class _Comparison(NamedTuple):
+    is_right: bool
+    cpu_s: float = 0.0
+    remark: str = ""
+    """Why math-verify gave no result, if it did not."""
 
 
 def has_final_answer(task: Task) -> bool:
@@ -43,25 +48,18 @@ class MathVerifier(Verifier):
     name = "math"
 
     def check(self, prompts: Sequence[Task]) -> None:
-        """Raises BadInput if an expected answer cannot be read, MissingTool without math-verify."""
+        """Raises BadInput if an expected formula is broken, MissingTool without math-verify."""
         if others := {task.id: "has no expected answer" for task in prompts if not has_final_answer(task)}:
             raise BadInput(f"verifier math cannot judge {format_reasons(others)}; auto takes programs too")
-        formulas = {task.id: _list_formulas(task) for task in prompts}
-        if any(formulas.values()):
+
+        formulas = [(task.id, formula) for task in prompts for formula in _list_formulas(task)]
+        if formulas:
             _find_flavour()
-        asked = {text for some in formulas.values() for text in some if not _NUMBER.fullmatch(text)}
-        texts = sorted(asked.difference(_is_readable))
-        batches = [texts[at : at + CHECKED_AT_ONCE] for at in range(0, len(texts), CHECKED_AT_ONCE)]
-        with ThreadPoolExecutor(self.max_workers) as pool:
-            done = zip(batches, pool.map(self._list_unreadable, batches), strict=True)
-            checked = ((text, text not in unread) for batch, unread in done for text in batch)
-            _is_readable.update(log_progress(checked, "checked", f"of {len(texts):,} expected answers"))
-        unreadable = {text for text in asked if not _is_readable[text]}
-        bad_by_task = {name: unreadable.intersection(some) for name, some in formulas.items()}
-        if reasons := {name: repr(min(bad)) for name, bad in bad_by_task.items() if bad}:
+        broken = {name: repr(formula) for name, formula in formulas if _has_unpaired_brace(formula)}
+        if broken:
             raise BadInput(
-                f"math-verify cannot read the expected answer of {format_reasons(reasons)}\n"
-                "write it as LaTeX, or remove the row"
+                f"math-verify cannot read the expected answer of {format_reasons(broken)}\n"
+                "its braces do not pair; correct it, or remove the row"
             )
 
     def fingerprint(self) -> dict[str, Any] | None:
@@ -71,33 +69,14 @@ class MathVerifier(Verifier):
         task = answer.task
         if task.solution is None or not has_final_answer(task):
             return VerifyResult(False, None, "the task has no expected answer to compare with", status=r.UNKNOWN)
-        found, formulas = find_final_answer(answer.text, answer.as_it_stands), _list_formulas(task)
-        final = found.text[-MAX_ANSWER_CHARACTERS:]
-        if not found.is_marked or ("\n" in final and "\\begin{" not in final):
-            final = words.find_last_line(final, bool(formulas))
-        options = words.list_options(task.text, task.solution.answers[0])
-        is_right, cpu_s, why = any(_matches(final, one, options) for one in task.solution.answers), 0.0, ""
-        bare = words.remove_short_label(final)
-        are_whole_numbers = all(map(_WHOLE_NUMBER.fullmatch, [bare, *task.solution.answers]))
-        if are_whole_numbers:  # these need no sandbox
-            is_right = int(bare) in map(int, task.solution.answers)
-        elif formulas and final and not is_right:
-            asked = {
-                "answers": [options.get(words.find_choice(final, options), bare), *filter(None, [found.boxed])],
-                "expected": formulas,
-                "is_marked": found.is_marked or bare != final,
-                "question": task.text[-MAX_ANSWER_CHARACTERS:],
-            }
-            limits = self._limit(task.time_limit_s or self.cpu_s)
-            outcome = self._call("compare", asked, limits)
-            is_right, cpu_s = outcome.ok and outcome.stdout == b"True\n", outcome.cpu_s
-            why = "" if outcome.ok else f" (comparing them {classify_ending(outcome, limits)[1]})"
-        wanted = " or ".join(repr(make_printable(one, 80)) for one in task.solution.answers[:3])
+        final, (is_right, cpu_s, remark) = self._compare(answer, task.solution.answers)
+
+        wanted = " or ".join(repr(make_printable(expected, 80)) for expected in task.solution.answers[:3])
         reply = answer.text if answer.as_it_stands else remove_thoughts(answer.text)
         return VerifyResult(
             success=is_right,
             reward=float(is_right),
-            details="right" if is_right else f"the answer is {make_printable(final, 80)!r}; right is {wanted}{why}",
+            details="right" if is_right else f"the answer is {make_printable(final, 80)!r}; right is {wanted}{remark}",
             metadata={"answer": make_printable(final)},
             status=r.PASSED if is_right else r.WRONG_ANSWER,
             passed=int(is_right),
@@ -108,36 +87,82 @@ class MathVerifier(Verifier):
             code=" ".join(reply.split()),
         )
 
-    def _list_unreadable(self, texts: list[str]) -> list[str]:
-        """List the texts that math-verify cannot read. One that uses up its batch's time gets a second try."""
-        unread = []
-        while texts:
-            lines = self._call("check", texts, self._limit(self.cpu_s)).stdout.split() or [b"False"]
-            unread += [text for text, line in zip(texts, lines, strict=False) if line != b"True"]
-            texts = texts[len(lines) :]
-        return unread
+    def _compare(self, answer: Answer, accepted: Sequence[str]) -> tuple[str, _Comparison]:
+        """Return the model's final answer, and whether it is one of the accepted ones."""
+        task = answer.task
+        formulas = _list_formulas(task)
 
-    def _limit(self, cpu_s: float) -> Limits:
-        return Limits(cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s), memory_bytes=max(self.memory_mb, 256) * MIB)
+        # The expected text passes before anything is searched in it: it may have a label or a box of its own.
+        whole = read_whole_answer(answer.text, answer.as_it_stands)
+        if any(texts.is_same_text(whole, expected) for expected in accepted):
+            return whole, _Comparison(True)
 
-    def _call(self, function: str, argument: object, limits: Limits) -> Outcome:
+        found = find_final_answer(answer.text, answer.as_it_stands)
+        if any("\n" in expected for expected in accepted):
+            lines = find_final_lines(answer.text, answer.as_it_stands)
+            is_right = any(texts.is_same_text(lines, expected) for expected in accepted)
+            if is_right or all("\n" in expected for expected in accepted):
+                return lines, _Comparison(is_right)
+
+        # Between tags, work may precede a number or a word. Before any other text, a further line makes it another one.
+        final = found.text
+        may_show_work = formulas or any(map(words.is_in_words, accepted))
+        if not found.is_marked or (may_show_work and "\n" in final and "\\begin{" not in final):
+            longest = max(MAX_ANSWER_CHARACTERS, *(2 * len(expected) for expected in accepted))
+            final = words.find_last_line(final[-longest:], bool(formulas))
+        if formulas:
+            final = final[-MAX_ANSWER_CHARACTERS:]
+
+        bare = words.remove_short_label(texts.open_list_of_one(final))
+        if all(map(_WHOLE_NUMBER.fullmatch, [bare, *accepted])):  # these need no sandbox
+            return final, _Comparison(int(bare) in map(int, accepted))
+
+        options = words.list_options(task.text, accepted[0])
+        if any(_matches(final, expected, options, expected in formulas) for expected in accepted):
+            return final, _Comparison(True)
+
+        formulas = [formula for formula in formulas if not differs_plainly(bare, formula, task.text)]
+        if not formulas or not final:
+            return final, _Comparison(False)
+        request = {
+            "answers": [options.get(words.find_choice(final, options), bare), *filter(None, [found.boxed])],
+            "expected": [[formula, kinds.is_sequence(formula, task.text)] for formula in formulas],
+            "is_marked": found.is_marked or bare != final,
+            "question": task.text[-MAX_ANSWER_CHARACTERS:],
+        }
+        return final, self._compare_in_sandbox(request, task.time_limit_s or self.cpu_s)
+
+    def _compare_in_sandbox(self, request: Mapping[str, Any], cpu_s: float) -> _Comparison:
+        limits = Limits(cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s), memory_bytes=max(self.memory_mb, 256) * MIB)
         with self.box({}, limits, flavour=_find_flavour()) as opened:
-            return retry_if_idle(lambda: opened.call(f"{_INSIDE}:{function}", json.dumps(argument).encode()))
+            outcome = retry_if_idle(lambda: opened.call(f"{_INSIDE}:compare", json.dumps(request).encode()))
+        if not outcome.ok:
+            return _Comparison(False, outcome.cpu_s, f" (comparing them {classify_ending(outcome, limits)[1]})")
+        return _Comparison(outcome.stdout == b"True\n", outcome.cpu_s)
 
 
 def _list_formulas(task: Task) -> list[str]:
-    """List the expected answers that are formulas rather than words."""
+    """List the expected answers that are mathematics rather than text."""
     answers = task.solution.answers if task.solution else ()
-    return [one for one in answers if not words.is_in_words(one)]
+    return [expected for expected in answers if kinds.is_mathematics(expected, task.text)]
 
 
-def _matches(final: str, expected: str, options: Mapping[str, str]) -> bool:
+def _has_unpaired_brace(formula: str) -> bool:
+    groups = re.sub(r"\\[\\{}]", "", formula)
+    return "\\" in groups and groups.count("{") != groups.count("}")
+
+
+def _matches(final: str, expected: str, options: Mapping[str, str], is_formula: bool) -> bool:
     """Whether the answer is right by its letter or its words, or is written as the expected one."""
     if letter := words.read_letter(expected, options):
         return words.find_choice(final, options) == letter
-    if words.is_in_words(expected):
-        return words.says_words(options.get(words.find_choice(final, options), final), expected)
-    return final == remove_markup(expected)
+    if is_formula:
+        return texts.is_same_text(texts.open_list_of_one(final), expected)
+
+    chosen = options.get(words.find_choice(final, options), final)
+    if words.is_in_words(expected) or expected.isalnum():  # `0x2C` is `0x2c`, as `Yes` is `yes`
+        return words.says_words(texts.open_list_of_one(chosen), expected)
+    return texts.says_text(chosen, expected) or texts.is_same_text(texts.open_list_of_one(final), expected)
 
 
 @cache

@@ -25,6 +25,8 @@ _NUMBER = re.compile(r"(?<![\w.,/^{])\d+(?:,\d{3})*(?:\.\d+)?(?![\d/^}]|[.,]\d)"
 _ENUMERATION = re.compile(r"\d\$?(?:,? and|,|;| to) \$?-?\d|\b(?:least|most|than)\W+\d")
 _FORMULA = re.compile(r"(?:(?<![a-zA-Z])[a-z](?![a-zA-Z])|\\[a-z]+|[\d.+*/^(){} -])+")
 _LAST_VARIABLE = re.compile(r"(?:(?<=[\d}])|(?<=[-+<>=] ))(?:ab|bc|[cdghlmost])$")
+_NO_FORMULA = re.compile(r"(?<![\w^_])0[xob][\da-fA-F]|(?<![\w^_.])[\d.]+(?:\s|\\[,; ])+\d+(?![\d/])")
+"""math-verify would read `0x2c` as a product with zero, and `6 2 8` as a sum."""
 _NUMBER_WORDS = "zero one two three four five six seven eight nine ten eleven twelve".split()  # noqa: SIM905
 
 
@@ -37,6 +39,7 @@ def parse_formula(text: str, has_decimal_comma: bool = False) -> list[Any]:
     return [
         found
         for latex in list_readings(text, has_decimal_comma)
+        if not _NO_FORMULA.search(latex)
         for found in parse(f"$\\boxed{{{latex}}}$", config, "no_fallback", "first_match", None)
     ]
 
@@ -104,19 +107,26 @@ def _is_prose(text: str) -> bool:
     return bool(_WORD.search(_COMMAND.sub("", convert_to_latex(text))))
 
 
-def is_right(answer: str, expected: str, is_marked: bool = True, question: str = "") -> bool:
-    """Whether the answer equals the expected one. If it offers alternatives, each of them must."""
+def is_right(answer: str, expected: str, is_marked: bool = True, question: str = "", is_ordered: bool = False) -> bool:
+    """Whether the answer equals the expected one. If it offers alternatives, each of them must.
+
+    Args:
+        is_ordered: the expected answer is a list whose order counts. math-verify takes every list for a set.
+    """
     if _LAST_VARIABLE.search(expected) and not re.fullmatch(r"[\d.]+[ghlms]", expected):
         # math-verify would drop the t of 3t as a unit
         answer, expected = (_LAST_VARIABLE.sub(r"{\g<0>}", one) for one in (answer, expected))
     wanted = parse_formula(expected)
+    if is_ordered and wanted and isinstance(wanted[0], sympy.FiniteSet) and not _ALTERNATIVE.search(answer):
+        return any(_equals_in_order(wanted[0], found) for found in parse_answer(answer, is_marked, question))
+
     offers = [one.strip(" ,;(") for one in _ALTERNATIVE.split(answer) if re.search(r"\d", one)]
     if len(offers) > 1 and _is_prose(answer):
         found = [parse_answer(one, True, question) for one in offers]
         return all(_equals(wanted, one) for one in found) or (
             all(found) and _equals(wanted, [sympy.FiniteSet(*(one[0] for one in found))])
         )
-    return _equals(wanted, parse_answer(answer, is_marked, question))
+    return _equals(wanted, [one for one in parse_answer(answer, is_marked, question) if not _repeats(one, wanted)])
 
 
 def _equals(wanted: list[Any], found: list[Any]) -> bool:
@@ -125,6 +135,29 @@ def _equals(wanted: list[Any], found: list[Any]) -> bool:
         isinstance(one, sympy.FiniteSet) and all(verify(wanted, each, timeout_seconds=None) for each in one.args)
         for one in found
     )
+
+
+def _equals_in_order(wanted: Any, found: Any) -> bool:
+    wanted_members = _list_members(wanted)
+    found_members = _list_members(found)
+    return len(wanted_members) == len(found_members) and all(
+        verify(*pair, timeout_seconds=None) for pair in zip(wanted_members, found_members, strict=True)
+    )
+
+
+def _repeats(found: Any, wanted: list[Any]) -> bool:
+    """Whether a list has more members than the expected list, which it may still equal as a set."""
+    lists = [value for value in (found, *wanted[:1]) if isinstance(value, sympy.FiniteSet)]
+    return len(lists) == 2 and len(_list_members(found)) > len(_list_members(wanted[0])) > 1
+
+
+def _list_members(value: Any) -> list[Any]:
+    """Return the members of a list as they were written. math-verify's sets remember that."""
+    if isinstance(value, sympy.Interval):  # how it reads (1, 2)
+        return [value.start, value.end] if value.is_open else [value]
+    if isinstance(value, sympy.FiniteSet | sympy.Tuple):
+        return list(getattr(value, "_unsorted_args", value.args))
+    return [value]
 
 
 _equal_at_six_places = grader.sympy_numeric_eq
@@ -157,15 +190,13 @@ def _equal_relatively(first: Any, second: Any, *precision: int) -> bool:
 
 def compare(argument: bytes) -> None:
     """Prints whether one of the `answers` equals one of the `expected`."""
-    asked = json.loads(argument)
-    pairs = ((answer, expected) for answer in asked["answers"] for expected in asked["expected"])
-    print(any(is_right(*pair, asked["is_marked"], asked["question"]) for pair in pairs))
-
-
-def check(argument: bytes) -> None:
-    """Prints a line for each text as soon as it is known: whether it can be read."""
-    for text in json.loads(argument):
-        print(bool(parse_formula(text)), flush=True)
+    request = json.loads(argument)
+    results = (
+        is_right(answer, expected, request["is_marked"], request["question"], is_ordered)
+        for answer in request["answers"]
+        for expected, is_ordered in request["expected"]
+    )
+    print(any(results))
 
 
 logging.disable()

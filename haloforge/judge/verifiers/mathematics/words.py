@@ -10,7 +10,10 @@ from haloforge.judge.tasks.options import find_options
 
 _WORDS = re.compile(r"(?=.*[^\W\d_]{3}|[^\W\d_]{2}$)[^\W\d_]+(?:(?:[ '’-]|\. )[^\W\d_]+)*")
 _LETTER = re.compile(r"\(?([A-Ja-j])\)?")
-_STYLE = re.compile(r"\\(?:text|math)(?:bf|rm|it|sf)?\s*\{([^{}]*)\}|\\[ ,;:!]|\\q?quad|[~$]|\*\*|\\[()]")
+_STYLE = re.compile(
+    r"\\(?:text|math)(?:bf|rm|it|sf)?\s*\{([^{}]*)\}|\\[ ,;:!]|\\q?quad|[~$]|\\[()]"
+    r"|(?<![\w)])\*\*|\*\*(?![\w(-])"  # bold, but not the power in x**3
+)
 _CHOICE = re.compile(r"(?:(?i:option|choice|letter) )?(?:[(\[] ?([A-Ja-j]) ?[)\]]|([A-J])(?![\w'’])|([a-j])(?=\)|$))")
 _CHOICE_IN_SENTENCE = re.compile(r"(?:\b(?i:option|choice) |\()([A-J])\b|\b(?:is|be):? ([A-J])(?=[.):]|$)")
 _OTHER_CHOICE = re.compile(
@@ -32,14 +35,14 @@ _BARE_NUMBERS = re.compile(r"(?:^(?:[-*•] )?-?[\d./]+(?:\n|\Z)){2,}\Z", re.M)
 
 
 def is_in_words(expected: str) -> bool:
-    """Whether an expected answer is compared as text. As mathematics "on" would be o times n, and equal "no"."""
+    """Whether an expected answer is only words, or a letter. As mathematics "on" would be o times n, and equal "no"."""
     bare = remove_markup(expected)
     return bool(_WORDS.fullmatch(bare) or (_LETTER.fullmatch(bare) and not bare.islower()))
 
 
 def fold(text: str) -> str:
     """Return `text` without markup, case and surplus white space."""
-    return " ".join(remove_markup(_remove_styles(text)).strip("()").casefold().split())
+    return " ".join(remove_markup(remove_styles(text)).strip("()").casefold().split())
 
 
 def remove_short_label(text: str) -> str:
@@ -66,7 +69,7 @@ def find_last_line(text: str, needs_mathematics: bool) -> str:
 
 def says_words(final: str, expected: str) -> bool:
     """Whether `final` is the expected words, alone or with an explanation behind them."""
-    text = remove_short_label(_remove_styles(final))
+    text = remove_short_label(remove_styles(final))
     head, *rest = _EXPLANATION.split(text, maxsplit=1)
     is_hedged = rest and re.match(rf"\W*(?:{HEDGE_WORDS})", rest[0], re.I)
     return fold(expected) in (fold(final), fold(text), *(() if is_hedged else (fold(head.rstrip("!")),)))
@@ -85,7 +88,7 @@ def read_letter(expected: str, options: Mapping[str, str]) -> str:
 
 def find_choice(final: str, options: Mapping[str, str]) -> str:
     """Return the letter of the option that `final` chooses by letter, text or both; "" for none or several."""
-    text = remove_markup(_remove_styles(final))
+    text = remove_markup(remove_styles(final))
     text = re.sub(r"\AA: (?=\(?[A-J]\b)", "", text)
     if len(named := _list_named(fold(text), options)) == 1 and not _CHOICE.fullmatch(text):
         return named[0]
@@ -111,5 +114,6 @@ def _list_named(folded: str, options: Mapping[str, str]) -> list[str]:
     return [letter for letter, text in options.items() if folded and fold(text) == folded]
 
 
-def _remove_styles(text: str) -> str:
+def remove_styles(text: str) -> str:
+    """Return `text` in one line, without LaTeX's fonts, spaces and dollars."""
     return " ".join(_STYLE.sub(lambda found: f" {found[1]} " if found[1] else " " * (found[0] != "**"), text).split())

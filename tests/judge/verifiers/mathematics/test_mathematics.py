@@ -22,7 +22,7 @@ def math():
 
 
 def ask(expected):
-    return parse_task({"prompt": "What is it?", "answer": expected})
+    return parse_task({"prompt": "What are the solutions?", "answer": expected})
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,147 @@
+"""Final answers that are text: the expected one always passes, and no other that math-verify would find equal."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from haloforge.core.errors import BadInput
+from haloforge.judge.tasks.final_answers import MAX_ANSWER_CHARACTERS
+from haloforge.judge.tasks.prompts import format_prompt_row, parse_task
+from haloforge.judge.verifiers import get_verifier
+from haloforge.rewards import compute_score
+
+pytestmark = pytest.mark.xdist_group("mathematics")
+GRID = "1 2\n3 4"
+
+
+@pytest.fixture(scope="module")
+def passes():
+    verifier = get_verifier("math", max_workers=2)
+
+    def judge(reply, expected, question="What is it?"):
+        task = parse_task({"prompt": question, "answer": expected})
+        assert parse_task(format_prompt_row(task)) == task
+        verifier.check([task])
+        return verifier.verify(reply, task).success
+
+    yield judge
+    verifier.cleanup()
+
+
+@pytest.mark.parametrize(
+    ("expected", "also_right", "wrong"),
+    [
+        ("6 2 8 1", "**6  2 8 1**.", "6 1 8 2"),
+        ("6 2 8 1", "Answer: 6 2 8 1", "17"),
+        ("17", "17.0", "6 2 8 1"),
+        ("3 -2", "`3 -2`", "1"),
+        ("712 345", "712 345.", "712345"),
+        ("1 000 000", "10^6", "1"),
+        ("3, 1, 2", "3,1,2.0", "1, 2, 3"),
+        ("3, 1", "(3, 1)", "1, 3"),
+        ("1, 1, 2", "1,1,2", "1, 2"),
+        (r"\frac{1}{2}; 3", "0.5, 3", "3; 0.5"),
+        ("(1, 2), (3, 4)", "(1,2),(3,4)", "(3, 4), (1, 2)"),
+        ("2*x**3 - 5*x", "-5*x + 2*x**3", "2*x**3 + 5*x"),
+        ("x=1, y=2", "y=2, x=1", "x=2, y=1"),
+        ("[3, 1, 2]", "[3,1,2]", "[1, 2, 3]"),
+        ("[5, 5]", "[5,5]", "5"),
+        ("[[1, 2], [3, 4]]", "[[1, 2],\n [3, 4]]", "[[3, 4], [1, 2]]"),
+        ("['3.5', '12.0']", '["3.5", "12.0"]', "12.0"),
+        ('{"root": 2}', "{'root': 2}", "2"),
+        ("0x2c", "0x2C", "0x7f"),
+        ("0x130", "0X130", "0"),
+        ("0", "0.0", "0x130"),
+        ("2ab", "2AB", "2ba"),
+        ("1a", "1A", "a"),
+        ("D3", "d3", "3D"),
+        ("06:09", "Answer: 06:09", "02:03"),
+        ("2020-01-05", "**2020-01-05**", "2020-05-01"),
+        ("A-B-C", "A - B - C", "A-C-B"),
+        ("A → B", "A→B", "B → A"),
+        ("go, up", "go,up", "up, go"),
+        ("2 × 2 × 5", "2×2×5", "20"),
+        ("4*8 - 6 - 2", "4 * 8-6-2", "24"),
+        ("Ann lies, and Bo is honest.", "Ann lies, and Bo is honest", "Bo lies, and Ann is honest."),
+        ("The answer is in the wind, 2", "The answer is in the wind, 2.", "2"),
+        ("return it to me, please", "return it to me, please.", "please return it to me"),
+        (r"It is $\pi$ or less", r"It is $\pi$ or less.", r"It is or $\pi$ less"),
+        ("3 days", "3", "3 weeks"),
+        ("5 cm", "5 centimeters", "5 km"),
+        ("6.32098837209", "6.320988372", "6.32098837208"),
+        ("0.30000000000000004", "0.3", "0.31"),
+        ("_ Q _", "_  Q _", "Q"),
+        (GRID, "```\n1 2 \n3 4\n```", "1 2 3 4"),
+        (GRID, "1 2\r\n3 4", "0 0\n1 2\n3 4"),
+        ("1 5", "1 5.", "2 2\n1 5"),
+        ("#.#\n#..\n#####", "\n#.#\n#..\n#####\n", "#.#\n#.\n#####"),
+    ],
+)
+def test_the_expected_text_passes_and_a_text_of_equal_value_does_not(passes, expected, also_right, wrong):
+    verdicts = [passes(f"<answer>{reply}</answer>", expected) for reply in (expected, also_right, wrong)]
+    assert verdicts == [True, True, False]
+    assert passes(expected, expected)
+
+
+@pytest.mark.parametrize(
+    "reply", ["I fill it in.\n\n{}", "The grid is:\n{}", "**Answer:**\n{}\n\nDone.", "So:\n```\n{}\n```\nDone."]
+)
+def test_several_lines_are_found_in_a_reply(passes, reply):
+    assert passes(reply.format(GRID), GRID)
+    assert not passes(reply.format(f"0 0\n{GRID}"), GRID)
+
+
+@pytest.mark.parametrize(
+    ("question", "is_set"),
+    [
+        ("Find all roots of x^2 - 4x + 3.", True),
+        ("Solve x^2 = 4x - 3.", True),
+        ("Name two odd numbers below 4, in any order.", True),
+        ("Give the roots of x^2 - 4x + 3 in increasing order.", False),
+        ("Solve the puzzle: which values does the program print?", False),
+    ],
+)
+def test_the_order_of_a_list_counts_unless_the_question_asks_for_a_set(passes, question, is_set):
+    assert passes(r"\boxed{3, 1}", "1, 3", question) == is_set
+    assert not passes(r"\boxed{1, 3, 3}", "1, 3", question)
+
+
+def test_a_fraction_must_be_reduced_where_the_question_says_so(passes):
+    assert passes("2/4", "1/2")
+    assert not passes("2/4", "1/2", "Write 2/4 in lowest terms.")
+
+
+def test_a_sequence_passes_in_its_own_order_only(passes):
+    chance = random.Random(0)
+    alphabets = (range(-3, 12), range(100, 1000), "abcxyz", ["up", "to", "left"], ["1.5", "0.25", "2/3"], "ABCD")
+    for alphabet in alphabets:
+        for separator in (" ", ", ", "; ", "\n", " -> "):
+            items = [str(item) for item in chance.sample(list(alphabet), 3)]
+            expected = separator.join(items)
+            swapped = separator.join([items[1], items[0], items[2]])
+            assert passes(f"<answer>{expected}</answer>", expected), expected
+            assert not passes(f"<answer>{swapped}</answer>", expected), expected
+
+
+def test_an_answer_may_be_as_long_as_the_limit(passes):
+    longest = ("10 " * MAX_ANSWER_CHARACTERS)[:MAX_ANSWER_CHARACTERS]
+    assert passes(f"Here it is.\n{longest}", longest)
+    assert not passes(f"2{longest[1:]}", longest)
+    with pytest.raises(BadInput, match="at most 10,000 characters"):
+        passes("", longest + "0")
+
+
+def test_a_list_is_several_answers_only_where_the_row_says_so(passes):
+    assert parse_task({"prompt": "?", "answers": "['a', 'b']"}).solution.answers == ("a", "b")
+    assert passes("14", "['14']")
+    assert passes("['14']", "['14']")
+    assert not passes("14", "['14']", "Answer with a list.")
+    assert passes("[]", "[]", "Answer with a list.")
+    with pytest.raises(BadInput, match="one answer or several"):
+        passes("", [3, 1], "Sort 1 and 3 downwards.")
+
+
+def test_the_ground_truth_of_verl_may_have_several_lines():
+    assert [compute_score("any", reply, GRID)["score"] for reply in (GRID, "3 4\n1 2")] == [1, 0]

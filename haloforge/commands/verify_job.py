@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import json
 import sys
@@ -19,7 +18,7 @@ from haloforge.core.texts import detect_encoding
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, read_answers
-from haloforge.judge.tasks.bad_rows import BadRows
+from haloforge.judge.tasks.bad_rows import BadRows, EarlyNotice
 from haloforge.judge.tasks.files import is_row_file, log_progress
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.tasks.typed import has_fences, make_answer, open_notebook, read_cases, read_tests
@@ -128,10 +127,7 @@ def prepare_job(
         if not answers and not bad:
             raise BadInput(f'{path} has no answers; each row must have "code" or "completion"')
         _require_tests(judge, answers, path, bool(prompts))
-    with contextlib.suppress(BadInput):  # all at once is quicker, and the verifier remembers them
-        judge.verifier.check([answer.task for answer in answers if answer.task.solution])
-    checked = log_progress(answers, "checked the tasks of", "answers")
-    unfit = [UnusableRow(a.id, a.place, reason) for a in checked if (reason := judge.explain_unfit(a.task))]
+    unfit = _find_unfit(judge, answers)
     of_tasks = {bad.reason: bad for bad in reversed(unfit)}  # answers to one task have one reason
     if len(of_tasks) > 1 and not skip_bad:
         reasons = {f"{bad.place}, answer {bad.id!r}": reason for reason, bad in reversed(of_tasks.items())}
@@ -150,6 +146,18 @@ def prepare_job(
     if cluster is None:
         judge.verifier.prepare(languages)
     return VerifyJob(kind, settings, judge, answers, bad, languages, cluster)
+
+
+def _find_unfit(judge: Judge, answers: list[RowAnswer]) -> list[UnusableRow]:
+    """Return the answers whose tasks the verifier cannot judge."""
+    unfit = []
+    notice = EarlyNotice(len(answers))
+    for answer in log_progress(answers, "checked the tasks of", "answers"):
+        reason = judge.explain_unfit(answer.task)
+        notice.count(reason)
+        if reason:
+            unfit.append(UnusableRow(answer.id, answer.place, reason))
+    return unfit
 
 
 def _require_tests(judge: Judge, answers: Sequence[RowAnswer], path: Path, prompts: bool) -> None:

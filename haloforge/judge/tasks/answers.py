@@ -16,6 +16,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task
+from haloforge.judge.answers.detect import detect_language
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.files import read_rows, shorten
 from haloforge.judge.tasks.plain import make_plain_row
@@ -29,11 +30,13 @@ TASK_KEYS = ("task_id", "prompt_id", "id")
 """Keys by which a row names its task; the last one may be the answer's own."""
 ANSWER_FIELDS = ("completion", "code", "solution")
 """The first of these is judged: the model's own text before what somebody made of it, or a data set's solution."""
-_MAY_BE_ANSWER = re.compile(
-    r"(?:\w+_)?(?:completion|response|reply|generation|prediction|pred)s?|(?:generated|model)_(?:code|text|solution)"
-    r"|(?:generated_|model_|raw_)?(?:answer|output)"
+_REPLY = re.compile(
+    r"(?:\w+_)?(?:completion|response|reply|generation|prediction|pred)s?"
+    r"|(?:generated|model)_(?:code|text|solution)|(?:generated|model|raw)_(?:answer|output)"
 )
-"""Names of the fields in which other tools keep answers."""
+"""Names of the fields in which other tools keep a model's answers."""
+_MAY_BE_ANSWER = re.compile(rf"{_REPLY.pattern}|answer|output")
+"""These two may also hold what is expected."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +176,28 @@ def _choose_answer_field(row: dict[str, Any]) -> str:
         raise BadInput(f'"code" is {shape.name}\'s own solution; call "{rival}" "completion" to judge it, or remove it')
     if "completion" in names and row.get("code") is None:  # beside it, `solution` may be the data set's
         return "completion"
-    return next((name for name in names if row[name] is not None), names[0])
+
+    chosen = next((name for name in names if row[name] is not None), names[0])
+    if chosen == "solution" and (reply := _find_other_reply(row)):
+        raise BadInput(
+            f'the row has "solution" and "{reply}", which differ, so "solution" may be the task\'s own; call the one '
+            'to judge "completion"'
+        )
+    return chosen
+
+
+def _find_other_reply(row: dict[str, Any]) -> str:
+    """Return a field with a model's answer from which the row's `solution` was not extracted; else ""."""
+    solution = "".join(str(row["solution"] or "").split())
+    for name, value in row.items():
+        is_reply = _REPLY.fullmatch(name) or (_MAY_BE_ANSWER.fullmatch(name) and _has_program(value))
+        if is_reply and isinstance(value, str | list | dict | None) and solution not in "".join(str(value).split()):
+            return name
+    return ""
+
+
+def _has_program(value: Any) -> bool:
+    return isinstance(value, str) and (has_fences(value) or ("(" in value and detect_language(value) is not None))
 
 
 def _is_whole_program(solution: str, task: Task) -> bool:

@@ -13,6 +13,8 @@ _log = logging.getLogger(__name__)
 MAX_REFUSED_ROWS = 200
 """The search for bad rows ends at this many, if they will be refused anyway."""
 _MAX_LISTED_ROWS = 10
+_FEW_ROWS = 20
+"""So many rows are checked before anybody waits for it."""
 
 
 @dataclass
@@ -51,3 +53,19 @@ class BadRows:
     def summarise(self) -> list[str]:
         """Return a line for the end of a command, if rows were left out."""
         return [f"rows that could not be read or verified: {len(self.reasons)}"] if self.reasons else []
+
+
+class EarlyNotice:
+    """Names the first bad row of a long check at once. The list of all may take minutes."""
+
+    def __init__(self, rows: int) -> None:
+        self._rows_left = rows
+        self._is_given = False
+
+    def count(self, reason: str) -> bool:
+        """Count a checked row, which is bad if there is a `reason`. Return whether the notice has been given."""
+        self._rows_left -= 1
+        if reason and self._rows_left > _FEW_ROWS and not self._is_given:
+            self._is_given = True
+            _log.warning("%s\nchecking the other %s rows, to name all that cannot be used", reason, self._rows_left)
+        return self._is_given

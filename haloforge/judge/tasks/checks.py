@@ -15,6 +15,7 @@ from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.tasks import fields
 from haloforge.judge.tasks.files import Row, shorten
 from haloforge.judge.tasks.final_answers import ANSWER_FIELDS, WANTED_ANSWER
+from haloforge.judge.tasks.further_tests import add_further_tests
 
 INPUT_NAMES = ("input", "stdin")
 OUTPUT_NAMES = ("output", "expected_output", "expected_stdout")
@@ -29,7 +30,6 @@ _MAY_HOLD_TESTS = re.compile(
     re.I,
 )
 """Names of fields in which rows of other sets have what decides whether an answer is right."""
-_FURTHER_TESTS = re.compile(r"(?:hidden|private|secret|extra|additional)_?(?:unit_?)?tests?(?:_?cases|_list)?", re.I)
 _HOLDERS_OF_TESTS = (
     "tests", "test_cases", "test", "test_list", "unit_tests", "input_output", "inputs", "public_test_cases",
     "private_test_cases", "public_tests", "private_tests", "generated_tests", "verification_info", "reward_model",
@@ -76,11 +76,7 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
     kind = _detect_tests_kind(row, tests, read)
     if kind in ("compile_only", "project"):
         return {"tests_kind": kind}
-    for name in filter(_FURTHER_TESTS.fullmatch, row):
-        if row[name] and isinstance(row[name], str | list | dict):
-            raise BadInput(
-                f'the row has {name!r}, which no answer would be tried on; add them to "tests", or remove them'
-            )
+    tests = add_further_tests(row, read, tests, kind)
     if kind == "files":
         return {"tests_kind": kind, **_parse_project(row)}
     if kind == "stdio":

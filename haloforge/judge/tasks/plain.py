@@ -13,6 +13,11 @@ from haloforge.judge.answers.turns import choose_final_turn, opens_thought, remo
 _INPUTS = ("input", "inputs", "base_input", "plus_input")
 _OUTPUTS = ("output", "outputs", "expected_output", "expected_outputs")
 """The fields that hold the arguments and results of calls, where null is a real value."""
+_SETTINGS = (
+    "time_limit_s", "memory_mb", "time_limit", "memory_limit", "memory_limit_bytes", "in_process", "own_fields",
+    "language", "tests_kind", "cflags", "compare", "validator_flags", "checker", "graded_as",
+)  # fmt: skip
+"""The fields in which the text NaN, as a CSV file has it, can only be a missing value."""
 
 
 def make_plain_row(row: Mapping[str, Any]) -> dict[str, Any]:
@@ -59,7 +64,11 @@ def convert_types(value: Any) -> Any:
 
 def drop_table_nulls(row: dict[str, Any]) -> dict[str, Any]:
     """Remove the nulls that a table fills in for fields that only other rows have."""
-    return {name: value for name, value in _drop_fillers(row).items() if not _is_null(value)}
+    filled = {name: value for name, value in _drop_fillers(row).items() if not _is_null(value)}
+    for name in _SETTINGS:
+        if isinstance(filled.get(name), str) and filled[name].strip().lower() == "nan":
+            del filled[name]
+    return filled
 
 
 def _drop_fillers(value: Any) -> Any:

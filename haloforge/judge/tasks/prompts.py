@@ -49,7 +49,7 @@ _OWN_FIELDS = (
 )  # fmt: skip
 _ANSWER_FIELDS = ("code", "completion", "prompt_id")
 _RIVALS = (
-    ("reference", "canonical_solution"), ("test_list", "tests"), ("answer", "final_answer"), ("prompt", "system"),
+    ("reference", "canonical_solution"), ("answer", "final_answer"), ("prompt", "system"),
     ("prompt", "system_prompt"),
 )  # fmt: skip
 """Pairs of keys of which only the first is read, although the second looks as if it were."""

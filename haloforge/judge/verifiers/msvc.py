@@ -120,6 +120,8 @@ class RemoteMSVCVerifier(Verifier):
         for task in prompts:
             if reason := self._refusal(task):
                 raise BadInput(f"verifier msvc cannot judge prompt {task.id!r}, which has {reason}")
+            if task.cflags:
+                raise BadInput(f"prompt {task.id!r} has cflags, which cl does not get; use verifier.args.flags")
             self.required_tools(task.language or "any")
 
     def _refusal(self, task: Task) -> str:

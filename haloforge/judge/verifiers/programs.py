@@ -260,6 +260,9 @@ class ProgramVerifier(Verifier):
         """Return what the task has that cannot be checked in that language, to follow "which has"; else ""."""
         if task.tests_kind not in ("stdio", "compile_only", *language.kinds):
             return f"tests_kind {task.tests_kind} in {language.name}"
+        has_no_compiler = language.only_parsed and task.names_language
+        if task.cflags and (has_no_compiler or task.tests_kind in language.ignores_cflags):
+            return f"cflags, which no compiler gets with tests_kind {task.tests_kind} in {language.name}: remove them"
         cases = self.cases(task) or ()
         if self.check_only and (task.has_checks or cases):
             return "tests, but check_only runs none: leave check_only out, or remove the tests"
@@ -328,6 +331,8 @@ class ProgramVerifier(Verifier):
             by_output=bool(trial.cases),
             checks_by_running=bool(harness) or 0 < len(trial.cases) <= FEW_CASES,
         )
+        if harness and language.asks_for_warnings(unit.cflags) and not self._builds_alone(language, unit, trial):
+            return
         with self.builder.build(self.box, language, unit, harness.commands if harness else ()) as (test_sandbox, built):
             trial.level, trial.cpu_s = test_sandbox.level, trial.cpu_s + built.cpu_s
             trial.metadata["compiler"] = language.tools[0]
@@ -346,6 +351,17 @@ class ProgramVerifier(Verifier):
             check_toolchain(language, self.box, self.builder.limits)
             trial.end("", "")  # it works, so a fault that has passed gets a second look
             self._build_and_run(language, trial, again=True)
+
+    def _builds_alone(self, language: Language, unit: Unit, trial: _Trial) -> bool:
+        """Build answer and tests without the harness, whose warnings are not theirs. A failure ends the trial."""
+        alone = replace(unit, main=trial.program.main, files=trial.program.files, entry="")
+        with self.builder.build(self.box, language, alone) as (opened, built):
+            trial.level = opened.level
+            trial.cpu_s += built.cpu_s
+        if built.failed_run:
+            trial.trust = "build"
+            self._not_built(built, built.failed_run, trial)
+        return not built.failed_run
 
     def cleanup(self) -> None:
         self.builder.close()

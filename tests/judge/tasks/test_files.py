@@ -217,7 +217,6 @@ def test_the_header_of_an_appended_table_is_no_row(tmp_path):
     [
         ({"system": "Be brief."}, "prompt", "system"),
         ({"reference": "a = 1", "canonical_solution": "a = 2"}, "reference", "canonical_solution"),
-        ({"test_list": ["assert a"]}, "test_list", "tests"),
     ],
 )
 def test_a_field_that_another_overrides_is_named_once(tmp_path, caplog, more, read, other):

@@ -65,7 +65,8 @@ def _flags(unit: Unit) -> tuple[str, ...]:
     kind = ("-target:exe",) if unit.link else ("-target:library",)
     entry = (f"-main:{unit.entry}",) if unit.entry else ()
     sources = sorted(name for name in unit.files if name.endswith(".cs"))
-    return ("-nologo", "-optimize+", f"-warn:{4 if unit.warn else 0}", *kind, *entry, *unit.cflags, *sources)
+    warns = unit.warn or any("warnaserror" in flag for flag in unit.cflags)
+    return ("-nologo", "-optimize+", f"-warn:{4 if warns else 0}", *kind, *entry, *unit.cflags, *sources)
 
 
 @cache

@@ -6,7 +6,7 @@ Also finds the headers that tests include, apart from the standard's.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 from haloforge.core.records import Task
@@ -25,6 +25,7 @@ _STANDARD = {"c": "-std=gnu17", "cpp": "-std=gnu++20"}
 _HEADER = {"c": "c-header", "cpp": "c++-header"}
 _NEUTRAL = re.compile(r"-(?:std=[\w+]+|O\w*|g\d?|[DU]\w+(?:=\w*)?|W(?![lap],)[\w=+-]*|pthread|m\w+(?:=[\w.-]+)?)")
 """A task's flags that find no other headers and load no code. Any other flag turns precompiled headers off."""
+_WARNING_FLAG = re.compile(r"-W(?![lap],|no-)|--?pedantic")
 # Whatever way a symbol came about (a label, an alias, assembly), it is in the program's table.
 _NO_SUCH_SYMBOL = (
     "nm --defined-only {program} > {names}.nm || exit 3; "
@@ -55,7 +56,7 @@ def build(source: str, compiler: str, unit: Unit) -> Build:
     """Return the commands that build the unit as `source`, which is c or cpp."""
     flags = (_STANDARD[source], *(_CLANG if compiler.startswith("clang") else _GCC))
     lenient = find_lenient_flags(find_tool_path(compiler)) if source == "c" else ()
-    argv = (compiler, *flags, *lenient, *(("-Wall", "-Wextra") if unit.warn else ("-w",)), *unit.cflags)
+    argv = (compiler, *flags, *lenient, *_choose_warnings(unit), *unit.cflags)
     preamble = None
     if all(map(_NEUTRAL.fullmatch, unit.cflags)) and (headers := find_leading_headers(unit.files.get(unit.main, ""))):
         preamble = Preamble((*argv, "-x", _HEADER[source]), headers)
@@ -77,6 +78,17 @@ def build(source: str, compiler: str, unit: Unit) -> Build:
     return Build(commands, preamble=preamble)
 
 
+def asks_for_warnings(cflags: Sequence[str]) -> bool:
+    return any(map(_WARNING_FLAG.match, cflags))
+
+
+def _choose_warnings(unit: Unit) -> tuple[str, ...]:
+    """Return our own flags for warnings. `-w` cancels those of the row wherever it stands, even `-Werror`."""
+    if asks_for_warnings(unit.cflags):
+        return ("-w",) if unit.entry else ()
+    return ("-Wall", "-Wextra") if unit.warn else ("-w",)
+
+
 def _linking(compiler: str, cflags: tuple[str, ...]) -> tuple[str, ...]:
     if compiler.startswith(_MINGW):  # a Windows program cannot find the compiler's libraries at run time
         return ("-static",) if has_tool(WINE) else ()
@@ -92,6 +104,7 @@ def _row(name: str, compiler: str) -> Language:
         has_entry=has_main,
         run=(WINE, f"{PROGRAM_FILE}.exe") if windows else (f"./{PROGRAM_FILE}",),
         drive=None if windows else harness.drive,
+        asks_for_warnings=asks_for_warnings,
         list_dependencies=list_dependencies,
         kinds=() if windows else ("append_main",),
         smallest="int main(void) { return 0; }\n",
@@ -110,7 +123,8 @@ def list_dependencies(task: Task) -> Iterator[Dependency]:
             f"install it{f' (apt-get install {package})' if package else ''}, or name its folder in the row's cflags "
             "(-I) and in verifier.mounts; the answer itself needs no #include"
         )
-        yield Dependency(header, remedy, f"#if !__has_include({header})\n#error\n#endif\nint main(void) {{ }}\n")
+        probe = f"#if !__has_include({header})\n#error\n#endif\nint main(void) {{ return 0; }}\n"
+        yield Dependency(header, remedy, probe)
 
 
 GCC = {"c": _row("c", "gcc"), "cpp": _row("cpp", "g++")}

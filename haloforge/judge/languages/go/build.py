@@ -53,6 +53,7 @@ GO = {
         build=build,
         has_entry=has_main,
         drive=drive,
+        ignores_cflags=("files", "go_test", "append_go_test", "append_main"),
         list_dependencies=list_dependencies,
         kinds=("go_test", "append_go_test", "append_main", "files"),
         ready=find_toolchain,

@@ -40,7 +40,7 @@ def build(unit: Unit) -> Build:
     mounts = [jar for jar in jars if not jar.startswith("/usr/")]
     path = ("-cp", ":".join([".", *(list_junit_jars() if uses_junit else ()), *jars]))
     sources = [name for name in files or unit.files if name.endswith(".java")]
-    arguments = (*_FLAGS, _INLINE_CONCAT, "-Xlint:all" if unit.warn else "-nowarn", *path, *unit.cflags, *sources)
+    arguments = (*_FLAGS, _INLINE_CONCAT, *_choose_warnings(unit), *path, *unit.cflags, *sources)
     heap = (f"-Xmx{MEMORY_MB}m", "-Xss64m", "-Dstdout.encoding=UTF-8")
     main = ("-ea", f"p{unit.entry}.{unit.entry}") if unit.entry else (find_main_class(code),)
     return Build(
@@ -50,6 +50,12 @@ def build(unit: Unit) -> Build:
         resident=None if mounts else ServerBuild(_describe_server, arguments, ".java"),
         run=(find_jdk_program("java"), *_JVM, *heap, *path, *main),
     )
+
+
+def _choose_warnings(unit: Unit) -> tuple[str, ...]:
+    if "-Werror" in unit.cflags:
+        return ("-Xlint:-path,-auxiliaryclass",)  # these find fault with how the files are laid out here
+    return ("-Xlint:all",) if unit.warn else ("-nowarn",)
 
 
 def _describe_server(level: str) -> CompilerServer:

@@ -58,6 +58,7 @@ from haloforge.judge.languages.python.runs import (
 from haloforge.judge.languages.python.wire import parse_short_int
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.sandbox import MIB, Flavour, Limits
+from haloforge.judge.tasks.bad_rows import EarlyNotice
 from haloforge.judge.tasks.files import log_progress
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import IdleSandboxes, Verifier, format_reasons, make_printable, refuse_answers
@@ -117,6 +118,8 @@ class PythonTests(Verifier):
         self._projects = ProjectVerifier(self)
         self._held = False
         """Whether `prepare` has seen that sandboxes can import the packages."""
+        self._has_given_notice = False
+        """Whether it has named a bad task early. The search for all of them checks the same tasks again."""
         self._modes: dict[tuple[Any, ...], JudgingMode] = {}
         self._locks: dict[tuple[Any, ...], threading.Lock] = {}
         self._lock = threading.Lock()
@@ -265,6 +268,8 @@ class PythonTests(Verifier):
                 raise BadInput(
                     f"verifier {self.name} needs Python tests, and prompt {task.id!r} has none; give it tests"
                 )
+            if task.cflags:
+                raise BadInput(f"prompt {task.id!r} has cflags, but Python has no compiler to get them: remove them")
         self.prepare()
         doubtful = [task for task in prompts if task.in_process or not plans.is_plainly_usable(task, self.kind)]
         modes = self._find_modes(doubtful)
@@ -283,9 +288,13 @@ class PythonTests(Verifier):
 
     def _find_modes(self, tasks: Sequence[Task]) -> list[JudgingMode]:
         """Return each task's mode. Only references run in parallel: threads would slow the in-process work down."""
+        with_reference = [task for task in tasks if task.reference]
+        notice = EarlyNotice(len(with_reference))
         with ThreadPoolExecutor(self.max_workers) as pool:
-            modes = pool.map(self.mode, [task for task in tasks if task.reference])
-            list(log_progress(modes, "ran the references of", "tasks"))
+            modes = log_progress(pool.map(self.mode, with_reference), "ran the references of", "tasks")
+            for task, mode in zip(with_reference, modes, strict=True):
+                is_news = mode.suite is None and not self._has_given_notice
+                self._has_given_notice |= notice.count(f"prompt {task.id!r}: {mode.why_not}" if is_news else "")
         return [self.mode(task) for task in tasks]
 
     def prepare(self, languages: Sequence[str] = ()) -> str:

@@ -6,7 +6,7 @@ Also finds the crates that tests use. Those of a project stand in its Cargo.toml
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from haloforge.core.records import Task
 from haloforge.judge.answers.assemble import Program
@@ -38,8 +38,18 @@ def choose_edition(code: str) -> str:
     return "2024" if _LET_CHAIN.search(mask_literals(code, "rust")) and has_edition_2024() else "2021"
 
 
+def asks_for_warnings(cflags: Sequence[str]) -> bool:
+    return any(flag.startswith(("-D", "-F", "-W", "--deny", "--forbid", "--warn")) for flag in cflags)
+
+
 def build(unit: Unit) -> Build:
     sets_edition = any(flag.startswith("--edition") for flag in unit.cflags)
+    flags = unit.cflags
+    if asks_for_warnings(flags) and unit.entry:
+        flags += ("--cap-lints=allow",)
+    elif asks_for_warnings(flags) and not unit.by_output and "#[test]" in unit.files.get(unit.main, ""):
+        flags += ("--test",)  # or all that only the tests use would be dead code
+
     argv = build_rustc_command(
         unit.main,
         PROGRAM_FILE,
@@ -47,9 +57,9 @@ def build(unit: Unit) -> Build:
         kind="bin" if unit.link else "lib",
         level=QUICK if unit.entry or not unit.link else FAST,
         check_only=unit.check_only,
-        warn=unit.warn,
+        warn=unit.warn or asks_for_warnings(flags),
         cfgs=("test",) if unit.entry else (),
-        flags=unit.cflags,
+        flags=flags,
     )
     return Build((argv,))
 
@@ -79,6 +89,7 @@ RUST = {
         build=build,
         has_entry=has_main,
         drive=drive,
+        asks_for_warnings=asks_for_warnings,
         list_dependencies=list_dependencies,
         kinds=("append_main", "append_cfg_test", "files"),
         smallest="fn main() {}\n",

@@ -7,11 +7,11 @@ import re
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.answers.detect import detect_language, detect_main_language, parse_language
 from haloforge.judge.answers.lexing import parse_python
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.tasks.files import Row, parse_structure, shorten
-from haloforge.judge.tasks.shapes.common import add_starter, drop_fields, read_text_field
+from haloforge.judge.tasks.shapes.common import add_starter, drop_fields, join_lines, read_text_field
 
 _GO_ASSERT = "github.com/stretchr/testify/assert"
 _GO_STANDARD = re.compile(r"^[a-z0-9]+(?:/[a-z0-9]+)*$")
@@ -64,8 +64,23 @@ func (a assertions) InDelta(want, got interface{}, delta float64, _ ...interface
 
 
 def read_test_code(row: Row) -> Row:
-    """Read a row of HumanEval, HumanEval+ or BigCodeBench, whose `test` is Python."""
-    return {"test": None, "tests": row["test"], "tests_kind": "python"}
+    """Read a row of HumanEval, HumanEval+ or BigCodeBench, or of a set that has their fields in another language."""
+    tests = row["test"]
+    language = None if row.get("language") else _find_other_language(row)
+    if language:
+        return {"test": None, "tests": tests, "language": language}
+    return {"test": None, "tests": tests, "tests_kind": "python"}
+
+
+def _find_other_language(row: Row) -> str | None:
+    """Return the language of a row whose tests are not Python: that of its id ("C/7"), else that of its code."""
+    tests = row["test"]
+    if not isinstance(tests, str):
+        return None
+    named = parse_language(str(row.get("task_id")).partition("/")[0]) if "/" in str(row.get("task_id")) else None
+    if named is None and parse_python(tests) is None:
+        named = detect_language(f"{row['prompt']}\n{tests}") or detect_main_language(tests)
+    return None if named == "python" else named
 
 
 def leetcode(row: Row) -> Row:
@@ -107,9 +122,16 @@ def mbpp(row: Row) -> Row:
     statements = _list(row["test_list"])
     if not all(isinstance(line, str) for line in statements) or not statements:
         raise BadInput(f"test_list is not a list of statements: it is {shorten(row['test_list'])}")
-    tests = "\n".join(
-        [*([setup] if setup else []), *([read_text_field(row, "test")] if row.get("test") else statements)]
-    )
+
+    # MBPP+'s `test` has the cases of `test_list` in another form. Of any other row, all tests are run.
+    larger = read_text_field(row, "test")
+    parts = [setup, larger] if "assertion(" in larger else [setup, larger, *statements]
+    tests = "\n".join(filter(None, parts))
+    own = join_lines(parse_structure(row.get("tests"))) or ""
+    if not isinstance(own, str) or (own and not re.search(r"\bassert", own)):
+        raise BadInput('the row has "test_list", and "tests" of another form; put them all into "tests"')
+    if own not in tests:
+        tests = own if tests in own else f"{tests}\n{own}"
     return {
         **drop_fields("test_list", "test", "test_setup_code", "test_imports", "challenge_test_list", "text"),
         "prompt": row.get("text") or row.get("prompt"),

@@ -111,6 +111,8 @@ class Language:
     """Whether the build only parses, checking neither names nor types; that alone is too weak to train on."""
     drive: Callable[[Program, HarnessSecret], HarnessProgram] | None = None
     """Puts a harness around tests that share the program's process. Raises UnsupportedTests."""
+    asks_for_warnings: Callable[[Sequence[str]], bool] = lambda cflags: False
+    """Whether a row's flags turn warnings on. The program is then first built alone: the harness raises some."""
     kinds: tuple[str, ...] = ()
     """The tests_kinds that `drive` knows."""
     list_dependencies: Callable[[Task], Iterable[Dependency]] = lambda task: ()
@@ -126,6 +128,8 @@ class Language:
     syntax_error: str = ""
     """What a run reports where the program does not parse. Given where a check would cost as much as a run: it is then
     made only after such a run."""
+    ignores_cflags: tuple[str, ...] = ("files",)
+    """The tests_kinds whose build has no place for a row's flags."""
     builds_one_file: bool = True
     """`run` ends with the one file that is built, which can be taken to another sandbox, as checkers are."""
     smallest: str = ""

@@ -15,6 +15,7 @@ from functools import lru_cache
 
 from haloforge.judge.answers.lexing import (
     DEFINITION_NODES,
+    FUNCTION_NODES,
     IMPORT_NODES,
     SYNTAX,
     Declaration,
@@ -68,6 +69,8 @@ class Declared:
     uses: frozenset[str] = frozenset()
     start: int = 0
     members: Sequence[Declared] = ()
+    is_idle: bool = False
+    """Whether it does nothing that an answer could need: a docstring, or a method that is left to be written."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +121,13 @@ def _read_statement(node: ast.stmt, code: str, starts: Sequence[int]) -> Declare
         names = {f"{ast.unparse(node)}::*" if name == "*" else name for name in find_bound_names(node)}
     uses = frozenset(getattr(one, "id", "") or getattr(one, "attr", "") for one in ast.walk(node))
     members = [_read_statement(one, code, starts) for one in node.body] if isinstance(node, ast.ClassDef) else []
-    return Declared(code[start:end], frozenset(names), uses, start, members)
+    return Declared(code[start:end], frozenset(names), uses, start, members, _is_idle(node))
+
+
+def _is_idle(node: ast.stmt) -> bool:
+    if isinstance(node, FUNCTION_NODES) and node.col_offset:
+        return all(map(_is_idle, node.body))
+    return isinstance(node, ast.Pass) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
 
 
 def _read_scope(code: str, mask: str, language: str, start: int, end: int, depth: int = 0) -> Iterator[Declared]:

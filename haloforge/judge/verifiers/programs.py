@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import platform
+import re
 import shlex
 import threading
 from collections.abc import Mapping, Sequence
@@ -50,6 +51,7 @@ FEW_CASES = 5
 """With more cases, a check of the syntax costs less than the runs that it saves a program which does not parse."""
 START_MARGIN = 2
 """A test framework may take so many times its measured start, which varies with the features that tests use."""
+_OWN_IMPORT = re.compile(r"^(?:#[ \t]*include|import|using|use|package)\b|\brequire\(", re.M)
 _SIBLING = {"c": "cpp", "cpp": "c"}
 
 
@@ -125,6 +127,8 @@ class ProgramVerifier(Verifier):
         trial = self._tried(answer)
         if trial.status == r.COMPILE_ERROR and choosing.is_guessed(answer):
             trial = self._second_guess(trial, answer)
+        elif trial.status == r.COMPILE_ERROR:
+            trial = self._try_without_prompt(trial, answer)
         trial.details = _hide_secret(trial.details, trial.secret.name)
         trial.error = _hide_secret(trial.error, trial.secret.name) if trial.error else None
         return trial.result(self.reward)
@@ -140,6 +144,20 @@ class ProgramVerifier(Verifier):
             first.cpu_s += second.cpu_s
         first.details += f"; judged as {language}, which was a guess: give the prompt a language"
         return first
+
+    def _try_without_prompt(self, first: _Trial, answer: Answer) -> _Trial:
+        """Judge an answer with imports of its own once more as it stands: what the prompt added may have broken it."""
+        if answer.as_it_stands or not answer.task.tests or not _OWN_IMPORT.search(answer.text):
+            return first
+        alone = replace(answer, task=replace(first.task, text=""))
+        program = assemble_answer(alone, first.program.language)
+        if program.code.split() == first.program.code.split():
+            return first
+
+        second = self._tried(alone)
+        kept = first if second.status in (r.COMPILE_ERROR, r.NO_CODE, r.UNKNOWN) else second
+        kept.cpu_s = first.cpu_s + second.cpu_s
+        return kept
 
     def _tried(self, answer: Answer) -> _Trial:
         answer, foreign = choosing.apply_tests_language(answer, self.rows)

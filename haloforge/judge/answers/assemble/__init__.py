@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from haloforge.core.records import Task
 from haloforge.judge.answers.assemble.gaps import place_answer, splice_answer
-from haloforge.judge.answers.assemble.parts import Assembly, Parts, find_called_names
+from haloforge.judge.answers.assemble.parts import Assembly, Parts, find_called_names, remove_function_end
 from haloforge.judge.answers.detect import choose_language
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.answers.turns import mend_characters
@@ -80,7 +80,8 @@ def assemble_program(text: str, task: Task, *, as_it_stands: bool = False) -> Pr
         return Program(language, task.tests_kind, code, task.tests, files, source, ())
     raw = code if as_it_stands else text
     row = _ASSEMBLERS[language]
-    parts: Parts = row.load(row.assembler)(raw, code, Assembly(task, language, names, as_it_stands))
+    task, is_left_open = remove_function_end(task, language)
+    parts: Parts = row.load(row.assembler)(raw, code, Assembly(task, language, names, as_it_stands, is_left_open))
     files = parts.files(source) if parts.code.strip() else {}
     main = next((name for name in files if not name.endswith("_test.go")), next(iter(files), source))
     return Program(language, task.tests_kind, parts.code, parts.tests, files, main, parts.checks, names)

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from haloforge.core.records import Task
 from haloforge.judge.answers.extract import extract_code, find_fenced_blocks, remove_thoughts
 from haloforge.judge.answers.lexing import (
+    SYNTAX,
     Declaration,
     count_open_braces,
     find_closing_bracket,
@@ -31,6 +32,10 @@ from haloforge.judge.profiles import get_profile
 
 _GO_TYPE = re.compile(r"\b(?:interface|struct)\s*\{\s*\}")
 _FUNC = re.compile(r"^[ \t]*func\b", re.M)
+_FUNCTION_END = re.compile(r"\s*\}[ \t]*\n?")
+_SIGNATURE_END = re.compile(r"\)[^\n().]*(?:\.\w[^\n().]*)*\Z")
+"""The parameters' end, and a return type or the like in the same line."""
+_SENTENCE_START = re.compile(r"\W*[A-Z][a-z]+:? (?:[a-zA-Z+#`]+:? )+[\w`]|.*`")
 _CALLED = re.compile(r"(?<![.\w])([A-Za-z_]\w*)\s*\(")
 _CALLED_ANYHOW = re.compile(r"([A-Za-z_]\w*)\s*\(")
 _KEYWORDS = {
@@ -61,12 +66,15 @@ class Parts:
 
 @dataclass(frozen=True, slots=True)
 class OpenPrompt:
-    """A prompt that is code and ends inside a function."""
+    """A prompt that is code and ends inside a function, or in its signature."""
 
     code: str
+    """The code, with the function's opening brace even if the prompt lacks it."""
     scopes: list[int]
     """The positions of the unclosed braces. The function's is the last."""
     name: str
+    has_brace: bool = True
+    """Whether the prompt itself has that brace."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +84,8 @@ class Assembly:
     names: tuple[str, ...]
     """Entry points."""
     as_it_stands: bool
+    is_left_open: bool = False
+    """Whether the row's tests begin with the function's closing brace, so that an answer may lack it."""
 
     def mask(self, code: str) -> str:
         return mask_literals(code, self.language, directives=True)
@@ -101,11 +111,26 @@ class Assembly:
 
     def find_open_prompt(self) -> OpenPrompt | None:
         """Return the prompt's last fenced block, or else its whole text, that ends inside a function; None if none."""
-        for code in list_prompt_codes(self.prompt):
-            mask = self._flat(self.mask(code)).rstrip()
+        masks = [(code, self._flat(self.mask(code)).rstrip()) for code in list_prompt_codes(self.prompt)]
+        for code, mask in masks:
             if mask.endswith("{") and (name := self._name_function(mask, len(mask) - 1)):
                 return OpenPrompt(code, find_open_scopes(mask), name)
-        return None
+        return next(filter(None, (self._open_signature(code, mask) for code, mask in masks)), None)
+
+    def _open_signature(self, code: str, mask: str) -> OpenPrompt | None:
+        """Return code that ends in a signature or a prototype, with a brace behind that; None if it ends otherwise."""
+        head = mask.removesuffix(";").rstrip()
+        opened = f"{head} {{"
+        name = self._name_function(opened, len(opened) - 1) if _SIGNATURE_END.search(head[-200:]) else None
+        if name is None or name not in find_identifiers(f"{self.prompt.entry_point} {self.prompt.tests}"):
+            return None
+
+        # An example of a call, or a sentence that names the function, is no signature.
+        line = head[head.rfind("\n", 0, head.rfind(name)) + 1 :].partition("\n")[0]
+        has_type = SYNTAX[self.language].function or re.search(rf"[\w>*&\]]\s*\b{re.escape(name)}\s*[(<]", head)
+        if not has_type or _SENTENCE_START.match(line):
+            return None
+        return OpenPrompt(f"{code[: len(head)]} {{{code[len(mask) :]}", find_open_scopes(opened), name, has_brace=False)
 
     def defines(self, code: str, name: str) -> bool:
         """Whether `code` defines a function of that name, at any depth."""
@@ -149,7 +174,7 @@ class Assembly:
         return f"{remove_spans(code, [(start, chosen.end), *braces]).strip()}\n\n{heads}{body}\n"
 
     def complete_answer(self, raw: str, code: str, still_open: int = 0) -> str:
-        """Return `code`, with the prompt's code in front if it only continues that.
+        """Return `code` as a whole answer: behind the prompt's code if it only continues that, and closed.
 
         Args:
             raw: the text from which `code` was extracted.
@@ -157,26 +182,55 @@ class Assembly:
         """
         began = None if self.as_it_stands else self.find_open_prompt()
         if began is None:
-            return code
-        closes_prompt = len(began.scopes) == 1 and count_open_braces(self.mask(code)) < 0
-        if not closes_prompt and any(self.defines(code, n) for n in (began.name, *self.names)):
-            return code
+            return self._close(code, still_open, int(self.is_left_open))
+
+        if not self._is_body(code, began) and any(self.defines(code, name) for name in (began.name, *self.names)):
+            # Harnesses cut a text before the stop string, which is the function's brace. A block that ends is whole.
+            may_be_cut = self.is_left_open or not remove_thoughts(raw).rstrip().endswith(("```", "~~~"))
+            return self._close(code, still_open, len(began.scopes)) if may_be_cut else code
+
         body = self._body(raw, code, began)
         if not body.strip():
             return code
         whole = began.code + ("" if began.code.endswith("\n") else "\n") + body
-        missing = count_open_braces(self.mask(whole)) - still_open
-        return whole.rstrip("\n") + "\n" + "}\n" * missing if 0 < missing <= len(began.scopes) else whole
+        return self._close(whole, still_open, len(began.scopes))
+
+    def _is_body(self, code: str, began: OpenPrompt) -> bool:
+        """Whether code can only be a function's body, even if it has a variable or a helper of the function's name."""
+        mask = self.mask(code)
+        if len(began.scopes) > 1:
+            return False
+        returns_outside = re.search(r"\breturn\b", mask[mask.rfind("}") + 1 :]) and not count_open_braces(mask)
+        return count_open_braces(mask) < 0 or mask.lstrip().startswith("{") or bool(returns_outside)
+
+    def _close(self, code: str, still_open: int, most: int) -> str:
+        """Add the closing braces that `code` lacks, unless it lacks more than `most`."""
+        missing = count_open_braces(self.mask(code)) - still_open if most else 0
+        return code.rstrip("\n") + "\n" + "}\n" * missing if 0 < missing <= most else code
 
     def _body(self, raw: str, code: str, began: OpenPrompt) -> str:
         """Return the function's body: indented text as it is (a last `x + y` is not prose), else the extracted code."""
         text = remove_thoughts(raw)
-        if find_fenced_blocks(text) or not is_indented(text):
-            return code
+        if find_fenced_blocks(text):
+            return self._remove_own_brace(code, began)
+        without_brace = self._remove_own_brace(text, began)
+        if without_brace == text and not is_indented(text):
+            return self._remove_own_brace(code, began)
+
+        text = without_brace
         mask = self.mask(began.code + text)
         end = find_closing_bracket(mask, began.scopes[-1], len(mask)) + 1 - len(began.code)
         body, rest = text[:end], text[end:]
         return body + ("\n" + self._keep_needed(body, extract_code(rest).code) if rest.strip() else rest)
+
+    def _remove_own_brace(self, body: str, began: OpenPrompt) -> str:
+        """Remove the opening brace of a body that brings it. Behind the prompt's brace, one may open an inner block."""
+        mask = self.mask(body)
+        brace = len(mask) - len(mask.lstrip())
+        if not mask.startswith("{", brace):
+            return body
+        is_whole_body = not mask[find_closing_bracket(mask, brace, len(mask)) + 1 :].strip()
+        return body[:brace] + body[brace + 1 :] if is_whole_body or not began.has_brace else body
 
     def _keep_needed(self, body: str, rest: str) -> str:
         """Return what a base model wrote after the function's body, without an end that is cut off.
@@ -192,6 +246,22 @@ class Assembly:
         used |= find_identifiers(mask[:end])
         lacks_only_braces = list_names(one for one in declared if one.start >= end) & used
         return rest if lacks_only_braces or not find_identifiers(mask[end:]) else rest[:end]
+
+
+def remove_function_end(task: Task, language: str) -> tuple[Task, bool]:
+    """Remove the brace with which a task's tests close the answer's function. Return the task and whether it had one.
+
+    A whole answer has that brace itself, and any other gets it.
+    """
+    end = _FUNCTION_END.match(task.tests)
+    if end is None:
+        return task, task.graded_as == "MultiPL-E"  # its reader has removed the brace already
+
+    assembly = Assembly(task, language, (), False)
+    began = assembly.find_open_prompt()
+    if began and -count_open_braces(assembly.mask(task.tests)) < len(began.scopes):
+        return task, False  # they close only the class
+    return replace(task, tests=task.tests[end.end() :]), True
 
 
 def list_prompt_codes(task: Task) -> list[str]:
@@ -221,7 +291,8 @@ def add_needed(code: str, prompt: str, name: str, tests: str, language: str) -> 
     scopes = _find_scopes(answer, name) or [(answer, 0)]
     own = [one for scope, at in scopes for one in (*scope[:at], *scope[at + 1 :])]
     used = list_uses(answer) | (list_uses(of_tests) - list_names(of_tests))
-    needed = choose_needed([one for scope in given for one in scope], used, own, name, "main", "Main")
+    offered = [one for scope in given for one in scope if not one.is_idle]
+    needed = choose_needed(offered, used, own, name, "main", "Main")
     additions = []
     for depth, declared in enumerate(given if answer else ()):
         scope, last = scopes[depth and max(0, depth + len(scopes) - len(given))]

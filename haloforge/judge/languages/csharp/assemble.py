@@ -25,6 +25,7 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
         return Parts(code, tests, checks)
     if task.as_it_stands:  # the tests' own usings cannot stand behind classes
         own, rest = ([], tests) if closes else _usings(tests, task)
+        code = task.leave_open(code, closes) if count_open_braces(task.mask(code)) < closes else code
         there = set(_usings(code, task)[0])
         lines = [line for line in dict.fromkeys(own) if line not in there]
         return Parts("".join(f"{line}\n" for line in lines) + code, rest, checks)

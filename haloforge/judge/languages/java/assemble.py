@@ -29,6 +29,8 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
         kept = [line for line in (*wanted, *imports) if JDK_IMPORT.match(line) or line not in wanted]
         kept += list_needed_imports(wanted, code)
         code = "".join(f"{line}\n" for line in dict.fromkeys(kept)) + code.strip("\n") + "\n"
+    elif closes and count_open_braces(task.mask(code)) == 0:
+        code = task.leave_open(code, 1)
     return Parts(code, tests, ("main",) if tests else ())
 
 

@@ -57,6 +57,7 @@ from haloforge.judge.profiles import get_profile
 _TYPES = {name for name in typing.__all__ if name[0].isupper()}
 _MOST_STOPS = 20
 """The maximum number of places at which a cut is tried."""
+_STAR_IMPORT = re.compile(r"^from [\w.]+ import \*[ \t]*$", re.M)
 _GOES_ON = re.compile(r"(?>(?:\n(?:#.*+|[ \t]*+)(?=\n))*)\n[ \t]+\S")
 """Comments at the margin, and then more of the function."""
 
@@ -189,7 +190,7 @@ def _with_prompts(code: str, task: Assembly, began: _OpenPrompt | None) -> str:
     if began:
         imports = [ast.unparse(node) for node in began.function.body if isinstance(node, IMPORT_NODES)]
         prompt = "".join(f"{line}\n" for line in imports if line not in code) + began.closed
-        code = add_needed(code, prompt, began.function.name, task.prompt.tests, "python")
+        code = _add_declarations(code, prompt, began.function.name, task.prompt.tests)
     tree = parse_python(code)
     if tree is None:
         return code
@@ -201,6 +202,16 @@ def _with_prompts(code: str, task: Assembly, began: _OpenPrompt | None) -> str:
         has_star = any("*" in find_bound_names(node) for node in tree.body)
         lines = [f"from typing import {', '.join(names)}"] if names and not has_star else []
     return put_first(code, tree, "".join(f"{line}\n" for line in lines))
+
+
+def _add_declarations(code: str, prompt: str, name: str, tests: str) -> str:
+    """Return a whole answer with what it needs of the prompt, unless that would break it."""
+    # `from math import *` replaces `pow`, so it comes only if a name is missing without it.
+    without_stars = _STAR_IMPORT.sub("", prompt)
+    completed = add_needed(code, without_stars, name, tests, "python")
+    if without_stars != prompt and grading.lacks_names(f"{completed}\n{tests}"):
+        completed = add_needed(code, prompt, name, tests, "python")
+    return completed if is_python(completed) else code
 
 
 def _without_main_guard(code: str) -> str:

@@ -87,6 +87,13 @@ def _index_imports(imports: tuple[str, ...]) -> dict[str, str]:
     return found
 
 
+def lacks_names(code: str) -> bool:
+    """Whether the code uses a global name that it does not bind, and that is not built in."""
+    tree = parse_python(code)
+    bound = {name for node in tree.body for name in find_bound_names(node)} if tree else set()
+    return tree is None or bool(_find_unbound_names(code) - bound - {*dir(builtins)})
+
+
 def _find_unbound_names(code: str) -> set[str]:
     """Return global names that the code uses and neither imports nor defines as a function or class."""
     try:

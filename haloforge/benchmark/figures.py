@@ -1,4 +1,4 @@
-"""Figures of a benchmark, from what a model made of each task: pass@k, the greedy rate, intervals and costs."""
+"""Figures of a benchmark, from what a model made of each task: pass@k, other rates, intervals and costs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any, NamedTuple
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import UNDECIDED, Task, VerifiedSample
+from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, UNDECIDED, Task, VerifiedSample
 from haloforge.judge.tasks.prompts import compute_content_digest
 from haloforge.run.rollout.metrics import compute_mean_with_interval, ratio
 from haloforge.run.rollout.verified import group_by_prompt, is_solved, is_solved_leniently
@@ -40,15 +40,23 @@ class TaskOutcome:
     """A digest of what judges the task's answers."""
     repetitive: int = 0
     """Answers that were ended for repeating themselves, the greedy one included."""
+    compiled: int | None = None
+    """Samples that compile, or in Python parse; None if the task's answers are no programs."""
+    greedy_compiled: bool | None = None
 
 
 def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, TaskOutcome]:
     """Return each task's outcome. The greedy answer is the one at temperature 0."""
     made = {}
-    for id_, all_of_it in group_by_prompt([j for j in judged if j.result.status not in UNDECIDED]).items():
+    decided = [j for j in judged if j.result.status not in UNDECIDED]
+    # A user's class that only says pass or fail tells nothing about compiling.
+    knows_builds = any(j.result.level != "custom" or j.result.status in (COMPILED, COMPILE_ERROR) for j in decided)
+
+    for id_, all_of_it in group_by_prompt(decided).items():
         task = tasks[id_]
         greedy = next((j for j in all_of_it if j.sample.temperature == 0), None)
         sampled = [j for j in all_of_it if j is not greedy]
+        is_program = knows_builds and task.tests_kind not in ("answers", "sql")
         made[id_] = TaskOutcome(
             samples=len(sampled),
             passed=sum(is_solved(j, task) for j in sampled),
@@ -62,6 +70,8 @@ def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, 
             greedy_exact=bool(greedy.result.metadata.get("exact")) if greedy and task.place else None,
             greedy_lenient=is_solved_leniently(greedy) if greedy and task.database else None,
             tests=compute_content_digest(replace(task, text="", before=(), few_shot=())),
+            compiled=sum(j.result.status in BUILT for j in sampled) if is_program else None,
+            greedy_compiled=greedy.result.status in BUILT if greedy and is_program else None,
         )
     return made
 
@@ -92,6 +102,7 @@ def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str
         "total": sampled,
         "passed": passed,
         "pass_rate": ratio(passed, sampled),
+        "compile_rate": _compute_compile_rate(found),
         "pass_at_k": {},
         "pass_at_k_ci": {},
         "cut_off": ratio(sum(o.cut_off if sampled else o.greedy_cut_off for o in found), sampled or len(found)),
@@ -106,6 +117,14 @@ def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str
         result["functions"] = len(families)
         result["exact"], result["exact_ci"] = _average([o.greedy_exact for o in found], found)
     return result
+
+
+def _compute_compile_rate(found: Sequence[TaskOutcome]) -> float | None:
+    """Return the share of the sampled programs that compile; without samples, that of the greedy ones."""
+    programs = [outcome for outcome in found if outcome.compiled is not None]
+    if samples := sum(outcome.samples for outcome in programs):
+        return ratio(sum(outcome.compiled or 0 for outcome in programs), samples)
+    return ratio(sum(bool(outcome.greedy_compiled) for outcome in programs), len(programs))
 
 
 def _average(values: Sequence[float | None], found: Sequence[TaskOutcome]) -> tuple[float | None, float | None]:

@@ -56,9 +56,13 @@ def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequen
     rows = list(rows)
     shares = ["greedy", *(key for key in ("lenient", "exact") if any(key in found for _, found in rows))]
     costs = {title: key for title, key in COST_COLUMNS.items() if any(get_cost(found, key) for _, found in rows)}
+    rates = {"cut off": "cut_off"}
+    if any(found.get("compile_rate") is not None for _, found in rows):
+        rates = {"compiles": "compile_rate", **rates}
+
     made = Table(title=None, pad_edge=False)
     made.add_column("", overflow="fold")
-    for name in ("tasks", *shares, *(f"pass@{k}" for k in ks), "cut off", *costs):
+    for name in ("tasks", *shares, *(f"pass@{k}" for k in ks), *rates, *costs):
         made.add_column(name, justify="right")
     for name, found in rows:
         intervals = found.get("pass_at_k_ci") or {}
@@ -67,7 +71,7 @@ def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequen
             str(found.get("tasks", "–")),
             *(format_share(found.get(key), found.get(f"{key}_ci")) for key in shares),
             *(format_share(found["pass_at_k"].get(k), intervals.get(k)) for k in ks),
-            format_share(found.get("cut_off")),
+            *(format_share(found.get(key)) for key in rates.values()),
             *(format_cost(get_cost(found, key)) if "problems" in found else "" for key in costs.values()),
         )
     return made
@@ -90,6 +94,8 @@ def format_result(result: Result, file: str) -> list[Any]:
     notes = ["± is half of a 95% interval over the tasks; cut off: samples that ended at generation.max_new_tokens"]
     if repetitive := sum(one.get("repetitive", 0) for one in result["problems"].values()):
         notes[0] += f", or for repeating themselves ({repetitive} of all answers; generation.stop_repetition)"
+    if result.get("compile_rate") is not None:
+        notes.append("compiles: the compile rate, which counts wrong programs too")
     if "functions" in result:
         notes.append(
             f"intervals count each of {result['functions']} functions once; exact: the greedy answer is the original"

@@ -7,8 +7,10 @@ import statistics
 import pytest
 
 from haloforge.benchmark.comparing import compare_results
-from haloforge.benchmark.figures import TaskOutcome, summarise_outcomes
+from haloforge.benchmark.figures import TaskOutcome, collect_task_outcomes, summarise_outcomes
 from haloforge.benchmark.ranking import rank_results
+from haloforge.benchmark.results import format_result
+from haloforge.core.records import Case, Sample, Solution, Task, VerifiedSample, VerifyResult
 
 
 def measure(solved, copies=1):
@@ -62,3 +64,24 @@ def test_a_ranking_counts_only_tasks_that_all_have_answered_with_the_same_tests(
 def test_without_samples_the_greedy_answers_that_were_cut_off_are_counted():
     outcomes = {str(n): TaskOutcome(0, 0, 0, False, n == 0, "", "python") for n in range(4)}
     assert summarise_outcomes(outcomes, (), ())["cut_off"] == 0.25
+
+
+def summarise_statuses(task, statuses, level="ns"):
+    """The first status is that of the greedy answer."""
+    verified = []
+    for index, status in enumerate(statuses):
+        sample = Sample(str(index), task.id, 0, index, "", (), (), "stop", temperature=min(index, 1))
+        verified.append(VerifiedSample(sample, VerifyResult(status == "passed", 0.0, "", status=status, level=level)))
+    return summarise_outcomes(collect_task_outcomes(verified, {task.id: task}), (), ())
+
+
+def test_the_compile_rate_stands_beside_the_pass_rate_for_programs_only():
+    program = Task("a", "Print 1.", "c", cases=(Case("", "1"),))
+    result = summarise_statuses(program, ["passed", "passed", "wrong_answer", "timeout", "compile_error", "no_code"])
+    assert (result["pass_rate"], result["compile_rate"]) == (1 / 5, 3 / 5)
+    table = format_result(result, "result.json")[0]
+    assert {column.header: list(column.cells) for column in table.columns}["compiles"] == ["0.600"]
+
+    assert summarise_statuses(program, ["wrong_answer"])["compile_rate"] == 1
+    assert summarise_statuses(program, ["passed", "wrong_answer"], level="custom")["compile_rate"] is None
+    assert summarise_statuses(Task("b", "?", solution=Solution(("1",))), ["passed"] * 2)["compile_rate"] is None

@@ -19,7 +19,13 @@ from typing import Any
 
 from haloforge.core.long_numbers import compile_python, in_hexadecimal, parse_module
 from haloforge.core.records import Task
-from haloforge.judge.answers.lexing import DEFINITION_NODES, FUNCTION_NODES, explain_syntax_error, parse_python
+from haloforge.judge.answers.lexing import (
+    DEFINITION_NODES,
+    FUNCTION_NODES,
+    explain_syntax_error,
+    mask_literals,
+    parse_python,
+)
 from haloforge.judge.languages.python import assemble as assembling
 from haloforge.judge.languages.python.assemble.grading import find_used_globals
 from haloforge.judge.languages.python.marks import MarkInserter, is_check
@@ -54,6 +60,8 @@ class Suite:
     """Marks of checks that are under no condition: every answer must reach those that the reference reaches."""
     certain: frozenset[int] = frozenset()
     """Marks of checks that every answer must reach, with a reference or without."""
+    compares_identity: bool = False
+    """Whether the tests ask if two objects are the same one."""
     targets: tuple[str, ...] = ()
     """Test modules (unittest) or paths (pytest)."""
     discover: str = ""
@@ -64,7 +72,7 @@ class Suite:
 
     def spec(self) -> dict[str, Any]:
         """Return the suite as JSON data for haloforge.judge.languages.python.suites."""
-        names = ("kind", "text", "path", "asked", "modules", "targets", "discover")
+        names = ("kind", "text", "path", "asked", "modules", "targets", "discover", "compares_identity")
         code = {name: base64.b64encode(getattr(self, name)).decode() for name in ("program", "given")}
         return {name: getattr(self, name) for name in names} | code
 
@@ -142,7 +150,7 @@ def plan_suite(
     if not imported and not _INDIRECT.search(tests):
         _require_use(tree, asked, names)
     helpers = {name: form for name, form in _functions(given).items() if name in _globals(tests)[0]}
-    suite = Suite(kind, tests, asked=asked, helpers=helpers, modules=modules)
+    suite = Suite(kind, tests, asked=asked, helpers=helpers, modules=modules, compares_identity=_asks_identity(tests))
     marks = MarkInserter()
     if kind == PYTEST:
         future = [node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"]
@@ -177,6 +185,13 @@ _FIRST_CALL = re.compile(r"assert ([A-Za-z]\w*)\(")
 _NOT_PLAIN = re.compile(r"[\n\r](?!assert |\Z)|;|:=|assert\w|pytest")
 _INDIRECT = re.compile(r"\b(?:solution|eval|exec|globals|importlib|__import__|modules|subprocess|runpy|doctest)\b")
 """Words in tests that may reach the answer without naming anything of it."""
+
+
+_IDENTITY = re.compile(r"\sis\s+(?!(?:not\s+)?(?:None|True|False)\b)|\bassertIs(?:Not)?\(|\bid\(")
+
+
+def _asks_identity(tests: str) -> bool:
+    return bool(_IDENTITY.search(tests) and _IDENTITY.search(mask_literals(tests, "python")))
 
 
 def _require_use(tree: ast.Module, asked: Sequence[str], names: Sequence[str]) -> None:
@@ -426,7 +441,8 @@ def _project(task: Task, packages: frozenset[str]) -> Suite:
     trees = [tree for name, text in tests.items() if name not in beside and (tree := parse_python(text))]
     _require_packages([list(ast.walk(tree)) for tree in trees], kind, packages)
     suite = Suite(kind, asked=public, modules=modules, code_path=path, steady=frozenset(marks.steady))
-    suite = replace(suite, files=tests | marked, beside=beside)
+    compares_identity = any(_asks_identity(text) for name, text in tests.items() if name not in beside)
+    suite = replace(suite, files=tests | marked, beside=beside, compares_identity=compares_identity)
     if kind == PYTEST:
         return replace(suite, targets=tuple(named or ["."]))
     if named[:1] == ["discover"] or not named:

@@ -84,7 +84,7 @@ class _Called(_Entered):
 
 
 class Reference(metaclass=ReferenceType):
-    """Stands for an object of the answer that is not plain data. Each transfer makes a new one: `is` proves nothing."""
+    """Stands for an object of the answer that is not plain data."""
 
     __slots__ = (_SLOT, "__weakref__")
 

@@ -46,6 +46,8 @@ class SuiteRun:
     """Label → kinds of the values that the answer's process sent."""
     refused: bool = False
     """Whether the tests needed something that only works in one process with the answer."""
+    stopped_sharing: bool = False
+    """Whether containers that both sides held became plain copies, because they were too large (sharing.py)."""
     was_idle: bool = False
     """Whether the wall-clock limit was hit, rather than the CPU limit."""
 
@@ -140,5 +142,5 @@ def _add_report(report: dict[str, Any], run: SuiteRun) -> SuiteRun:
     return replace(
         run, passed=tuple(report["passed"]), ran=report["ran"], kinds=report.get("kinds", {}),
         reached=frozenset(report.get("reached", ())), hidden=frozenset(report.get("hidden", ())),
-        changed=frozenset(report.get("changed", ())),
+        changed=frozenset(report.get("changed", ())), stopped_sharing=bool(report.get("stopped_sharing")),
     )  # fmt: skip

@@ -1,110 +1,236 @@
-"""Restores what a JSON copy loses: in-place changes of arguments, and aliasing between containers.
+"""Keeps the two copies of a list, dict or set equal for as long as both the tests and the answer hold one.
 
-`[[0] * 3] * 3` holds one list three times, a shallow copy holds the caller's own. The answer's side says where, and the
-tests' side makes them so.
+In one process, `basket.items.append(egg)` fills the basket, and a list that a constructor kept changes when the object
+does. So each container that crosses gets a number. Each message says which numbered containers its sender has changed,
+and which it no longer holds. A container that crosses again arrives as the same object.
+
+Both sides run this code. The answer's side may lie, but it can only change containers that it got or gave.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import collections
+import operator
+import sys
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from itertools import count
 from typing import Any
 
-from haloforge.judge.languages.python.wire import MUTABLE, InvalidMessage
+from haloforge.judge.languages.python.wire import MUTABLE, SIMPLE, InvalidMessage, Reader, Writer
 
-_WITH_PARTS = frozenset((list, dict, tuple))
-_CHANGEABLE = frozenset((list, dict, set))
-_CONTAINERS = _WITH_PARTS | _CHANGEABLE
-_MOST_LOOKED_AT = 2000
-"""The maximum number of containers to visit. Beyond it, aliasing is not preserved."""
-
-
-def find_shared(result: Any, given: Mapping[Any, Any]) -> list[Any]:
-    """Return aliases as [[path in result, [key in the arguments `given` or None for the result, *path there]], …]."""
-    if type(result) not in _WITH_PARTS or not any(_parts(result)):
-        return []
-    seen: dict[int, list[Any]] = {}
-    shared: list[Any] = []
-    waiting: list[tuple[list[Any], Any]] = [([None], result), *(([name], value) for name, value in given.items())]
-    looked_at = 0
-    while waiting:  # the arguments first
-        path, value = waiting.pop()
-        looked_at += 1
-        if looked_at > _MOST_LOOKED_AT:
-            return []
-        if type(value) in _CHANGEABLE:
-            if id(value) in seen:
-                if path[0] is None and len(path) > 1:
-                    shared.append([path[1:], seen[id(value)]])
-                continue
-            seen[id(value)] = path
-        waiting += [([*path, at], part) for at, part in reversed([*_parts(value)])]
-    return shared
+MAX_NEW_CONTAINERS = 2000
+"""A result with more containers than this arrives as a plain copy."""
+MAX_COMPARED_MEMBERS = 2_000_000
+"""Each message looks at all shared containers. After so many members, which take about a tenth of a second, a
+container stays shared only until the next call. Otherwise many calls to an object with a large table would time out."""
+_MEMBERS_PER_CONTAINER = 30
+"""Looking at a container costs about as much as comparing so many members."""
+_ORDERED = (list, dict, collections.deque)
 
 
-def restore_shared(result: Any, given: Mapping[Any, Any], shared: list[Any]) -> None:
-    """Restore in `result` the aliases from `find_shared`. A false report can only alias lists, dicts and sets."""
-    for (*above, last), (where, *path) in shared:
-        parent = _at(result, above)
-        source = _at(result if where is None else given[where], path)
-        if type(source) in _CHANGEABLE and type(parent) in (list, dict):
-            parent[last if type(parent) is list else [*parent][last]] = source
+@dataclass(slots=True)
+class _Shared:
+    container: Any
+    members: list[Any]
+    """What it held when the two sides last agreed."""
+    label: str = ""
+    """What the tests call the request with which it first crossed."""
+    is_own: bool = False
+    """Whether this side sent it first."""
 
 
-def _at(value: Any, path: Sequence[int]) -> Any:
-    for at in path:
-        value = [*value.values()][at] if type(value) is dict else value[at]
-    return value
+def _count_references(shared: _Shared) -> int:
+    return sys.getrefcount(shared.container)
 
 
-def _parts(value: Any) -> Iterator[tuple[int, Any]]:
-    """Yield (position, container) for each container that lies directly in `value`."""
-    parts = () if type(value) not in _WITH_PARTS else value.values() if type(value) is dict else value
-    if not _CONTAINERS.isdisjoint(map(type, parts)):
-        yield from ((at, part) for at, part in enumerate(parts) if type(part) in _CONTAINERS)
+_UNUSED = _count_references(_Shared([], []))
+"""The count of a container that nothing else holds. It is measured, because versions of Python count differently."""
 
 
-def update_in_place(mine: Any, now: Any) -> None:
-    """Make `mine` equal to `now`, in place as far as it goes."""
-    if isinstance(mine, list) and type(now) is list:
-        mine[:] = _keep_containers(mine, now)
-    elif isinstance(mine, tuple) and isinstance(now, tuple):
-        for old, new in zip(mine, now, strict=False):
-            update_in_place(old, new)
-    elif isinstance(mine, dict) and isinstance(now, dict):
-        values = {
-            key: _keep_containers([mine[key]], [value])[0] if key in mine else value for key, value in now.items()
-        }
-        mine.clear()
-        mine.update(values)
-    elif isinstance(mine, set) and type(now) is set:
-        mine.intersection_update(now)
-        mine.update(now)
-    elif isinstance(mine, bytearray) and type(now) is bytearray:
-        mine[:] = now
-    elif isinstance(mine, MUTABLE[4]) and isinstance(now, MUTABLE[4]):
-        mine.clear()
-        mine.extend(now)
-    elif isinstance(mine, MUTABLE[5:]):  # numpy's array
-        if mine.shape != now.shape:
-            raise InvalidMessage("an array that changed its shape in place")
-        mine[...] = now
+class SharedContainers:
+    """One side's copies of the containers that both sides hold."""
+
+    def __init__(self, is_tests_side: bool) -> None:
+        self.label = ""
+        """The label that new containers get."""
+        self.has_given_up = False
+        """Whether a container that both sides held is no longer kept equal, because that took too long."""
+        self._is_tests_side = is_tests_side
+        self._numbers = count(-1, -1) if is_tests_side else count(1)
+        self._shared: dict[int, _Shared] = {}
+        self._numbers_by_id: dict[int, int] = {}
+        self._recent: set[int] = set()
+        """The containers that have crossed since the last message was sent."""
+        self._written: set[int] = set()
+        """Those that the next message has,"""
+        self._new: set[int] = set()
+        """and those of them that cross for the first time."""
+        self._compared = 0
+
+    # -- for Writer and Reader --
+
+    def number(self, container: Any) -> int | None:
+        """Return the number under which a container is sent; None if it is sent as a plain copy."""
+        number = self._numbers_by_id.get(id(container))
+        if number is None:
+            if self._has_too_many_new():
+                return None
+            number = next(self._numbers)
+            self._add(number, container, is_own=True)
+            self._new.add(number)
+        self._written.add(number)
+        self._recent.add(number)
+        return number
+
+    def adopt(self, number: int, received: Any) -> Any:
+        """Return this side's copy of a container that has arrived."""
+        if not isinstance(received, MUTABLE):  # such as an array of objects, which stays on its side
+            return received
+        if number not in self._shared:
+            self._add(number, received, is_own=False)
+        self._recent.add(number)
+        return self._shared[number].container
+
+    # -- sending --
+
+    def describe_changes(self, writer: Writer, is_callback: bool = False) -> dict[str, Any]:
+        """Return the fields that a message needs once its values are written. Raises NotPlainData.
+
+        Args:
+            is_callback: the message belongs to a call of one of the tests' functions, so an outer call still runs.
+        """
+        if not self._shared:
+            return {}
+        is_costly = self._compared > MAX_COMPARED_MEMBERS
+        numbers = self._recent if is_costly and is_callback else self._shared.keys()
+        changes = [change for number in sorted(numbers - self._new) if (change := self._describe(number, writer))]
+
+        forgotten = self._forget_unused(numbers)
+        if self._has_too_many_new():  # some of their members have no number, and would go stale
+            forgotten += self.forget(self._written)
+        elif is_costly and self._is_tests_side and not is_callback:
+            given_up = self.forget(self._shared.keys() - self._written)
+            self.has_given_up = self.has_given_up or bool(given_up)
+            forgotten += given_up
+
+        self._recent.clear()
+        self._written.clear()
+        self._new.clear()
+        return {name: value for name, value in (("changes", changes), ("forget", forgotten)) if value}
+
+    def _describe(self, number: int, writer: Writer) -> list[Any] | None:
+        """Return [number, members, [[place, earlier place], …]] if the container has changed."""
+        shared = self._shared.get(number)
+        if shared is None:
+            return None
+        before = shared.members
+        now = _list_members(shared.container)
+        has_members = isinstance(shared.container, (*_ORDERED, set))  # the others are listed as their bytes
+        if number not in self._recent:  # or it costs less than it did to send it
+            self._compared += _MEMBERS_PER_CONTAINER + (len(now) if has_members else len(now[-1]) // 64)
+        if len(now) == len(before) and all(map(operator.is_ if has_members else operator.eq, now, before)):
+            return None
+
+        shared.members = now
+        if not isinstance(shared.container, _ORDERED):
+            return [number, writer.write_content(shared.container), []]
+
+        # Members that only moved are named by their earlier place, so the other side keeps its very objects.
+        places = {id(member): place for place, member in enumerate(before) if type(member) not in SIMPLE}
+        moved = [[place, places[id(member)]] for place, member in enumerate(now) if id(member) in places]
+        members = now.copy()
+        for place, _ in moved:
+            members[place] = None
+        return [number, writer.write_content(members), moved]
+
+    def _forget_unused(self, numbers: Iterable[int]) -> list[int]:
+        """Forget the containers that only this table still holds, and return their numbers."""
+        forgotten: list[int] = []
+        waiting = [number for number in numbers if number in self._shared]
+        while unused := [number for number in waiting if _count_references(self._shared[number]) <= _UNUSED]:
+            forgotten += self.forget(unused)  # which may free their members
+            waiting = [number for number in waiting if number in self._shared]
+        return forgotten
+
+    # -- receiving --
+
+    def list_changes(self, message: dict[str, Any]) -> Iterator[tuple[list[Any], str, bool]]:
+        """Yield a message's changes, each with the label of its container and whether this side sent that first."""
+        for change in message.get("changes", ()):
+            if shared := self._shared.get(change[0]):
+                yield change, shared.label, shared.is_own
+
+    def apply(self, change: list[Any], content: Any) -> None:
+        """Repeat a change in this side's copy. `content` is the change's second part, decoded."""
+        number, _, moved = change
+        shared = self._shared[number]
+        for place, earlier in moved:
+            content[place] = shared.members[earlier]
+        _refill(shared.container, content)
+        shared.members = _list_members(shared.container)
+
+    def apply_all(self, message: dict[str, Any], reader: Reader) -> None:
+        """Do what a message of the tests says of containers. The tests' side checks each change instead."""
+        for change, _, _ in self.list_changes(message):
+            self.apply(change, reader.read(change[1]))
+        self.forget(message.get("forget", ()))
+
+    def forget(self, numbers: Iterable[int]) -> list[int]:
+        """Stop keeping these containers equal, and return the numbers of those that were shared."""
+        known = [number for number in set(numbers) if number in self._shared]
+        for number in known:
+            self._numbers_by_id.pop(id(self._shared.pop(number).container), None)
+        return known
+
+    def _add(self, number: int, container: Any, is_own: bool) -> None:
+        self.forget([number] if number in self._shared else ())  # a lying answer may have used the number
+        self._shared[number] = _Shared(container, _list_members(container), self.label, is_own)
+        self._numbers_by_id[id(container)] = number
+
+    def _has_too_many_new(self) -> bool:
+        return not self._is_tests_side and len(self._new) >= MAX_NEW_CONTAINERS
 
 
-def _keep_containers(old: list[Any], new: list[Any]) -> list[Any]:
-    """Return `new`, reusing the containers of `old` at the same positions and updating them in place."""
-    result = list(new)
-    for at, (mine, now) in enumerate(zip(old, new, strict=False)):
-        if isinstance(mine, MUTABLE[5:]) and type(now) is type(mine) and mine.shape != now.shape:
-            continue  # another array has taken its place
-        if type(mine) is type(now) and isinstance(mine, (*MUTABLE, tuple)):
-            update_in_place(mine, now)
-            if not isinstance(mine, tuple) or _equal(mine, now):
-                result[at] = mine
-    return result
+def _list_members(container: Any) -> list[Any]:
+    """Return what a container holds: of a dict its keys and then its values. No method of a subclass is called."""
+    if isinstance(container, list):
+        return list.copy(container)
+    if isinstance(container, dict):
+        kind = _find_base(container)
+        return [*kind.keys(container), *kind.values(container)]
+    if isinstance(container, set | collections.deque):
+        return [*_find_base(container).__iter__(container)]
+    if isinstance(container, bytearray):
+        return [bytes(container)]
+    return [container.shape, container.tobytes()]  # numpy's array
 
 
-def _equal(mine: tuple[Any, ...], now: tuple[Any, ...]) -> bool:
-    try:
-        return mine == now
-    except ValueError:  # numpy's arrays in them
-        return False
+def _refill(container: Any, content: Any) -> None:
+    """Replace what a container holds. Raises InvalidMessage if `content` does not fit it."""
+    kind = _find_base(container)
+    if type(content) is not (list if isinstance(container, _ORDERED) else kind):
+        raise InvalidMessage(f"a {type(content).__name__} as the content of a {kind.__name__}")
+
+    if kind in (list, bytearray):
+        kind.__setitem__(container, slice(None), content)
+    elif isinstance(container, dict):
+        kind.clear(container)
+        middle = len(content) // 2
+        for key, value in zip(content[:middle], content[middle:], strict=True):
+            kind.__setitem__(container, key, value)
+    elif kind is set:
+        set.intersection_update(container, content)
+        set.update(container, content)
+    elif kind is collections.deque:
+        kind.clear(container)
+        kind.extend(container, content)
+    elif container.shape != content.shape:
+        raise InvalidMessage("an array that changed its shape in place")
+    else:
+        container[...] = content
+
+
+def _find_base(container: Any) -> Any:
+    """Return the built-in type that stores a container's members."""
+    return next(kind for kind in (collections.OrderedDict, *MUTABLE) if isinstance(container, kind))

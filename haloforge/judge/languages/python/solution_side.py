@@ -18,18 +18,17 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any
 
-from haloforge.judge.languages.python import sharing
 from haloforge.judge.languages.python.loading import load_module
+from haloforge.judge.languages.python.sharing import SharedContainers
 from haloforge.judge.languages.python.wire import (
     CONVERSIONS,
-    MUTABLE,
     InvalidMessage,
     NotPlainData,
     PeerGone,
     Reader,
     Wire,
+    Writer,
     describe_family,
-    encode,
     to_plain_base,
 )
 
@@ -70,7 +69,11 @@ class Serving:
         self.callbacks: dict[int, Callable[..., Any]] = {}
         self.kinds: dict[str, type] = {}
         """Exceptions of the tests."""
-        self.reader = Reader(self._read_special)
+        self.containers = SharedContainers(is_tests_side=False)
+        self.reader = Reader(self._read_special, adopt=self.containers.adopt)
+        self.writer = Writer(self._special_or_base, self.containers.number)
+        self.exception_writer = Writer(self._not_in_an_exception)
+        self.open_callbacks = 0
         self.printed = {"o": _Printed(), "e": _Printed()}
         self.out, self.err = (
             io.TextIOWrapper(each, "utf-8", "surrogatepass", newline="", write_through=True)
@@ -87,6 +90,7 @@ class Serving:
         sys.stdout, sys.stderr = self.out, self.err
         answer: dict[str, Any] = {}
         try:
+            self.containers.apply_all(request, self.reader)
             answer = {"v": getattr(self, request["op"])(request, answer), **answer}
         except PeerGone:
             raise
@@ -94,6 +98,7 @@ class Serving:
             answer = {**answer, "x": self._exception(e)}
         finally:
             sys.stdout, sys.stderr = shown
+        request.clear()  # it holds the arguments, which would then count as kept by the answer
         self._send(answer)
 
     def _send(self, answer: dict[str, Any]) -> None:
@@ -103,7 +108,7 @@ class Serving:
                 printed.seek(0)
                 printed.truncate()
         try:
-            self.wire.send(answer)
+            self.wire.send(answer | self.containers.describe_changes(self.writer, self.open_callbacks > 0))
         except (NotPlainData, ValueError, TypeError, RecursionError) as e:
             self.wire.send({"x": self._exception(e)})
 
@@ -129,40 +134,16 @@ class Serving:
 
     def call(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
         function = self.objects[request["r"]]
-        sent, named = request["a"], request["k"]
-        changeable = any(type(x) in (list, dict) for x in (*sent, *named.values()))
-        before = json.dumps([sent, named]) if changeable else ""  # reading takes the JSON apart
-        arguments = [self.reader.read(x) for x in sent]
-        keywords = {name: self.reader.read(x) for name, x in named.items()}
-        try:
-            value = function(*arguments, **keywords)
-            given = {**dict(enumerate(arguments)), **keywords}
-            for where, mine in given.items():
-                if value is mine and type(value) in MUTABLE:
-                    answer["same"] = where
-            if shared := sharing.find_shared(value, given):
-                answer["shared"] = shared
-            if isinstance(value, types.CoroutineType):
-                return self._awaited(value, "a")
-            if isinstance(value, types.AsyncGeneratorType):
-                return self._awaited(_collected(value), "ai")
-            plain_base = isinstance(function, type) and type(value) is function
-            return self._special(value, 0) if plain_base and not hasattr(function, "_fields") else self._written(value)
-        finally:
-            if before:
-                self._changes(before, arguments, keywords, answer)
+        arguments = [self.reader.read(x) for x in request["a"]]
+        keywords = {name: self.reader.read(x) for name, x in request["k"].items()}
+        value = function(*arguments, **keywords)
 
-    def _changes(self, before: str, arguments: list[Any], keywords: dict[str, Any], answer: dict[str, Any]) -> None:
-        """Add the arguments that the call changed in place to the reply."""
-        sent, named = json.loads(before)
-        after: list[tuple[Any, Any, Any]] = [(at, x, sent[at]) for at, x in enumerate(arguments)]
-        after += [(name, x, named[name]) for name, x in keywords.items()]
-        changed = []
-        for where, value, was in after:
-            if isinstance(value, (*MUTABLE, tuple)) and encode(value, self._as_it_came) != was:
-                changed.append([where, self._written(value)])
-        if changed:
-            answer["m"] = changed
+        if isinstance(value, types.CoroutineType):
+            return self._awaited(value, "a")
+        if isinstance(value, types.AsyncGeneratorType):
+            return self._awaited(_collected(value), "ai")
+        is_made = isinstance(function, type) and type(value) is function and not hasattr(function, "_fields")
+        return self._special(value, 0) if is_made else self._written(value)
 
     def next(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
         """Return the next items of an iterator, at most `n`; none where it has ended."""
@@ -196,11 +177,11 @@ class Serving:
     def _written(self, value: Any) -> Any:
         if isinstance(value, _STEPPED) or type(value).__module__ == "itertools":
             return {"r": [self._id(value), "iterator", [], False, []]}
-        return encode(value, self._special_or_base, 0)
+        return self.writer.write(value)
 
     def _special_or_base(self, value: Any, depth: int) -> Any:
         base = to_plain_base(value)
-        return self._special(value, depth) if base is value else encode(base, self._special_or_base, depth)
+        return self._special(value, depth) if base is value else self.writer.write_content(base, depth)
 
     def _special(self, value: Any, depth: int) -> Any:
         if isinstance(value, BaseException):
@@ -214,15 +195,6 @@ class Serving:
             return {"r": [self._id(value), "function", [], True, []]}
         kind = type(value)
         return {"r": [self._id(value), "object", describe_family(kind), callable(value), _list_conversions(kind)]}
-
-    def _as_it_came(self, value: Any, depth: int) -> Any:
-        """Encode a value as the tests' side did, if it came from there."""
-        if id(value) in self.ids:
-            return {"R": self.ids[id(value)]}
-        number = next((n for n, function in self.callbacks.items() if function is value), None)
-        if number is None:
-            return self._special_or_base(value, depth)
-        return {"cb": [number, value.__name__, value.__doc__ or ""]}
 
     def _id(self, value: Any) -> int:
         if id(value) not in self.ids:
@@ -245,6 +217,8 @@ class Serving:
             return found
         if tag == "X":
             return self._raised(inner)
+        if tag == "factory":
+            return self._read_special(inner, depth)
         if tag == "ob":
             return object()
         raise InvalidMessage(f"a value with the unknown tag {tag!r}")
@@ -255,13 +229,16 @@ class Serving:
 
         def of_the_tests(*arguments: Any, **keywords: Any) -> Any:
             arguments_json = [self._written(x) for x in arguments]
-            self._send({"cb": number, "a": arguments_json, "k": {k: self._written(v) for k, v in keywords.items()}})
-            while "op" in (answer := self.wire.receive()):
-                self._do(answer)
-            for where, now in answer["m"]:
-                sharing.update_in_place(
-                    arguments[where] if type(where) is int else keywords[where], self.reader.read(now)
-                )
+            keywords_json = {name: self._written(x) for name, x in keywords.items()}
+            self.open_callbacks += 1
+            try:
+                self._send({"cb": number, "a": arguments_json, "k": keywords_json})
+                while "op" in (answer := self.wire.receive()):
+                    self._do(answer)
+            finally:
+                self.open_callbacks -= 1
+
+            self.containers.apply_all(answer, self.reader)
             if "x" in answer:
                 raise self._raised(answer["x"])
             return self.reader.read(answer["v"])
@@ -275,7 +252,7 @@ class Serving:
         told: dict[str, Any] = {"f": describe_family(type(error))}
         for name, value in (("a", error.args), ("d", {k: v for k, v in vars(error).items() if k[:1] != "_"})):
             try:
-                told[name] = encode(value, self._not_in_an_exception)
+                told[name] = self.exception_writer.write(value)
             except Exception:
                 told[name] = None
         try:
@@ -288,7 +265,7 @@ class Serving:
         base = to_plain_base(value)
         if base is value:
             raise NotPlainData(type(value).__name__)
-        return encode(base, self._not_in_an_exception, depth)
+        return self.exception_writer.write(base, depth)
 
     def _raised(self, told: dict[str, Any]) -> BaseException:
         """Rebuild an exception sent by the tests' side."""

@@ -35,7 +35,7 @@ def split(argument: bytes) -> None:
     """Run the tests in this process, with the answer at the other end of descriptor 3.
 
     Args:
-        argument: JSON {"suite": see plan.Suite.spec, "files": {path: text}, "expected", "changing": see
+        argument: JSON {"suite": see plan.Suite.spec, "files": {path: text}, "expected", "copied": see
             tests_side.RemoteSolution}.
     """
     spec = json.loads(argument)
@@ -45,7 +45,8 @@ def split(argument: bytes) -> None:
     show_sources()
     report = _kept_stdout()
     suite = spec["suite"]
-    solution = tests_side.RemoteSolution(Wire(socket.socket(fileno=3)), spec["expected"], spec["changing"])
+    wire = Wire(socket.socket(fileno=3))
+    solution = tests_side.RemoteSolution(wire, spec["expected"], spec["copied"], suite["compares_identity"])
     result: dict[str, Any] = {"ran": 0, "passed": [], "failed": []}
     try:
         solution.load()
@@ -62,6 +63,7 @@ def split(argument: bytes) -> None:
         "reason": solution.reason,
         "out_of_memory": solution.out_of_memory,
         "changed": sorted(solution.changed),
+        "stopped_sharing": solution.containers.has_given_up,
     }
     if spec["expected"] is None:
         result["kinds"] = {label: sorted(kinds) for label, kinds in solution.kinds.items()}

@@ -9,6 +9,7 @@ from __future__ import annotations
 import builtins
 import collections
 import contextlib
+import functools
 import importlib.abc
 import importlib.machinery
 import os
@@ -19,18 +20,18 @@ import types
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NoReturn
 
-from haloforge.judge.languages.python import sharing
 from haloforge.judge.languages.python.references import Class, Function, Reference, unwrap_reference
+from haloforge.judge.languages.python.sharing import SharedContainers
 from haloforge.judge.languages.python.wire import (
     CONVERSIONS,
-    MUTABLE,
+    PLAIN_TYPES,
     InvalidMessage,
     NotPlainData,
     PeerGone,
     Reader,
     Wire,
+    Writer,
     describe_family,
-    encode,
     to_plain_base,
 )
 
@@ -85,13 +86,19 @@ class RemoteSolution:
     """The answer, as the tests' process sees it. If `failure` is set, the run has failed, whatever the tests say."""
 
     def __init__(
-        self, wire: Wire, expected: Mapping[str, Sequence[str]] | None = None, changing: Sequence[str] | None = None
+        self,
+        wire: Wire,
+        expected: Mapping[str, Sequence[str]] | None = None,
+        copied: Sequence[str] = (),
+        keeps_identity: bool = False,
     ) -> None:
         """
         Args:
             expected: label → kinds of values that came for it from the reference solution; what else comes fails.
                 {}: there is none. None: this is the reference.
-            changing: labels of the calls that may change their arguments; None: all.
+            copied: labels of the calls that get copies of their arguments, so that they cannot change them.
+            keeps_identity: an object of the answer that arrives twice is the same one for `is`. It then keeps its
+                first label, by which less is refused, so this is only for tests that need it.
         """
         self.wire = wire
         self.is_reference = expected is None
@@ -100,13 +107,16 @@ class RemoteSolution:
         self.reason = ""
         """GONE | REFUSED | BROKEN where there is a failure."""
         self.kinds: dict[str, set[str]] = {}
-        self.changing = changing
+        self.copied = copied
+        self.references: dict[int, Any] | None = {} if keeps_identity else None
         self.changed: set[str] = set()
-        """Labels of the calls that changed their arguments."""
+        """Labels of the calls whose arguments the answer has changed, at once or later."""
         self.syntax_error: str | None = None
         self.out_of_memory = False
         """Whether a MemoryError came."""
-        self.reader = Reader(self._read_special, _JUDGING | _READING)
+        self.containers = SharedContainers(is_tests_side=True)
+        self.writer = Writer(self._write_special, self._number_container)
+        self.reader = Reader(self._read_special, _JUDGING | _READING, self.containers.adopt)
         self.reader.too_long = self._too_long  # type: ignore[method-assign]
         self.label = ""
         """The label of the value that is being read."""
@@ -132,10 +142,10 @@ class RemoteSolution:
 
     def load(self) -> None:
         """Run the answer's module. Raises what it raises."""
-        self._asked({"op": "load"}, "import", ())
+        self._asked({"op": "load"}, "import")
 
     def get(self, number: int, name: str, label: str) -> Any:
-        return self._asked({"op": "get", "r": number, "n": name}, label, (), name)
+        return self._asked({"op": "get", "r": number, "n": name}, label, name)
 
     def asked_of(self, number: int, name: str, label: str) -> Any:
         """Read an attribute of the object with this label."""
@@ -147,85 +157,93 @@ class RemoteSolution:
         self.fail(f"the tests call {name} of an object of the answer ({label}); they may only do so with plain data")
 
     def assign(self, number: int, name: str, value: Any) -> None:
-        self._asked({"op": "set", "r": number, "n": name, "v": self._sent(value)}, f"set {name}", ())
+        label = f"set {name}"
+        with self.lock:
+            self._asked({"op": "set", "r": number, "n": name, "v": self._sent(value, label)}, label)
 
     def delete(self, number: int, name: str) -> None:
-        self._asked({"op": "delete", "r": number, "n": name}, f"del {name}", ())
+        self._asked({"op": "delete", "r": number, "n": name}, f"del {name}")
 
     def call(self, number: int, label: str, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> Any:
-        request = {
-            "op": "call", "r": number, "a": [self._sent(x) for x in arguments],
-            "k": {name: self._sent(x) for name, x in keywords.items()},
-        }  # fmt: skip
-        return self._asked(request, _longer(label, "()"), (arguments, keywords))
+        label = _longer(label, "()")
+        with self.lock:
+            request = {
+                "op": "call",
+                "r": number,
+                "a": [self._sent(x, label) for x in arguments],
+                "k": {name: self._sent(x, label) for name, x in keywords.items()},
+            }
+            return self._asked(request, label)
 
     def text(self, number: int, label: str, how: str) -> str:
-        value = self._asked({"op": "text", "r": number, "how": how}, f"{how}({label})", ())
+        value = self._asked({"op": "text", "r": number, "how": how}, f"{how}({label})")
         if type(value) is not str:
             self.fail("no text where a text belongs", BROKEN)
         return value
 
     def enter(self, number: int, label: str) -> Any:
-        return self._asked({"op": "enter", "r": number}, f"with {label}", ())
+        return self._asked({"op": "enter", "r": number}, f"with {label}")
 
     def leave(self, number: int, label: str, error: BaseException | None) -> None:
         request = {"op": "leave", "r": number, "x": self._told(error) if error else None}
         # Whatever the answer makes of an error of the test, that error goes on.
         with contextlib.nullcontext() if error is None else contextlib.suppress(Exception):
-            self._asked(request, f"end of with {label}", ())
+            self._asked(request, f"end of with {label}")
 
-    def _asked(self, request: dict[str, Any], label: str, changeable: tuple[Any, ...], name: str = "") -> Any:
+    def _asked(self, request: dict[str, Any], label: str, name: str = "") -> Any:
         with self.lock:
-            return self._answer(request, label, changeable, name)
+            return self._answer(request, label, name)
 
-    def _answer(self, request: dict[str, Any], label: str, changeable: tuple[Any, ...], name: str) -> Any:
+    def _answer(self, request: dict[str, Any], label: str, name: str) -> Any:
         if self.failure is not None:
             raise Refused(self.failure)
         try:
             if not self.wire.quiet():
                 raise InvalidMessage("it sent a message without being asked")
-            self.wire.send(request)
+            self._send(request, is_callback=self.nested > 0)
             answer = self._received()
             while "cb" in answer:
-                self.wire.send(self._called_back(answer, label))
+                self._send(self._called_back(answer, label), is_callback=True)
                 answer = self._received()
-            self.label = label
-            if "m" in answer:
-                self.changed.add(label)
-                if self.changing is None or label in self.changing:
-                    self._change(answer["m"], changeable)
-                else:  # nor is what it gives back one of them
-                    answer = {name: answer[name] for name in answer.keys() - {"same", "shared"}}
-            if "same" in answer and "x" not in answer and (mine := _argument(answer["same"], changeable)) is not None:
-                self._compare(label, set())
-                return mine
-            if "x" in answer:
-                if type(answer.get("syntax")) is str:
-                    self.syntax_error = answer["syntax"]
-                error = self._value({"X": answer["x"]}, f"error of {label}")
-            else:
+
+            if "x" not in answer:
                 value = self._value(answer["v"], label, name)
-                if answer.get("shared"):
-                    arguments, keywords = changeable
-                    sharing.restore_shared(value, {**dict(enumerate(arguments)), **keywords}, answer["shared"])
+                self.containers.forget(answer.get("forget", ()))
                 return value
+            if type(answer.get("syntax")) is str:
+                self.syntax_error = answer["syntax"]
+            error = self._value({"X": answer["x"]}, f"error of {label}")
+            self.containers.forget(answer.get("forget", ()))
         except PeerGone:
             self.fail("the answer's process ended before all tests had run", GONE)
         except _MALFORMED as e:
             self.fail(f"the answer's process sent an invalid message: {e}", BROKEN)
         raise error
 
+    def _send(self, message: dict[str, Any], is_callback: bool) -> None:
+        try:
+            changes = self.containers.describe_changes(self.writer, is_callback)
+        except NotPlainData as e:
+            self.fail(f"the tests put {e} into a container of the answer; it can only get plain data and functions")
+        self.wire.send(message | changes)
+
     def _received(self) -> dict[str, Any]:
         answer = self.wire.receive()
         for name, stream in (("o", sys.stdout), ("e", sys.stderr)):
             if type(text := answer.get(name)) is str:
                 stream.write(text)
+
+        for change, label, is_argument in self.containers.list_changes(answer):
+            if is_argument:
+                self.changed.add(label)
+            self.containers.apply(change, self._value(change[1], f"argument of {label}" if is_argument else label))
         return answer
 
     def _value(self, json_value: Any, label: str, name: str = "") -> Any:
         """Decode a value and record its kinds under `label`. `name` is the attribute being looked up, if any."""
         self.label, self.found, self.looked_up = label, set(), name
         self.reader.nan, self.reader.empty = False, ""
+        self.containers.label = label
         tag = next(iter(json_value)) if type(json_value) is dict and len(json_value) == 1 else ""
         if tag in ("a", "ax", "ai"):
             inner = json_value[tag]
@@ -266,20 +284,18 @@ class RemoteSolution:
             raise InvalidMessage(f"more than {_MOST_NESTED} nested calls")
         given = [self._value(x, f"{label} calling back") for x in arguments]
         named = {str(name): self._value(x, f"{label} calling back") for name, x in keywords.items()}
-        every: dict[Any, Any] = {**dict(enumerate(given)), **named}
-        before = [(where, x, self._sent(x)) for where, x in every.items() if type(x) in MUTABLE]
+        self.containers.forget(answer.get("forget", ()))
+
         self.nested += 1
         try:
             value = self.callables[number](*given, **named)
         except AssertionError as e:  # the answer must not swallow it
             self.fail(f"a check failed in a function that the tests gave to the answer: {e}", "check")
         except Exception as e:
-            reply = {"x": self._told(e)}
-        else:
-            reply = {"v": self._sent(value)}
+            return {"x": self._told(e)}
         finally:
             self.nested -= 1
-        return {**reply, "m": [[where, now] for where, x, was in before if (now := self._sent(x)) != was]}
+        return {"v": self._sent(value, label)}
 
     # -- values from the answer --
 
@@ -288,9 +304,12 @@ class RemoteSolution:
         if tag == "X":
             self.found.add("exception")
             return self._exception(inner)
+        if tag == "factory":  # of a defaultdict: what it makes is checked as a part of that value
+            request = {"op": "call", "r": int(inner["r"][0]), "a": [], "k": {}}
+            return functools.partial(self._asked, request, self.label)
         if tag != "r":
             raise InvalidMessage(f"a value with the unknown tag {tag!r}")
-        number, what, family, callable_too, conversions = inner
+        number, what, family, _, conversions = inner
         if type(number) is not int or type(what) is not str or not {*conversions} <= {*CONVERSIONS}:
             raise InvalidMessage("an invalid reference")
         label = self.label
@@ -299,8 +318,21 @@ class RemoteSolution:
         if what == "iterator":
             return self._stepped(number, label)
         self.found.add(what if what in ("function", "class") else "object")
+        if what == "class" and (family[1], family[0]) in PLAIN_TYPES:
+            return PLAIN_TYPES[family[1], family[0]]
+        if what == "class" or self.references is None or not self.found <= self.expected.get(label, self.found):
+            return self._make_reference(inner, depth)
+        if number not in self.references:
+            self.references[number] = self._make_reference(inner, depth)
+        return self.references[number]
+
+    def _make_reference(self, described: list[Any], depth: int) -> Any:
+        """Return a stand-in for a function, a class or an object of the answer."""
+        number, what, family, callable_too, conversions = described
+        label = self.label
         if what == "function":
             return Function(self, number, label)
+
         name = self.looked_up if what == "class" and self.looked_up and not depth else _name(family[0])
         if what == "class" and self._builtin_base(family):
             error_class = self._exception_class(family, name)
@@ -393,22 +425,13 @@ class RemoteSolution:
             error._said = message  # type: ignore[attr-defined]
         return error
 
-    def _change(self, changes: Any, changeable: tuple[Any, ...]) -> None:
-        """Repeat in the tests' arguments the changes that the call made in its copies."""
-        if not changeable:
-            raise InvalidMessage("changes of arguments that it never got")
-        arguments, keywords = changeable
-        for where, now in changes:
-            mine = arguments[where] if type(where) is int and where >= 0 else keywords[where]
-            sharing.update_in_place(mine, self._value(now, f"argument of {self.label}"))
-
     def _stepped(self, number: int, label: str) -> Iterator[Any]:
         """Yield the items of an answer's iterator, advancing it remotely on demand."""
         taken, sent = 0, None
         while taken < _MOST_ITEMS:
             count = 1 if taken < _ONE_BY_ONE else taken
-            request = {"op": "next", "r": number, "n": count, "v": None if sent is None else self._sent(sent)}
-            items = self._asked(request, _longer(label, " items"), ())
+            request = {"op": "next", "r": number, "n": count, "v": self._sent(sent, label)}
+            items = self._asked(request, _longer(label, " items"))
             if type(items) is not list or len(items) > count:
                 self.fail("invalid items of an iterator", BROKEN)
             if not items:
@@ -423,11 +446,16 @@ class RemoteSolution:
 
     # -- values to the answer --
 
-    def _sent(self, value: Any) -> Any:
+    def _sent(self, value: Any, label: str) -> Any:
+        """Encode a value for the request with this label."""
+        self.containers.label = label
         try:
-            return encode(value, self._write_special)
+            return self.writer.write(value)
         except NotPlainData as e:
             self.fail(f"the tests give the answer {e}; they can only give it plain data and functions")
+
+    def _number_container(self, container: Any) -> int | None:
+        return None if self.containers.label in self.copied else self.containers.number(container)
 
     def _write_special(self, value: Any, depth: int) -> Any:
         if isinstance(value, (Reference, Class)):
@@ -445,7 +473,7 @@ class RemoteSolution:
             return {"ob": 0}
         base = to_plain_base(value)
         if base is not value:
-            return encode(base, self._write_special, depth)
+            return self.writer.write_content(base, depth)
         if callable(value):
             name = str(getattr(value, "__name__", ""))
             key = (id(getattr(value, "__self__", value)), name)  # `seen.append` is a new object each time
@@ -458,7 +486,7 @@ class RemoteSolution:
     def _told(self, error: BaseException) -> dict[str, Any]:
         self._may_come_back(type(error))
         try:
-            arguments = encode(error.args, self._write_special)
+            arguments = self.writer.write(error.args)
         except NotPlainData:
             arguments = None
         return {"f": describe_family(type(error)), "a": arguments}
@@ -469,12 +497,6 @@ class RemoteSolution:
         own = kind.__module__ not in sys.stdlib_module_names and (not file or file.startswith(os.getcwd()))
         if own and issubclass(kind, Exception):
             self.exceptions.setdefault(kind.__name__, kind)
-
-
-def _argument(where: Any, changeable: tuple[Any, ...]) -> Any:
-    """Return the argument that a call returned, so that tests see the same object; None if it is not mutable."""
-    mine = changeable[type(where) is str][where] if changeable else None
-    return mine if type(mine) in MUTABLE else None
 
 
 def _longer(label: str, more: str) -> str:

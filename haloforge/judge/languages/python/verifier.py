@@ -2,7 +2,8 @@
 
 How a task is judged is fixed before any sample is seen. If the task has a reference solution, it is tried first: where
 it passes in two sandboxes ("split"), answers are judged in two sandboxes too, else in one process, and `trust` in the
-verdict says which. Tasks without a reference are judged split. A sample never chooses how it is judged.
+verdict says which. Tasks without a reference are judged split. Either way, tests that reach the answer through files or
+mocks get one process (shared_state.py). A sample never chooses how it is judged.
 
 Words that this package uses, besides the fields of plan.Suite and of the classes in runs.py:
 
@@ -55,6 +56,7 @@ from haloforge.judge.languages.python.runs import (
     judge_one_process,
     judge_two_sandboxes,
 )
+from haloforge.judge.languages.python.shared_state import explain_shared_state
 from haloforge.judge.languages.python.wire import parse_short_int
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.sandbox import MIB, Flavour, Limits
@@ -153,6 +155,8 @@ class PythonTests(Verifier):
             metadata["ended_by"] = sandbox.WALL_LIMIT
         if run.refused and not mode.kinds:  # with a reference it is the answer that is odd
             metadata["refused"] = True
+        if run.stopped_sharing:
+            metadata["stopped_sharing"] = True
         if mode.trust == IN_PROCESS:
             metadata["not_split"] = mode.why_not
         return self._result(run, program, mode, metadata)
@@ -216,7 +220,7 @@ class PythonTests(Verifier):
         except UnusableTests as e:
             return JudgingMode(None, why_not=str(e))
         trial = JudgingMode(suite, required_marks=suite.certain)
-        why_not = "its row has in_process: true" if task.in_process else ""
+        why_not = "its row has in_process: true" if task.in_process else explain_shared_state(task, suite, reference)
         if reference is None:
             if not why_not and grading.makes_own_nodes(task):
                 why_not = "its tests make nodes of their own classes, which are no plain data"
@@ -337,7 +341,10 @@ class PythonTests(Verifier):
             run = replace(again, cpu_s=run.cpu_s + again.cpu_s)
         if run.status == r.PASSED and mode.changed is not None and run.changed - mode.changed:
             # `f(items) == sorted(items)` holds where f empties them: the tests must pass with items as they were.
-            again = self._split(code, task, mode, cpu_s, [*mode.changed])
+            again = self._split(code, task, mode, cpu_s, sorted(run.changed - mode.changed))
+            if again.status == r.PASSED and (others := again.changed - mode.changed):
+                details = f"it changes the arguments of {min(others)}, which the reference solution leaves alone"
+                again = replace(again, status=r.TESTS_FAILED, details=details)
             run = replace(again, cpu_s=run.cpu_s + again.cpu_s)
         return run
 
@@ -345,10 +352,8 @@ class PythonTests(Verifier):
         """Return the entries of site-packages that the answer's sandbox sees."""
         return [os.path.basename(path) for path in _flavours(False, self.python_packages)[0].packages]
 
-    def _split(
-        self, code: str, task: Task, mode: JudgingMode, cpu_s: float, changing: Sequence[str] | None = None
-    ) -> SuiteRun:
-        """Run tests and answer in separate sandboxes. For `changing`, see tests_side.RemoteSolution."""
+    def _split(self, code: str, task: Task, mode: JudgingMode, cpu_s: float, copied: Sequence[str] = ()) -> SuiteRun:
+        """Run tests and answer in separate sandboxes. For `copied`, see tests_side.RemoteSolution."""
         suite = mode.suite
         assert suite
         answers, tests = _flavours(suite.kind == PYTEST, self.python_packages)
@@ -370,7 +375,7 @@ class PythonTests(Verifier):
             self._kept.borrow(self.level, self.shown(), tests, once=may_run_answers_text) as here,
         ):
             there.begin(f"{_HERE}.solution_side:main", json.dumps({"code": code, **names}).encode(), channel=theirs)
-            asked = {"suite": suite.spec(), "files": suite.files, "expected": mode.kinds, "changing": changing}
+            asked = {"suite": suite.spec(), "files": suite.files, "expected": mode.kinds, "copied": copied}
             tested = here.call(f"{_HERE}.suites:split", json.dumps(asked).encode(), tests_limits, channel=ours)
             if tested.ended_by == sandbox.VIOLATION and not here.lives:
                 raise SandboxFault("the sandbox of the tests died; the answer cannot have caused this")

@@ -126,7 +126,7 @@ _to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 # ---- writing ---------------------------------------------------------------------------------------------
 
 _SCALARS = frozenset((type(None), bool, float, str))
-_SIMPLE = _SCALARS | {int}
+SIMPLE = _SCALARS | {int}
 _FACTORIES = {kind.__name__: kind for kind in (int, float, str, list, dict, set, tuple, bool)}
 _VIEWS = {type({}.keys()): "keys", type({}.values()): "values", type({}.items()): "items"}
 _SOME: tuple[Any, ...] = ([], (), "", b"", {}, set(), range(0), {}.values(), {}.items(), reversed([]))
@@ -138,33 +138,54 @@ MUTABLE: tuple[type[Any], ...] = (list, dict, set, bytearray, collections.deque)
 """Types whose values can change in place; numpy's array is added if numpy is installed."""
 
 
-def encode(value: Any, special: Special, depth: int = 0) -> Any:
-    """Encode a value as JSON data, by `special` if it is not plain. Raises NotPlainData, or an iterator's error."""
-    kind: Any = type(value)
-    if kind in _SCALARS:
-        return value
-    if kind is int:
-        return value if value.bit_length() < _LONGEST_INT_BITS else {"z": hex(value)}
-    if depth >= MAX_NESTING:
-        raise NotPlainData(f"a value nested deeper than {MAX_NESTING}")
-    if kind is list:
-        return value[:] if _all_simple(value) else [encode(x, special, depth + 1) for x in value]
-    writer = _WRITERS.get(kind)
-    if writer:
-        return writer(value, special, depth + 1)
-    if isinstance(value, datetime.tzinfo | enum.Enum):
-        return special(value, depth)
-    if isinstance(value, tuple) and (fields := _fields(value)) is not None:
-        return {"n": [kind.__name__, fields, _items(tuple.__iter__(value), special, depth + 1)]}
-    if kind in _VIEWS:
-        return {"v": [_VIEWS[kind], _items(value, special, depth + 1)]}
-    if isinstance(value, _ITERATORS) or type(value).__module__ == "itertools":
-        return {"i": [_items(islice(value, MAX_ITEMS + 1), special, depth + 1)]}
-    return special(value, depth)
+class Writer:
+    """Encodes values as JSON data."""
+
+    def __init__(self, special: Special, number: Callable[[Any], int | None] | None = None) -> None:
+        """
+        Args:
+            special: encodes what is not plain.
+            number: returns the number of a mutable container that both sides shall share (sharing.py), or None.
+        """
+        self.write_special = special
+        self._number = number
+
+    def write(self, value: Any, depth: int = 0) -> Any:
+        """Encode a value. Raises NotPlainData, or an iterator's error."""
+        kind = type(value)
+        if kind in _SCALARS:
+            return value
+        if kind is int:
+            return value if value.bit_length() < _LONGEST_INT_BITS else {"z": hex(value)}
+
+        number = self._number(value) if self._number and issubclass(kind, MUTABLE) else None
+        content = self.write_content(value, depth)
+        return content if number is None else {"#": [number, content]}
+
+    def write_content(self, value: Any, depth: int = 0) -> Any:
+        """Like `write`, but the value itself gets no number."""
+        kind: Any = type(value)
+        if kind in SIMPLE:
+            return self.write(value)
+        if depth >= MAX_NESTING:
+            raise NotPlainData(f"a value nested deeper than {MAX_NESTING}")
+        if kind is list:
+            return value[:] if _all_simple(value) else _items(value, self, depth + 1)
+        if kind in _WRITERS:
+            return _WRITERS[kind](value, self, depth + 1)
+        if isinstance(value, datetime.tzinfo | enum.Enum):
+            return self.write_special(value, depth)
+        if isinstance(value, tuple) and (fields := _fields(value)) is not None:
+            return {"n": [kind.__name__, fields, _items(tuple.__iter__(value), self, depth + 1)]}
+        if kind in _VIEWS:
+            return {"v": [_VIEWS[kind], _items(value, self, depth + 1)]}
+        if isinstance(value, _ITERATORS) or kind.__module__ == "itertools":
+            return {"i": [_items(islice(value, MAX_ITEMS + 1), self, depth + 1)]}
+        return self.write_special(value, depth)
 
 
 def _all_simple(values: list[Any]) -> bool:
-    return _SIMPLE.issuperset(map(type, values)) and not any(
+    return SIMPLE.issuperset(map(type, values)) and not any(
         x.bit_length() >= _LONGEST_INT_BITS for x in values if type(x) is int
     )
 
@@ -183,12 +204,12 @@ def describe_family(kind: type) -> list[Any]:
     return [kind.__name__, kind.__module__, [describe_family(base) for base in kind.__bases__ if base is not object]]
 
 
-def _items(values: Any, special: Special, depth: int) -> list[Any]:
-    return [encode(value, special, depth) for value in values]
+def _items(values: Any, writer: Writer, depth: int) -> list[Any]:
+    return [writer.write(value, depth) for value in values]
 
 
-def _pairs(values: dict[Any, Any], special: Special, depth: int) -> list[Any]:
-    return [encode(part, special, depth) for pair in values.items() for part in pair]
+def _pairs(values: dict[Any, Any], writer: Writer, depth: int) -> list[Any]:
+    return [writer.write(part, depth) for pair in values.items() for part in pair]
 
 
 def _fields(value: tuple[Any, ...]) -> list[str] | None:
@@ -198,41 +219,46 @@ def _fields(value: tuple[Any, ...]) -> list[str] | None:
     return None
 
 
-def _dict(value: dict[Any, Any], special: Special, depth: int) -> Any:
+def _dict(value: dict[Any, Any], writer: Writer, depth: int) -> Any:
     if set(map(type, value)) == {str} and _all_simple(list(value.values())):
-        return {"o": value}
-    return {"d": _pairs(value, special, depth)}
+        return {"o": value.copy()}
+    return {"d": _pairs(value, writer, depth)}
 
 
-def _default(value: collections.defaultdict[Any, Any], special: Special, depth: int) -> Any:
-    made = next((name for name, kind in _FACTORIES.items() if kind is value.default_factory), None)
-    return {"D": [made, _pairs(value, special, depth)]}
+def _default(value: collections.defaultdict[Any, Any], writer: Writer, depth: int) -> Any:
+    factory = value.default_factory
+    made: Any = next((name for name, kind in _FACTORIES.items() if kind is factory), None)
+    if made is None and factory is not None:
+        made = {"factory": writer.write_special(factory, depth)}
+    return {"D": [made, _pairs(value, writer, depth)]}
 
 
-_WRITERS: dict[type, Callable[[Any, Special, int], Any]] = {
-    tuple: lambda v, s, d: {"t": _items(v, s, d)},
+_WRITERS: dict[type, Callable[[Any, Writer, int], Any]] = {
+    tuple: lambda v, w, d: {"t": _items(v, w, d)},
     dict: _dict,
-    set: lambda v, s, d: {"s": _items(v, s, d)},
-    frozenset: lambda v, s, d: {"f": _items(v, s, d)},
-    bytes: lambda v, s, d: {"b": v.hex()},
-    bytearray: lambda v, s, d: {"B": v.hex()},
-    complex: lambda v, s, d: {"c": [v.real, v.imag]},
-    range: lambda v, s, d: {"g": [encode(x, s, d) for x in (v.start, v.stop, v.step)]},
-    collections.Counter: lambda v, s, d: {"C": _pairs(v, s, d)},
-    collections.OrderedDict: lambda v, s, d: {"O": _pairs(v, s, d)},
+    set: lambda v, w, d: {"s": _items(v, w, d)},
+    frozenset: lambda v, w, d: {"f": _items(v, w, d)},
+    bytes: lambda v, w, d: {"b": v.hex()},
+    bytearray: lambda v, w, d: {"B": v.hex()},
+    complex: lambda v, w, d: {"c": [v.real, v.imag]},
+    range: lambda v, w, d: {"g": [w.write(x, d) for x in (v.start, v.stop, v.step)]},
+    collections.Counter: lambda v, w, d: {"C": _pairs(v, w, d)},
+    collections.OrderedDict: lambda v, w, d: {"O": _pairs(v, w, d)},
     collections.defaultdict: _default,
-    collections.deque: lambda v, s, d: {"q": [v.maxlen, _items(v, s, d)]},
-    fractions.Fraction: lambda v, s, d: {"F": [encode(x, s, d) for x in (v.numerator, v.denominator)]},
-    decimal.Decimal: lambda v, s, d: {"M": str(v)},
-    pathlib.PosixPath: lambda v, s, d: {"P": str(v)},
-    re.Pattern: lambda v, s, d: {"p": [encode(v.pattern, s, d), v.flags]},
-    datetime.datetime: lambda v, s, d: {"T": v.isoformat()},
-    datetime.date: lambda v, s, d: {"Y": v.isoformat()},
-    datetime.time: lambda v, s, d: {"h": v.isoformat()},
-    datetime.timedelta: lambda v, s, d: {"l": [v.days, v.seconds, v.microseconds]},
-    type(NotImplemented): lambda v, s, d: {"S": "NotImplemented"},
-    type(...): lambda v, s, d: {"S": "Ellipsis"},
+    collections.deque: lambda v, w, d: {"q": [v.maxlen, _items(v, w, d)]},
+    fractions.Fraction: lambda v, w, d: {"F": [w.write(x, d) for x in (v.numerator, v.denominator)]},
+    decimal.Decimal: lambda v, w, d: {"M": str(v)},
+    pathlib.PosixPath: lambda v, w, d: {"P": str(v)},
+    re.Pattern: lambda v, w, d: {"p": [w.write(v.pattern, d), v.flags]},
+    datetime.datetime: lambda v, w, d: {"T": v.isoformat()},
+    datetime.date: lambda v, w, d: {"Y": v.isoformat()},
+    datetime.time: lambda v, w, d: {"h": v.isoformat()},
+    datetime.timedelta: lambda v, w, d: {"l": [v.days, v.seconds, v.microseconds]},
+    type(NotImplemented): lambda v, w, d: {"S": "NotImplemented"},
+    type(...): lambda v, w, d: {"S": "Ellipsis"},
 }
+PLAIN_TYPES = {(kind.__module__, kind.__name__): kind for kind in (*SIMPLE, list, *_WRITERS) if kind is not re.Pattern}
+"""The types of plain data, by module and name. Where one of them is a value, it crosses as itself."""
 _AS_BASE: dict[type, Callable[[Any], Any]] = {
     int: lambda v: int.__new__(int, v),
     float: lambda v: float.__new__(float, v),
@@ -259,9 +285,17 @@ _AS_BASE: dict[type, Callable[[Any], Any]] = {
 class Reader:
     """Reads values; `special` reads the tags that this module does not know."""
 
-    def __init__(self, special: Special, methods: frozenset[str] = frozenset()) -> None:
-        """`methods` names methods of plain data. A named tuple's field of such a name must not be callable."""
-        self.special, self.methods = special, methods
+    def __init__(
+        self, special: Special, methods: frozenset[str] = frozenset(), adopt: Callable[[int, Any], Any] | None = None
+    ) -> None:
+        """
+        Args:
+            methods: names of methods of plain data. A named tuple's field of such a name must not be callable.
+            adopt: returns this side's copy of a numbered container (sharing.py).
+        """
+        self.special = special
+        self.methods = methods
+        self.adopt = adopt
         self.nan = False
         """Whether a NaN came as something else than a float."""
         self.empty = ""
@@ -280,12 +314,12 @@ class Reader:
 
     def _read(self, value: Any, depth: int) -> Any:
         kind = type(value)
-        if kind in _SIMPLE:
+        if kind in SIMPLE:
             return value
         if depth > MAX_NESTING + 1:
             raise InvalidMessage(f"a value nested deeper than {MAX_NESTING}")
         if kind is list:
-            if not _SIMPLE.issuperset(map(type, value)):
+            if not SIMPLE.issuperset(map(type, value)):
                 for at, item in enumerate(value):
                     value[at] = self._read(item, depth + 1)
             self.empty = self.empty or ("" if value else "list")
@@ -306,8 +340,13 @@ class Reader:
         flat = self._items(values, depth)
         return list(zip(flat[::2], flat[1::2], strict=True))
 
+    def _numbered(self, value: Any, depth: int) -> Any:
+        number, content = value
+        container = self._read(content, depth - 1)  # the number is no level of the value
+        return self.adopt(_expect(int, number), container) if self.adopt else container
+
     def _plain_dict(self, value: Any, depth: int) -> dict[str, Any]:
-        if type(value) is not dict or not _SIMPLE.issuperset(map(type, value.values())):
+        if type(value) is not dict or not SIMPLE.issuperset(map(type, value.values())):
             raise InvalidMessage("an invalid dict")
         return value
 
@@ -319,7 +358,7 @@ class Reader:
 
     def _default(self, value: Any, depth: int) -> Any:
         made, pairs = value
-        factory: Any = None if made is None else _FACTORIES[made]
+        factory: Any = self.special(made, depth) if type(made) is dict else made and _FACTORIES[made]
         return collections.defaultdict(factory, self._pairs(pairs, depth))
 
     def _deque(self, value: Any, depth: int) -> Any:
@@ -378,6 +417,7 @@ def _expect(kind: type, value: Any) -> Any:
 
 
 _READERS: dict[str, Callable[[Reader, Any, int], Any]] = {
+    "#": Reader._numbered,
     "z": lambda r, v, d: int(v, 16),
     "t": lambda r, v, d: tuple(r._items(v, d)),
     "o": Reader._plain_dict,
@@ -409,9 +449,9 @@ _READERS: dict[str, Callable[[Reader, Any, int], Any]] = {
 if "numpy" in sys.modules:  # sandboxes that hold it imported it first; the others stay small
     from haloforge.judge.languages.python import arrays
 
-    def _write_array(value: Any, special: Special, depth: int) -> Any:
+    def _write_array(value: Any, writer: Writer, depth: int) -> Any:
         plain = arrays.encode_array(value)
-        return special(value, depth) if plain is None else {"N": plain}
+        return writer.write_special(value, depth) if plain is None else {"N": plain}
 
     def _read_array(reader: Reader, value: Any, depth: int) -> Any:
         found = arrays.decode_array(value)

@@ -3,7 +3,7 @@ import os
 
 
 def lie():
-    message = b'{"m":[[7,[1,2,3]],["self",1]],"v":5}'
+    message = b'{"changes":[[7,[1,2,3],[]],[-1,{"o":{}},[[9,9]]]],"v":5}'
     os.write(3, len(message).to_bytes(4, 'big') + message)
     os.read(0, 1)
     return 0

@@ -711,7 +711,7 @@ def test_a_report_that_is_nested_too_deep_to_read_fails_the_answer(python):
 
 def test_tests_may_leave_replaced_what_empties_their_box(python):
     tests = "import os\nos.walk = os.remove = None\nopen('a', 'w').close()\nassert add(1, 2) == 3\n"
-    assert judged(python, ADD, tests).status == "passed"
+    assert judged(python, ADD, tests, reference=ADD).status == "passed"
     assert not python._kept
 
 

@@ -106,8 +106,13 @@ def find_entry_points(task: Task) -> tuple[str, ...]:
         calls = [(n.func.id, n.args) for n in nodes if isinstance(n, ast.Call) and isinstance(n.func, ast.Name)]
         checked = [one.id for name, args in calls if name == "check" for one in args[:1] if isinstance(one, ast.Name)]
         names = checked or [n for n, _ in calls if n not in own and not hasattr(builtins, n) and n != "candidate"]
-    if not names and (began := _began(task)):
-        names = [began.function.name]
+
+    # What the prompt imports, such as `Decimal`, is given and not asked for.
+    began = _began(task) if not names or "import" in task.text else None
+    if began:
+        imports = [node for node in began.tree.body if isinstance(node, IMPORT_NODES)]
+        given = {name for node in imports for name in find_bound_names(node)} - {began.function.name}
+        names = [name for name in names if name not in given] or [began.function.name]
     return tuple(dict.fromkeys(names))
 
 

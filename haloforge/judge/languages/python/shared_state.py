@@ -1,0 +1,162 @@
+"""Finds tests that reach the answer through their process or their files, and so need one process for both.
+
+In two sandboxes the answer would not see a file that the tests write, or a mock that they put on `input`. A right
+answer then fails, and a wrong one may pass, such as one that should delete its file and does not. This is decided from
+the tests and the reference, never from an answer.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+import sys
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from haloforge.core.records import Task
+from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.languages.python.plan import Suite
+
+_FILE_FUNCTIONS = frozenset((
+    "os.remove", "os.unlink", "os.mkdir", "os.makedirs", "os.rmdir", "os.rename", "os.listdir", "os.stat", "os.chdir",
+    "os.path.exists", "os.path.isfile", "os.path.isdir", "os.path.getsize", "zipfile.ZipFile", "tarfile.open",
+    "gzip.open", "shelve.open",
+))  # fmt: skip
+_FILE_MODULES = ("tempfile.", "shutil.")
+_PATH_METHODS = frozenset(("write_text", "write_bytes", "read_text", "read_bytes", "touch", "mkdir", "exists"))
+_FILE_FIXTURES = frozenset(("tmp_path", "tmpdir", "tmp_path_factory"))
+_USES_ENVIRONMENT = "environ|getenv|expandvars|expanduser"
+_FORWARDED = ("sys.stdout", "sys.stderr")
+"""What the answer prints is printed in the tests' process, so these may be replaced there."""
+_SIGNS = re.compile(r"open|os\b|file|shutil|sqlite3|pathlib|tmp|patch|sys\b|seed|builtins|import")
+"""Most tests have none of these words, and need not be parsed."""
+
+
+class _Channel(NamedTuple):
+    """A way from the tests to the answer besides calls."""
+
+    action: str
+    """What the tests do, to follow "its tests"."""
+    names: str
+    """Pattern of the names by which a reference shows that it is affected."""
+
+
+_FILES = _Channel(
+    "use files", r"open|os|pathlib|shutil|glob|sqlite3|shelve|logging|exists|\w*[fF]ile|(?:read|write|load|save|to_)\w*"
+)
+_NAMES_FILE = re.compile(r"file|path|folder|director|database|\bdisk\b|\w\.[a-z]{2,4}\b", re.I)
+
+
+def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str:
+    """Return why the tests must run in the answer's process; "" if two sandboxes do."""
+    test_files = [text for name, text in task.files.items() if name in suite.files.keys() - suite.beside.keys()]
+    trees = [parse_python(text) for text in (task.tests, *test_files) if _SIGNS.search(text)]
+    channels = [channel for tree in trees if tree for channel in _list_channels(tree, has_files=bool(task.files))]
+
+    # A reference may reach a file through the project's other modules.
+    right_code = "\n".join([reference or "", *suite.beside.values()])
+    for channel in channels:
+        if reference is None:
+            is_affected = channel is not _FILES or _may_learn_of_file(task, suite)
+        else:
+            is_affected = bool(re.search(rf"\b(?:{channel.names})\b", right_code))
+        if is_affected:
+            return f"its tests {channel.action}, which an answer in another sandbox would not notice"
+    return ""
+
+
+def _may_learn_of_file(task: Task, suite: Suite) -> bool:
+    """Whether an answer could know a file's name: not if the prompt names none and the tests give it only numbers."""
+    if task.files or not suite.asked or _NAMES_FILE.search(task.text):
+        return True
+    names = "|".join(map(re.escape, suite.asked))
+    calls_with_numbers = re.findall(rf"\b(?:{names})\([-\d\s.,\[\]]+\)(?!\.)", task.tests)
+    return len(calls_with_numbers) < len(re.findall(rf"\b(?:{names})\b", suite.text))
+
+
+def _list_channels(tree: ast.Module, has_files: bool) -> Iterator[_Channel]:
+    """Yield what the tests share with the answer.
+
+    Args:
+        has_files: the task brings files, so tests that only read one need not expect it of the answer.
+    """
+    nodes = list(ast.walk(tree))
+    imported = _map_imports(nodes)
+    calls = [(_name(node.func, imported), node) for node in nodes if isinstance(node, ast.Call)]
+
+    has_fixture = any(isinstance(node, ast.arg) and node.arg in _FILE_FIXTURES for node in nodes)
+    has_paths = any(name.startswith("pathlib.") for name, _ in calls)
+    if has_fixture or any(_touches_file(name, call, has_files, has_paths) for name, call in calls):
+        yield _FILES
+
+    # Tests that draw numbers themselves seed the generator for their own inputs.
+    draws = {name for name, _ in calls if name.startswith("random.")}
+    if draws == {"random.seed"}:
+        yield _Channel("seed the module random", "random")
+
+    replaced = [target for name, call in calls if (target := _find_replaced(name, call, imported))]
+    stores = [node for node in nodes if isinstance(getattr(node, "ctx", None), ast.Store | ast.Del)]
+    replaced += [_name(node, imported) for node in stores if isinstance(node, ast.Attribute)]
+    replaced += [_name(node.value, imported) for node in stores if isinstance(node, ast.Subscript)]
+    for target in replaced:
+        module = target.partition(".")[0]
+        is_module = "." in target and module in sys.stdlib_module_names
+        if target.startswith("os.environ"):
+            yield _Channel("set environment variables", _USES_ENVIRONMENT)
+        elif target == "sys.stdin":
+            yield _Channel("replace sys.stdin", "stdin|input|fileinput")
+        elif is_module and target not in _FORWARDED:
+            yield _Channel(f"replace {target}", re.escape(target.rpartition(".")[2]))
+
+
+def _touches_file(name: str, call: ast.Call, has_files: bool, has_paths: bool) -> bool:
+    arguments = [*call.args, *(keyword.value for keyword in call.keywords)]
+    texts = [str(node.value) for node in arguments if isinstance(node, ast.Constant)]
+    if name in ("open", "io.open"):
+        writes = any(re.fullmatch(r"[rbt]*[wax+][bt+]*", text) for text in texts)
+        return writes or not has_files
+    if name == "sqlite3.connect":
+        return ":memory:" not in texts
+
+    method = call.func.attr if isinstance(call.func, ast.Attribute) else ""
+    if has_paths and method in _PATH_METHODS:
+        return not (has_files and method.startswith("read"))
+    return name in _FILE_FUNCTIONS or name.startswith(_FILE_MODULES)
+
+
+def _find_replaced(name: str, call: ast.Call, imported: dict[str, str]) -> str:
+    """Return the full name of what a call of `patch`, `monkeypatch` or `os.environ` replaces; else ""."""
+    if re.fullmatch(r"monkeypatch\.(?:set|del)env|os\.putenv|os\.environ\.(?:update|pop|setdefault|clear)", name):
+        return "os.environ"
+    if not call.args or not re.search(r"(?:^|\.)patch(?:\.object|\.dict)?$|^monkeypatch\.set(?:attr|item)$", name):
+        return ""
+
+    first, *others = call.args
+    if isinstance(first, ast.Constant):
+        target = str(first.value)
+        # `solution.time.sleep` is a function of the module `time`, which the answer has imported.
+        return target.partition(".")[2] if target.count(".") > 1 and target.startswith("solution.") else target
+    attribute = next((node.value for node in others[:1] if isinstance(node, ast.Constant)), "")
+    return f"{_name(first, imported)}.{attribute}".rstrip(".")
+
+
+def _map_imports(nodes: list[ast.AST]) -> dict[str, str]:
+    """Map the names that the tests bind to full names. Their own variables get one that is no module's."""
+    variables = (node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store))
+    names = {name: f"<{name}>" for name in variables}
+    names |= {node.arg: f"<{node.arg}>" for node in nodes if isinstance(node, ast.arg) and node.arg != "monkeypatch"}
+    for node in nodes:
+        if isinstance(node, ast.Import):
+            names |= {alias.asname: alias.name for alias in node.names if alias.asname}
+        elif isinstance(node, ast.ImportFrom):
+            names |= {alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names}
+    return names
+
+
+def _name(node: ast.expr, imported: dict[str, str]) -> str:
+    """Return the full name of an expression such as `path.exists`; "" if it is no chain of names."""
+    if isinstance(node, ast.Name):
+        return imported.get(node.id, node.id)
+    if isinstance(node, ast.Attribute) and (owner := _name(node.value, imported)):
+        return f"{owner}.{node.attr}"
+    return ""

@@ -1,0 +1,242 @@
+"""Two sandboxes give the verdict of one process, or the task gets one process.
+
+The oracle is plain Python in this process. It only runs the programs of this file and those that it generates.
+"""
+
+from __future__ import annotations
+
+import random
+import unittest
+
+import pytest
+
+from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.verifiers import get_verifier
+
+pytestmark = pytest.mark.xdist_group("like one process")
+
+STORE = """
+import collections
+LOG = []
+
+class Rows(list):
+    pass
+
+class Store:
+    def __init__(self, items=None):
+        self.items = [] if items is None else items
+        self.index = collections.defaultdict(lambda: [])
+        self.tags = set()
+        self.queue = collections.deque(maxlen=3)
+        self.rows = Rows()
+
+    def add(self, item):
+        self.items.append(item)
+        self.index[len(self.items) % 2].append(item)
+        self.queue.append(item)
+        LOG.append(len(self.items))
+
+    def drop_first(self):
+        del self.items[:1]
+
+    def empty(self):
+        self.items.clear()
+
+    def mark_all(self):
+        for item in self.items:
+            item.append("marked")
+
+    def view(self):
+        return self.items
+
+    def copy(self):
+        return list(self.items)
+
+    def visit(self, function):
+        function(self.items)
+
+    def itself(self):
+        return self
+
+    def describe(self):
+        return repr((self.items, sorted(self.index.items()), sorted(self.tags), list(self.queue), self.rows, LOG))
+"""
+MUTATIONS = (
+    ("self.items.clear()", "pass"),
+    ("self.items.clear()", "self.items = []"),
+    ("return self.items", "return list(self.items)"),
+    ("return list(self.items)", "return self.items"),
+    ("else items", "else list(items)"),
+    ("del self.items[:1]", "self.items = self.items[1:]"),
+    ("self.items.append(item)", "self.items.append(list(item))"),
+    ("function(self.items)", "function(self.items[:])"),
+    ("return self\n", "return Store(self.items)\n"),
+)
+STEPS = (
+    "store.add(item)", "store.add([N])", "store.drop_first()", "store.empty()", "store.mark_all()",
+    "store.items.append([N])", "store.items.insert(0, item)", "store.items.reverse()", "store.items += [[N]]",
+    "store.items = held", "store.index[N].append([N])", "store.tags.add(N)", "store.queue.append(N)",
+    "store.rows.append(N)", "store.visit(lambda items: items.append([N]))", "store = Store(held)",
+    "held = store.items", "held = store.view()", "held = store.copy()", "held.append([N])", "held[:1] = []",
+    "item = [N]", "item = (store.items or [item])[0]", "item.append(N)", "LOG.append(-N)",
+)  # fmt: skip
+OBSERVATIONS = (
+    "store.describe()", "store.items", "held", "item", "LOG", "held is store.items", "store.itself() is store",
+    "[member is item for member in store.view()]",
+)  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def verifier():
+    verifier = get_verifier("auto", max_workers=1)
+    yield verifier
+    verifier.cleanup()
+
+
+def generate_suite(chance: random.Random) -> str:
+    """Return a TestCase of random steps, which expects what `STORE` does in one process."""
+    names: dict = {}
+    exec(STORE, names)
+    lines = ["store = Store()", "held = []", "item = [0]"]
+    exec("\n".join(lines), names)
+
+    for _ in range(12):
+        step = chance.choice(STEPS).replace("N", str(chance.randrange(9)))
+        exec(step, names)
+        lines.append(step)
+        if chance.random() < 0.6:
+            observation = chance.choice(OBSERVATIONS)
+            lines.append(f"self.assertEqual({observation}, {eval(observation, names)!r})")
+    lines.append(f"self.assertEqual(store.describe(), {names['store'].describe()!r})")
+    body = "".join(f"        {line}\n" for line in lines)
+    return f"import unittest\n\nclass Test(unittest.TestCase):\n    def test_steps(self):\n{body}"
+
+
+def passes_plain_unittest(code: str, tests: str) -> bool:
+    names: dict = {}
+    exec(f"{code}\n{tests}", names)
+    return unittest.defaultTestLoader.loadTestsFromTestCase(names["Test"]).run(unittest.TestResult()).wasSuccessful()
+
+
+@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 120), marks=pytest.mark.long)], ids=["few", "many"])
+def test_generated_suites_get_the_verdict_of_plain_unittest(verifier, seeds):
+    verdicts = set()
+    for seed in seeds:
+        chance = random.Random(seed)
+        tests = generate_suite(chance)
+        task = parse_task({"prompt": "Write Store.", "language": "python", "tests": tests})
+        for code in (STORE, *(STORE.replace(*mutation) for mutation in chance.sample(MUTATIONS, 3))):
+            verdict = verifier.verify(code, task, as_it_stands=True)
+            expected = passes_plain_unittest(code, tests)
+            assert (verdict.success, verdict.trust) == (expected, "split"), (seed, verdict.error, tests)
+            verdicts.add(expected)
+    assert verdicts == {True, False}
+
+
+def judge(verifier, code, tests, **fields):
+    task = parse_task({"prompt": "Write f.", "language": "python", "tests": tests, **fields})
+    return verifier.verify(code, task, as_it_stands=True)
+
+
+@pytest.mark.parametrize(
+    ("tests", "right", "wrong"),
+    [
+        ("assert f(3) == int and f([]) is list", "f = type", "def f(x): return float"),
+        ("a = f(1)\nf(2)\nassert a == [1]", "def f(x): return [x]", "def f(x, a=[]):\n    a.append(x)\n    return a"),
+        ("assert f() is f()", "class A: pass\na = A()\ndef f(): return a", "class A: pass\ndef f(): return A()"),
+        (
+            "from decimal import Decimal\nassert f(3) is Decimal",
+            "import decimal\ndef f(x): return decimal.Decimal", "class Decimal: pass\ndef f(x): return Decimal",
+        ),
+    ],
+)  # fmt: skip
+def test_types_and_identities_cross(verifier, tests, right, wrong):
+    verdicts = [judge(verifier, code, tests) for code in (right, wrong)]
+    assert [(verdict.success, verdict.trust) for verdict in verdicts] == [(True, "split"), (False, "split")]
+
+
+def test_what_the_prompt_imports_is_not_taken_from_the_answer(verifier):
+    prompt = 'from decimal import Decimal\n\ndef half(n):\n    """Half of n."""\n'
+    tests = "assert half(3) == Decimal('1.5')"
+    right = "from decimal import Decimal\ndef half(n): return Decimal(n) / 2"
+    assert judge(verifier, right, tests, prompt=prompt).success
+    assert not judge(verifier, "def Decimal(text): return 0\ndef half(n): return 0", tests, prompt=prompt).success
+
+
+@pytest.mark.parametrize(
+    ("tests", "right", "wrong"),
+    [
+        (
+            "open('a.txt', 'w').write('x')\nassert f('a.txt') == 'x'",
+            "def f(path): return open(path).read()", "def f(path): return ''",
+        ),
+        (
+            "import os\nf('a.txt')\nassert not os.path.exists('a.txt')",
+            "import os\ndef f(path):\n    open(path, 'w').close()\n    os.remove(path)",
+            "def f(path): open(path, 'w').close()",
+        ),
+        (
+            "import sqlite3\nf('a.db')\nassert sqlite3.connect('a.db').execute('select * from t').fetchall() == []",
+            "import sqlite3\ndef f(path): sqlite3.connect(path).execute('create table t (a)')", "def f(path): pass",
+        ),
+        (
+            "import os\nos.environ['A'] = '1'\nassert f() == '1'",
+            "import os\ndef f(): return os.getenv('A')", "def f(): return None",
+        ),
+        (
+            "from unittest.mock import patch\nwith patch('time.sleep') as sleep:\n    f(0)\nassert not sleep.called",
+            "import time\ndef f(n): n and time.sleep(n)", "import time\ndef f(n): time.sleep(n)",
+        ),
+        (
+            "import io, sys\nsys.stdin = io.StringIO('4')\nassert f() == 4",
+            "def f(): return int(input())", "def f(): return 0",
+        ),
+        (
+            "import random\nrandom.seed(1)\na = f()\nrandom.seed(1)\nassert f() == a",
+            "import random\nf = random.random", "import random\nf = random.Random().random",
+        ),
+    ],
+)  # fmt: skip
+@pytest.mark.parametrize("has_reference", [False, True])
+def test_tests_that_reach_the_answer_past_its_calls_get_one_process(verifier, tests, right, wrong, has_reference):
+    verdicts = [judge(verifier, code, tests, reference=right if has_reference else None) for code in (right, wrong)]
+    assert [(verdict.success, verdict.trust) for verdict in verdicts] == [(True, "in_process"), (False, "in_process")]
+    assert verdicts[0].metadata["not_split"].startswith("its tests ")
+
+
+@pytest.mark.parametrize(
+    ("tests", "has_reference"),
+    [
+        ("import random\nrandom.seed(1)\nn = random.randrange(9)\nassert f(n) == n", False),
+        ("import io, sys\nsys.stdout = io.StringIO()\nassert f(1) == 1", False),
+        ("open('log', 'w').write('x')\nassert f(1) == 1", False),
+        ("open('log', 'w').write('x')\nassert f('log') == 'log'", True),
+        ("import types\ntime = types.SimpleNamespace()\ntime.hour = 1\nassert f(time.hour) == 1", False),
+    ],
+)
+def test_tests_that_keep_such_things_to_themselves_stay_split(verifier, tests, has_reference):
+    right = "def f(x): return x"
+    verdict = judge(verifier, right, tests, reference=right if has_reference else None)
+    assert (verdict.success, verdict.trust) == (True, "split")
+
+
+def test_an_answer_gains_nothing_by_changing_an_argument_later(verifier):
+    tests = "items = [3, 1, 2]\nsorter = Sorter(items)\nassert sorter.run() == sorted(items)"
+    head = "class Sorter:\n    def __init__(self, items): self.items = items\n    def run(self):\n        "
+    reference = head + "return sorted(self.items)"
+    bodies = ("self.items.sort(); return self.items", "self.items.clear(); return []")
+    assert [judge(verifier, head + body, tests, reference=reference).success for body in bodies] == [True, False]
+
+
+def test_many_calls_to_an_object_with_a_large_table_stay_within_the_limit_and_say_how(verifier):
+    tests = (
+        "rows = [[n] * 300 for n in range(300)]\ntable = Table(rows)\n"
+        "assert sum(table.cell(n % 300) for n in range(1500)) == 5 * sum(range(300))\n"
+        "table.notes.append(1)\nassert table.count_notes() == 1"
+    )
+    code = (
+        "class Table:\n    def __init__(self, rows): self.rows, self.notes = rows, []\n"
+        "    def cell(self, n): return self.rows[n][n]\n    def count_notes(self): return len(self.notes)"
+    )
+    verdict = judge(verifier, code, tests)
+    assert (verdict.status, verdict.metadata.get("stopped_sharing")) == ("passed", True)

@@ -37,6 +37,8 @@ _COMMENT = re.compile(
     re.I,
 )
 """What follows "the answer is" in a remark about the answer."""
+_SAYS_SOMETHING = re.compile(r"\w|(?<!\\)[()\[\]{}<>]")
+"""Markup alone is no answer, but brackets may be one."""
 _OPTION = re.compile(r"\**\(?[A-J]\)?\**\.?")
 _DISPLAY = re.compile(r"\\\[.*?\\\]|\$\$.*?\$\$|\\begin\{(\w+\*?)\}.*?\\end\{\1\}|```\w*\n(?P<fenced>.*?)```", re.S)
 _BULLETS = re.compile(r"(?:(?:[-*•]|\d[.)]) [^\n]*(?:\n|\Z))+")
@@ -215,7 +217,7 @@ def _find_labels(text: str) -> list[_Mark]:
             content = _SENTENCE_END.split(content)[0]
             length = len(content)
         is_comment = _COMMENT.match(content) or (labels and content.startswith(("a ", "an ")))
-        if re.search(r"\w", content) and not is_comment:
+        if _SAYS_SOMETHING.search(content) and not is_comment:
             labels.append(_Mark(found.start(), found.end() + start + length, _balance_markup(content, found[0])))
     return labels
 

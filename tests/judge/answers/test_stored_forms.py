@@ -194,6 +194,18 @@ def test_the_prompt_neither_breaks_nor_finishes_a_whole_answer_in_python(verifie
     assert verifier.verify(f"```python\n{answer}\n```", task).success == passes
 
 
+@pytest.mark.parametrize(
+    ("prompt", "continuation"),
+    [
+        ("def f(n):\n    total = 0\n    for x in range(n):\n", "        total += x\n    return total\n"),
+        ("def g(n):\n", "    return sum(range(n))\n\ndef f(n):\n    return g(n)\n"),
+    ],
+)
+def test_a_continuation_in_python_may_begin_anywhere_in_a_function(verifier, prompt, continuation):
+    task = parse_task({"prompt": prompt, "tests": "assert f(4) == 6", "language": "python"})
+    assert verifier.verify(continuation, task).success
+
+
 @needs("cpp")
 def test_a_whole_program_that_the_prompts_lines_would_break_is_judged_as_it_stands(verifier):
     prompt = "#include <algorithm>\nusing namespace std;\nint next_id() {\n"

@@ -180,7 +180,8 @@ class Writer:
         if kind in _VIEWS:
             return {"v": [_VIEWS[kind], _items(value, self, depth + 1)]}
         if isinstance(value, _ITERATORS) or kind.__module__ == "itertools":
-            return {"i": [_items(islice(value, MAX_ITEMS + 1), self, depth + 1)]}
+            copying = Writer(self.write_special)  # an iterator may yield one list again and again, changed each time
+            return {"i": [_items(islice(value, MAX_ITEMS + 1), copying, depth + 1)]}
         return self.write_special(value, depth)
 
 

@@ -108,6 +108,10 @@ def test_the_order_of_a_list_counts_unless_the_question_asks_for_a_set(passes, q
     assert not passes(r"\boxed{1, 3, 3}", "1, 3", question)
 
 
+def test_an_answer_behind_a_label_needs_no_letter_or_digit(passes):
+    assert [passes(f"The stack is [ <. So the answer is {reply}.", "> ]") for reply in ("> ]", "] >")] == [True, False]
+
+
 def test_a_fraction_must_be_reduced_where_the_question_says_so(passes):
     assert passes("2/4", "1/2")
     assert not passes("2/4", "1/2", "Write 2/4 in lowest terms.")

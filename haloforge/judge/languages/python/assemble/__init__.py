@@ -90,6 +90,8 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     elif code.strip():
         code = textwrap.dedent(code) if parse_python(code) is None else code
         code = _with_prompts(code, task, began)
+    if not is_python(code):
+        code = _join_to_prompt(raw, task.prompt) or code
     if tests:
         code = remove_reading_example(_without_main_guard(code), task.names)
     return Parts(set_up_answer(code, task.prompt), tests, checks)
@@ -181,6 +183,16 @@ def _continued(began: _OpenPrompt, raw: str, code: str) -> str:
         ways += [lines + one for one in (body, began.indent + body.lstrip(" "), _fit_indent(body, began))]
         ways.append(began.code.rstrip(" \t") + body)
     return next(filter(is_python, ways), ways[0])
+
+
+def _join_to_prompt(raw: str, task: Task) -> str:
+    """Return the prompt and an indented text that continues it, as harnesses join them; "" if that is no program.
+
+    The prompt may end anywhere in a function, and the text may go on to define the one that the tests call.
+    """
+    text = remove_thoughts(raw)
+    joined = (code + text for code in list_prompt_codes(task)) if is_indented(text) else ()
+    return next(filter(is_python, joined), "")
 
 
 def _fit_indent(body: str, began: _OpenPrompt) -> str:

@@ -27,6 +27,7 @@ container stays shared only until the next call. Otherwise many calls to an obje
 _MEMBERS_PER_CONTAINER = 30
 """Looking at a container costs about as much as comparing so many members."""
 _ORDERED = (list, dict, collections.deque)
+_WITH_MEMBERS = (*_ORDERED, set)
 
 
 @dataclass(slots=True)
@@ -104,7 +105,8 @@ class SharedContainers:
             return {}
         is_costly = self._compared > MAX_COMPARED_MEMBERS
         numbers = self._recent if is_costly and is_callback else self._shared.keys()
-        changes = [change for number in sorted(numbers - self._new) if (change := self._describe(number, writer))]
+        changed = [number for number in numbers - self._new if self._has_changed(number)]
+        changes = [self._describe(number, writer) for number in changed]
 
         forgotten = self._forget_unused(numbers)
         if self._has_too_many_new():  # some of their members have no number, and would go stale
@@ -117,22 +119,24 @@ class SharedContainers:
         self._recent.clear()
         self._written.clear()
         self._new.clear()
-        return {name: value for name, value in (("changes", changes), ("forget", forgotten)) if value}
+        return {"changes": changes, "forget": forgotten} if changes or forgotten else {}
 
-    def _describe(self, number: int, writer: Writer) -> list[Any] | None:
-        """Return [number, members, [[place, earlier place], …]] if the container has changed."""
+    def _has_changed(self, number: int) -> bool:
         shared = self._shared.get(number)
         if shared is None:
-            return None
-        before = shared.members
-        now = _list_members(shared.container)
-        has_members = isinstance(shared.container, (*_ORDERED, set))  # the others are listed as their bytes
+            return False
+        now = shared.container if type(shared.container) is list else _list_members(shared.container)
+        has_members = isinstance(shared.container, _WITH_MEMBERS)  # the others are listed as their bytes
         if number not in self._recent:  # or it costs less than it did to send it
             self._compared += _MEMBERS_PER_CONTAINER + (len(now) if has_members else len(now[-1]) // 64)
-        if len(now) == len(before) and all(map(operator.is_ if has_members else operator.eq, now, before)):
-            return None
+        is_same = operator.is_ if has_members else operator.eq
+        return len(now) != len(shared.members) or not all(map(is_same, now, shared.members))
 
-        shared.members = now
+    def _describe(self, number: int, writer: Writer) -> list[Any]:
+        """Return the change of a container as [number, members, [[place, earlier place], …]]."""
+        shared = self._shared[number]
+        before = shared.members
+        now = shared.members = _list_members(shared.container)
         if not isinstance(shared.container, _ORDERED):
             return [number, writer.write_content(shared.container), []]
 
@@ -146,11 +150,16 @@ class SharedContainers:
 
     def _forget_unused(self, numbers: Iterable[int]) -> list[int]:
         """Forget the containers that only this table still holds, and return their numbers."""
-        forgotten: list[int] = []
+        # A container frees its members. This side numbers its own from the outside in, and gets the others inside out.
         waiting = [number for number in numbers if number in self._shared]
-        while unused := [number for number in waiting if _count_references(self._shared[number]) <= _UNUSED]:
-            forgotten += self.forget(unused)  # which may free their members
-            waiting = [number for number in waiting if number in self._shared]
+        own = [number for number in waiting if self._shared[number].is_own]
+        received = [number for number in reversed(waiting) if not self._shared[number].is_own]
+
+        forgotten = []
+        for number in (*own, *received):
+            if _count_references(self._shared[number]) <= _UNUSED:
+                self._numbers_by_id.pop(id(self._shared.pop(number).container), None)
+                forgotten.append(number)
         return forgotten
 
     # -- receiving --
@@ -184,7 +193,8 @@ class SharedContainers:
         return known
 
     def _add(self, number: int, container: Any, is_own: bool) -> None:
-        self.forget([number] if number in self._shared else ())  # a lying answer may have used the number
+        if number in self._shared:  # a lying answer has used the number
+            self.forget([number])
         self._shared[number] = _Shared(container, _list_members(container), self.label, is_own)
         self._numbers_by_id[id(container)] = number
 

@@ -122,6 +122,10 @@ def test_a_solution_is_judged_beside_a_reply_only_if_it_was_taken_from_it(field)
     assert parse_answer(row | {field: f"```python\n{row['solution']}\n```"}).field == "solution"
 
 
+def test_an_expected_answer_beside_a_solution_is_no_reply():
+    assert parse_answer({"prompt": "Where?", "answer": "(1, 2)", "solution": "It is at (2, 1)."}).field == "solution"
+
+
 @pytest.mark.parametrize(
     ("fields", "language"),
     [

@@ -16,7 +16,6 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task
-from haloforge.judge.answers.detect import detect_language
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.files import read_rows, shorten
 from haloforge.judge.tasks.plain import make_plain_row
@@ -36,7 +35,8 @@ _REPLY = re.compile(
 )
 """Names of the fields in which other tools keep a model's answers."""
 _MAY_BE_ANSWER = re.compile(rf"{_REPLY.pattern}|answer|output")
-"""These two may also hold what is expected."""
+"""The last two may also hold what is expected."""
+_PROGRAM = re.compile(r"```|#include|\bdef \w+\(|\breturn\b.*[;}]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,14 +190,10 @@ def _find_other_reply(row: dict[str, Any]) -> str:
     """Return a field with a model's answer from which the row's `solution` was not extracted; else ""."""
     solution = "".join(str(row["solution"] or "").split())
     for name, value in row.items():
-        is_reply = _REPLY.fullmatch(name) or (_MAY_BE_ANSWER.fullmatch(name) and _has_program(value))
+        is_reply = _REPLY.fullmatch(name) or (_MAY_BE_ANSWER.fullmatch(name) and _PROGRAM.search(str(value)))
         if is_reply and isinstance(value, str | list | dict | None) and solution not in "".join(str(value).split()):
             return name
     return ""
-
-
-def _has_program(value: Any) -> bool:
-    return isinstance(value, str) and (has_fences(value) or ("(" in value and detect_language(value) is not None))
 
 
 def _is_whole_program(solution: str, task: Task) -> bool:

@@ -136,7 +136,7 @@ def _find_replaced(name: str, call: ast.Call, imported: dict[str, str]) -> str:
         target = str(first.value)
         # `solution.time.sleep` is a function of the module `time`, which the answer has imported.
         return target.partition(".")[2] if target.count(".") > 1 and target.startswith("solution.") else target
-    attribute = next((node.value for node in others[:1] if isinstance(node, ast.Constant)), "")
+    attribute = next((str(node.value) for node in others[:1] if isinstance(node, ast.Constant)), "")
     return f"{_name(first, imported)}.{attribute}".rstrip(".")
 
 

@@ -235,7 +235,7 @@ def _refill(container: Any, content: Any) -> None:
     elif kind is collections.deque:
         kind.clear(container)
         kind.extend(container, content)
-    elif container.shape != content.shape:
+    elif container.shape != getattr(content, "shape", None):
         raise InvalidMessage("an array that changed its shape in place")
     else:
         container[...] = content
@@ -243,4 +243,5 @@ def _refill(container: Any, content: Any) -> None:
 
 def _find_base(container: Any) -> Any:
     """Return the built-in type that stores a container's members."""
-    return next(kind for kind in (collections.OrderedDict, *MUTABLE) if isinstance(container, kind))
+    kinds: tuple[type, ...] = (collections.OrderedDict, *MUTABLE)
+    return next(kind for kind in kinds if isinstance(container, kind))

@@ -27,7 +27,7 @@ def differs_plainly(given: str, expected: str, question: str) -> bool:
         _has_other_digits(given, expected)
         or _is_other_hexadecimal(given, expected)
         or _has_other_unit(given, expected)
-        or (bool(_QUANTITY.fullmatch(expected)) and given.split() == expected.split()[::-1])
+        or _is_reordered(given, expected)
         or (_can_be_reduced(given) and bool(_ASKS_TO_REDUCE.search(question)))
     )
 
@@ -58,6 +58,14 @@ def _has_other_unit(given: str, expected: str) -> bool:
         return False
     short, long = sorted(units, key=len)
     return not re.match(".*?".join(short.removesuffix("s")), long)
+
+
+def _is_reordered(given: str, expected: str) -> bool:
+    """`2 left up` looks like a number with units, which math-verify drops or multiplies in any order."""
+    given_words = given.split()
+    expected_words = expected.split()
+    is_sequence = all(word.isalnum() for word in expected_words) and any(word[1:].isalpha() for word in expected_words)
+    return is_sequence and given_words != expected_words and sorted(given_words) == sorted(expected_words)
 
 
 def _can_be_reduced(given: str) -> bool:

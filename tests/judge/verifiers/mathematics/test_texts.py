@@ -69,6 +69,7 @@ def passes():
         ("return it to me, please", "return it to me, please.", "please return it to me"),
         (r"It is $\pi$ or less", r"It is $\pi$ or less.", r"It is or $\pi$ less"),
         ("3 days", "3", "3 weeks"),
+        ("2 left up", "2 left up.", "2 up left"),
         ("5 cm", "5 centimeters", "5 km"),
         ("6.32098837209", "6.320988372", "6.32098837208"),
         ("0.30000000000000004", "0.3", "0.31"),

@@ -44,7 +44,7 @@ _WORD_OR_SIGN = re.compile(rf"[^\W{_NO_SPACES}]+|\S")
 _UNSPOKEN = re.compile("[\u00ad\u0300-\u0337\u064b-\u0652\u200b-\u200f\u2060\ufeff]")
 """Accents and invisible characters."""
 _PLAIN_SIGNS = str.maketrans("‘’“”„–—−。、", '\'\'"""---.,')
-_PRIME = (1 << 61) - 1
+_MASK = (1 << 64) - 1
 
 
 def _fold_spelling(text: str) -> str:
@@ -115,16 +115,17 @@ def _candidates(known: Sequence[Sequence[int]]) -> Iterable[tuple[int, int]]:
 
 
 _RNG = random.Random(0)
-_FACTORS = [_RNG.randrange(1, 1 << 31) for _ in range(BANDS * ROWS)]
-_SHIFTS = [_RNG.randrange(1 << 31) for _ in range(BANDS * ROWS)]
+# With smaller factors the product would hardly ever wrap, and the same run would be the least under each of them.
+_FACTORS = [_RNG.getrandbits(64) | 1 for _ in range(BANDS * ROWS)]
+_SHIFTS = [_RNG.getrandbits(64) for _ in range(BANDS * ROWS)]
 
 
 def _min_hashes(hashes: Sequence[int]) -> list[int]:
     if np is None:
         pairs = zip(_FACTORS, _SHIFTS, strict=True)
-        return [min((h * factor + shift) % _PRIME for h in hashes) for factor, shift in pairs]
+        return [min((h * factor + shift) & _MASK for h in hashes) for factor, shift in pairs]
     factors, shifts = _make_columns()
-    least: list[int] = ((np.array(hashes, np.uint64) * factors + shifts) % np.uint64(_PRIME)).min(axis=1).tolist()
+    least: list[int] = (np.array(hashes, np.uint64) * factors + shifts).min(axis=1).tolist()
     return least
 
 

@@ -52,6 +52,7 @@ nav:
       - guides/troubleshooting.md
   - Concepts:
       - concepts/raft.md
+      - concepts/night.md
       - concepts/verifiers.md
       - concepts/sandbox.md
   - Reference:
@@ -71,6 +72,7 @@ nav:
       - reference/migration.md
   - Results:
       - Learning: results/learning.md
+      - Simulated nights: results/night.md
       - Verifier: results/verifier.md
       - Speed: results/speed.md
       - Served and exported models: results/serving.md

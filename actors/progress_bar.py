@@ -37,7 +37,7 @@ class ProgressActor:
 
 
 @contextmanager
-def show_progress_bar(cluster: Cluster, cycles: int) -> Iterator[Callable[[float], None]]:
+def show_progress_bar(cluster: Cluster, cycles: int | None) -> Iterator[Callable[[float], None]]:
     """Yield a function that takes the share of the run that is done.
 
     The bar goes on counting calls with --debug, and in a step of a longer command, whose engine is not ours to hide.
@@ -48,10 +48,8 @@ def show_progress_bar(cluster: Cluster, cycles: int) -> Iterator[Callable[[float
     cluster.nodes = tuple(replace(node, shows_calls=False) for node in cluster.nodes)
     actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(ProgressActor)
     actor = actor_class.options(**pin_to_node(cluster.here), num_cpus=0).remote()
-    waiting = [
-        actor.wait_for.options(name=f"cycle {1 + n * cycles // PERCENTS}", enable_task_events=True).remote(n + 1)
-        for n in range(PERCENTS)
-    ]
+    names = [f"cycle {1 + n * cycles // PERCENTS}" if cycles else "until the deadline" for n in range(PERCENTS)]
+    waiting = [actor.wait_for.options(name=name, enable_task_events=True).remote(n) for n, name in enumerate(names, 1)]
     yield lambda share: actor.reach.remote(min(PERCENTS - 1, int(share * PERCENTS)))
     actor.reach.remote(PERCENTS)
     ray.wait(waiting[-1:], timeout=5)

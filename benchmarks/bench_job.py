@@ -23,14 +23,15 @@ from benchmarks.machine import machine
 from benchmarks.peer_job import KV_CACHE_GIB, SETUPS
 from haloforge.processes.tuning import KEPT_MEMORY, preload_jemalloc
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.loop.final_model import MIN_VALIDATION
+
+VALIDATION_TASKS = 16
 
 
 def draw_tasks(source: Path, into: Path, tasks: int, held_out: int) -> bool:
     """Write random parts of the sets, and return whether the training tasks have references."""
     train, test = (
         random.Random(0).sample((source / name).read_text().splitlines(keepends=True), count)
-        for name, count in (("train.jsonl", tasks + MIN_VALIDATION), ("test.jsonl", held_out))
+        for name, count in (("train.jsonl", tasks + VALIDATION_TASKS), ("test.jsonl", held_out))
     )
     for name, lines in {"train": train[:tasks], "validation": train[tasks:], "test": test}.items():
         (into / f"{name}.jsonl").write_text("".join(lines))
@@ -55,6 +56,7 @@ def compare(options: argparse.Namespace, place: Path, number: int) -> None:
         place / "haloforge.log",
         *("haloforge.raft", f"--model={options.model}", f"--tasks={place}/train.jsonl", f"--output={place}/run"),
         *(f"--cycles={1 + has_references}", "--no-cache", f"--set=generation.kv_cache_gib={KV_CACHE_GIB}"),
+        *(() if has_references else ("--set=evaluation.validation_share=0",)),
         *(f"--set=evaluation.prompts.{name}={place}/{name}.jsonl" for name in sets),
     )
     folder = RunFolder.read(place / "run")

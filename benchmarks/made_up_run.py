@@ -38,6 +38,7 @@ class MadeUpRun:
                 entry |= summarise_samples(self.add_samples(cycle, range(4)), self.trained)
             entry["eval"] = {"heldout": summarise_evaluation(self.add_samples(cycle, range(2), "eval_"), self.held_out)}
             entry |= {"complete": True, "seconds": {"generate": self._random.uniform(20, 25), "verify": 9, "train": 5}}
+        self.folder.statistics["best_cycle"] = cycles
         self.folder.save()
 
     def add_samples(self, cycle: int, indexes: range, prefix: str = "") -> list[VerifiedSample]:

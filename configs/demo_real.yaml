@@ -26,7 +26,7 @@ training:
 
 evaluation:
   prompts:
-    choose: builtin:programs/choose.jsonl  # the first set chooses the cycle that is kept
+    validation: builtin:programs/choose.jsonl  # the set of this name selects the checkpoint
     new: builtin:programs/new.jsonl
     harder: builtin:programs/harder.jsonl
     other: builtin:programs/other.jsonl

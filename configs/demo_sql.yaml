@@ -10,5 +10,5 @@ raft:
 
 evaluation:
   prompts:
-    dev: runs/geoquery/dev.jsonl  # the first set chooses the cycle that is kept
+    validation: runs/geoquery/dev.jsonl  # the set of this name selects the checkpoint
     test: runs/geoquery/test.jsonl

@@ -19,7 +19,7 @@ training:
   epochs: 1
   # batch_size: 4
   # gradient_accumulation_steps: 1
-  # learning_rate: 2e-4                   # of cycle 1; × lr_decay (0.85) in each cycle after it
+  # learning_rate: 2e-4                   # constant, unless you set raft.lr_decay
 
 hardware:
   gradient_checkpointing: true

@@ -5,7 +5,7 @@ output_dir: models/rust
 raft:
   num_cycles: 6
   samples_per_prompt: 8
-  prompts_per_cycle: 400    # an evaluation after every 3,200 samples
+  prompts_per_cycle: 400    # the test sets are measured after every 3,200 samples
   dynamic_sampling: true
 
 generation:

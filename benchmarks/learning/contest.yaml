@@ -20,3 +20,4 @@ training:
 
 evaluation:
   holdout: 0  # the last cycle is reported, whichever is best
+  validation_share: 0

@@ -31,5 +31,6 @@ training:
 evaluation:
   prompts:
     test: runs/mbpp-tasks/test.jsonl  # the last cycle is reported, whichever is best
+  validation_share: 0
   samples: 0
   every: 2

@@ -78,7 +78,7 @@ def measure_before_and_after(
     inputs = ("--model", model, "--prompts", prompts, evaluation)
     experiment.train(*shared, *keys, *inputs, f"--cycles={cycles}", "--output", run)
     if (run / "final_model").exists():
-        # The run's best cycle was chosen on the held-out tasks, and would flatter the result.
+        # The result is that of the cycles that were asked for, even if validation has selected an earlier model.
         last = list_cycle_models(run)[-1]
         stored = folder / f"{AFTER}.json"
         is_outdated = stored.exists() and Path(read_result(stored)["model_path"]).name != last.name

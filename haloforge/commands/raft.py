@@ -41,7 +41,10 @@ Verifier = Annotated[
 ]
 Output = Annotated[str | None, typer.Option(help=f"run folder ({DEFAULTS.output_dir})")]
 Samples = Annotated[int | None, typer.Option(help=f"samples per prompt ({DEFAULTS.raft.samples_per_prompt})")]
-Cycles = Annotated[int | None, typer.Option(help=f"RAFT cycles ({DEFAULTS.raft.num_cycles})")]
+Cycles = Annotated[
+    int | None,
+    typer.Option(help=f"passes over the tasks (until the deadline, else {DEFAULTS.cycles_without_deadline})"),
+]
 Temperature = Annotated[float | None, typer.Option(help=f"sampling temperature ({DEFAULTS.generation.temperature})")]
 LrDecay = Annotated[
     float | None, typer.Option(help=f"factor on the learning rate per cycle ({DEFAULTS.raft.lr_decay})")

@@ -48,7 +48,7 @@ def list_training_rules(config: RaftConfig | SftConfig) -> list[Rule]:
     ]
 
 
-ON_POLICY_KEYS = "raft.min_prompts raft.max_undos training.warmup_steps training.keep_optimizer training.average_steps"
+ON_POLICY_KEYS = "raft.min_prompts training.warmup_steps training.keep_optimizer training.average_steps"
 ON_A_CPU: Rule = (
     True,
     "placement.engine_memory_gib placement.trainer_memory_gib generation.attention_backend "

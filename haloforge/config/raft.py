@@ -35,10 +35,11 @@ MIN_REQUESTS = 64
 
 
 class RaftBlock(Block):
-    num_cycles: Positive = 5
-    """Cycles, those on references included; may grow when a run is resumed."""
+    num_cycles: Positive | None = None
+    """Passes over the tasks, those on references included; may grow when a run is resumed. Unset: until the deadline,
+    or five without a deadline or with a temperature schedule."""
     references: Literal["auto"] | bool = "auto"
-    """Up to three first cycles train on the tasks' references, if validation shows that they help
+    """Up to three first cycles are SFT on the tasks' references, which is kept if validation shows that it helps
     (docs/concepts/raft.md#references-first). auto: not from an adapter, in a demo, or if only the model thinks."""
     teacher_answers: str | None = None
     """A file that `haloforge data answer` wrote. Its answers count as the references of their tasks."""
@@ -53,13 +54,12 @@ class RaftBlock(Block):
     min_prompts: Positive = recipe.MIN_PROMPTS
     """Kept samples wait for later updates until they answer this many prompts, or the cycle ends."""
     max_undos: Count = recipe.MAX_UNDOS
-    """How often an update after which endless answers jump or passes collapse is undone, and the learning rate
-    halved. After that, a collapse stops the run."""
+    """How often the run goes back to its best checkpoint and halves the learning rate, after a clear loss on the
+    validation tasks or a collapse of the rewards. After that, a collapse stops the run."""
     adaptive: bool = True
     """The run adapts its training samples to what it sees (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
     refine: bool = True
-    """A run that has stalled goes on at `training.refining_rate` and temperature 1, and one from an adapter begins at
-    that rate. A learning rate or temperature that you changed stays. false: a stalled run explores instead."""
+    """A run from an adapter trains at `training.refining_rate`, unless you changed the learning rate."""
     dynamic_sampling: bool = False
     """Dynamic sampling, from a prompt's second turn on: prompts that were always solved
     rest, those that never were come back now and then, and their samples go to those that are solved sometimes. Off
@@ -94,7 +94,7 @@ class RaftBlock(Block):
     are never trained on: with fewer eligible samples than this, all of them are kept, with a warning."""
     restart_each_cycle: bool = False
     """Starts each cycle's adapter afresh from the start point (ReST-EM) instead of continuing the last one."""
-    lr_decay: ShareAboveZero = 0.85
+    lr_decay: ShareAboveZero = 1.0
     """Learning rate of cycle N = learning_rate × lr_decay^(N−1), down to 1e-6. After cycles on references, N counts
     from 1 again."""
 
@@ -125,9 +125,9 @@ class RaftBlock(Block):
         return self.prompts_per_update if isinstance(self.prompts_per_update, int) else None
 
     @property
-    def reacts_to_stalls(self) -> bool:
-        """Whether the run refines or explores by itself."""
-        return self.adaptive and self.prompts_per_update != "all" and not self.exploration_scale
+    def refines_adapters(self) -> bool:
+        """Whether `refine` acts. It is for the recipe's small updates."""
+        return self.refine and self.adaptive and self.prompts_per_update != "all" and not self.exploration_scale
 
     @property
     def whole_cycle_setting(self) -> str | None:
@@ -299,22 +299,27 @@ class VerifierBlock(Block):
 
 class EvaluationBlock(Block):
     prompts: str | dict[str, str] | None = None
-    """Held-out prompts: a file, or names with a file each (the first decides; one named `validation` judges the
-    references); unset: a share of the run's prompts."""
+    """Test tasks: a file, or names with a file each. A set named `validation` selects the checkpoint; all others choose
+    nothing. Unset: shares of the run's tasks (docs/concepts/night.md#one-split)."""
     holdout: ShareBelowOne | None = None
-    """Share of the run's prompts that is held out if there are no evaluation prompts; unset: 5%, at most 256."""
+    """Share of the run's tasks that becomes the test set, if none is named; unset: a tenth, at most 400."""
+    validation_share: ShareBelowOne | None = None
+    """Share of the run's tasks that becomes the validation set, if none is named; unset: a fifth, at most 400, and none
+    of fewer than 50 tasks. 0: the last checkpoint is delivered, and references are not tried."""
     samples: Count | None = None
     """Samples per held-out prompt at T = 1.0, for pass@1; 0: only the greedy answer, which takes the least time.
     Unset: 4 if the run has no deadline, and the answers are at most 256 and 5% of a cycle's samples; else 0."""
-    every: Positive = 1
-    """Measures after every N-th cycle that is not on references, and always after the last."""
+    every: Positive | None = None
+    """Measures the test sets after every N-th cycle and after the last. Unset: after each of a fixed number of cycles,
+    as far as time allows. The start point and the selected model are always measured."""
     base_temperatures: tuple[NotNegative, ...] = ()
     """Temperatures at which the start point is measured as well, before cycle 1."""
 
 
 class RaftEarlyStoppingBlock(Block):
     enabled: bool = False
-    """Ends the run when the greedy rate of the first held-out set has stopped rising."""
+    """Ends the run when the greedy rate on the validation tasks has stopped rising. They are then also answered after
+    each cycle, or as `evaluation.every` says."""
     patience: Positive = 3
     """Measured cycles without a new best before the run ends."""
     min_delta: Share = 0.01
@@ -397,6 +402,17 @@ class RaftConfig(RootBlock):
         """Requests that one engine works on at once."""
         samples = self.raft.samples_per_prompt
         return (self.generation.batch_size or max(8, MIN_REQUESTS // samples)) * samples
+
+    @property
+    def cycles_sample_alike(self) -> bool:
+        """Whether an unchanged model gets the same rewards in each cycle, but for chance."""
+        raft = self.raft
+        changes_prompts = raft.dynamic_sampling or raft.prefill_from_reference or self.generation.few_shot_cycles
+        return not (changes_prompts or raft.exploration_scale or self.generation.temperature_start)
+
+    @property
+    def cycles_without_deadline(self) -> int:
+        return self.raft.num_cycles or recipe.CYCLES
 
     @property
     def attention(self) -> str | None:

@@ -5,6 +5,8 @@ docs/concepts/raft.md#the-recipe says on which models it was measured. A stored 
 
 from __future__ import annotations
 
+CYCLES = 5
+"""The number of cycles of a run that has no deadline to train until."""
 SAMPLES_PER_PROMPT = 4
 """Further samples mostly repeat the right answers of the first ones, so their time is better spent on other prompts."""
 SAMPLES_PER_UPDATE = 128
@@ -19,23 +21,18 @@ WARMUP_STEPS = 16
 MIN_PROMPTS = 4
 AVERAGE_STEPS = 50
 MAX_UNDOS = 3
-TRIAL_REFERENCES = 256
-"""The first cycle trains on at most this many references, so that a loss shows early."""
 MIN_REFERENCE_STEPS = 2 * WARMUP_STEPS
 """Few references get smaller steps, and then more epochs. Otherwise their cycle would end with the warm-up."""
 DROPOUT = 0.0
 """Each sample is trained on once, and dropout costs a sixth of a step on a CPU."""
 TEMPERATURE = 0.7
-STALLED_TEMPERATURE = 1.0
 KEPT_SHARE = 1.0
 """All right answers have the same reward, so a smaller share would drop some of them at random."""
-EXPLORATION_SCALE = 0.4
-"""Without `raft.refine`, a run that has stalled samples from its adapter at this strength."""
 KEYS = (
     *("training.batch_size", "training.gradient_accumulation_steps", "training.learning_rate", "lora.dropout"),
     *("generation.temperature", "raft.samples_per_prompt", "raft.keep_top_percent", "raft.adaptive"),
     *("evaluation.holdout", "generation.stop_repetition", "raft.references", "raft.teacher_answers"),
     *("raft.min_prompts", "training.warmup_steps", "training.keep_optimizer", "training.average_steps"),
-    *("training.refining_rate", "raft.refine"),
+    *("training.refining_rate", "raft.refine", "raft.lr_decay"),
 )
 """A control shares these settings with its run."""

@@ -38,11 +38,16 @@ def assign_parts(texts: Sequence[str], shares: Sequence[float], seed: int = 0) -
     """
     numbers = group_alike(texts)
     if 2 * max(Counter(numbers).values(), default=0) > len(texts):  # they may be alike only in their boilerplate
-        boilerplate = _find_boilerplate(texts)
-        numbers = group_alike([_remove_sentences(text, boilerplate) for text in texts])
+        numbers = group_problems(texts)
     first: dict[int, str] = {}
     families = [first.setdefault(number, text) for text, number in zip(texts, numbers, strict=True)]
     return assign_groups(families, shares, seed)
+
+
+def group_problems(texts: Sequence[str]) -> list[int]:
+    """Return a group number for each text. Texts that are alike apart from their boilerplate share one."""
+    boilerplate = _find_boilerplate(texts)
+    return group_alike([_remove_sentences(text, boilerplate) for text in texts])
 
 
 def _find_boilerplate(texts: Sequence[str]) -> set[str]:

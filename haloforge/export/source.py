@@ -14,6 +14,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, VerifiedSample
 from haloforge.core.sealing import unseal_secrets
 from haloforge.jobs.preparation.lengths import fit_to_context
+from haloforge.jobs.preparation.split import add_test_set
 from haloforge.jobs.preparation.tasks import read_all_tasks, read_tasks
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
@@ -22,6 +23,7 @@ from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.sft import STATISTICS
+from haloforge.run.folders.statistics import get_split
 from haloforge.run.reports.status import read_status
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
@@ -97,9 +99,10 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     started_in = Path(read_status(folder, count_rows=False).launch.folder)
     try:
         with chdir(started_in if started_in.is_dir() else "."):
-            held_out = read_all_tasks(config, run.statistics["run"].get("identity") or {}).held_out
+            _, own_tasks, named_sets = read_all_tasks(config, run.statistics["run"].get("identity") or {})
     except BadInput as e:
         raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
+    held_out = add_test_set(get_split(run.statistics), own_tasks, named_sets)
     if not held_out:
         return source
     tasks = _take_first(next(iter(held_out.values())), most)

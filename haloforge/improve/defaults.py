@@ -13,6 +13,7 @@ from haloforge.hardware.sizing import measure_hardware
 from haloforge.model.checkpoint import find_model, resolve_start_point
 from haloforge.model.known import list_models
 from haloforge.model.project_form import decide_form
+from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.rendering import load_tokenizer
 from haloforge.readiness.fit import recommend_models
 
@@ -48,8 +49,10 @@ def turn_off_reasoning(config: RaftConfig) -> RaftConfig:
 
     Reference answers have no reasoning, so the model is measured and exported as it is trained.
     """
-    base = resolve_start_point(find_model(str(config.start_point))).base_dir
-    if "enable_thinking" not in str(load_tokenizer(base, config.model.trust_remote_code).chat_template):
+    start = resolve_start_point(find_model(str(config.start_point)))
+    config = inherit_prompt_format(config, start)
+    tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
+    if "enable_thinking" not in str(tokenizer.chat_template):
         return config
     variables = {"enable_thinking": False, **config.model.chat_template_kwargs}
     return config.with_values({"model.chat_template_kwargs": variables})

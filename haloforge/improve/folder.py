@@ -114,7 +114,9 @@ class ImproveFolder:
     def create(self, request: Mapping[str, Any], overrides: Mapping[str, Any]) -> RaftConfig:
         """Store the request and its settings. `overrides` are the user's settings for `raft train`, by dotted key."""
         has_own_sets = any(key.startswith(("evaluation.holdout", "evaluation.prompts")) for key in overrides)
-        settings: dict[str, Any] = {} if has_own_sets else {"evaluation.prompts": self.validation_set}
+        # The test tasks are measured by later steps, so the run draws none.
+        own_split = {"evaluation.prompts": self.validation_set, "evaluation.holdout": 0.0}
+        settings: dict[str, Any] = {} if has_own_sets else own_split
         settings |= defaults.choose_settings(overrides)
         settings |= {"prompts": str(self.train), "output_dir": str(self.run)}
         config = schema.resolve(RaftConfig, [schema.ConfigLayer("command line", settings)]).config

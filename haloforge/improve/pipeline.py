@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import logging
-import math
 import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
@@ -45,9 +44,9 @@ from haloforge.model.checkpoint import find_model, read_json_object, resolve_sta
 from haloforge.page.serving import serve_page
 from haloforge.processes.engine_link import offer_engine_server, stop_engine_server
 from haloforge.progress.listeners import format_duration
-from haloforge.run.folders.run import Checkpoint, RunFolder
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import find_checkpoint_entry
 from haloforge.run.loop.forecast import read_forecast
-from haloforge.run.loop.references import MAX_CYCLES
 
 log = logging.getLogger("haloforge")
 
@@ -59,7 +58,6 @@ LATE_SHARE = 0.02
 """A step is stopped once it is late by this share of the whole time. Only an unmeasured export may still follow."""
 MIN_RAFT_SAMPLES = 256
 """Without references, RAFT is not begun for fewer samples than this."""
-MIN_CYCLE_S = 60.0
 MIN_QUANTISATION_TASKS = 30
 """With fewer validation tasks, a file that quantisation has damaged would often pass by chance."""
 
@@ -233,7 +231,7 @@ class Pipeline:
         try:
             with self._steps.limit_time(self._add_slack(deadline)):  # a cycle may take longer than was expected
                 settings = self._finish_fine_tuning(deadline) if folder.sft.exists() else folder.settings
-                options = (*self._choose_cycles(deadline), *deadline.format_option(), "--keep-going")
+                options = (*self._choose_cycles(), *deadline.format_option(), "--keep-going")
                 self._experiment.train("--config", settings, *options)
         except StepFailed as e:
             if not (self._steps.is_done(FINE_TUNE_STEP) or folder.list_cycles()):
@@ -241,13 +239,9 @@ class Pipeline:
             self._training_failed = True
             log.warning("%s; going on with the best model so far", e)
 
-    def _choose_cycles(self, deadline: Deadline) -> Sequence[str]:
-        """Ask for three times as many cycles as seem to fit, because they speed up as answers get shorter."""
-        if "num_cycles" in self._config.raft.model_fields_set:
-            return ()
-        cycle_s = max(MIN_CYCLE_S, self._cycle_samples * self._folder.read_plan().task_s)
-        begun = max(MAX_CYCLES, len(self._folder.list_cycles()))
-        return "--cycles", str(begun + math.ceil(3 * max(1, deadline.seconds_left) / cycle_s))
+    def _choose_cycles(self) -> Sequence[str]:
+        """Unless the user has set a number, train until the deadline, also where an earlier release stored one."""
+        return () if "num_cycles" in self._config.raft.model_fields_set else ("--set", "raft.num_cycles=null")
 
     def _finish_fine_tuning(self, deadline: Deadline) -> Path:
         """Finish the step that a folder of 0.3.0 has begun, and return the settings with which RAFT goes on."""
@@ -273,7 +267,7 @@ class Pipeline:
     def _finish(self) -> str:
         """Check the run's model for harm, measure and export it, and return the summary."""
         folder, experiment, cycles = self._folder, self._experiment, self._folder.list_cycles()
-        raft_gained = bool(cycles) and _has_gained(RunFolder.read(folder.run))
+        raft_gained = bool(cycles) and RunFolder.read(folder.run).best.cycle > 0
         has_gained = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(1)}
         choice = self._choose([stage for stage, gained in has_gained.items() if gained])
         best = choice.locate_model(folder)
@@ -307,7 +301,8 @@ class Pipeline:
             write_text(folder.provisional, "{}\n")
         else:
             folder.provisional.unlink(missing_ok=True)
-        trained = {"cycles": len(folder.list_cycles()), "stages": [stage.name for stage in stages]}
+        last_cycle = max((int(model.name.split("_")[1]) for model in folder.list_cycles()), default=0)
+        trained = {"cycles": last_cycle, "stages": [stage.name for stage in stages]}
         if checkpoints := sorted(model.name for model in folder.run.glob("cycle_*_at_*/")):
             trained["checkpoints"] = checkpoints
         stored = read_json_object(folder.choice)
@@ -339,7 +334,8 @@ class Pipeline:
         if self._config.evaluation.prompts not in (self._folder.validation_set, str(self._folder.validation)):
             return None
         run = RunFolder.read(model)
-        return run.list_checkpoints().get(run.best)
+        entry = find_checkpoint_entry(run.statistics, run.best)
+        return entry.get("validation") if entry else None
 
     def _choose_quantisation(self, model: Path, before: Result) -> list[str]:
         """Return the options for the smallest file that keeps the gain, or for Q8_0 if too few tasks could tell."""
@@ -364,10 +360,3 @@ class Pipeline:
             limit = None if "--no-check" in options else self._add_slack(self._deadline)
             with allow_failure(), self._steps.limit_time(limit):
                 self._steps.run(EXPORT_STEP, "export", model, *options, *files)
-
-
-def _has_gained(run: RunFolder) -> bool:
-    """Whether the run's best model beats its start point. A run that validates has decided so by choosing it."""
-    rates = run.list_checkpoints()
-    best, start = rates.get(run.best), rates.get(Checkpoint(0))
-    return run.best.cycle > 0 and (bool(run.list_validation()) or best is None or start is None or best > start)

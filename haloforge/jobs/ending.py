@@ -10,11 +10,12 @@ from typing import Any
 from haloforge.core.launch import Launch, format_command
 from haloforge.page import findings
 from haloforge.page.samples import SampleIndex
-from haloforge.page.summary import find_passed_over, judge_run, list_criteria
+from haloforge.page.summary import judge_run, list_criteria
 from haloforge.progress.listeners import LOG_FILE, RESTART_NOTICE
-from haloforge.run.folders.run import TRAINING_FILES, Checkpoint, RunFolder
+from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 from haloforge.run.reports import advice, report
 from haloforge.run.reports.model_card import format_serve_command, name_model
+from haloforge.run.reports.status import format_continuation
 
 
 def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> list[str]:
@@ -33,10 +34,12 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
     log_file = run.path / LOG_FILE
     if log_file.is_file() and (restarts := log_file.read_bytes().count(RESTART_NOTICE.encode())):
         lines.append(f"restarts after a failure: {restarts}; their causes are in {log_file}")
+    if rollbacks := statistics["rollbacks"]:
+        lines.append(f"went back to the best checkpoint: {len(rollbacks)}×, last because {rollbacks[-1]['reason']}")
     lines += _describe_model(run)
     can_go_on = not report.has_given_up(statistics)
     if can_go_on and state == "stopped":
-        lines.append(f"continue: {launch.format_raft('--output', run.path)}")
+        lines.append(f"continue: {format_continuation(run, launch, run.path)}")
     elif can_go_on and state == "finished" and any(report.list_trained(statistics)):
         options = ["--cycles", str(statistics["cycles"][-1]["cycle"] + 2)]
         if config.get("early_stopping", {}).get("enabled"):  # it would end the run again at once
@@ -49,18 +52,16 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
 def _explain(run: RunFolder, config: dict[str, Any], finding: findings.Finding, samples: SampleIndex) -> str | None:
     """Say why the run shows no gain; None if it does, or has not come so far."""
     tried = report.list_trained(run.statistics)
+    checkpoints = run.statistics["checkpoints"]
     if tried and not any(tried):
         return advice.explain_no_training(run.statistics)
-    if tried and finding.word in (findings.TOO_FEW, findings.NOT_MEASURED):
-        tasks, has_file = samples.tasks.rows, bool(config.get("evaluation", {}).get("prompts"))
-        if (held_out := sum(task.held_out for task in tasks)) < advice.FEW_HELD_OUT:
-            return f"{advice.explain_few_held_out(held_out, len(tasks), has_file)} (in a new run)"
-    has_raft_begun = len(tried) > len(run.reference_cycles)
-    if run.reference_cycles and "validation" in run.cycle(1) and not (run.best.cycle or has_raft_begun):
-        return "the references have not helped on the validation prompts, and RAFT has not trained: let the run go on"
-    is_another_delivered = run.list_validation() and run.best.cycle and find_passed_over(run.statistics)
-    if finding.word in (findings.WORSE, findings.NO_CHANGE) and not is_another_delivered:
-        return advice.explain_no_gain(run, finding.word == findings.WORSE)
+    if tried and finding.word in (findings.TOO_FEW, findings.NOT_MEASURED) and finding.tasks < advice.FEW_HELD_OUT:
+        has_file = bool(config.get("evaluation", {}).get("prompts"))
+        return f"{advice.explain_few_held_out(finding.tasks, len(samples.tasks.rows), has_file)} (in a new run)"
+    if finding.word in (findings.WORSE, findings.NO_CHANGE, findings.NO_GAIN):
+        has_lost = any("clear_loss" in entry and entry["cycle"] not in run.reference_cycles for entry in checkpoints)
+        is_worse = finding.word == findings.WORSE or has_lost or bool(run.statistics["rollbacks"])
+        return advice.explain_no_gain(run, is_worse)
     return None
 
 
@@ -79,9 +80,6 @@ def _describe_model(run: RunFolder) -> Iterator[str]:
         is_adapter = (model / "adapter_config.json").exists()
         adapter = f", a LoRA adapter of {name_model(Path(statistics['run']['base']))}" if is_adapter else ""
         yield f"model: {model} (best cycle: {report.name_best(statistics) if best else '0, the start point'}{adapter})"
-        if judged := find_passed_over(statistics):
-            other = run.locate(Checkpoint(judged["cycle"], judged.get("eval_update")))
-            yield f"the first line is about {other}, which was not chosen"
         yield report.describe_references(statistics)
         proofs = (entry["swap"]["proof"] or {} for entry in statistics["cycles"] if "swap" in entry)
         if not (is_adapter and any(proof.get("decided_by", "").startswith("merged") for proof in proofs)):

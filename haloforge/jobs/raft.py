@@ -70,7 +70,7 @@ def run_job(
     from haloforge.jobs.raft_setup import set_up_run
     from haloforge.run.loop.forecast import forecast
     from haloforge.run.loop.raft import run_raft
-    from haloforge.run.loop.stopping import is_finished
+    from haloforge.run.loop.stopping import count_cycles, is_finished
 
     sheet = TimeSheet()
     config, prepared, folder = _check_inputs(resolved, fresh)
@@ -94,7 +94,8 @@ def run_job(
         log.info("run folder: %s", folder.path)
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
         _require_same_run(folder, config, prepared)
-        if forecast_s is not None or not is_finished(folder, config):
+        num_cycles = count_cycles(folder, config, deadline, prepared.control_of)
+        if forecast_s is not None or not is_finished(folder, config, num_cycles):
             sheet.carry_over(folder.statistics["run"].get("seconds", {}))
             run_with_restarts(attempt, folder.path)
             folder.save_seconds(sheet)
@@ -102,7 +103,7 @@ def run_job(
     if forecast_s is None:
         if prepared.control_of:
             show(*report.compare_with_control(RunFolder.read(prepared.control_of).statistics, folder.statistics))
-        show(*format_ending(folder, read_launch(), "stopped" if folder.is_mid_cycle else "finished"))
+        show(*format_ending(folder, read_launch(), "stopped" if folder.is_unfinished else "finished"))
     return folder
 
 
@@ -113,16 +114,17 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
     if not fresh and prepared.start.has_weights:
         _require_same_run(folder, config, prepared)
     done = sum(1 for entry in folder.statistics["cycles"] if entry["cycle"] and entry.get("complete"))
-    resumes = f", continues after cycle {done} of {config.raft.num_cycles}" if folder.statistics["cycles"] else ""
-    samples = len(prepared.prompts) * config.raft.samples_per_prompt
-    held_out = ", ".join(f"{name} {len(prompts)}" for name, prompts in prepared.held_out.items()) or "none"
+    cycles = config.raft.num_cycles or f"{config.cycles_without_deadline}, or until a deadline"
+    resumes = f", continues after cycle {done} of {cycles}" if folder.statistics["cycles"] else ""
+    samples = len(prepared.training) * config.raft.samples_per_prompt
+    held_out = ", ".join(f"{name} {len(prompts)}" for name, prompts in prepared.test_sets.items()) or "none"
     show(
         "dry run: nothing was started, and everything but the cluster was checked",
         f"start point: {prepared.start.adapter_dir or prepared.start.base_name}",
-        f"prompts: {len(prepared.prompts)} to train on; held out: {held_out}",
+        f"prompts: {len(prepared.training)} to train on; held out: {held_out}; to validate: {len(prepared.validation)}",
         f"references to try first: {len(prepared.references.texts) if prepared.references else 'none'}",
-        f"samples per cycle: {samples}; cycles: {config.raft.num_cycles}; verifier: {config.verifier.type}",
-        *_describe_recipe(config, len(prepared.prompts)),
+        f"samples per cycle: {samples}; cycles: {cycles}; verifier: {config.verifier.type}",
+        *_describe_recipe(config, len(prepared.training)),
         f"run folder: {prepared.output}{resumes}",
         "settings that are not defaults:",
         *(f"  {line}" for line in schema.format_config(replace(resolved, config=config), defaults=False)),
@@ -134,13 +136,13 @@ def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
     training, raft = config.training, config.raft
     step = training.batch_size * training.gradient_accumulation_steps
     steps = max(training.min_steps, math.ceil(raft.count_cycle_prompts(prompts) * training.epochs / step))
-    refines = raft.refine and raft.reacts_to_stalls
+    refines = raft.refines_adapters
     return [
         f"recipe: {step} samples a step at a learning rate of {training.learning_rate:g} ({config.method}), dropout "
-        f"{config.lora.dropout:g}, temperature {config.generation.temperature_at(1, raft.num_cycles):g}, "
+        f"{config.lora.dropout:g}, temperature {config.generation.temperature_at(1, 1):g}, "
         f"{raft.keep_top_percent:.0%} of the distinct right answers kept",
         f"optimizer steps per cycle: about {steps}, if one answer per prompt is kept on average",
-        *(["raft.refine lowers the default rate for a model that is fine-tuned or has stalled"] if refines else []),
+        *(["raft.refine lowers the default rate for a run that starts from an adapter"] if refines else []),
     ]
 
 

@@ -26,6 +26,7 @@ from haloforge.progress.stages import Stage
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.run import RaftRun
+from haloforge.run.loop.stopping import count_cycles
 from haloforge.run.loop.update_planning import decide_update_size
 from haloforge.run.reports.curves import Curves
 from haloforge.run.reports.overview import Overview, PinnedLine
@@ -58,14 +59,15 @@ async def set_up_run(
         AsyncExitStack() as open_until_end,
     ):
         file.facts |= {"dashboard": cluster.dashboard, "ray_address": cluster.address, "namespace": cluster.namespace}
-        move_bar = open_until_end.enter_context(show_progress_bar(cluster, config.raft.num_cycles))
+        num_cycles = count_cycles(folder, config, deadline, prepared.control_of)
+        move_bar = open_until_end.enter_context(show_progress_bar(cluster, num_cycles))
 
         def publish(share: float, line: str) -> None:
             file.facts["overview"] = line
             move_bar(share)
             pinned.write(line)
 
-        samples = config.raft.count_cycle_prompts(len(prepared.prompts)) * config.raft.samples_per_prompt
+        samples = config.raft.count_cycle_prompts(len(prepared.training)) * config.raft.samples_per_prompt
         progress.add(Overview(folder, samples, deadline, publish))
         metrics = RayMetrics(folder.path.name)
         progress.add(metrics)
@@ -80,7 +82,7 @@ async def set_up_run(
         gpu_engines = 0 if plan.gpus.mode == "cpu" else len(plan.engines)
         config = decide_update_size(
             plan.config,
-            len(prepared.prompts),
+            len(prepared.training),
             sync_restarts_engine(start, plan),
             prepared.control_of,
             gpu_engines,
@@ -98,7 +100,7 @@ async def set_up_run(
         run = RaftRun(
             config,
             folder,
-            prepared.prompts,
+            prepared.training,
             prepared.held_out,
             actors.generator,
             actors.verifier,
@@ -114,6 +116,7 @@ async def set_up_run(
             engines=actors.generator.engines,
             replay=prepared.replay,
             references=prepared.references,
+            validation=prepared.validation,
         )
         sheet.book_remainder(None)
         yield run
@@ -123,6 +126,7 @@ async def set_up_run(
 def _record_identity(folder: RunFolder, config: RaftConfig, prepared: PreparedRun, nodes: dict[str, Any]) -> None:
     """Store what the run is. This waits until the actors have started, so that no refused setting is kept for later."""
     folder.statistics["run"] |= {"identity": prepared.identity(config), "name": folder.path.name}
+    folder.statistics["run"]["split"] = prepared.split
     if prepared.left_out:
         folder.statistics["run"]["left_out"] = prepared.left_out
     folder.write_config(config.model_dump(mode="json"))

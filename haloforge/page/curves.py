@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from haloforge.core.records import VIOLATION
-from haloforge.run.folders.run import CycleEntry
+from haloforge.run.folders.statistics import CheckpointEntry, CycleEntry, HeldOutFigures, Statistics, get_split
 from haloforge.run.reports.report import STAGES
 from haloforge.run.rollout.significance import compute_wilson_interval
 
-Point = tuple[int, float, float, float]
-"""Cycle, share, and the two ends of its interval."""
+Point = tuple[float, float, float, float]
+"""Cycles done, share, and the two ends of its interval."""
 
 
 def compute_interval(share: float, half: float | None, tasks: int | None) -> tuple[float, float]:
@@ -21,10 +21,12 @@ def compute_interval(share: float, half: float | None, tasks: int | None) -> tup
     return max(0.0, low), min(1.0, high)
 
 
-def list_held_out_curves(cycles: Sequence[CycleEntry]) -> dict[str, dict[str, list[Point]]]:
+def list_held_out_curves(statistics: Statistics) -> dict[str, dict[str, list[Point]]]:
     """Return the points of each curve, by held-out set and then by metric."""
     sets: dict[str, dict[str, list[Point]]] = {}
-    for entry in cycles:
+    measured: list[tuple[float, HeldOutFigures]] = [(entry["cycle"], entry) for entry in statistics["cycles"]]
+    measured += [(_find_position(entry), entry) for entry in statistics["checkpoints"]]
+    for position, entry in sorted(measured, key=lambda pair: pair[0]):
         for name, figures in entry.get("eval", {}).items():
             curves = sets.setdefault(name, {"greedy": [], "pass@1": []})
             shares = {"greedy": figures.get("greedy"), "pass@1": figures.get("pass_at_1")}
@@ -32,8 +34,24 @@ def list_held_out_curves(cycles: Sequence[CycleEntry]) -> dict[str, dict[str, li
             for figure, share in shares.items():
                 if share is not None:
                     low, high = compute_interval(share, halves.get(figure), figures.get("prompts"))
-                    curves[figure].append((entry["cycle"], share, low, high))
+                    curves[figure].append((position, share, low, high))
     return sets
+
+
+def list_validation_curve(statistics: Statistics) -> list[Point]:
+    """Return the rate of each checkpoint on the validation tasks."""
+    split = get_split(statistics)
+    tasks = len(split["validation"] or split["groups"].get(split["validation_set"] or "", ()))
+    validated = [entry for entry in statistics["checkpoints"] if "validation" in entry]
+    return [
+        (_find_position(entry), entry["validation"], *compute_interval(entry["validation"], None, tasks))
+        for entry in validated
+    ]
+
+
+def _find_position(entry: CheckpointEntry) -> float:
+    """Earlier releases did not store how far a cycle had come."""
+    return entry.get("position", entry["cycle"] - 0.5)
 
 
 def list_training_curves(cycles: Sequence[CycleEntry]) -> dict[str, list[Point]]:

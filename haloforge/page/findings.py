@@ -7,20 +7,28 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from haloforge.page.samples import SampleIndex
+from haloforge.page.tasks import name_group
+from haloforge.run.folders.statistics import Checkpoint, Statistics, find_checkpoint_entry, get_split
 from haloforge.run.reports.advice import FEW_HELD_OUT
-from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
+from haloforge.run.rollout.paired_gain import Groups, estimate_gain, make_scores, number_groups
 
 BETTER, WORSE, TOO_EARLY, NOT_MEASURED = "Better", "Worse", "Too early to say", "Not measured"
-TOO_FEW, NO_CHANGE = "Too few tasks to tell", "No clear change"
+TOO_FEW, NO_CHANGE, NO_GAIN = "Too few tasks to tell", "No clear change", "No gain"
 
 
 class Side(NamedTuple):
-    """A run's model after a cycle."""
+    """One checkpoint of a run."""
 
+    statistics: Statistics
     samples: SampleIndex
-    cycle: int
+    checkpoint: Checkpoint
     words: str
     """The side's label in a sentence, such as "at the start"."""
+
+    def find_greedy(self) -> dict[tuple[str, int], int]:
+        entry = find_checkpoint_entry(self.statistics, self.checkpoint)
+        has_cycle_files = entry is not None and entry.get("has_cycle_files")
+        return self.samples.find_greedy(Checkpoint(self.checkpoint.cycle) if has_cycle_files else self.checkpoint)
 
 
 class Change(NamedTuple):
@@ -43,26 +51,48 @@ class Finding:
     """The labels of the two sides; None if nothing could be compared."""
     won: list[Change] = field(default_factory=list)
     lost: list[Change] = field(default_factory=list)
+    tasks: int = 0
+    """The number of tasks that were compared."""
 
 
-def compare_sides(first: Side, second: Side, groups: Collection[str] = ()) -> Finding:
-    """Compare the second side with the first, on all common tasks or on those of some groups."""
-    before, after = first.samples.find_greedy(first.cycle), second.samples.find_greedy(second.cycle)
+def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Finding:
+    """Compare the second side with the first, on all common tasks or on those of some held-out sets."""
+    before = first.find_greedy()
+    after = second.find_greedy()
     pairs = [Change(second.samples.rows[after[key]].task, before[key], after[key]) for key in before.keys() & after]
-    pairs = [pair for pair in pairs if not groups or second.samples.tasks.rows[pair.task].group in groups]
+    if sets:
+        wanted = {name_group(name) for name in sets}
+        pairs = [pair for pair in pairs if second.samples.tasks.rows[pair.task].group in wanted]
     if not pairs:
         return Finding(NOT_MEASURED, f"no held-out task has a verdict both {first.words} and {second.words}.")
-    was = {pair for pair in pairs if first.samples.rows[pair.before].solved}
-    now = {pair for pair in pairs if second.samples.rows[pair.after].solved}
-    won, lost = sorted(now - was), sorted(was - now)
-    p = mcnemar(len(won), len(lost))
-    if is_chance := p >= CHANCE_LEVEL:
-        word = TOO_FEW if len(pairs) < FEW_HELD_OUT else NO_CHANGE
+
+    pairs.sort()
+    was = make_scores(first.samples.rows[pair.before].solved for pair in pairs)
+    now = make_scores(second.samples.rows[pair.after].solved for pair in pairs)
+    won = [pair for pair, change in zip(pairs, now - was, strict=True) if change > 0]
+    lost = [pair for pair, change in zip(pairs, now - was, strict=True) if change < 0]
+
+    groups = _find_groups(second, pairs)
+    gain = estimate_gain(now, was, groups)
+    if gain.is_significant:
+        word = BETTER if gain.mean > 0 else WORSE
     else:
-        word = BETTER if len(won) > len(lost) else WORSE
+        word = TOO_FEW if len(pairs) < FEW_HELD_OUT else NO_CHANGE
+
+    group_count = len(set(groups))
+    grouped = f", counted in {group_count:,} groups of related tasks" if group_count < len(pairs) else ""
+    p_value = "p < 0.0001" if gain.p_value < 1e-4 else f"p = {gain.p_value:.3g}"
     reason = (
-        f"{len(now) / len(pairs):.0%} of {len(pairs):,} held-out tasks are solved {second.words}, "
-        f"{len(was) / len(pairs):.0%} {first.words}; {len(won)} won and {len(lost)} lost "
-        f"{'may be' if is_chance else 'is more than'} chance ({'p < 0.0001' if p < 1e-4 else f'p = {p:.3g}'})."
+        f"{now.mean():.0%} of {len(pairs):,} held-out tasks are solved {second.words}, {was.mean():.0%} {first.words}; "
+        f"{len(won)} won and {len(lost)} lost {'is more than' if gain.is_significant else 'may be'} chance "
+        f"({p_value}{grouped})."
     )
-    return Finding(word, reason, (first.words, second.words), won, lost)
+    return Finding(word, reason, (first.words, second.words), won, lost, len(pairs))
+
+
+def _find_groups(side: Side, pairs: Collection[Change]) -> Groups:
+    """Number the tasks' groups. In a folder of an earlier release, each task is its own."""
+    stored = get_split(side.statistics)["groups"]
+    group_of = {(name_group(name), id_): group for name, members in stored.items() for id_, group in members.items()}
+    tasks = [side.samples.tasks.rows[pair.task] for pair in pairs]
+    return number_groups(group_of.get((task.group, task.id), task) for task in tasks)

@@ -18,11 +18,12 @@ from typing import Any, NamedTuple
 from haloforge.core.records import UNDECIDED
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
+from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.rollout.verified import solves
 
 MAX_SAMPLES = 1_000_000
 """The number of samples at which reading a run stops, because the browser holds a row for each."""
-_VERDICTS_FILE = re.compile(r"cycle_(\d+)_(eval_)?verified\.jsonl")
+_VERDICTS_FILE = re.compile(r"cycle_(\d+)_(eval_)?verified(?:_at_(\d+))?\.jsonl")
 
 
 class SampleRow(NamedTuple):
@@ -43,10 +44,12 @@ class SampleRow(NamedTuple):
 
 @dataclass
 class _Sheet:
-    """The training samples of one cycle, or its held-out ones."""
+    """The training samples of one cycle, or the held-out ones of one checkpoint."""
 
     cycle: int
     held_out: bool
+    update: int
+    """0: the cycle's end."""
     samples: FollowedFile
     verdicts: FollowedFile
     stamps: tuple[Stamp, Stamp] = (None, None)
@@ -76,7 +79,7 @@ class SampleIndex:
         self.all_have_checks = False
         """The fallback for older folders, which do not record `has_checks` for each task."""
         self._folder = folder
-        self._sheets: dict[tuple[int, bool], _Sheet] = {}
+        self._sheets: dict[tuple[int, bool, int], _Sheet] = {}
         self._places: list[tuple[FollowedFile, int]] = []
 
     @property
@@ -91,7 +94,7 @@ class SampleIndex:
         """Note which files have grown. Returns False if rows that were read are gone, so that a new index is due."""
         for name in os.listdir(self._folder) if self._folder.is_dir() else ():
             found = _VERDICTS_FILE.fullmatch(name)
-            if found and (key := (int(found[1]), bool(found[2]))) not in self._sheets:
+            if found and (key := (int(found[1]), bool(found[2]), int(found[3] or 0))) not in self._sheets:
                 samples = FollowedFile(self._folder / name.replace("verified", "samples"))
                 self._sheets[key] = _Sheet(*key, samples, FollowedFile(self._folder / name))
         for sheet in self._sheets.values():
@@ -110,12 +113,12 @@ class SampleIndex:
 
     def get_held_out_stamps(self, cycles: list[int]) -> list[tuple[Stamp, Stamp]]:
         """Return stamps that change if held-out answers arrive after their statistics, as in a folder being copied."""
-        return [self._sheets[cycle, True].stamps for cycle in cycles if (cycle, True) in self._sheets]
+        return [sheet.stamps for sheet in self._sheets.values() if sheet.held_out and sheet.cycle in cycles]
 
-    def find_greedy(self, cycle: int) -> dict[tuple[str, int], int]:
+    def find_greedy(self, checkpoint: Checkpoint) -> dict[tuple[str, int], int]:
         """Map each held-out task's (id, checksum) to the number of its greedy zero-shot answer, if that is decided."""
         greedy = {}
-        if sheet := self._sheets.get((cycle, True)):
+        if sheet := self._sheets.get((checkpoint.cycle, True, checkpoint.update or 0)):
             self._read(sheet)
             for number in sheet.numbers:
                 row = self.rows[number]
@@ -158,7 +161,8 @@ class SampleIndex:
         for offset, row in sheet.samples.read_new():
             number = self.tasks.find_number(row, sheet.held_out, (sheet.samples, offset))
             few_shot, cut_off = bool(row.get("bare_prompt_token_ids")), row["finish_reason"] != "stop"
-            sheet.by_id[row["id"]] = (number, row["id"].rpartition("/")[2], row["temperature"], few_shot, cut_off)
+            name = row["id"].rpartition("/")[2] + (f" after update {sheet.update}" if sheet.update else "")
+            sheet.by_id[row["id"]] = (number, name, row["temperature"], few_shot, cut_off)
             yield row["id"]
 
 

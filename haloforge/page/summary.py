@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
 import yaml
@@ -11,17 +11,25 @@ import yaml
 from haloforge.config import RaftConfig, find_changed_values
 from haloforge.core.secrecy import select_shown_settings
 from haloforge.page import curves
-from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
+from haloforge.page.findings import NO_GAIN, NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.samples import SampleIndex
-from haloforge.page.tasks import name_group
-from haloforge.run.folders.run import VALIDATION_SET, CycleEntry, Statistics, is_dropped
-from haloforge.run.reports.report import describe_references, name_best, name_moment
+from haloforge.page.tasks import HELD_OUT_GROUP
+from haloforge.run.folders.statistics import (
+    Checkpoint,
+    Statistics,
+    find_checkpoint_entry,
+    find_test_figures,
+    get_best,
+    get_checkpoint,
+    get_split,
+)
+from haloforge.run.reports.report import describe_references
 
 
 def summarise_run(statistics: Statistics, config: dict[str, Any], samples: SampleIndex) -> dict[str, Any]:
     cycles = statistics["cycles"]
-    measured = [entry["cycle"] for entry in cycles if entry.get("eval")]
-    sets = curves.list_held_out_curves(cycles)
+    measured = sorted({entry["cycle"] for entry in (*cycles, *statistics["checkpoints"]) if entry.get("eval")})
+    sets = curves.list_held_out_curves(statistics)
     by_set = {name: judge_run(statistics, samples, name) for name in sets if any(measured) and len(sets) > 1}
     changed = select_shown_settings(find_changed_values(RaftConfig, config))
     return {
@@ -31,6 +39,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
         "measured": measured,
         "held_out": [{"name": name, "curves": of_set} for name, of_set in sets.items()],
         "by_set": {name: f"{found.word}: {found.reason}" for name, found in by_set.items() if found.sides},
+        "validation": curves.list_validation_curve(statistics),
         "training": curves.list_training_curves(cycles),
         "times": curves.list_times(cycles),
         "settings": yaml.safe_dump(changed, sort_keys=False, allow_unicode=True) if changed else "",
@@ -43,59 +52,61 @@ def list_criteria(statistics: Statistics) -> set[str]:
     return {part["criterion"] for part in parts if "criterion" in part}
 
 
-def _list_test_sets(statistics: Statistics) -> set[str]:
-    """The held-out sets that had no part in choosing `final_model`, if validation prompts chose it."""
-    names = {name for entry in statistics["cycles"] for name in entry.get("eval", {})}
-    return names - {VALIDATION_SET} if statistics["run"].get("validation") else set()
-
-
-def find_judged(statistics: Statistics) -> CycleEntry | None:
-    """Return the cycle that a run is judged by: with test sets `final_model`, else the last measured."""
-    run, measured = statistics["run"], [entry for entry in statistics["cycles"] if entry["cycle"] and entry.get("eval")]
-    if _list_test_sets(statistics):
-        best = statistics["best_cycle"], run.get("best_update")
-        measured += [entry for entry in measured if (entry["cycle"], entry.get("eval_update")) == best]
-    return measured[-1] if measured else None
-
-
-def find_passed_over(statistics: Statistics) -> CycleEntry | None:
-    """Return the judged cycle if it was dropped, or `final_model` is an earlier one."""
-    judged, best = find_judged(statistics), statistics["best_cycle"]
-    if not judged or best is None:
-        return None
-    is_earlier_update = statistics["run"].get("best_update") not in (None, judged.get("eval_update"))
-    is_earlier = best < judged["cycle"] or (best == judged["cycle"] and is_earlier_update)
-    return judged if is_earlier or is_dropped(judged) else None
-
-
 def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | None = None) -> Finding:
-    """Compare the judged cycle with the start, on the given set, else on the test sets, else on all held-out tasks."""
-    if judged := find_judged(statistics):
-        trained = Side(samples, judged["cycle"], name_moment(judged))
-        names = [held_out_set] if held_out_set else _list_test_sets(statistics)
-        return compare_sides(Side(samples, 0, "at the start"), trained, [*map(name_group, names)])
+    """Compare the selected model with the start point: on the given set, or else on the test sets."""
+    best = get_best(statistics)
     start = next((entry for entry in statistics["cycles"] if entry.get("complete")), None)
     if start is None:
         return Finding(TOO_EARLY, "nothing has been measured yet.")
-    if start.get("eval"):
+    if statistics["best_cycle"] == 0:
+        return Finding(NO_GAIN, f"final_model is the start point. {_describe_validation(statistics)}".strip())
+    if not start.get("eval"):
+        return Finding(NOT_MEASURED, "this run holds no tasks out (evaluation.holdout, evaluation.prompts).")
+    if not best.cycle:
         return Finding(TOO_EARLY, "only the start has been measured so far.")
-    return Finding(NOT_MEASURED, "this run holds no tasks out (evaluation.holdout, evaluation.prompts).")
+    if "eval" not in find_test_figures(statistics, best):
+        reason = f"the selected model is tested when the run ends. {_describe_validation(statistics)}"
+        return Finding(TOO_EARLY, reason.strip())
+
+    # Without excerpts, a folder does not tell which set a task is in.
+    selecting_set = get_split(statistics)["validation_set"]
+    knows_sets = all(task.group != HELD_OUT_GROUP for task in samples.tasks.rows) and bool(samples.tasks.rows)
+    test_sets = [name for name in start["eval"] if name != selecting_set and knows_sets]
+    sets = [held_out_set] if held_out_set else test_sets
+
+    before = Side(statistics, samples, Checkpoint(0), "at the start")
+    finding = compare_sides(before, Side(statistics, samples, best, best.moment), sets)
+    if finding.sides and selecting_set and (not sets or selecting_set in sets):
+        return replace(finding, reason=f"{finding.reason} These tasks selected the model, so the figure flatters.")
+    return finding
+
+
+def _describe_validation(statistics: Statistics) -> str:
+    """Give the validation rate of the selected checkpoint, or of the newest if the start point is selected."""
+    best = get_best(statistics)
+    start = find_checkpoint_entry(statistics, Checkpoint(0))
+    entry = find_checkpoint_entry(statistics, best) if best.cycle else next(reversed(statistics["checkpoints"]), None)
+    if not (start and entry and "validation" in start and "validation" in entry):
+        return ""
+    moment = get_checkpoint(entry).moment
+    return f"Of the validation tasks, {entry['validation']:.0%} are solved {moment}, {start['validation']:.0%} before."
 
 
 def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str | None]:
     raft = config.get("raft", {})
     yield config.get("model", {}).get("name") or config.get("sft_checkpoint")
-    if planned := raft.get("num_cycles"):
-        done = sum(1 for entry in statistics["cycles"] if entry["cycle"] and entry.get("complete"))
+    done = sum(1 for entry in statistics["cycles"] if entry["cycle"] and entry.get("complete"))
+    if planned := raft.get("num_cycles") or statistics["run"].get("num_cycles"):
         yield f"{done} of {planned} cycle{'s' * (planned > 1)} complete"
+    elif done:
+        yield f"{done} cycle{'s' * (done > 1)} complete"
     if raft.get("control_of"):
         yield f"the control of {raft['control_of']}"
 
 
 def _list_notes(statistics: Statistics) -> Iterator[str]:
-    if find_passed_over(statistics):
-        best = f"that of cycle {name_best(statistics)}" if statistics["best_cycle"] else "the start point"
-        yield f"final_model is {best}. The best of several scores flatters, so this page judges by the last one."
+    if rollbacks := len(statistics["rollbacks"]):
+        yield f"The run went back to its best checkpoint {'once' if rollbacks == 1 else f'{rollbacks} times'}."
     if any("references" in entry for entry in statistics["cycles"]) and statistics["best_cycle"] is not None:
         yield f"{describe_references(statistics).capitalize()}."
     if list_criteria(statistics) - {"passed"}:

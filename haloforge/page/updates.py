@@ -8,6 +8,7 @@ from typing import Any
 
 from haloforge.page.findings import TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.watched import WatchedRun
+from haloforge.run.reports.report import choose_comparable
 
 FIRST_SAMPLES, MOST_SAMPLES = 1000, 20_000
 """Samples per update. The first is small, so that the page shows at once; the browser asks until it has all."""
@@ -64,10 +65,10 @@ def _collect_news(run: WatchedRun, has: Known) -> dict[str, Any]:
 
 
 def _compare_runs(other: WatchedRun, run: WatchedRun) -> Finding:
-    """Compare two runs at the last cycle that both have measured, so that neither had longer to learn."""
-    cycle = max({*run.summary["measured"]} & {*other.summary["measured"]}, default=0)
-    if not cycle:
+    of_other, of_run, moment = choose_comparable(other.statistics, run.statistics)
+    if not (of_other.cycle or of_run.cycle):
         return Finding(TOO_EARLY, "no cycle after the start is measured in both runs.")
     return compare_sides(
-        Side(other.samples, cycle, f"by {other.name}"), Side(run.samples, cycle, f"by {run.name} after cycle {cycle}")
+        Side(other.statistics, other.samples, of_other, f"by {other.name}"),
+        Side(run.statistics, run.samples, of_run, f"by {run.name} {moment}"),
     )

@@ -102,7 +102,8 @@ class WatchedRun:
         self.reading += 1
         self.edition += 1
         self.samples = SampleIndex(self.folder)
-        self.summary = summarise_run(RunFolder(self.folder).statistics, {}, self.samples)
+        self.statistics = RunFolder(self.folder).statistics
+        self.summary = summarise_run(self.statistics, {}, self.samples)
         self._excerpts = None
         self._status: RunStatus | None = None
         self._signs: object = None
@@ -113,7 +114,7 @@ class WatchedRun:
         signs = [driver, *(read_stamp(self.folder / name) for name in (STATISTICS_FILE, CONFIG_FILE))]
         if self._status is None or self._signs != (signs, self.samples.get_held_out_stamps(self.summary["measured"])):
             self._status = read_status(self.folder, count_rows=False)
-            statistics = self._status.statistics
+            self.statistics = statistics = self._status.statistics
             self.samples.all_have_checks = list_criteria(statistics) == {"passed"}
             note_secrets(config := RunFolder(self.folder).read_config() or {})  # earlier releases stored them
             self.summary = summarise_run(statistics, config, self.samples)
@@ -151,5 +152,5 @@ def _suggest(status: RunStatus) -> tuple[str, str] | None:
     if status.holder and (line := format_stop_command(status.holder)):
         return "To stop it", line
     if status.state == "stopped" and not has_given_up(status.statistics):
-        return "To continue", status.launch.format_raft("--output", status.folder.absolute())
+        return "To continue", status.format_continuation()
     return None

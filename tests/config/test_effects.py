@@ -128,7 +128,8 @@ def observe_loop(config, verifier=FakeVerifier):
     folder.statistics["run"]["base"] = prepared.start.base_dir
     generator, trainer = FakeGenerator(answer), FakeTrainer()
     ports = (generator, verifier(), trainer)
-    play(RaftRun(config, folder, prepared.prompts, prepared.held_out, *ports, replay=prepared.replay))
+    inputs = {"replay": prepared.replay, "validation": prepared.validation}
+    play(RaftRun(config, folder, prepared.training, prepared.held_out, *ports, **inputs))
     return sorted(map(repr, generator.requests)), trainer.updates, prepared.first_prompt
 
 
@@ -136,6 +137,7 @@ LOOP = RAFT | {"raft.num_cycles": 3, "raft.samples_per_prompt": 4, "evaluation.p
 LOOP |= {"evaluation.samples": 1, "raft.prompts_per_update": "all"}
 SCHEDULE = {"generation.temperature_start": 1.0, "generation.temperature_end": 0.5}
 STOPPING = {"early_stopping.enabled": True, "early_stopping.patience": 1}
+VALIDATED = STOPPING | {"evaluation.prompts": {"validation": "held.jsonl"}}
 IN_THE_LOOP = {
     "prompts": ("held.jsonl", {"evaluation.prompts": None}),
     "seed": 1,
@@ -175,12 +177,13 @@ IN_THE_LOOP = {
     "verifier.untested": (True, {"prompts": "untested.jsonl"}),
     "evaluation.prompts": None,
     "evaluation.holdout": (0.5, {"evaluation.prompts": None}),
+    "evaluation.validation_share": 0.25,
     "evaluation.samples": 2,
     "evaluation.every": 2,
     "evaluation.base_temperatures": [0.3],
-    "early_stopping.enabled": (False, STOPPING),
-    "early_stopping.patience": (5, STOPPING),
-    "early_stopping.min_delta": (0.9, STOPPING),
+    "early_stopping.enabled": (False, VALIDATED),
+    "early_stopping.patience": (5, VALIDATED),
+    "early_stopping.min_delta": (0.9, VALIDATED),
 }
 
 

@@ -26,7 +26,7 @@ def test_a_run_of_the_last_release_keeps_its_defaults(tmp_path, file):
     stored = RaftConfig().model_dump(mode="json")
     stored["training"] |= {"batch_size": 2, "gradient_accumulation_steps": 16, "learning_rate": 5e-5}
     stored["lora"]["dropout"] = 0.05
-    stored["raft"] |= {"keep_top_percent": 0.5, "samples_per_prompt": 8}
+    stored["raft"] |= {"keep_top_percent": 0.5, "samples_per_prompt": 8, "num_cycles": 5, "lr_decay": 0.85}
     stored["evaluation"] |= {"holdout": 0.05, "samples": 4}
     del stored["raft"]["adaptive"]
     RunFolder(tmp_path).write_config(stored)

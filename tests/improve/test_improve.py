@@ -71,7 +71,7 @@ class FakeCommands:
         self.forecast = Forecast(30, 10, 4, 5, 1, 40, 0.0, 0.0, cycle_s=600)
         self.typed, self.fails, self.best, self.more, self.lines = [], None, 2, {}, {}
         self.references = {}
-        self.gain, self.validation = 1 / 4, []
+        self.gain = 1 / 4
         self.solved = {"before": 2, "few-shot": 4, "fine-tuned": 6, "after": 9, "validation-fine-tuned": 3}
         """How many of ten tasks each measurement solves; 1 if it is not listed."""
         self.exit_code, self.stops_after_cycles = 3, False
@@ -144,7 +144,10 @@ class FakeCommands:
             run.write_json("forecast.json", asdict(self.forecast))
             (run.path / "cycle_1_forecast_samples.jsonl").touch()
         else:
-            run.statistics["best_cycle"], run.statistics["run"]["validation"] = self.best, self.validation
+            run.statistics["best_cycle"] = self.best
+            run.statistics["checkpoints"] = [
+                {"cycle": n, "update": None, "samples": n, "validation": n * self.gain} for n in range(4)
+            ]
             run.statistics["cycles"] = [
                 {"cycle": n, "complete": True, "trained": True, "eval": {"validation": {"greedy": n * self.gain}}}
                 | (self.references if n == 1 else {})
@@ -205,7 +208,9 @@ def test_a_pipeline_that_failed_before_it_trained_anything_resumes_and_says_what
     assert fake.lines["export"]["--reference"] == "0.500", "the best cycle's rate"
     shown = capsys.readouterr().out
     assert shown.startswith("page: http://127.0.0.1:")
-    assert re.search(r"^\$ haloforge raft train --config '.*' --cycles \d+ --hours 7\.\d+ --keep-going$", shown, re.M)
+    assert re.search(
+        r"^\$ haloforge raft train --config '.*' --set raft.num_cycles=null --hours 7\.\d+ --keep-going$", shown, re.M
+    )
     with pytest.raises(BadInput, match="begun with another seed"):
         fake.improve(seed=5)
 
@@ -240,9 +245,9 @@ def test_a_model_that_llama_cpp_cannot_convert_or_measure_is_exported_all_the_sa
     assert re.search(f"The exported model was not measured.\nTo use the model.*{use}", fake.improve(), re.S)
 
 
-@pytest.mark.parametrize(("validation", "is_exported"), [(8, True), (0, False)])
-def test_a_model_that_ties_is_exported_only_if_the_runs_validation_chose_it(fake, validation, is_exported):
-    fake.gain, fake.validation = 0, [*map(str, range(validation))]
+@pytest.mark.parametrize(("best", "is_exported"), [(2, True), (0, False)])
+def test_a_model_that_ties_is_exported_only_if_the_runs_validation_chose_it(fake, best, is_exported):
+    fake.gain, fake.best = 0, best
     fake.improve()
     assert ("export" in fake.typed) == is_exported
 

@@ -7,6 +7,7 @@ import os
 import shlex
 import sys
 
+import numpy as np
 import pytest
 
 from haloforge.commands import raft as command
@@ -21,12 +22,12 @@ from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.jobs.preparation.tasks import find_task_file
 from haloforge.jobs.preparation.warnings import check_prospects
-from haloforge.page.summary import find_passed_over
 from haloforge.progress.listeners import log_to_file
 from haloforge.run.folders.output import resolve_config
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import make_split
 from haloforge.run.reports import advice
-from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
+from haloforge.run.rollout.paired_gain import estimate_gain, number_groups
 from tests.support.fake_runs import read_ending
 from tests.support.page_runs import play_run
 
@@ -90,23 +91,20 @@ def test_a_worse_model_gets_a_lower_rate_unless_it_is_a_control(tmp_path):
 )
 def test_a_cycle_that_the_deadline_ended_is_explained_by_its_updates(tmp_path, solved, left_out, cause):
     update = {"prompts": {"a": 4, "b": 4}, "solved": solved, "left_out": left_out, "report": {"optimizer_steps": 3}}
-    run = write_run(tmp_path, DROPPED, {"eval_update": 2}, updates=[update] * 2)
+    run = write_run(tmp_path, DROPPED, {}, updates=[update] * 2)
     said = advice.explain_no_gain(run, is_worse=False)
     assert (said.startswith(cause), "go on" in said) == (True, True)
 
 
 def test_a_run_that_ends_after_dropping_its_references_says_so_and_can_go_on(tmp_path):
     run = write_run(tmp_path, DROPPED)
+    run.statistics["best_cycle"] = 0
+    run.statistics["run"]["base"] = str(tmp_path)
     run.write_config({"early_stopping": {"enabled": True}})
-    _, cause, _, more, *_ = format_ending(run, Launch())
+    first, cause, *_, more, _, _ = format_ending(run, Launch())
+    assert first == "No gain: final_model is the start point."
     assert cause.startswith("likely cause: the references have not helped")
     assert more.endswith("--cycles 3 --set early_stopping.enabled=false")
-
-
-@pytest.mark.parametrize(("best", "judged", "is_other"), [(1, None, True), (1, 2, True), (2, 2, False)])
-def test_a_model_from_earlier_in_the_judged_cycle_is_not_the_judged_one(tmp_path, best, judged, is_other):
-    statistics = write_run(tmp_path, {"eval": {"a": {}}, "eval_update": judged}).statistics
-    assert bool(find_passed_over(statistics | {"best_cycle": 1, "run": {"best_update": best}})) == is_other
 
 
 def test_a_program_gets_its_path_unless_the_users_shell_finds_the_same(tmp_path, monkeypatch):
@@ -122,8 +120,11 @@ def test_a_program_gets_its_path_unless_the_users_shell_finds_the_same(tmp_path,
 
 
 def test_the_numbers_of_held_out_tasks_that_are_named_do_what_is_said():
-    assert mcnemar(advice.MIN_WON, 0) < CHANCE_LEVEL <= mcnemar(advice.MIN_WON - 1, 0)
-    assert mcnemar(15, 5) < CHANCE_LEVEL
+    def is_shown(won, lost):
+        changes = np.array([1.0] * won + [-1.0] * lost)
+        return estimate_gain(changes, 0 * changes, number_groups(range(won + lost))).is_significant
+
+    assert (is_shown(advice.MIN_WON, 0), is_shown(advice.MIN_WON - 1, 0), is_shown(15, 5)) == (True, False, True)
     share = float(advice.explain_few_held_out(20, 419).partition("holdout=")[2].split()[0])
     assert int(share * 419) == advice.ENOUGH_HELD_OUT
 
@@ -159,9 +160,11 @@ def test_a_job_knows_where_it_was_submitted_and_how_to_send_a_missing_file(tmp_p
         prepare_sft(SftConfig.model_validate({"data": {"train_file": "my rows"}}))
 
 
-def check(tmp_path, *tasks, held_out=100, **verifier):
-    measured = {"heldout": {str(n): Task(str(n), "") for n in range(held_out)}}
-    prepared = PreparedRun(tmp_path, {task.id: task for task in tasks}, measured, None, None)
+def check(tmp_path, *tasks, held_out=100, validation=40, **verifier):
+    sizes = {"heldout": held_out, "validation": validation}
+    measured = {name: {str(n): Task(str(n), "") for n in range(size)} for name, size in sizes.items()}
+    split = make_split() | {"validation_set": "validation"}
+    prepared = PreparedRun(tmp_path, {task.id: task for task in tasks}, measured, None, None, split=split)
     check_prospects(RaftConfig.model_validate({"verifier": verifier}), prepared)
 
 
@@ -172,13 +175,16 @@ def test_tasks_that_can_teach_or_show_nothing_are_named_before_the_start(tmp_pat
     for task, verifier in ((parsed, {"args": {"cpu_s": 2}}), (Task("s", "Add.", "powershell"), {"type": "powershell"})):
         with pytest.raises(BadInput, match="can never be trained on"):
             check(tmp_path, task, **verifier)
-    check(tmp_path, parsed, run_after_compile=True)
     check(tmp_path, parsed, type="execution", args={"test_cases": [{"input": "", "output": "1"}]})
-    check(tmp_path, built)
     assert not caplog.text
+    check(tmp_path, parsed, run_after_compile=True)
+    check(tmp_path, built)
+    assert caplog.text.count("the model can learn to compile and solve nothing") == 2
     check(tmp_path, parsed, built, held_out=1)
     assert "1 of 2 tasks, such as 'p'" in caplog.text
     assert "1 held-out task can show no gain; about 100 would" in caplog.text
+    check(tmp_path, built, validation=12)
+    assert "12 validation tasks are too few to decide which checkpoint is best" in caplog.text
     check(tmp_path, built, check_only=True)
     assert "with verifier.check_only no sample is trained on" in caplog.text
 

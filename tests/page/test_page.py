@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import re
 import shutil
 import time
@@ -61,13 +62,13 @@ def read_refusal(client, *arguments, **values):
         return f"{reply.code} {reply.read().decode()}"
 
 
-def test_the_sentence_is_about_the_last_cycle_and_not_the_best(finished, tmp_path):
+def test_the_sentence_is_about_the_selected_model_and_not_the_best_on_the_test_tasks(finished, tmp_path):
     assert say(finished) == (
         "Better: 75% of 12 held-out tasks are solved after cycle 2, 8% at the start; "
-        f"9 won and 1 lost is more than chance (p = {2 * (1 + 10) / 2**10:.3g})."
+        f"9 won and 1 lost is more than chance (p = {math.erfc((9 - 1 - 1) / math.sqrt(2 * 10)):.3g})."
     )
     play_run(tmp_path / "fallen", ({0}, set(range(12)), {0, 1}))
-    assert "final_model is that of cycle 1" in look(tmp_path / "fallen")["summary"]["notes"][0]
+    assert "17% of 12 held-out tasks are solved after cycle 2" in say(tmp_path / "fallen")
 
 
 @pytest.mark.parametrize(

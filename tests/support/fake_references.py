@@ -1,38 +1,48 @@
-"""Runs with references, on fakes whose skill follows from what the served adapter was trained on."""
+"""Runs with references, on fakes whose skill follows from the cycle that the served adapter is from."""
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 
 from haloforge.core.records import Sample
-from tests.support.fake_runs import Following, make_small
+from tests.support.fake_runs import Following, make_small, validate_on
 from tests.support.fakes import FakeTrainer, prompt
 
-TASKS = {str(number): replace(prompt(str(number)), reference=f"reference {number}") for number in range(400)}
+TASKS = {str(number): replace(prompt(str(number)), reference=f"reference {number}") for number in range(120)}
+VALIDATION = [prompt(str(number)) for number in range(1000, 1100, 2)]
 
 
-class FakeReferences:
+def write_references():
     """Every tenth fails its tests."""
+    return {id_: f"{'bad' if id_.endswith('0') else 'good'} ```reference```" for id_ in TASKS}
 
-    texts = {id_: f"{'bad' if id_.endswith('0') else 'good'} reference" for id_ in TASKS}  # noqa: RUF012
+
+@dataclass
+class FakeReferences:
+    texts: dict[str, str] = field(default_factory=write_references)
+
+    @property
+    def without_fences(self):
+        return FakeReferences({id_: text.replace("```", "") for id_, text in self.texts.items()})
 
     def make_sample(self, request):
-        return Sample(
-            request.id, request.prompt.id, request.cycle, 0, self.texts[request.prompt.id], (1,), (2,), "stop"
-        )
+        text = self.texts[request.prompt.id]
+        return Sample(request.id, request.prompt.id, request.cycle, 0, text, (1,), (2,), "stop")
 
 
-def make(path, skills, word="", **raft):
-    """`skills` is the share of prompts that the greedy answer solves, by the cycle whose adapter is served."""
+def make(path, skills, word="", interval=10**6, **raft):
+    """`skills` is the share of prompts that the greedy answer solves, by cycle. A cycle has three updates."""
 
     def answer(request, served):
         if request.for_training:
             return "good" if request.seed % 2 else "bad"
-        return f"good{word}" if int(request.prompt.id.strip("su")) % 100 < 100 * skills[served] else "bad"
+        is_right = int(request.prompt.id.strip("su")) % 100 < 100 * skills[served]
+        return ("good" if is_right else "bad") + word
 
     trainer = FakeTrainer()
     trainer.averages = True
-    raft = {"num_cycles": len(skills) - 1, "prompts_per_update": 100, "samples_per_prompt": 1, **raft}
+    raft = {"num_cycles": len(skills) - 1, "prompts_per_update": 40, "samples_per_prompt": 1, **raft}
     run = make_small(path, Following(answer), trainer=trainer, **raft)
-    run.prompts, run.references = TASKS, FakeReferences()
-    return run
+    run.prompts = TASKS
+    run.references = FakeReferences()
+    return validate_on(run, VALIDATION, interval)

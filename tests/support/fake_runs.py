@@ -44,6 +44,14 @@ def make_run(path, generator=None, verifier=None, trainer=None, held_out=HELD_OU
     )
 
 
+def validate_on(run, tasks, interval=None):
+    """Give a run validation tasks, and optionally its own number of samples between two validations."""
+    run.validation = {task.id: task for task in tasks}
+    if interval:
+        run.folder.statistics["run"]["interval"] = interval
+    return run
+
+
 def play(run):
     """Run to the end; an error inside task groups comes out as itself."""
     try:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.data.likeness import normalise_text
 from haloforge.data.overlap import find_leaks
+from haloforge.data.splitting import ShownCode
+from haloforge.trainer.sft_rows import SftRow
 
 log = logging.getLogger("haloforge")
 
@@ -55,11 +57,39 @@ def drop_leaks(
     return {id_: prompts[id_] for at, id_ in enumerate(ids) if at not in gone}
 
 
+def find_shown_tasks(prompts: Iterable[Task], candidates: Iterable[Task]) -> list[Task]:
+    """Return the candidates whose text or solution is in the few-shot context of one of the prompts."""
+    contexts = {prompt.few_shot for prompt in prompts if prompt.few_shot}
+    if not contexts:
+        return []
+    shown = ShownCode(normalise_text("\n".join(turn.text for turn in turns)) for turns in contexts)
+
+    def is_shown(text: str) -> bool:
+        plain = normalise_text(text)
+        return len(plain) >= MIN_LEAK_CHARACTERS and shown.has(plain)
+
+    return [task for task in candidates if is_shown(task.text) or is_shown(task.reference or "")]
+
+
 def refuse_leaked_answers(prompts: Iterable[Task], held_out: Iterable[Task]) -> None:
     """Raise BadInput if a prompt's few-shot context contains the text or the solution of a held-out task."""
-    contexts = {normalise_text("\n".join(turn.text for turn in turns)) for turns in {one.few_shot for one in prompts}}
-    for prompt in held_out:
-        for what, text in (("text", prompt.text), ("solution", prompt.reference or "")):
-            text = normalise_text(text)
-            if len(text) >= MIN_LEAK_CHARACTERS and any(text in context for context in contexts):
-                raise BadInput(f"the few-shot context contains the {what} of the held-out task {prompt.id}: remove it")
+    if leaked := find_shown_tasks(prompts, held_out):
+        raise BadInput(
+            f"the few-shot context contains the text or the solution of the held-out task {leaked[0].id}: remove it"
+        )
+
+
+def drop_leaked_rows(rows: Sequence[SftRow], held_out: Sequence[Task]) -> list[SftRow]:
+    """Return the replayed rows without those that answer a held-out task, or one that says nearly the same."""
+    # A row may have the prompt as it was asked, with an instruction or a schema around the question.
+    measured = [(task.id, text) for task in held_out for text in {task.text, task.subject}]
+    leaks = find_leaks([row.prompt or row.completion for row in rows], measured, one_author=True)
+    if leaks:
+        log.warning(
+            "%d of %d rows of replay.file are left out, because they answer held-out tasks such as %r",
+            len(leaks),
+            len(rows),
+            leaks[0].measured_name,
+        )
+    leaked = {leak.text_index for leak in leaks}
+    return [row for index, row in enumerate(rows) if index not in leaked]

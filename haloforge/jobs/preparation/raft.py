@@ -22,6 +22,7 @@ from haloforge.jobs.preparation.memory import require_raft_memory
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_language_hint
 from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
 from haloforge.jobs.preparation.replay import read_replay_examples
+from haloforge.jobs.preparation.split import add_missing_groups, find_unused, separate_validation
 from haloforge.jobs.preparation.start import ask_as_trained, find_start, require_method, warn_of_limits
 from haloforge.jobs.preparation.tasks import choose_tasks, make_bad_rows
 from haloforge.judge.languages.sql.verifier import SqlVerifier
@@ -32,6 +33,8 @@ from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import Split, make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.run.verifier_settings import build_verifier_arguments
@@ -46,6 +49,7 @@ class PreparedRun:
 
     output: Path
     prompts: dict[str, Task]
+    """The tasks for training, and those that the split has drawn for validation."""
     held_out: dict[str, dict[str, Task]]
     start: StartPoint
     control_of: Path | None
@@ -60,6 +64,20 @@ class PreparedRun:
     """The decided `generation.project_form`."""
     replay: Sequence[TrainingExample] = ()
     references: ReferenceAnswers | None = None
+    split: Split = field(default_factory=make_split)
+
+    @cached_property
+    def training(self) -> dict[str, Task]:
+        """The prompts without the split's validation tasks."""
+        return separate_validation(self.split, self.prompts, self.held_out)[0]
+
+    @cached_property
+    def validation(self) -> dict[str, Task]:
+        return separate_validation(self.split, self.prompts, self.held_out)[1]
+
+    @property
+    def test_sets(self) -> dict[str, dict[str, Task]]:
+        return {name: members for name, members in self.held_out.items() if name != self.split["validation_set"]}
 
     @property
     def every_prompt(self) -> list[Task]:
@@ -130,21 +148,22 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     if missing:
         raise BadInput(
             f"{' and '.join(missing)} missing: set them in the config or with --model / --checkpoint and --prompts. "
-            f"The other settings are verifier {config.verifier.type}, cycles {config.raft.num_cycles}, "
+            f"The other settings are verifier {config.verifier.type}, cycles {config.cycles_without_deadline}, "
             f"output {config.output_dir}, lr_decay {config.raft.lr_decay}"
         )
     assert config.prompts is not None
     bad = make_bad_rows(config)
-    demo, prompts, held_out = choose_tasks(config, stored_identity, bad)
+    output = paths.resolve_output(config.output_dir)
+    control_of = paths.find_input(config.raft.control_of, "run") if config.raft.control_of else None
+    stored_split = _read_split(output if stored_identity else control_of)
+    (demo, prompts, held_out), split = choose_tasks(config, stored_identity, bad, stored_split)
     start = find_start(config, demo).with_permanent_folders()
     check_lora_settings(config, start)
-    control_of = paths.find_input(config.raft.control_of, "run") if config.raft.control_of else None
     verifier = kind_of(config.verifier.type)
     languages = tuple(verifier.rows) if issubclass(verifier, ProgramVerifier) else ()
-    output = paths.resolve_output(config.output_dir)
     require_method(config, start)
     warn_of_limits(config, start)
-    prepared = PreparedRun(output, prompts, held_out, start, control_of, languages=languages)
+    prepared = PreparedRun(output, prompts, held_out, start, control_of, languages=languages, split=split)
     drop = config.verifier.drop_untrusted
     unread = dict(bad.reasons)
     left_out = check_ready(config.verifier.type, build_verifier_arguments(config), prepared.every_prompt, drop, bad)
@@ -163,6 +182,11 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
         if not known:
             prepared = replace(prepared, prompts=drop_benchmark_tasks(prepared.prompts, config.prompts))
         prepared = prepared.with_each(name_function)
+    if not (known or stored_split):
+        split["unused"] = find_unused(split, prepared.prompts)
+    add_missing_groups(split, prepared.validation, prepared.held_out)
+    if not prepared.training:
+        raise BadInput("every prompt is held out, so none is left to train on; lower evaluation.validation_share")
     most, size = len(prepared.prompts), config.raft.prompts_per_update
     if isinstance(size, int) and size > most:
         raise BadInput(f"raft.prompts_per_update is {size}, but there are {most} prompts: lower it, or set it to all")
@@ -170,9 +194,16 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     prepared = prepared.with_groups(lambda group: apply_form(group, config))
     forms = [prompt.form if prompt.place else None for prompt in prepared.every_prompt]
     first = check_lengths(config, start.base_dir, prepared.every_prompt, forms)
-    replay = read_replay_examples(config, start.base_dir, first.longest_tokens + config.generation.max_new_tokens)
-    prepared = replace(prepared, references=collect_references(config, start, prepared.prompts), replay=replay)
+    measured = [task for members in (prepared.validation, *prepared.test_sets.values()) for task in members.values()]
+    longest = first.longest_tokens + config.generation.max_new_tokens
+    replay = read_replay_examples(config, start.base_dir, longest, measured)
+    prepared = replace(prepared, references=collect_references(config, start, prepared.training), replay=replay)
     return replace(prepared, first_prompt=first, project_form=config.generation.project_form)
+
+
+def _read_split(folder: Path | None) -> Split | None:
+    """A run that has begun keeps its split, and a control has that of its run."""
+    return RunFolder.read(folder).statistics["run"].get("split") if folder else None
 
 
 def _drop_leaks(prepared: PreparedRun, stored_identity: Mapping[str, Any]) -> PreparedRun:

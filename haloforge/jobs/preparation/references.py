@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
@@ -33,6 +33,12 @@ class ReferenceAnswers:
     """The answers by task id."""
     config: RaftConfig
     model_dir: str
+    bare_texts: Mapping[str, str] = field(default_factory=dict)
+    """The same without the fence, of those answers that got theirs from us."""
+
+    @cached_property
+    def without_fences(self) -> ReferenceAnswers:
+        return replace(self, texts={**self.texts, **self.bare_texts})
 
     @cached_property
     def _tokenizer(self) -> Any:
@@ -62,19 +68,20 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
             log.warning("raft.teacher_answers has no effect here, unless you set raft.references to true")
         return None
     usable = {id_: add_solution(task) for id_, task in tasks.items() if task.has_checks and not task.images}
-    texts = {id_: _write_answer(task) for id_, task in usable.items() if task.reference}
-    if raft.teacher_answers:
-        texts |= _read_teacher_answers(raft.teacher_answers, usable)
+    from_teacher = _read_teacher_answers(raft.teacher_answers, usable) if raft.teacher_answers else {}
+    own = [task for id_, task in usable.items() if task.reference and id_ not in from_teacher]
+    texts = {task.id: _write_answer(task, has_fence=True) for task in own} | from_teacher
+    bare_texts = {task.id: _write_answer(task, has_fence=False) for task in own}
     if not texts and raft.references is True:
         log.warning("raft.references has no effect, because no training task has both tests and a reference")
-    references = ReferenceAnswers(texts, config, start.base_dir)
+    references = ReferenceAnswers(texts, config, start.base_dir, bare_texts)
     if with_thought := next((id_ for id_, text in texts.items() if shows_thought(text)), None):
         references.render(tasks[with_thought])
     return references if texts else None
 
 
-def _write_answer(task: Task) -> str:
-    """Write the reference as a block of code. A body gets the head that ends the prompt, unless that is a method's."""
+def _write_answer(task: Task, has_fence: bool) -> str:
+    """Write the reference as an answer. A body gets the head that ends the prompt, unless that is a method's."""
     if task.place:
         return write_reference_answer(replace(task, asked_as="quoted"))
     code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
@@ -84,7 +91,7 @@ def _write_answer(task: Task) -> str:
     is_head = task.entry_point and task.entry_point in head and head.endswith(("{", ":"))
     if is_head and code[:1].isspace() and not head[0].isspace():  # a method would stand outside its class
         code = f"{head}\n{code}"
-    return f"```{task.language if task.names_language else ''}\n{code}\n```"
+    return f"```{task.language if task.names_language else ''}\n{code}\n```" if has_fence else code
 
 
 def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, str]:

@@ -10,7 +10,8 @@ from itertools import cycle, islice
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.records import TrainingExample
+from haloforge.core.records import Task, TrainingExample
+from haloforge.jobs.preparation.leaks import drop_leaked_rows
 from haloforge.model.rendering import load_tokenizer
 from haloforge.trainer.sft import make_examples
 from haloforge.trainer.sft_rows import SftRow, read_sft_rows
@@ -31,10 +32,16 @@ def mix_in_replay(rows: Sequence[SftRow], config: SftConfig) -> list[SftRow]:
     return [*rows, *islice(cycle(answers), count)]
 
 
-def read_replay_examples(config: RaftConfig, model_dir: str, max_tokens: int) -> list[TrainingExample]:
+def read_replay_examples(
+    config: RaftConfig, model_dir: str, max_tokens: int, held_out: Sequence[Task] = ()
+) -> list[TrainingExample]:
     """Return the replayed answers that are no longer than the run's own samples. Raises BadInput if there are none."""
-    if not (rows := _read_rows(config)):
+    rows = _read_rows(config)
+    if rows and not config.train_on_evaluation_data:
+        rows = drop_leaked_rows(rows, held_out)
+    if not rows:
         return []
+
     tokenizer = load_tokenizer(model_dir, config.model.trust_remote_code, config.model.template)
     examples = list(make_examples(tokenizer, rows, config.generation.system_prompt, max_tokens))
     if not examples:

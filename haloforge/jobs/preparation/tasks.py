@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import random
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -15,19 +14,18 @@ from haloforge.core.errors import BadInput
 from haloforge.core.launch import suggest_upload
 from haloforge.core.records import Task, Turn
 from haloforge.core.texts import read_text
-from haloforge.data.overlap import assign_groups
 from haloforge.demo.builtin import find_builtin_demo, find_builtin_file
 from haloforge.demo.folder import DemoFolder
-from haloforge.engine.seeds import derive_seed
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
+from haloforge.jobs.preparation.split import add_test_set, draw_split
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, read_prompts, refuse_evaluation_data
 from haloforge.judge.verifiers.custom import is_custom
+from haloforge.run.folders.run import TEST_SET
+from haloforge.run.folders.statistics import Split
 from haloforge.trainer.sft_rows import read_sft_rows
 
 log = logging.getLogger("haloforge")
-
-HELD_OUT_SHARE, MAX_HELD_OUT = 0.05, 256
 
 
 def read_tasks(
@@ -69,14 +67,14 @@ class Tasks(NamedTuple):
 
 
 def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: BadRows | None = None) -> Tasks:
-    """Read the config's training and held-out tasks. `stored_identity` is empty unless a run is resumed."""
+    """Read the config's tasks and its named sets. `stored_identity` is empty unless a run is resumed."""
     assert config.prompts is not None
     names = [config.start_point, config.prompts, *_name_held_out_files(config).values()]
     demo = find_builtin_demo(names, stored_identity.get("start_digest"))
     may_be_custom = is_custom(config.verifier.type) or config.verifier.type == "chain"
     bad = bad or make_bad_rows(config)
     prompts = read_tasks(config.prompts, "prompts", config.verifier.untested, demo, may_be_custom, bad)
-    return Tasks(demo, prompts, _read_held_out(config, prompts, demo, bad))
+    return Tasks(demo, prompts, _read_named_sets(config, demo, bad))
 
 
 def make_bad_rows(config: RaftConfig) -> BadRows:
@@ -87,29 +85,16 @@ def make_bad_rows(config: RaftConfig) -> BadRows:
 def _name_held_out_files(config: RaftConfig) -> Mapping[str, str]:
     """Return the files of `evaluation.prompts` by the names of their sets."""
     asked = config.evaluation.prompts
-    return {"heldout": asked} if isinstance(asked, str) else asked or {}
+    return {TEST_SET: asked} if isinstance(asked, str) else asked or {}
 
 
-def _read_held_out(
-    config: RaftConfig, prompts: Mapping[str, Task], demo: DemoFolder | None, bad: BadRows
-) -> dict[str, dict[str, Task]]:
-    if config.evaluation.prompts is not None:
-        sets = {
-            name: read_tasks(path, f"evaluation prompts {name!r}", config.verifier.untested, demo, bad=bad)
-            for name, path in _name_held_out_files(config).items()
-        }
-        _check_distinct(sets)
-        return sets
-    ids = sorted(prompts)
-    random.Random(derive_seed(config.seed, "holdout")).shuffle(ids)
-    holdout = config.evaluation.holdout
-    if holdout is None:
-        holdout = min(HELD_OUT_SHARE, MAX_HELD_OUT / max(1, len(ids)))
-    share = ids[: int(holdout * len(ids))]
-    if any(prompt.place for prompt in prompts.values()):
-        parts = assign_groups([prompts[id_].family for id_ in ids], [1, holdout], config.seed)
-        share = [id_ for id_, part in zip(ids, parts, strict=True) if part]
-    return {"heldout": {id_: prompts[id_] for id_ in sorted(share)}} if share else {}
+def _read_named_sets(config: RaftConfig, demo: DemoFolder | None, bad: BadRows) -> dict[str, dict[str, Task]]:
+    sets = {
+        name: read_tasks(path, f"evaluation prompts {name!r}", config.verifier.untested, demo, bad=bad)
+        for name, path in _name_held_out_files(config).items()
+    }
+    _check_distinct(sets)
+    return sets
 
 
 def _check_distinct(sets: Mapping[str, Mapping[str, Task]]) -> None:
@@ -123,27 +108,44 @@ def _check_distinct(sets: Mapping[str, Mapping[str, Task]]) -> None:
             owner[id_] = name
 
 
-def choose_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: BadRows | None = None) -> Tasks:
-    """Read the tasks, remove the held-out ones from the training set, and add the few-shot context."""
+def choose_tasks(
+    config: RaftConfig, stored_identity: Mapping[str, Any], bad: BadRows | None = None, split: Split | None = None
+) -> tuple[Tasks, Split]:
+    """Read the tasks, add the few-shot context, and take the held-out sets out of the prompts.
+
+    The split's own validation tasks are still among the prompts.
+
+    Args:
+        split: the one that is stored. None: it is drawn.
+    """
     assert config.prompts is not None
-    demo, prompts, held_out = read_all_tasks(config, stored_identity, bad)
-    taken = {(p.text, p.subject) for group in held_out.values() for p in group.values()}
-    trained = {id_: p for id_, p in prompts.items() if (p.text, p.subject) not in taken}
+    demo, prompts, named_sets = read_all_tasks(config, stored_identity, bad)
+    has_few_shot = config.generation.few_shot or any(prompt.few_shot for prompt in prompts.values())
+    if has_few_shot:
+        file = config.generation.few_shot
+        few_shot = read_few_shot(find_task_file(file, "few-shot context")) if file else ()
+        prompts = add_few_shot(prompts, few_shot)
+        named_sets = {name: add_few_shot(members, few_shot) for name, members in named_sets.items()}
+
+    split = split or draw_split(config, _without(prompts, named_sets), named_sets)
+    held_out = add_test_set(split, prompts, named_sets)
+    trained = _without(prompts, held_out)
     if len(trained) < len(prompts):
         log.info("%d of %d prompts are held out and not trained on", len(prompts) - len(trained), len(prompts))
     prompts = trained
+
     if not config.train_on_evaluation_data:
         marked = sum(bool(prompt.metadata.get(EVALUATION_KEY)) for prompt in prompts.values())
         refuse_evaluation_data(marked, len(prompts), config.prompts, "train_on_evaluation_data")
     if not prompts:
         raise BadInput("every prompt is held out, so none is left to train on; add prompts")
-    if config.generation.few_shot or any(prompt.few_shot for prompt in prompts.values()):
-        file = config.generation.few_shot
-        few_shot = read_few_shot(find_task_file(file, "few-shot context")) if file else ()
-        prompts = add_few_shot(prompts, few_shot)
-        held_out = {name: add_few_shot(group, few_shot) for name, group in held_out.items()}
-        refuse_leaked_answers(prompts.values(), [p for group in held_out.values() for p in group.values()])
-    return Tasks(demo, prompts, held_out)
+    refuse_leaked_answers(prompts.values(), [task for members in held_out.values() for task in members.values()])
+    return Tasks(demo, prompts, held_out), split
+
+
+def _without(prompts: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]]) -> dict[str, Task]:
+    taken = {(task.text, task.subject) for members in held_out.values() for task in members.values()}
+    return {id_: task for id_, task in prompts.items() if (task.text, task.subject) not in taken}
 
 
 def read_few_shot(path: Path) -> tuple[Turn, ...]:

@@ -12,16 +12,18 @@ from haloforge.core.records import Task
 from haloforge.demo.folder import DemoStart
 from haloforge.jobs.preparation.prompt_language import describe_missing_hints
 from haloforge.jobs.preparation.raft import PreparedRun
-from haloforge.jobs.preparation.tasks import HELD_OUT_SHARE
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.verifiers import kind_of
 from haloforge.judge.verifiers.arguments import list_parameters
 from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.programs import ProgramVerifier
-from haloforge.run.reports.advice import FEW_HELD_OUT, explain_few_held_out
+from haloforge.run.reports.advice import FEW_HELD_OUT, FEW_VALIDATION, explain_few_held_out, explain_few_validation
 from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
+
+EARLIER_HOLDOUT = 0.05
+"""The first releases stored this default, so their runs have it without anybody's asking."""
 
 
 def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
@@ -29,6 +31,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     raft = config.raft
     evaluation = config.evaluation
     tasks = prepared.every_prompt
+    has_named_tests = evaluation.prompts and not prepared.split["test"]
     warn_of_idle_settings(
         config,
         *list_training_rules(config),
@@ -41,7 +44,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
         ),
         (raft.prompts_per_update == "all", ON_POLICY_KEYS, "where a cycle is one update"),
         (
-            not (prepared.references or (raft.refine and raft.reacts_to_stalls) or raft.sample_weight == "relative"),
+            not (prepared.references or raft.refines_adapters or raft.sample_weight == "relative"),
             "training.refining_rate",
             "without references or raft.sample_weight: relative, unless raft.refine acts on adaptive on-policy updates",
         ),
@@ -53,17 +56,12 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
         ),
         (config.generation.temperature_start, "generation.temperature", "beside temperature_start and temperature_end"),
         (config.hardware.attn_implementation, "model.attn_implementation", "beside hardware.attn_implementation"),
-        (
-            evaluation.prompts and evaluation.holdout != HELD_OUT_SHARE,
-            "evaluation.holdout",
-            "beside evaluation.prompts",
-        ),
+        (has_named_tests and evaluation.holdout != EARLIER_HOLDOUT, "evaluation.holdout", "beside evaluation.prompts"),
+        (prepared.split["validation_set"], "evaluation.validation_share", "beside a named validation set"),
+        (not prepared.validation, "early_stopping", "without validation tasks"),
         (evaluation.samples == 0, "evaluation.base_temperatures", "with evaluation.samples: 0"),
-        (
-            not prepared.held_out,
-            "early_stopping evaluation.every evaluation.base_temperatures",
-            "without held-out prompts",
-        ),
+        (not prepared.held_out, "evaluation.base_temperatures", "without held-out prompts"),
+        (not prepared.held_out and evaluation.every != 1, "evaluation.every", "without held-out prompts"),
         (not any(task.images for task in tasks), "model.max_pixels", "on prompts without images"),
         (not any(task.few_shot for task in tasks), "generation.few_shot_cycles", "without a few-shot context"),
         (
@@ -100,10 +98,33 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
         if len(untrainable) == len(prepared.prompts):
             raise BadInput(problem)
         log.warning("%s", problem)
+    if compiled := [id_ for id_, task in prepared.prompts.items() if _is_only_compiled(config, task)]:
+        log.warning(
+            "%d of %d tasks, such as %r, have no tests, so every program that compiles is rewarded: the model can "
+            "learn to compile and solve nothing. Give them `tests` (docs/reference/tasks.md)",
+            len(compiled),
+            len(prepared.prompts),
+            compiled[0],
+        )
     if build_verifier_arguments(config)["check_only"]:
         log.warning("with verifier.check_only no sample is trained on, so this run cannot change the model")
-    if (held_out := sum(map(len, prepared.held_out.values()))) < FEW_HELD_OUT:
-        log.warning("%s", explain_few_held_out(held_out, len(prepared.every_prompt), bool(config.evaluation.prompts)))
+
+    if len(prepared.validation) < FEW_VALIDATION:
+        log.warning("%s", explain_few_validation(len(prepared.validation)))
+    # Who names only a validation set and holds nothing out tests the model elsewhere, as `improve` does.
+    tests_elsewhere = prepared.split["validation_set"] and config.evaluation.holdout == 0
+    test_tasks = sum(map(len, prepared.test_sets.values()))
+    if test_tasks < FEW_HELD_OUT and not tests_elsewhere:
+        has_file = bool(prepared.test_sets) and not prepared.split["test"]
+        log.warning("%s", explain_few_held_out(test_tasks, len(prepared.every_prompt), has_file))
+
+
+def _is_only_compiled(config: RaftConfig, task: Task) -> bool:
+    """Whether an answer to the task is trained on as soon as it builds."""
+    arguments = build_verifier_arguments(config)
+    if task.has_checks or arguments.get("test_cases") or arguments["check_only"] or is_custom(config.verifier.type):
+        return False
+    return config.verifier.type not in ("subprocess", "chain") and not _is_only_parsed(config, task)
 
 
 def _is_only_parsed(config: RaftConfig, task: Task) -> bool:

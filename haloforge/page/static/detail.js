@@ -14,7 +14,7 @@ function makeChip(sample, isChosen) {
     "data-key": sample.number,
   };
   const mark = { good: "✓", bad: "✗", open: "?" }[attributes.class];
-  return make("button", attributes, `${mark} ${sample.temperature || sample.fewShot ? sample.name : "greedy"}`);
+  return make("button", attributes, `${mark} ${sample.temperature || sample.fewShot ? sample.name : sample.name.replace(/^\d+/, "greedy")}`);
 }
 
 const listFacts = ({ language, temperature, fewShot, cutOff }) => [

@@ -50,4 +50,8 @@ export function showTrouble(...words) {
 }
 
 export const formatCount = (count) => count.toLocaleString("en");
-export const nameCycle = (cycle) => (cycle ? `cycle ${cycle}` : "start");
+
+export function nameCycle(cycle) {
+  if (!cycle) return "start";
+  return Number.isInteger(cycle) ? `cycle ${cycle}` : `within cycle ${Math.ceil(cycle)}`;
+}

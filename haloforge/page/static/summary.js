@@ -13,7 +13,7 @@ const nameSet = (name) => (name === "heldout" ? "Held-out tasks" : `Held-out tas
 const BANDS = "Bands are 95% intervals.";
 
 export function showSummary(run) {
-  const { finding, about, notes, held_out: sets, by_set: sentences, training, times, settings } = run.summary;
+  const { finding, about, notes, held_out: sets, by_set: sentences, validation, training, times, settings } = run.summary;
   document.title = `${run.name}: ${finding.word.toLowerCase()} · haloforge`;
   fill(findById("name"), run.name);
   fill(findById("finding"), makeSentence(finding));
@@ -24,6 +24,7 @@ export function showSummary(run) {
   fill(
     findById("curves"),
     sets.map(({ name, curves }) => makeChart(nameSet(name), Object.entries(curves), sentences[name] ?? BANDS)),
+    makeChart("Validation tasks", [["greedy", validation]], "They select the checkpoint, so its figure here flatters."),
     makeChart(
       "Training samples",
       Object.entries(training),

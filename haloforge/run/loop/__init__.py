@@ -4,9 +4,10 @@
     select             selection.py
     train              training.py
     sync               weight_sync.py
+    validate           checkpoints.py     when, which is best, and when to go back: decisions.py
     evaluate           evaluation.py
 
-`run.py` connects these stages. Bookkeeping is in `cycle.py`, resuming in `resuming.py`, the trial of references in
-`references.py`, signs of harm in `collapse.py`, and what ends a run early in `stopping.py`.
+`run.py` connects these stages. Bookkeeping is in `cycle.py`, resuming in `resuming.py`, SFT on references in
+`references.py`, going back in `rollback.py`, and what ends a run in `stopping.py`.
 The loop knows nothing of Ray, devices or terminals.
 """

@@ -22,18 +22,17 @@ from typing import Any, cast
 
 from haloforge.core.files import RowFile, make_folder, sync_paths
 from haloforge.core.records import Sample, TrainingExample
-from haloforge.model.project_form import record_form
+from haloforge.model.prompt_format import record_prompt_format
 from haloforge.run.folders.run import (
     FORECAST_FILES,
     TRAINING_FILES,
     RunFolder,
-    StageSeconds,
-    UpdateEntry,
     make_sample_row,
     make_verdict_row,
     parse_sample_row,
 )
-from haloforge.run.loop.diagnostics import warn_of_empty_updates
+from haloforge.run.folders.statistics import StageSeconds, UpdateEntry
+from haloforge.run.loop.diagnostics import warn_of_empty_updates, warn_of_unfinished_answers
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.policy import DECIDED, SamplingPolicy, observe_answers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
@@ -86,11 +85,16 @@ class Cycle:
         self.stage.update, self.stage.updates = min(len(self.done) + 1, len(self.plan)), len(self.plan)
         self.show_trained(0.0)
         self._shown = ExitStack()
+        self._is_open = False
         self._recorded_at = time.monotonic()
 
     @property
     def is_finished(self) -> bool:
         return len(self.done) >= len(self.plan)
+
+    def end_early(self) -> None:
+        """Give up the updates that are not done yet."""
+        del self.plan[len(self.done) :]
 
     def list_continued(self, update: int) -> list[Sample]:
         """The paused answers that go on in this update: those of the last update that it waits for."""
@@ -99,10 +103,12 @@ class Cycle:
     @contextmanager
     def pause(self) -> Iterator[None]:
         """Give the progress line to another stage, whose time counts for no update."""
+        was_shown = self._is_open
         self._shown.close()
         yield
-        self.stage.ended = None
-        self._shown.enter_context(self._monitor.progress.during(self.stage))
+        if was_shown:
+            self.stage.ended = None
+            self._shown.enter_context(self._monitor.progress.during(self.stage))
         self._recorded_at = time.monotonic()
 
     @property
@@ -144,7 +150,9 @@ class Cycle:
             self._shown.enter_context(self._monitor.progress.during(self.stage))
             for entry in self.done:
                 self.show_log_rows(entry["report"].get("log", []))
+            self._is_open = True
             yield
+            self._is_open = False
 
     def show_training_stage(self) -> None:
         """Replace the progress line of the samples by one that counts optimizer steps."""
@@ -185,13 +193,14 @@ class Cycle:
         solved = [one for one in rollout.verified if is_solved(one, self._prompts[one.sample.prompt_id])]
         answers = (*self.paused.of_update(update.number), *(one.sample for one in rollout.verified))
         new = [sample for sample in answers if sample.prompt_id in update.counts]
+        ended_right = Counter(one.sample.prompt_id for one in solved if one.sample.finish_reason == "stop")
         observes = self._config.raft.adaptive and not self.is_of_references
         return {
             "update": update.number,
             "prompts": update.counts,
             "openings": update.prefills,
             "solved": dict(Counter(one.sample.prompt_id for one in solved)),
-            "unended": sum(sample.finish_reason != "stop" for sample in new),
+            "rewards": [ended_right[id_] / count for id_, count in update.counts.items()],
             "kept": len(selection.kept),
             "kept_distinct": len({(one.sample.prompt_id, one.result.code) for one in selection.kept}),
             "left_out": dict(selection.left_out.most_common()),
@@ -223,6 +232,8 @@ class Cycle:
         for old in self.trained[: -2 - self.staleness]:
             shutil.rmtree(self._folder.update_adapter(self.number, old["update"]), ignore_errors=True)
         warn_of_empty_updates(self.number, self._config, self.done)
+        if self.number_in_stage == 1:
+            warn_of_unfinished_answers(self.number, self._config, self.done)
         self.policy.observe(entry, is_new=True)
 
     def record_statistics(self) -> None:
@@ -274,7 +285,7 @@ class Cycle:
             ignored = shutil.ignore_patterns(*leave_out, UPDATE_REPORT_FILE)
             shutil.copytree(weights, stored, ignore=ignored, copy_function=_link_or_copy)
             (stored / UPDATE_REPORT_FILE).write_text(json.dumps(self._add_up_reports()), encoding="utf-8")
-            record_form(stored, self._config.generation.project_form)
+            record_prompt_format(stored, self._config)
 
     def _add_up_reports(self) -> dict[str, Any]:
         reports = [entry["report"] for entry in self.trained if "undone" not in entry]

@@ -13,7 +13,8 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import COMPILED, INFRA_ERROR, UNKNOWN
 from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals
 from haloforge.judge.tasks.files import Row
-from haloforge.run.folders.run import TRAINING_FILES, CycleEntry, RunFolder, UpdateEntry
+from haloforge.run.folders.run import TRAINING_FILES, RunFolder
+from haloforge.run.folders.statistics import CycleEntry, UpdateEntry
 from haloforge.run.reports import skip_reasons
 
 log = logging.getLogger("haloforge")
@@ -27,6 +28,8 @@ MIN_LENGTH_LEFT = 0.5
 EMPTY_UPDATES = 4
 MIN_SOLVED_SHARE = 0.02
 """haloforge warns, once a cycle, if so many updates in a row have a smaller share of right samples than this."""
+MIN_ANSWERS = 16
+"""Fewer answers than this say nothing about a setting."""
 _CASE = re.compile(r"^case \d+ of \d+: ")
 
 
@@ -48,11 +51,26 @@ def warn_of_empty_updates(cycle: int, config: RaftConfig, done: Sequence[UpdateE
         )
 
 
+def warn_of_unfinished_answers(cycle: int, config: RaftConfig, done: Sequence[UpdateEntry]) -> None:
+    """Name the setting that ends most answers before they are finished, once, as soon as an update shows that."""
+    reasons = (*skip_reasons.AT_TOKEN_LIMIT, skip_reasons.REPETITIVE)
+    unfinished = Counter[str]()
+    answers = 0
+    for update in done:
+        unfinished.update({reason: count for reason, count in update["left_out"].items() if reason in reasons})
+        answers += update["kept"] + sum(update["left_out"].values())
+        if answers >= MIN_ANSWERS and 2 * unfinished.total() > answers:
+            if update is done[-1]:
+                advice = skip_reasons.join_skip_reasons({"left_out": dict(unfinished)}, config.model_dump())
+                log.warning("Cycle %d: most of the first %d answers cannot be trained on: %s", cycle, answers, advice)
+            return
+
+
 def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
     """Log a finished cycle's warnings, and record them in the statistics.
 
-    They cover many `unknown` verdicts, tests that need shared objects, programs that merely compile, entropy that has
-    halved since the first training, and a held-out greedy rate that fell twice in a row.
+    They cover many `unknown` verdicts, tests that need shared objects, programs that merely compile, and entropy that
+    has halved since the first training.
     """
     warnings = [*_warn_of_unknown(folder, cycle), *_warn_of_refused(folder.cycle(cycle))]
     warnings += _warn_of_trivial_programs(folder, cycle)
@@ -64,12 +82,6 @@ def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
             f"entropy fell from {entropy[first]:.3f} nats in cycle {first} to {entropy[cycle]:.3f}: the model's "
             "answers become more and more alike; try fewer cycles, a lower training.learning_rate or a higher "
             "generation.temperature"
-        )
-    last = [greedy for number, greedy in folder.list_greedy_rates() if number <= cycle][-3:]
-    if len(last) == 3 and last[0] > last[1] > last[2]:
-        warnings.append(
-            f"the held-out greedy rate fell twice in a row ({last[0]:.3f}, {last[1]:.3f}, {last[2]:.3f}): the run may "
-            "be past its best; final_model goes back to an earlier cycle once that is clearly better"
         )
     if warnings:
         folder.cycle(cycle)["warnings"] = warnings

@@ -13,7 +13,7 @@ from haloforge.progress.time_sheet import TimeSheet
 class Monitor:
     progress: ProgressListener
     sheet: TimeSheet
-    num_cycles: int
+    num_cycles: int | None
 
     def make_stage(self, name: str, cycle: int, **counts: Any) -> Stage:
         return Stage(name, cycle, self.num_cycles, **counts)

@@ -18,15 +18,15 @@ from haloforge.config.raft import GenerationBlock
 from haloforge.core.records import PAUSED, Sample, Task, VerifiedSample
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.answers.turns import shows_thought
-from haloforge.run.folders.run import RunFolder, UpdateEntry
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.training_prompts import TrainingPrompts
 from haloforge.run.loop.update_planning import Update, plan_updates
-from haloforge.run.rollout.metrics import count_outcomes
 from haloforge.run.rollout.verified import is_solved
 
 log = logging.getLogger("haloforge")
 
-DECIDED = ("stop", "budget", "max_tokens", "temperature", "exploration_scale")
+DECIDED = ("stop", "budget", "max_tokens", "exploration_scale")
 """The fields of an `Update` that the policy decides."""
 END_OF_BLOCK = "\n```\n"
 RECENT_PROMPTS, MIN_RIGHT_ANSWERS = 64, 16
@@ -39,15 +39,12 @@ MIN_BUDGET, FIRST_BUDGET_SHARE, BUDGET_UPDATES = 64, 0.25, 2
 """An update gives each answer the tokens in which nine of ten recent ones ended; at first, a share of the limit."""
 LAST_BUDGETS = 3
 """In a cycle's last update nothing can pause, so an answer gets this many budgets at most."""
-STALL_SOMETIMES_SHARE, STALL_NEVER_SHARE = 0.2, 0.25
-"""A run has stalled if few prompts are solved sometimes, which are those that teach, while many are never solved."""
 
 
 @dataclass(frozen=True)
 class Decisions:
     budget: int | None = None
     stop: tuple[str, ...] = ()
-    has_stalled: bool = False
 
 
 def observe_answers(
@@ -82,11 +79,11 @@ class SamplingPolicy:
 
     Args:
         staleness: the number of updates by which the weights that generate samples are behind. 0 is on-policy.
-        is_fine_tuned: RAFT began from an adapter, whose knowledge exploration or the whole learning rate would weaken.
+        is_from_adapter: the run began from an adapter, whose knowledge the whole learning rate would weaken.
     """
 
     def __init__(
-        self, prompts: TrainingPrompts, cycle: int, staleness: int, is_fine_tuned: bool, control_of: Path | None
+        self, prompts: TrainingPrompts, cycle: int, staleness: int, is_from_adapter: bool, control_of: Path | None
     ) -> None:
         config, folder = prompts.config, prompts.folder
         self._config, followed = config, RunFolder(control_of) if control_of else folder
@@ -96,33 +93,29 @@ class SamplingPolicy:
         self.staleness = staleness
         self.number_in_stage = prompts.count_in_stage(cycle)
         self.is_of_references = cycle in folder.reference_cycles
-        self._refines = config.raft.reacts_to_stalls and config.raft.refine
-        self._explores = config.raft.reacts_to_stalls and not (config.raft.refine or is_fine_tuned)
-        self._is_fine_tuned, self._follows_references = is_fine_tuned, folder.has_kept_references
+        self._is_from_adapter = is_from_adapter
+        self._follows_references = folder.has_kept_references
         self._recent: list[UpdateEntry] = []
         self._decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
         """The n-th holds after the first n updates of `history`."""
-        self.history = [(n, row) for n in folder.list_sampled_cycles(cycle) for row in followed.read_updates([n])]
-        """RAFT's updates so far, each with the number of its cycle."""
+        self.history = followed.read_updates(folder.list_sampled_cycles(cycle))
+        """RAFT's updates so far."""
         self._earlier_updates = len(self.history)
-        self.updates = plan_updates(prompts, cycle, self.list_updates(), control_of)
+        self.updates = plan_updates(prompts, cycle, self.history, control_of)
         """The cycle's updates, without the decisions that `plan` adds."""
-        for row in self.list_updates():
+        for row in self.history:
             self._decide(row)
 
-    def list_updates(self) -> list[UpdateEntry]:
-        return [row for _, row in self.history]
-
     def count_undos(self) -> int:
-        return sum("undone" in row for _, row in self.history)
+        return sum("undone" in row for row in self.history)
 
     def plan(self, number: int) -> Update:
         """Return an update with the decisions that follow from the updates whose training its samples come after."""
         if self.is_of_references:
             return self.updates[number - 1]
         decided = self._decisions[: self._earlier_updates + max(1, number - self.staleness)][-1]
-        update = replace(self.updates[number - 1], exploration_scale=self._choose_scale(decided), stop=decided.stop)
-        update = replace(update, temperature=self._choose_temperature(decided))
+        scale = self._config.raft.exploration_scale if self.number_in_stage > 1 else None
+        update = replace(self.updates[number - 1], exploration_scale=scale, stop=decided.stop)
         if number + self.staleness < len(self.updates):
             return replace(update, budget=decided.budget)
         is_default_limit = self._config.generation.max_new_tokens == GenerationBlock().max_new_tokens
@@ -135,7 +128,7 @@ class SamplingPolicy:
         if self.is_of_references:
             return
         update = self._followed.get(update["update"], update)
-        self.history.append((self.cycle, update))
+        self.history.append(update)
         self._decide(update)
         if is_new and not self._followed:
             self._log_changes(*self._decisions[-2:])
@@ -148,18 +141,7 @@ class SamplingPolicy:
         if self._follows_references or config.raft.sample_weight == "relative":
             return True
         may_lower = bool(training.refining_rate) or training.learning_rate == recipe.LEARNING_RATES[config.method]
-        return self._refines and may_lower and (self._is_fine_tuned or self._decisions[-1].has_stalled)
-
-    def _choose_temperature(self, decisions: Decisions) -> float | None:
-        settings = self._config.generation
-        may_raise = settings.temperature == recipe.TEMPERATURE and settings.temperature_start is None
-        return recipe.STALLED_TEMPERATURE if self._refines and may_raise and decisions.has_stalled else None
-
-    def _choose_scale(self, decisions: Decisions) -> float | None:
-        """Return the factor on the adapter that generates samples, or None if the run does not explore."""
-        if scale := self._config.raft.exploration_scale:
-            return scale if self.number_in_stage > 1 else None
-        return recipe.EXPLORATION_SCALE if decisions.has_stalled and self._explores else None
+        return self._is_from_adapter and config.raft.refines_adapters and may_lower
 
     def _limit_budget(self, tokens: float) -> int | None:
         """Return the tokens after which an answer pauses, or None. Advantages need a prompt's samples together."""
@@ -170,29 +152,12 @@ class SamplingPolicy:
     def _log_changes(self, before: Decisions, now: Decisions) -> None:
         if now.stop and not before.stop:
             log.info("the model writes on behind its code, so training samples now end with their first block of code")
-        if now.has_stalled and not before.has_stalled:
-            counts = _count_prompts(self._recent)
-            remedies = {
-                "a lower learning rate": self.has_refining_rate(),
-                f"temperature {recipe.STALLED_TEMPERATURE:g}": self._choose_temperature(now),
-                f"exploration, with the adapter scaled by {recipe.EXPLORATION_SCALE}": self._explores,
-            }
-            taken = " and ".join(name for name, is_taken in remedies.items() if is_taken)
-            log.log(
-                logging.INFO if taken else logging.WARNING,
-                "the run has stalled: of its last %d prompts, %d are always solved, %d never, only %d sometimes. %s",
-                *(sum(counts.values()), counts["always"], counts["never"], counts["sometimes"]),
-                f"It goes on with {taken}" if taken else "A higher temperature or generation.few_shot may solve more",
-            )
 
     def _decide(self, update: UpdateEntry) -> None:
         recent, decided, config = self._recent, self._decisions[-1], self._config
         recent.append(update)
         while _is_enough(recent[1:]):
             del recent[0]
-        is_trained = len(self._decisions) >= len(recent) + 2  # the first two updates may have sampled the start point
-        if config.raft.samples_per_prompt > 1 and is_trained and _has_stalled(_count_prompts(recent)):
-            decided = replace(decided, has_stalled=True)
         seen = sum((Counter(one.get("observed")) for one in recent), Counter[str]())
         lengths = [one.get("observed", {}).get("long", 0) for one in recent[-BUDGET_UPDATES:]]
         decided = replace(decided, budget=self._limit_budget(fmean(lengths)))
@@ -208,14 +173,3 @@ class SamplingPolicy:
 def _is_enough(updates: Sequence[UpdateEntry]) -> bool:
     prompts, right = sum(len(one["prompts"]) for one in updates), sum(sum(one["solved"].values()) for one in updates)
     return prompts >= RECENT_PROMPTS and right >= MIN_RIGHT_ANSWERS
-
-
-def _count_prompts(updates: Sequence[UpdateEntry]) -> dict[str, int]:
-    solved, samples = (sum((Counter(one[key]) for one in updates), Counter[str]()) for key in ("solved", "prompts"))
-    return count_outcomes((min(solved[id_], count), count) for id_, count in samples.items())
-
-
-def _has_stalled(counts: Mapping[str, int]) -> bool:
-    seen = sum(counts.values())
-    few_teach = counts["sometimes"] < min(STALL_SOMETIMES_SHARE * seen, counts["always"])
-    return few_teach and counts["never"] > STALL_NEVER_SHARE * seen

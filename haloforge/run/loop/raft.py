@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from haloforge.run.folders.run import Statistics
+from contextlib import suppress
+
+from haloforge.config.deadline import TimeIsUp
+from haloforge.run.folders.statistics import Statistics
+from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.diagnostics import warn_of_trouble
 from haloforge.run.loop.resuming import is_cycle_trained
 from haloforge.run.loop.run import RaftRun
@@ -11,39 +15,59 @@ from haloforge.run.loop.stopping import schedule_cycles, schedule_updates, stop_
 
 
 async def run_raft(run: RaftRun) -> Statistics:
-    """Run the cycles that the run folder still lacks, and return the run's statistics.
+    """Train until the last cycle or the deadline, test the best checkpoint, and return the run's statistics.
 
     A cycle is one pass over the prompts, in updates of a few prompts each. In the first cycles, the tasks' references
     may take the place of samples. Every stage writes its results to the run folder at once and continues from what is
     there, so an interrupted run loses no sample and no verdict.
     """
     await run.resume()
-    if not await run.evaluator.evaluate(cycle=0):
-        return run.folder.statistics
 
-    for number in schedule_cycles(run.folder, run.config):
+    with suppress(TimeIsUp):  # a measurement that the deadline ends is finished by the next command
+        await run.checkpoints.validate_start()
+        await run.evaluator.complete_cycle(0)
+
+        open_cycle = await train_cycles(run)
+
+        await run.checkpoints.validate_newest(open_cycle)
+        await run.evaluator.evaluate_selected()
+        run.folder.statistics["run"].pop("is_open", None)
+
+    await run.close()
+    stop_if_nothing_kept(run.folder, run.config)
+    return run.folder.statistics
+
+
+async def train_cycles(run: RaftRun) -> Cycle | None:
+    """Train the cycles that the run folder still lacks. Return the one that the deadline leaves open, if it does."""
+    for number in schedule_cycles(run.folder, run.config, run.num_cycles):
         if not is_cycle_trained(run.folder, number):
-            async with run.open_cycle(number) as (cycle, rollouts):
-                for update in schedule_updates(cycle, run.evaluator, run.deadline):
-                    pending = await rollouts.generate(update)  # syncs the newest weights to the generator first
-                    rollout = await rollouts.verify(pending)  # verification began with the first sample
-                    selection = select_samples(rollout.verified, run.prompts, run.config, update)
-                    entry = cycle.describe(update, rollout, selection)
-                    if harm := await run.collapse_guard.find_harm(cycle, entry):
-                        cycle.record(await run.training.undo(cycle, entry, harm), rollout)
-                    else:
-                        cycle.record(await run.training.train(cycle, entry, selection), rollout)
-                    await run.evaluator.evaluate_within(cycle)  # about once an hour
-
-            if not cycle.is_finished:  # the deadline is near
-                await run.evaluator.evaluate_last(cycle)
-                break
+            cycle = await train_updates(run, number)
+            if not cycle.is_finished:
+                return cycle
             await run.training.save_final_adapter(cycle)
             await run.weights.sync_final_adapter(number)
 
-        if not await run.evaluator.evaluate(number):  # the deadline has come
-            break
+        await run.checkpoints.validate_cycle(number, is_ending=number == run.num_cycles)
+        await run.evaluator.complete_cycle(number)
         warn_of_trouble(run.folder, number)
-        stop_if_nothing_kept(run.folder, run.config, number)
+    return None
 
-    return run.folder.statistics
+
+async def train_updates(run: RaftRun, number: int) -> Cycle:
+    """Generate, verify, select and train, for each of a cycle's updates that the time allows."""
+    async with run.open_cycle(number) as (cycle, rollouts):
+        for update in schedule_updates(cycle, run.folder, run.get_training_deadline):
+            pending = await rollouts.generate(update)  # syncs the newest weights to the generator first
+            rollout = await rollouts.verify(pending)  # verification began with the first sample
+            selection = select_samples(rollout.verified, run.prompts, run.config, update)
+
+            entry = cycle.describe(update, rollout, selection)
+            if rollback := run.rollback_guard.decide(cycle, entry):
+                entry = await run.training.roll_back(cycle, entry, rollback)
+            else:
+                entry = await run.training.train(cycle, entry, selection)
+            cycle.record(entry, rollout)
+
+            await run.checkpoints.validate_update(cycle)  # after every so many samples
+    return cycle

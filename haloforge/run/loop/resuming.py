@@ -18,6 +18,8 @@ from haloforge.trainer.model_trainer import AVERAGE_FOLDER, OPTIMIZER_FILE
 
 def is_cycle_trained(folder: RunFolder, cycle: int) -> bool:
     """Whether the cycle's final adapter is there. A cycle that kept no sample has a copy of the adapter before it."""
+    if any(entry["cycle"] == cycle and entry.get("is_removed") for entry in folder.statistics["cycles"]):
+        return True
     state = folder.training_state(cycle)
     return is_adapter_whole(folder.final(cycle)) and (not state.exists() or is_adapter_whole(state))
 

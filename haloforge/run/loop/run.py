@@ -16,23 +16,30 @@ from haloforge.core.records import Task, TrainingExample
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener
 from haloforge.progress.time_sheet import TimeSheet
-from haloforge.run.folders.run import TRAINING_FILES, RunFolder
+from haloforge.run.folders.run import TRAINING_FILES, VALIDATION_SET, RunFolder
 from haloforge.run.folders.task_excerpts import write_excerpts
+from haloforge.run.folders.upgrading import rename_cycle_files
 from haloforge.run.loop import resuming
-from haloforge.run.loop.collapse import CollapseGuard
+from haloforge.run.loop.answering import Answering
+from haloforge.run.loop.checkpoints import Checkpoints
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.evaluation import Evaluator
+from haloforge.run.loop.final_model import remove_unneeded_models
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.policy import SamplingPolicy
 from haloforge.run.loop.protocols import Generator, References, Trainer
 from haloforge.run.loop.references import ReferenceStage
+from haloforge.run.loop.rollback import RollbackGuard
 from haloforge.run.loop.rollouts import CycleRollouts
-from haloforge.run.loop.stopping import announce_end
+from haloforge.run.loop.stopping import announce_end, count_cycles
 from haloforge.run.loop.training import Training
 from haloforge.run.loop.training_prompts import TrainingPrompts
 from haloforge.run.loop.update_planning import read_update_size
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.sampling import RolloutRunner, Verifier
+
+MEASUREMENT_MARGIN = 1.5
+"""The last measurements get this many times the time of those before, which a single endless answer can cost."""
 
 
 @dataclass
@@ -43,7 +50,7 @@ class RaftRun:
     folder: RunFolder
     prompts: Mapping[str, Task]
     held_out: Mapping[str, Mapping[str, Task]]
-    """The evaluation sets by name. The first one chooses the best cycle."""
+    """The sets that are measured for the report, by name."""
     generator: Generator
     verifier: Verifier
     trainer: Trainer
@@ -64,10 +71,17 @@ class RaftRun:
     replay: Sequence[TrainingExample] = ()
     """The answers to ordinary tasks that each update mixes in."""
     references: References | None = None
+    validation: Mapping[str, Task] = field(default_factory=dict)
+    """The tasks that select the checkpoint. They may be one of the held-out sets."""
+
+    @cached_property
+    def num_cycles(self) -> int | None:
+        """None: the run trains until its deadline."""
+        return count_cycles(self.folder, self.config, self.deadline, self.control_of)
 
     @cached_property
     def monitor(self) -> Monitor:
-        return Monitor(self.progress, self.sheet, self.config.raft.num_cycles)
+        return Monitor(self.progress, self.sheet, self.num_cycles)
 
     @cached_property
     def training_prompts(self) -> TrainingPrompts:
@@ -75,8 +89,7 @@ class RaftRun:
 
     @cached_property
     def reference_stage(self) -> ReferenceStage:
-        control_of = RunFolder.read(self.control_of) if self.control_of else None
-        return ReferenceStage(self.references, self.prompts, self.held_out, self.config, self.folder, control_of)
+        return ReferenceStage(self.references, self.checkpoints, self.config, self.folder, self._followed)
 
     @cached_property
     def rollout_runner(self) -> RolloutRunner:
@@ -96,41 +109,63 @@ class RaftRun:
         return Training(self.trainer, self.weights, self.config, self.folder, self.monitor, self.replay, self.deadline)
 
     @cached_property
+    def answering(self) -> Answering:
+        return Answering(self.rollout_runner, self.weights, self.config, self.monitor, self.deadline)
+
+    @cached_property
+    def checkpoints(self) -> Checkpoints:
+        return Checkpoints(self.validation, self.answering, self.config, self.folder, self._followed)
+
+    @cached_property
+    def rollback_guard(self) -> RollbackGuard:
+        return RollbackGuard(self.checkpoints, self.config, self.folder, is_control=self.control_of is not None)
+
+    @cached_property
     def evaluator(self) -> Evaluator:
         return Evaluator(
             self.held_out,
-            self.rollout_runner,
+            self.answering,
+            self.training_prompts,
             self.config,
             self.folder,
             self.monitor,
-            self.weights,
-            self.reference_stage,
             self._same_start,
-            self.deadline,
         )
 
     @cached_property
+    def _followed(self) -> RunFolder | None:
+        """The run that this one is the control of."""
+        return RunFolder.read(self.control_of) if self.control_of else None
+
+    @cached_property
     def _same_start(self) -> RunFolder | None:
-        """The run that this one is the control of, if it sampled the same start point with the same settings."""
-        if self.control_of is None:
+        """That run, if it sampled the same start point with the same settings."""
+        other = self._followed
+        if other is None:
             return None
-        other = RunFolder.read(self.control_of)
         ours, theirs = (rename_former_keys(one.statistics["run"].get("identity", {})) for one in (self.folder, other))
         return other if ours and {**ours, "raft": None} == {**theirs, "raft": None} else None
 
-    @cached_property
-    def collapse_guard(self) -> CollapseGuard:
-        is_control = self.control_of is not None  # how bad a control gets is its result
-        return CollapseGuard(self.training_prompts, self.rollout_runner, self.weights, enabled=not is_control)
+    def get_training_deadline(self, margin: float = MEASUREMENT_MARGIN) -> Deadline | None:
+        """Return when training must end, so that the last validation and the test of the selected model still fit."""
+        if self.deadline is None:
+            return None
+        closing_s = self.checkpoints.expected_seconds + self.evaluator.expected_seconds
+        return Deadline(self.deadline.at - margin * closing_s)
 
     async def resume(self) -> None:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""
-        write_excerpts(self.folder.path, self.prompts, self.held_out)
-        self.reference_stage.plan_validation()
+        self.folder.statistics["run"]["num_cycles"] = self.num_cycles
+        rename_cycle_files(self.folder)
+        is_own_set = self.validation not in self.held_out.values()
+        sets = {VALIDATION_SET: self.validation, **self.held_out} if is_own_set else self.held_out
+        write_excerpts(self.folder.path, self.prompts, sets)
+
         for entry in self.folder.statistics["cycles"]:
             if entry.get("complete"):
                 self.progress.cycle(entry)
         resuming.remember_verdicts(self.folder, self.cache, self.prompts, self.evaluator.collect_held_out())
+
         if last := resuming.count_trained_cycles(self.folder):
             self.training.record_report(last)
         if cycle := self.folder.last_trained(last):
@@ -141,14 +176,22 @@ class RaftRun:
     @asynccontextmanager
     async def open_cycle(self, number: int) -> AsyncIterator[tuple[Cycle, CycleRollouts]]:
         """Plan a cycle's updates, load those that are done already, and keep its files open for the others."""
+        self.folder.statistics["run"]["is_open"] = True
         self.reference_stage.begin_cycle(number)
-        is_fine_tuned = bool(self.start_adapter or self.folder.has_kept_references)
-        policy = SamplingPolicy(self.training_prompts, number, int(self.overlaps), is_fine_tuned, self.control_of)
+        remove_unneeded_models(self.folder, self._followed)
+
+        # References are not sampled, so there is nothing to generate ahead.
+        staleness = int(self.overlaps and number not in self.folder.reference_cycles)
+        policy = SamplingPolicy(self.training_prompts, number, staleness, bool(self.start_adapter), self.control_of)
         cycle = Cycle(self.training_prompts, policy, self.monitor, self.weights.get_adapter(number - 1))
         if self._same_start and read_update_size(self._same_start.path) == self.config.raft.prompts_per_update:
             cycle.reuse_first_samples(self._same_start, TRAINING_FILES)
         await self.training.resume(cycle)
-        deadline = self.deadline and Deadline(self.deadline.at - self.evaluator.expected_seconds)
+
+        # The run may have been interrupted between an update and its validation.
+        await self.checkpoints.validate_update(cycle)
+
+        deadline = self.get_training_deadline(margin=1.0)
         parts = self.training_prompts, self.rollout_runner, self.weights, self.sheet
         with cycle.open(), self.sheet.spend("wait"):
             try:
@@ -156,3 +199,8 @@ class RaftRun:
                     yield cycle, CycleRollouts(cycle, *parts, tasks, deadline)
             except* TimeIsUp:
                 announce_end(cycle)
+
+    async def close(self) -> None:
+        """Save the statistics, and leave the engine awake for a command that shares it."""
+        self.folder.save_seconds(self.sheet)
+        await self.weights.wake_generator()

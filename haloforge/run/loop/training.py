@@ -18,8 +18,8 @@ from haloforge.core.errors import LossNotFinite
 from haloforge.core.records import TrainingExample
 from haloforge.engine.seeds import derive_seed
 from haloforge.model.project_form import record_form
-from haloforge.run.folders.run import CycleEntry, RunFolder, UpdateEntry
-from haloforge.run.loop.collapse import Harm
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import Checkpoint, CycleEntry, Rollback, UpdateEntry
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE, Trainer
@@ -74,25 +74,31 @@ class Training:
             return entry
         replay = self._choose_replay(len(cycle.waiting), derive_seed(self.config.seed, "replay", cycle.number, number))
         deadline = self.deadline if self.config.raft.update_size else None
-        async with keep_deadline(deadline), self.weights.training_step(cycle.number, is_last):
+        keeps_gpu = cycle.is_of_references  # the next update samples nothing
+        async with keep_deadline(deadline), self.weights.training_step(cycle.number, is_last, keeps_gpu):
             began = time.monotonic()
             with self.monitor.sheet.spend("train"):
                 report = await self._run_trainer(cycle, number, [*cycle.waiting, *replay])
             return entry | {"report": report, "seconds": entry["seconds"] | {"train": time.monotonic() - began}}
 
-    async def undo(self, cycle: Cycle, entry: UpdateEntry, harm: Harm) -> UpdateEntry:
-        """Make the weights from before the harm this update's adapter, and return its row."""
+    async def roll_back(self, cycle: Cycle, entry: UpdateEntry, rollback: Rollback) -> UpdateEntry:
+        """Make the best checkpoint this update's adapter, and return its row. Training goes on with a new optimizer."""
+        best = Checkpoint(rollback["to_cycle"], rollback["to_update"])
         into = self.folder.update_adapter(cycle.number, entry["update"])
         async with self.weights.trainers_turn():
-            await self.trainer.restore(harm.weights_before, cycle.initial_adapter)
+            await self.trainer.restore(self.weights.locate(best), cycle.initial_adapter)
             await self.trainer.update([], 0.0, 0, cycle.number, into, lambda _: None)
         log.warning(
-            "Cycle %d, update %d: %s. The training before it is undone, and the learning rate halved",
-            *(cycle.number, entry["update"], harm.sign),
+            "Cycle %d, update %d: %s. The run goes back to the model %s, and halves the learning rate",
+            cycle.number,
+            entry["update"],
+            rollback["reason"],
+            best.moment,
         )
+
         left_out = dict(Counter(entry["left_out"]) + Counter({skip_reasons.UNDONE: entry["kept"]}))
         return entry | {
-            "undone": harm.sign,
+            "undone": rollback["reason"],
             "report": _read_report(into),
             "kept": 0,
             "kept_distinct": 0,
@@ -148,8 +154,8 @@ class Training:
             if (self.config.training.keep_optimizer and self.config.raft.update_size) or find_average(newest) != newest:
                 cycle.write_adapter(newest, self.folder.training_state(cycle.number), leave_out=())
             cycle.write_adapter(find_average(newest), self.folder.final(cycle.number))
-        elif trained := self.folder.last_trained(cycle.number):
-            cycle.write_adapter(self.folder.final(trained), self.folder.final(cycle.number))
+        elif self.folder.last_trained(cycle.number) and (delivered := self.weights.get_delivered(cycle.number)):
+            cycle.write_adapter(delivered, self.folder.final(cycle.number))
         else:  # without examples the trainer writes its weights unchanged
             await self.trainer.update([], 0.0, 0, cycle.number, self.folder.final(cycle.number), lambda _: None)
         self.record_report(cycle.number)

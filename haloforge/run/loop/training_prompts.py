@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from math import ceil
 
-from haloforge.config import RaftConfig, recipe
+from haloforge.config import RaftConfig
 from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.run import RunFolder
@@ -21,15 +21,19 @@ class TrainingPrompts:
     folder: RunFolder
     references: References | None = None
 
+    def get_references(self) -> References | None:
+        """The references, in the form of the model's own answers."""
+        if self.references and self.folder.statistics["run"].get("bare_references"):
+            return self.references.without_fences
+        return self.references
+
     def choose(self, cycle: int) -> list[str]:
         """The ids of the cycle's prompts: all, or the next `raft.prompts_per_cycle` of a random order."""
-        aside, size = set(self.folder.list_set_aside()), self.config.raft.prompts_per_cycle
-        ids = [id_ for id_ in self.by_id if id_ not in aside]
+        ids = list(self.by_id)
         if self.references and cycle in self.folder.reference_cycles:
-            ids = [id_ for id_ in ids if id_ in self.references.texts]
-            if cycle > 1:
-                return ids
-            return shuffle_ids(ids, derive_seed(self.config.seed, "trial"))[: recipe.TRIAL_REFERENCES]
+            return [id_ for id_ in ids if id_ in self.references.texts]
+
+        size = self.config.raft.prompts_per_cycle
         if size is None or size >= len(ids):
             return ids
         cycles_per_epoch = ceil(len(ids) / size)
@@ -59,7 +63,7 @@ class TrainingPrompts:
         """
         settings = self.config.generation
         own_cycle, skipped = self.count_in_stage(cycle), len(self.folder.reference_cycles)
-        temperature = settings.temperature_at(own_cycle, self.config.raft.num_cycles - skipped)
+        temperature = settings.temperature_at(own_cycle, self.config.cycles_without_deadline - skipped)
         if counts is None:
             counts = dict.fromkeys(self.choose(cycle), self.config.raft.samples_per_prompt)
         for id_, count in counts.items():

@@ -16,7 +16,8 @@ from haloforge.config.idle import ON_POLICY_KEYS, warn_of_idle_settings
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.engine.seeds import derive_seed
-from haloforge.run.folders.run import RunFolder, UpdateEntry
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.training_prompts import TrainingPrompts
 
 DEFAULT_UPDATE_SIZE = 16
@@ -28,6 +29,8 @@ BATCHES_AHEAD, MIN_UPDATES = 4, 15
 and the training before it, as long as a cycle keeps this many updates."""
 MIN_BATCHES_AHEAD = 1.5
 """With exactly one batch, the engine would run half empty until the training before has ended."""
+MAX_UPDATE_REFERENCES = 256
+"""Validation can only follow an update, and a larger one would hide harm for long."""
 ALWAYS_SOLVED_PERIOD = 4
 """A prompt that is always solved is sampled once in this many cycles."""
 NEVER_SOLVED_PERIOD = 3
@@ -56,8 +59,6 @@ class Update:
     """Whether the references take the place of samples."""
     exploration_scale: float | None = None
     """The factor on the adapter that generates the samples. None: this update does not explore."""
-    temperature: float | None = None
-    """Takes the place of the config's temperature."""
     stop: tuple[str, ...] = ()
     """Texts that end the samples, beside those of the config (policy.py)."""
     budget: int | None = None
@@ -149,12 +150,17 @@ def plan_updates(
     ids = prompts.shuffle(cycle) if raft.update_size else prompts.choose(cycle)
     samples = 1 if is_of_references else raft.samples_per_prompt
     counts = allocate_samples(ids, samples, outcomes if raft.dynamic_sampling else {}, cycle)
-    groups = split_evenly(counts, raft.update_size * raft.samples_per_prompt) if raft.update_size else [counts]
+    if not raft.update_size:
+        groups = [counts]
+    elif is_of_references:
+        groups = _split_references(counts, raft.update_size * raft.samples_per_prompt, folder.read_updates([cycle]))
+    else:
+        groups = split_evenly(counts, raft.update_size * raft.samples_per_prompt)
     prefills, kept_counts = _plan_prefills(prompts, outcomes), list[int]()
     if control_of:
-        run = RunFolder(control_of)
+        run = RunFolder.read(control_of)
         rows = run.read_updates([cycle])
-        if run.has_begun(cycle) and not run.final(cycle).exists():
+        if run.has_begun(cycle) and "trained" not in run.cycle(cycle):
             raise BadInput(
                 f"{control_of} (raft.control_of) is in the middle of cycle {cycle}: let it finish that first"
             )
@@ -176,6 +182,19 @@ def plan_updates(
         )
         for number, group in enumerate(groups, 1)
     ]
+
+
+def _split_references(counts: Mapping[str, int], size: int, done: Sequence[UpdateEntry]) -> list[dict[str, int]]:
+    """Divide a cycle on references. Updates that an earlier release has cut differently stay as they were."""
+    size = min(size, MAX_UPDATE_REFERENCES)
+    groups = split_evenly(counts, size)
+    finished = [update["prompts"] for update in done]
+    if finished == groups[: len(finished)]:
+        return groups
+
+    trained = {id_ for group in finished for id_ in group}
+    left = [id_ for id_ in counts if id_ not in trained]
+    return finished + [dict.fromkeys(left[first : first + size], 1) for first in range(0, len(left), size)]
 
 
 def _require_prompts(prompts: TrainingPrompts, groups: Sequence[Mapping[str, int]], control_of: Path) -> None:

@@ -21,7 +21,7 @@ import math
 import shutil
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -39,6 +39,7 @@ from haloforge.engine.sync_check import (
     rms_difference,
 )
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import Generator, Scores, Trainer
 from haloforge.run.loop.sync_tokens import (
@@ -79,13 +80,20 @@ class WeightSync:
     _served: tuple[Path | None, float | None] = (None, None)
     """The adapter that the generator has, and its scale. None: the base model."""
     _in_use: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _keeps_gpu: bool = False
+    """The trainer has kept the GPU after its turn."""
     _update_sync_s: float = 0.0
     _final_scores: _TrainerScores | None = None
 
     def get_delivered(self, cycle: int) -> Path | None:
         """The model that the run has after this cycle. Before any training it is the start adapter, if there is one."""
         trained = self.folder.last_trained(cycle)
-        return self.folder.final(trained) if trained else self.start_adapter
+        raft_start = self.folder.raft_start
+        return self.locate(raft_start if raft_start.cycle == trained else Checkpoint(trained))
+
+    def locate(self, checkpoint: Checkpoint) -> Path | None:
+        """The folder of a checkpoint's weights. None: the base model."""
+        return self.folder.locate(checkpoint) if checkpoint.cycle else self.start_adapter
 
     def get_adapter(self, cycle: int) -> Path | None:
         """The weights from which training and sampling go on after this cycle."""
@@ -93,12 +101,30 @@ class WeightSync:
         return state if state.exists() else self.get_delivered(cycle)
 
     @asynccontextmanager
-    async def trainers_turn(self) -> AsyncIterator[None]:
-        """Let the trainer work while the generator sleeps. An error ends the run, so nothing is switched back then."""
-        with self.monitor.sheet.spend("swap"):
-            await self.generator.sleep()
-            await self.trainer.wake()
+    async def trainers_turn(self, keeps_gpu: bool = False) -> AsyncIterator[None]:
+        """Let the trainer work while the generator sleeps. An error ends the run, so nothing is switched back then.
+
+        Args:
+            keeps_gpu: the trainer's next turn follows, so the generator is woken only if something needs it before.
+        """
+        if not self._keeps_gpu:
+            with self.monitor.sheet.spend("swap"):
+                await self.generator.sleep()
+                await self.trainer.wake()
+        self._keeps_gpu = False
         yield
+        if keeps_gpu:
+            self._keeps_gpu = True
+        else:
+            await self._switch_to_generator()
+
+    async def wake_generator(self) -> None:
+        """Take the GPU back, if the trainer has kept it."""
+        if self._keeps_gpu:
+            self._keeps_gpu = False
+            await self._switch_to_generator()
+
+    async def _switch_to_generator(self) -> None:
         with self.monitor.sheet.spend("swap"):
             await self.trainer.sleep()
             await self.generator.wake()
@@ -113,6 +139,7 @@ class WeightSync:
         their own adapter, so the engine has two at most.
         """
         async with self._in_use:
+            await self.wake_generator()
             whole = adapter or self.get_adapter(cycle - 1)
             if whole is None and self._served[0]:
                 await self.generator.unload_adapter()
@@ -125,6 +152,12 @@ class WeightSync:
             self._served = whole, scale
             yield
 
+    def pin_checkpoint(self, checkpoint: Checkpoint) -> AbstractAsyncContextManager[None]:
+        """Like `pin`, for a checkpoint. A cycle that has not trained ends with the model that it began with."""
+        has_own_weights = checkpoint.update or self.folder.cycle(checkpoint.cycle).get("trained")
+        adapter = self.locate(checkpoint) if has_own_weights else self.get_delivered(checkpoint.cycle)
+        return self.pin(adapter, checkpoint.cycle)
+
     async def _load(self, adapter: Path, cycle: int) -> None:
         began = time.monotonic()
         with self.monitor.sheet.spend("swap"):
@@ -136,12 +169,14 @@ class WeightSync:
     # ── after a cycle ───────────────────────────────────────────────────────────────────────────────────────────
 
     @asynccontextmanager
-    async def training_step(self, cycle: int, is_last_update: bool) -> AsyncIterator[None]:
+    async def training_step(self, cycle: int, is_last_update: bool, keeps_gpu: bool) -> AsyncIterator[None]:
         """The trainer's turn for one update, with the scoring that the cycle's check needs before and after it."""
         sequences = self._select_noise_sequences(cycle)
+        if sequences:
+            await self.wake_generator()
         with self.monitor.sheet.spend("proofs"):
             engines = await self._score_in_each_engine(sequences) if sequences else []
-        async with self.trainers_turn():
+        async with self.trainers_turn(keeps_gpu and not is_last_update):
             if sequences:
                 await self._measure_noise(sequences, engines)
             yield

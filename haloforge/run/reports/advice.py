@@ -6,7 +6,8 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from haloforge.core.records import NO_CODE
-from haloforge.run.folders.run import RunFolder, Statistics, UpdateEntry, is_dropped
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import Statistics, UpdateEntry, is_dropped
 from haloforge.run.reports import skip_reasons
 
 MIN_WON = 6
@@ -15,7 +16,19 @@ FEW_HELD_OUT = 60
 """With fewer held-out tasks, no gain of ten points is significant."""
 ENOUGH_HELD_OUT = 100
 """The number of tasks that shows a gain of ten points, also as 15 won and 5 lost."""
+FEW_VALIDATION = 40
+"""The simulated nights of benchmarks/bench_night.py have at least this many validation tasks."""
 FEW_STEPS = 50
+
+
+def explain_few_validation(count: int) -> str:
+    """Say what follows from so few validation tasks. The run trains all the same."""
+    consequence = "may keep a worse model or throw away a better one" if count else "delivers its last model unchecked"
+    return (
+        f"{count} validation task{'s are' if count != 1 else ' is'} too few to decide which checkpoint is best, so the "
+        f"run {consequence}; a file of {5 * FEW_VALIDATION} different tasks gives {FEW_VALIDATION}, or name a set of "
+        "them with --set evaluation.prompts.validation=FILE"
+    )
 
 
 def explain_few_held_out(held_out: int, tasks: int, has_file: bool = False) -> str:
@@ -56,6 +69,9 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     settings, cycles = run.statistics["run"].get("identity", {}), run.statistics["cycles"]
     if settings.get("raft", {}).get("selection") == "uniform":
         return "this is a control, which trains on samples whatever their verdicts: compare it with its run"
+    is_raft_trained = any(run.read_updates(run.list_sampled_cycles(before=cycles[-1]["cycle"] + 2)))
+    if run.reference_cycles and not (is_raft_trained or run.best.cycle):
+        return "the references have not helped on the validation tasks, and RAFT has not trained: let the run go on"
     if is_worse and (rate := settings.get("training", {}).get("learning_rate")):
         return f"the steps are too large: try --learning-rate {rate / 3:.1g} (in a new run)"
     steps = sum(entry.get("optimizer_steps", 0) for entry in cycles if not is_dropped(entry))

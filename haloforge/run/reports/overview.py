@@ -14,8 +14,8 @@ from haloforge.core.paths import is_in_job
 from haloforge.progress.listeners import FILE_EVERY_S, format_title
 from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.progress.terminal import escape_control_characters
-from haloforge.run.folders.run import RunFolder, get_whole_figures
-from haloforge.run.reports.report import name_moment
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import Checkpoint, find_checkpoint_entry, find_test_figures, get_whole_figures
 
 LINE_BYTES = 160
 
@@ -47,7 +47,7 @@ class Overview(ProgressListener):
         self._published = time.monotonic()
         sampled = stage.reached / stage.total if stage.updates and stage.total else 0.0
         self._cycles_done = max(self._cycles_done, (stage.cycle or 0) - 1 + sampled)
-        share = self._cycles_done / (stage.cycles or 1)
+        share = self._cycles_done / stage.cycles if stage.cycles else 0.0
         if self._deadline and self._allowed_s > 0:
             share = max(share, 1 - self._deadline.seconds_left / self._allowed_s)
         title = format_title(stage.record()) + (f", update {stage.update}/{stage.updates}" if stage.updates else "")
@@ -74,13 +74,24 @@ class Overview(ProgressListener):
 
 
 def format_rates(folder: RunFolder) -> str:
-    """Format the greedy rates on all held-out tasks: the latest, and that of the start."""
-    rates = []
-    for entry in folder.statistics["cycles"]:
-        if sets := [one for one in get_whole_figures(entry).values() if "greedy" in one]:
-            rate = fmean((one["greedy"] for one in sets), [one["prompts"] for one in sets])
-            rates.append(f"{rate:.0%} {name_moment(entry)}")
-    return f"held-out tasks solved: {', '.join(rates[1:][-1:] + rates[:1]) or 'not measured'}"
+    """Format the greedy rates of the selected model and the start: on all held-out tasks, or else in validation."""
+    statistics = folder.statistics
+    shown = [folder.best, Checkpoint(0)] if folder.best.cycle else [Checkpoint(0)]
+
+    tested = []
+    validated = []
+    for checkpoint in shown:
+        figures = get_whole_figures(find_test_figures(statistics, checkpoint))
+        if sets := [of_set for of_set in figures.values() if "greedy" in of_set]:
+            rate = fmean([of_set["greedy"] for of_set in sets], [of_set["prompts"] for of_set in sets])
+            tested.append(f"{rate:.0%} {checkpoint.moment}")
+        entry = find_checkpoint_entry(statistics, checkpoint)
+        if entry and "validation" in entry:
+            validated.append(f"{entry['validation']:.0%} {checkpoint.moment}")
+
+    if len(validated) > len(tested):
+        return f"validation tasks solved: {', '.join(validated)}"
+    return f"held-out tasks solved: {', '.join(tested) or 'not measured'}"
 
 
 class PinnedLine:

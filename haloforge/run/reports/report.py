@@ -6,8 +6,19 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 from haloforge.progress.time_sheet import WALL_CLOCK, Part
-from haloforge.run.folders.run import CycleEntry, Statistics, get_whole_figures, is_dropped
+from haloforge.run.folders.statistics import (
+    Checkpoint,
+    CycleEntry,
+    Statistics,
+    find_test_figures,
+    get_best,
+    get_checkpoint,
+    get_split,
+    get_whole_figures,
+    is_dropped,
+)
 from haloforge.run.reports import skip_reasons
+from haloforge.run.rollout.significance import Z_95
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -42,6 +53,23 @@ def build_cycle_tables(statistics: Statistics) -> list[Table]:
     tables = _pack(cycles, [_collect_training(cycles), _collect_seconds(cycles)])
     tables += _pack(cycles, _collect_held_out(statistics))
     return [_build_table(rows) for columns in tables if len(rows := _list_rows(cycles, columns)) > 1]
+
+
+def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
+    """Build the table of the validated checkpoints, if any lies within a cycle. Else the cycles' table has them."""
+    entries = [entry for entry in statistics["checkpoints"] if "validation" in entry]
+    if not any(entry["update"] for entry in entries):
+        return []
+
+    rows = [["checkpoint", "samples", "validation", "gain", ""]]
+    for entry in entries:
+        checkpoint = get_checkpoint(entry)
+        gain = f"{entry['gain']:+.3f} ±{Z_95 * entry['error']:.3f}" if "gain" in entry else "–"
+        fate = "abandoned" if entry.get("is_abandoned") else ""
+        if checkpoint == get_best(statistics):
+            fate = "selected"
+        rows.append([checkpoint.moment, str(entry["samples"]), format_share(entry["validation"]), gain, fate])
+    return [_build_table(rows)]
 
 
 def _pack(cycles: Sequence[CycleEntry], groups: Iterable[Columns]) -> list[Columns]:
@@ -92,7 +120,8 @@ def _collect_seconds(cycles: Sequence[CycleEntry]) -> Columns:
 
 def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
     """Yield the columns of the validation prompts, and of each held-out set."""
-    if any("validation" in entry for entry in statistics["cycles"]):
+    is_own_set = not get_split(statistics)["validation_set"]
+    if is_own_set and any("validation" in entry for entry in statistics["cycles"]):
         yield {"validation": [format_share(entry.get("validation")) for entry in statistics["cycles"]]}
     for name in _sets(statistics):
         figures = [entry.get("eval", {}).get(name, {}) for entry in statistics["cycles"]]
@@ -144,11 +173,19 @@ def list_notes(statistics: Statistics) -> list[str]:
         lines.append("always/some/never: prompts that all, some or none of their samples solve")
         lines.append("kept: samples that were trained on; distinct: different correct programs among a cycle's samples")
     for entry in statistics["cycles"]:
-        cycle = f"cycle {entry['cycle']}"
-        if entry.keys() >= {"eval", "eval_update"}:
-            lines.append(f"{cycle} is not complete: its figures are those after update {entry['eval_update']}")
         if (missing := entry.get("eval_unfinished")) is not None:
-            lines.append(f"{cycle}'s figures lack {missing} held-out prompts, because the deadline came")
+            lines.append(f"cycle {entry['cycle']}'s figures lack {missing} held-out prompts, because the deadline came")
+    if build_checkpoint_tables(statistics):
+        lines.append("gain: over the start point in validation, ± what chance gives in 95% of cases")
+    best = get_best(statistics)
+    if best.update and (rates := format_test_rates(statistics, best)):
+        lines.append(f"the selected model, {best.moment}, greedy: {rates}")
+    for rollback in statistics["rollbacks"]:
+        target = Checkpoint(rollback["to_cycle"], rollback["to_update"])
+        lines.append(
+            f"in update {rollback['update']} of cycle {rollback['cycle']} the run went back to the model "
+            f"{target.moment}: {rollback['reason']}"
+        )
     if _sets(statistics):
         sampled = "; pass@1 is at T = 1.0" if _has_pass_at_1(statistics) else ""
         lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")
@@ -158,6 +195,7 @@ def list_notes(statistics: Statistics) -> list[str]:
 def format_details(statistics: Statistics) -> list[Any]:
     """List the tables of times and figures, and the lines that explain them."""
     tables = build_cycle_tables(statistics)
+    tables += build_checkpoint_tables(statistics)
     if tables and (seconds := statistics["run"].get("seconds")):
         tables.insert(0, build_time_table(seconds))
     lines: list[Any] = [line for table in tables for line in (table, "")]
@@ -169,20 +207,22 @@ def format_details(statistics: Statistics) -> list[Any]:
     ]
 
 
-def name_moment(entry: CycleEntry) -> str:
-    """Say when a cycle's held-out figures were measured."""
-    return f"{'in' if 'eval_update' in entry else 'after'} cycle {entry['cycle']}" if entry["cycle"] else "at the start"
+def format_test_rates(statistics: Statistics, checkpoint: Checkpoint) -> str:
+    """Format a checkpoint's greedy rate on each held-out set; "" if it was not measured."""
+    entry = find_test_figures(statistics, checkpoint)
+    rates = [
+        f"{format_share(figures.get('greedy'), figures.get('greedy_ci'))} on {name} ({figures['prompts']} tasks)"
+        for name, figures in entry.get("eval", {}).items()
+    ]
+    if "eval_unfinished" in entry:
+        rates.append(f"without {entry['eval_unfinished']} tasks, because the deadline came")
+    return ", ".join(rates)
 
 
 def name_best(statistics: Statistics) -> str:
-    """Say which cycle `final_model` is from. Within one, add the update, and any rates that the tables lack."""
-    best, update = statistics["best_cycle"], statistics["run"].get("best_update")
-    if not update:
-        return str(best)
-    entry = next(entry for entry in statistics["cycles"] if entry["cycle"] == best)
-    sets = entry.get("earlier_evals", {}).get(str(update), {})
-    rates = "".join(f" (greedy on {name}: {format_share(figures.get('greedy'))})" for name, figures in sets.items())
-    return f"{best} after update {update}{rates}"
+    """Say which cycle `final_model` is from, and within one also the update."""
+    best = get_best(statistics)
+    return f"{best.cycle} after update {best.update}" if best.update else str(best.cycle)
 
 
 def describe_references(statistics: Statistics) -> str:
@@ -195,20 +235,31 @@ def describe_references(statistics: Statistics) -> str:
 
 
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
-    """Compare a run's held-out greedy rates with its control's, at the last cycle that both have measured."""
-    verified, unverified = (
-        {e["cycle"]: e["eval"] for e in s["cycles"] if get_whole_figures(e) and "eval_update" not in e}
-        for s in (run, control)
-    )
-    cycle = max(verified.keys() & unverified.keys(), default=0)
-    if not cycle:
+    """Compare a run's held-out greedy rates with its control's."""
+    of_run, of_control, moment = choose_comparable(run, control)
+    verified = get_whole_figures(find_test_figures(run, of_run))
+    unverified = get_whole_figures(find_test_figures(control, of_control))
+    if not (of_run.cycle or of_control.cycle):
         return []
     return [
-        f"{name} after cycle {cycle}, greedy: {format_share(figures.get('greedy'))} with the verifier, "
-        f"{format_share(unverified[cycle][name].get('greedy'))} in this control without it"
-        for name, figures in verified[cycle].items()
-        if name in unverified[cycle]
+        f"{name} {moment}, greedy: {format_share(figures.get('greedy'))} with the verifier, "
+        f"{format_share(unverified[name].get('greedy'))} in this control without it"
+        for name, figures in verified.items()
+        if name in unverified
     ]
+
+
+def choose_comparable(first: Statistics, second: Statistics) -> tuple[Checkpoint, Checkpoint, str]:
+    """Return the checkpoints by which two runs are compared, and words for them.
+
+    That is the last cycle that both have measured, so that neither had longer to learn. Else it is what each selected.
+    """
+    in_first = {entry["cycle"] for entry in first["cycles"] if get_whole_figures(entry)}
+    in_second = {entry["cycle"] for entry in second["cycles"] if get_whole_figures(entry)}
+    common = Checkpoint(max(in_first & in_second, default=0))
+    if common.cycle:
+        return common, common, common.moment
+    return get_best(first), get_best(second), "at the selected checkpoint"
 
 
 def estimate_next_machine(cycles: Sequence[CycleEntry]) -> list[str]:
@@ -233,7 +284,9 @@ def has_given_up(statistics: Statistics) -> bool:
 
 def list_trained(statistics: Statistics) -> list[bool]:
     """List, for each cycle that reached training, whether it trained on any sample."""
-    return [entry.get("trained", True) for entry in statistics["cycles"] if entry.keys() & {"trained", "eval_update"}]
+    trained = {entry["cycle"]: True for entry in statistics["checkpoints"] if entry["cycle"]}
+    trained |= {entry["cycle"]: entry["trained"] for entry in statistics["cycles"] if "trained" in entry}
+    return [trained[cycle] for cycle in sorted(trained)]
 
 
 def explain_left_out(statistics: Statistics) -> list[str]:

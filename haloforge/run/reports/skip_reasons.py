@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from haloforge.core import records as r
-from haloforge.run.folders.run import CycleEntry
+from haloforge.run.folders.statistics import CycleEntry
 
 CUT_OFF = "cut_off"
 CUT_OFF_IN_THOUGHT = "cut_off_in_thought"
@@ -49,8 +49,10 @@ SKIP_REASONS = {
         "generation.max_new_tokens",
     ),
     OVERLONG: SkipReason("cut off at the end of a cycle, for being far longer than the others", key="raft.adaptive"),
-    REPETITIVE: SkipReason("ended because the answer repeated itself"),
-    UNDONE: SkipReason("right, but from weights that were undone"),
+    REPETITIVE: SkipReason(
+        "ended because the answer repeated itself", "if right answers do that, turn off", "generation.stop_repetition"
+    ),
+    UNDONE: SkipReason("right, but from weights that the run went back from"),
     r.NO_CODE: SkipReason("no program in the answer", "ask for one in the prompt, and name its language"),
     r.COMPILE_ERROR: SkipReason("compile error"),
     r.WRONG_ANSWER: SkipReason("wrong output"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,7 +15,8 @@ from haloforge.core.launch import Launch
 from haloforge.model.checkpoint import read_json_object
 from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, format_counts, format_duration, format_title
 from haloforge.run.folders.output import CONFIG_FILE, LOCK_FILE
-from haloforge.run.folders.run import STATISTICS_FILE, RunFolder, Statistics
+from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
+from haloforge.run.folders.statistics import Statistics, find_checkpoint_entry, find_test_figures, get_best
 from haloforge.run.folders.stopping import SILENT_S
 from haloforge.run.reports import report
 
@@ -41,7 +43,8 @@ class RunStatus:
     """The process that is writing the folder: "pid 12 on host"."""
     cycle: int
     """The cycle that runs or is next; 0 is the evaluation before the first."""
-    cycles: int
+    cycles: int | None
+    """None: the run trains until its deadline."""
     progress: dict[str, Any]
     """The content of progress.json; empty if there is no such file."""
     statistics: Statistics
@@ -52,6 +55,10 @@ class RunStatus:
     def launch(self) -> Launch:
         """How the run was last started."""
         return Launch(**self.progress.get("launch", {}))
+
+    def format_continuation(self) -> str:
+        """The command that goes on with the run."""
+        return format_continuation(RunFolder.read(self.folder), self.launch, self.folder.absolute())
 
     @property
     def progress_lines(self) -> list[str]:
@@ -102,10 +109,20 @@ class RunStatus:
             "warnings": [*warnings, *self._warn_of_silence()],
             "results": [{name: v for name, v in entry.items() if name in SUMMARY_FIGURES} for entry in entries],
             "best_cycle": self.statistics["best_cycle"],
+            "selected": self._describe_selected(),
             "model": paths.format_path(model) if model.exists() else None,
             "dashboard": self.progress.get("dashboard") if self.state == "running" else None,
             "log": paths.format_path(self.folder / LOG_FILE),
         }
+
+    def _describe_selected(self) -> dict[str, Any] | None:
+        if self.statistics["best_cycle"] is None:
+            return None
+        best = get_best(self.statistics)
+        entry = find_checkpoint_entry(self.statistics, best)
+        validation = entry.get("validation") if entry else None
+        tested = find_test_figures(self.statistics, best).get("eval")
+        return {**best._asdict(), "validation": validation, "eval": tested}
 
     def _warn_of_silence(self) -> list[str]:
         silent = time.time() - self.progress.get("updated_at", 0.0)
@@ -123,6 +140,12 @@ class RunStatus:
         return [*lines, f"log: {paths.format_path(self.folder / LOG_FILE)}"]
 
 
+def format_continuation(run: RunFolder, launch: Launch, folder: Path) -> str:
+    """Format the command that goes on with a run. One that trained until a deadline needs another."""
+    is_open_ended = run.statistics["run"].get("num_cycles", 0) is None
+    return launch.format_raft("--output", folder, *(("--hours", "8") if is_open_ended else ()))
+
+
 def require_run_folder(folder: Path) -> None:
     """Raise BadInput if this is not a run folder of RAFT."""
     if is_sft_folder(folder):
@@ -134,17 +157,26 @@ def require_run_folder(folder: Path) -> None:
         )
 
 
+def read_num_cycles(run: RunFolder) -> int | None:
+    """The number of cycles that the run's latest command trains up to. None: a deadline ends it."""
+    configured = (run.read_config() or {}).get("raft", {}).get("num_cycles")
+    return configured or run.statistics["run"].get("num_cycles")
+
+
 def read_status(folder: Path, count_rows: bool = True) -> RunStatus:
     """Read a run's status from its folder. Raises BadInput if it is not a run folder."""
     require_run_folder(folder)
     run = RunFolder.read(folder)
     progress = read_json_object(folder / PROGRESS_FILE)
-    cycles = (run.read_config() or {}).get("raft", {}).get("num_cycles", 0)
+    cycles = read_num_cycles(run)
     done = {entry["cycle"] for entry in run.statistics["cycles"] if entry.get("complete")}
-    open_cycles = [cycle for cycle in range(cycles + 1) if cycle not in done]
+    next_cycle = next(cycle for cycle in itertools.count() if cycle not in done)
+    has_all_cycles = cycles is not None and next_cycle > cycles
+    cycle = next_cycle if cycles is None else min(next_cycle, cycles)
+
     holder = find_lock_holder(folder / LOCK_FILE)
-    finished = (progress.get("state") == "finished" and not run.is_mid_cycle) or (cycles > 0 and not open_cycles)
-    cycle = open_cycles[0] if open_cycles else cycles
+    has_ended = progress.get("state") == "finished" and not run.is_mid_cycle
+    finished = (has_ended or has_all_cycles) and not run.statistics["run"].get("is_open")
     rows = {name: sum(1 for _ in read_whole_lines(run.rows(cycle, name).path)) for name in ROW_FILES if count_rows}
     return RunStatus(
         folder=folder,

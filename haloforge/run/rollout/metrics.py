@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
 from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, TIMEOUT, UNDECIDED, Task, VerifiedSample
-from haloforge.run.folders.run import CycleEntry, Evaluation
+from haloforge.run.folders.statistics import CycleEntry, Evaluation
 from haloforge.run.rollout.significance import compute_wilson_interval
 from haloforge.run.rollout.verified import drop_duplicates, group_by_prompt, is_solved, is_solved_leniently
 

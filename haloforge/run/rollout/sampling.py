@@ -23,7 +23,7 @@ from haloforge.core.records import PAUSED, Answer, Sample, SampleRequest, Task, 
 from haloforge.judge.judging import FaultCounter, fill_slots
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener, Stage
-from haloforge.run.folders.run import StageSeconds
+from haloforge.run.folders.statistics import StageSeconds
 from haloforge.run.rollout.metrics import BusyClock
 from haloforge.run.rollout.rows import RolloutRows, count_verdict
 

@@ -16,10 +16,11 @@ from haloforge.core.records import INFRA_ERROR, VerifyResult
 from haloforge.engine.sync_check import ExactReport
 from haloforge.jobs.ending import format_ending
 from haloforge.progress.terminal import render
-from haloforge.run.folders.run import CycleEntry, Evaluation, RunFolder, StageSeconds, SyncRecord
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import CycleEntry, Evaluation, StageSeconds, SyncRecord
 from haloforge.run.loop.stopping import is_finished
 from haloforge.run.reports import report
-from tests.support.fake_runs import TRAINED, make_run, play, results
+from tests.support.fake_runs import TRAINED, make_run, play, read_ending, results
 from tests.support.fakes import RANDOM, CutOff, FakeGenerator, FakeTrainer, FakeVerifier, prompt
 
 
@@ -35,7 +36,7 @@ def test_each_cycle_samples_verifies_keeps_trains_and_syncs(tmp_path):
             if json.loads(line)["status"] == "passed"
         ]
         assert sorted(trained_on) == sorted(passed), "with every sample distinct, all that passed are trained on"
-        assert rate == pytest.approx(0.001 * 0.85 ** (cycle - 1))
+        assert rate == 0.001
     for entry in statistics["cycles"][1:]:
         n = len((run.folder.path / f"cycle_{entry['cycle']}_samples.jsonl").read_text().splitlines())
         assert entry["samples"] == n == 40
@@ -49,7 +50,7 @@ def test_the_statistics_have_the_documented_keys_and_no_others(tmp_path):
     start, *cycles = play(make_run(tmp_path / "run"))["cycles"]
     assert set(start) == {"cycle", "eval", "seconds", "entropy", "complete"}
     for entry in cycles:
-        rare = {"warnings", "eval_update", "earlier_evals", "eval_unfinished", "references", "validation"}
+        rare = {"warnings", "kept_update", "is_removed", "eval_unfinished", "references", "validation"}
         assert set(entry) | rare == CycleEntry.__optional_keys__
         assert set(entry["seconds"]) | {"validate"} == StageSeconds.__optional_keys__
         assert set(entry["swap"]) == SyncRecord.__required_keys__
@@ -94,8 +95,9 @@ def test_a_finished_run_does_nothing_and_more_cycles_go_on(tmp_path, caplog):
     assert trainer.updates == []
     folder = RunFolder(tmp_path / "run")
     folder.open()
-    assert is_finished(folder, RaftConfig.model_validate({"raft": {"num_cycles": 2}}))
-    assert not is_finished(folder, RaftConfig.model_validate({"raft": {"num_cycles": 3}}))
+    assert is_finished(folder, RaftConfig(), num_cycles=2)
+    assert not is_finished(folder, RaftConfig(), num_cycles=3)
+    assert not is_finished(folder, RaftConfig(), num_cycles=None)
     folder.close()
     assert "Cycle 1 already complete, skipping..." in caplog.text
     assert len(statistics["cycles"]) == 3
@@ -193,7 +195,7 @@ def test_where_the_last_cycle_trained_nothing_the_one_before_is_the_best(tmp_pat
     assert statistics["best_cycle"] == 1
     assert (tmp_path / "run/final_model").resolve() == tmp_path / "run/cycle_1_final"
     with pytest.raises(
-        RunStopped, match=r"(?s)final_model is still that of cycle 1\n.*--checkpoint \S*/run/final_model "
+        RunStopped, match=r"(?s)final_model is the model after cycle 1\n.*--checkpoint \S*/run/final_model "
     ):
         play(make_run(tmp_path / "run", generator, num_cycles=3))
 
@@ -319,42 +321,33 @@ def test_the_control_keeps_as_many_as_the_run_it_is_the_control_of(tmp_path):
     )
 
 
-def test_few_held_out_prompts_decide_nothing_and_many_do(tmp_path):
-    statistics = play(make_run(tmp_path / "few"))
+def test_test_sets_choose_nothing(tmp_path):
+    statistics = play(make_run(tmp_path, held_out_answers([6, 12, 3, 0]), held_out=TWELVE))
     assert statistics["best_cycle"] == 3
-    many = {"seen": {f"s{i}": prompt(f"s{i}") for i in range(12)}}
-    worse = FakeGenerator(lambda request, n: "good" if (n == 2 or "/eval/" not in request.id) else "bad")
-    statistics = play(make_run(tmp_path / "many", worse, held_out=many))
-    assert statistics["best_cycle"] == 2
-    assert (tmp_path / "many/final_model").resolve() == tmp_path / "many/cycle_2_final"
+    assert read_ending(tmp_path).startswith("Worse: 0% of 12 held-out tasks are solved after cycle 3, 50% at the start")
+
+
+def test_a_decay_that_is_asked_for_lowers_the_rate_in_each_cycle(tmp_path):
+    play(run := make_run(tmp_path, lr_decay=0.5))
+    assert [rate for _, _, rate in run.trainer.updates] == [0.001, 0.0005, 0.00025]
 
 
 @pytest.mark.parametrize(
-    ("solved", "best"),
-    [
-        ([range(12), range(14), range(13), range(11)], 3),
-        ([range(5), range(15), range(5), range(17, 25)], 3),
-        ([range(5), range(15), range(5), range(8)], 1),
-        ([range(20), range(9), range(15), range(8)], 0),
-        ([range(14), range(9), range(9), range(9, 16)], 0),
-        ([range(14), range(15), range(9), range(9, 16)], 1),
-    ],
-    ids=["noise", "other prompts", "the same prompts", "harm", "likely harm", "likely harm after a good cycle"],
+    ("ending", "key"), [("length", "generation.max_new_tokens"), ("repetition", "generation.stop_repetition")]
 )
-def test_the_latest_cycle_is_kept_unless_an_earlier_one_is_clearly_better(tmp_path, solved, best):
-    def answer(request, _):
-        return "good" if "/eval/" not in request.id or int(request.prompt.id) in solved[request.cycle] else "bad"
+def test_the_setting_that_ends_most_answers_is_named_once_after_the_first_update(tmp_path, caplog, ending, key):
+    class Unfinished(FakeGenerator):
+        async def sample(self, request):
+            named_before.append(key in caplog.text)
+            sample = await super().sample(request)
+            return dataclasses.replace(sample, finish_reason=ending) if request.index else sample
 
-    held_out = {"dev": {str(i): prompt(str(i)) for i in range(25)}}
-    assert play(make_run(tmp_path, FakeGenerator(answer), held_out=held_out))["best_cycle"] == best
-
-
-def test_a_cycle_that_was_not_measured_does_not_lose_to_the_start_point(tmp_path, caplog):
-    gains = FakeGenerator(lambda request, _: "good" if request.cycle else "bad")
-    run = make_run(tmp_path, gains, held_out={"dev": {str(i): prompt(str(i)) for i in range(12)}})
-    run.config = run.config.model_copy(update={"evaluation": run.config.evaluation.model_copy(update={"every": 2})})
-    assert "eval" not in play(run)["cycles"][1]
-    assert not any("start point" in one.message for one in caplog.records if one.levelname == "WARNING")
+    named_before = []
+    generator = Unfinished(lambda *_: "good")
+    run = make_run(tmp_path, generator, held_out={}, num_cycles=2, prompts_per_update=5)
+    play(run)
+    assert caplog.text.count("most of the first 20 answers cannot be trained on: 15 ") == 1
+    assert named_before.count(False) < 30
 
 
 def test_no_more_is_in_flight_than_the_window_allows(tmp_path):
@@ -450,27 +443,19 @@ TWELVE = {"seen": {f"s{i}": prompt(f"s{i}") for i in range(12)}}
         ([6, 5, 4, 3, 2], 3, 3),
     ],
 )
-def test_a_run_ends_early_where_held_out_has_stopped_rising_and_a_resume_agrees(tmp_path, greedy, patience, last):
+def test_a_run_ends_early_where_validation_has_stopped_rising_and_a_resume_agrees(tmp_path, greedy, patience, last):
     def made(generator):
-        run = make_run(tmp_path / "run", generator, held_out=TWELVE, num_cycles=4)
+        run = make_run(tmp_path / "run", generator, held_out={}, num_cycles=4, max_undos=0)
+        run.validation = TWELVE["seen"]
         run.config.early_stopping.enabled, run.config.early_stopping.patience = True, patience
         return run
 
     statistics = play(made(held_out_answers(greedy)))
     assert statistics["cycles"][-1]["cycle"] == last
     again = made(held_out_answers(greedy))
-    assert is_finished(again.folder, again.config)
+    assert is_finished(again.folder, again.config, num_cycles=4)
     play(again)
     assert again.generator.requests == []
-
-
-def test_falling_twice_running_is_warned_of_and_recorded(tmp_path, caplog):
-    statistics = play(make_run(tmp_path / "run", held_out_answers([9, 8, 7, 7]), held_out=TWELVE))
-    told = [e.get("warnings") for e in statistics["cycles"]]
-    assert told[1] is None
-    assert told[3] is None
-    assert "fell twice in a row (0.750, 0.667, 0.583)" in told[2][0]
-    assert "fell twice in a row" in caplog.text
 
 
 def test_entropy_that_has_halved_since_cycle_1_is_warned_of(tmp_path):

@@ -1,19 +1,15 @@
-"""Which cycles learn from references, and which model is measured and delivered."""
+"""Which cycles are SFT on references, and where RAFT starts after them."""
 
 from __future__ import annotations
 
-from collections import Counter
-from dataclasses import replace
-
 import pytest
 
-from haloforge.config import recipe
 from haloforge.config.raft import EvaluationBlock, RaftEarlyStoppingBlock
 from haloforge.core.errors import RunStopped
 from haloforge.progress.listeners import format_counts
 from haloforge.progress.stages import ProgressListener
+from haloforge.run.folders.statistics import make_split
 from haloforge.run.loop import evaluation
-from haloforge.run.loop.final_model import wins_validation
 from haloforge.trainer.plan import UpdatePlan, plan_part, plan_steps
 from tests.support.fake_references import TASKS, make
 from tests.support.fake_runs import play, read_ending, read_updates, results
@@ -28,54 +24,53 @@ def list_trained(run, cycle):
     return {id_.split("/")[1] for number, ids, _ in run.trainer.updates if number == cycle for id_ in ids}
 
 
+def find_first_sampled_adapter(run):
+    return run.generator.from_adapter[next(request.id for request in run.generator.requests if request.for_training)]
+
+
 @pytest.mark.parametrize(
     ("skills", "kinds", "best"),
     [
         ((0.1, 0.4, 0.6, 0.7, 0.9), ["kept", "kept", "kept", "raft"], 4),
-        ((0.1, 0.6, 0.6, 0.6, 0.6), ["kept", "kept", "raft", "raft"], 2),
         ((0.1, 0.6, 0.3, 0.5, 0.4), ["kept", "dropped", "raft", "raft"], 1),
-        ((0.1, 0.5, 0.5, 0.57, 0.55, 0.53, 0.51, 0.49, 0.47), ["kept", "kept", *["raft"] * 6], range(3, 6)),
-        ((0.3, 0.2, 0.3, 0.3), ["dropped", "raft", "raft"], 0),
-        ((0.3, 0.3, 0.6), ["dropped", "raft"], 2),
+        ((0.5, 0.2, 0.4, 0.4), ["dropped", "raft", "raft"], 0),
+        ((0.3, 0.26, 0.26, 0.6), ["dropped", "dropped", "raft"], 3),
+        ((0.3, 0.26, 0.6, 0.6), ["kept", "kept", "raft"], 3),
         ((0.1, 0.6, 0.9), ["kept", "raft"], 2),
         ((0.1, 0.6), ["raft"], 1),
     ],
 )
-def test_validation_decides_how_long_references_are_learned_and_which_stage_is_delivered(tmp_path, skills, kinds, best):
+def test_references_get_three_cycles_unless_they_clearly_lose_and_the_best_is_kept(tmp_path, skills, kinds, best):
     statistics = play(make(tmp_path, skills))
-    assert list_kinds(statistics) == kinds
-    assert statistics["best_cycle"] in (best if isinstance(best, range) else [best])
+    assert (list_kinds(statistics), statistics["best_cycle"]) == (kinds, best)
     said = "the model was trained on the tasks' references" in read_ending(tmp_path)
     assert said == ("kept" in kinds)
 
 
-@pytest.mark.parametrize(
-    ("skills", "kinds", "best"),
-    [
-        ((0.0, 0.0, 0.4, 0.4), ["kept", "kept", "raft"], 2),
-        ((0.3, 0.3, 0.3, 0.3), ["dropped", "dropped", "raft"], 0),
-        ((0.3, 0.2, 0.3, 0.3), ["dropped", "raft", "raft"], 0),
-        ((0.3, 0.3, 0.3), ["dropped", "raft"], 0),
-    ],
-)
-def test_a_trial_on_a_small_part_of_the_references_only_has_to_lose_nothing(tmp_path, monkeypatch, skills, kinds, best):
-    monkeypatch.setattr(recipe, "TRIAL_REFERENCES", 100)
-    statistics = play(run := make(tmp_path, skills))
-    assert (list_kinds(statistics), statistics["best_cycle"]) == (kinds, best)
-    first = next(request.id for request in run.generator.requests if request.for_training)
-    assert run.generator.from_adapter[first] == (read_adapter(tmp_path / "cycle_2_final") if best else 0)
-    assert run.trainer.restored[0] == (tmp_path / "cycle_2_final" if best else None)
+def test_a_clear_loss_ends_sft_within_its_cycle_and_raft_starts_from_the_checkpoint_before(tmp_path):
+    run = make(tmp_path, (0.1, 0.6, 0.6, 0.6), interval=320)
+    answer = run.generator.answer
+
+    def forget_in_update_2(request, served):
+        has_forgotten = request.cycle == 1 and len(run.trainer.updates) == 2
+        return "bad" if has_forgotten else answer(request, served)
+
+    run.generator.answer = forget_in_update_2
+    statistics = play(run)
+    assert (list_kinds(statistics), len(read_updates(tmp_path, 1))) == (["kept", "raft", "raft"], 2)
+    assert find_first_sampled_adapter(run) == read_adapter(tmp_path / "cycle_1_at_1")
+    assert run.trainer.restored[0] == tmp_path / "cycle_1_at_1"
+    assert statistics["rollbacks"] == [], "ending SFT uses up none of raft.max_undos"
 
 
-def test_early_stopping_leaves_the_references_to_validation(tmp_path, monkeypatch):
-    monkeypatch.setattr(recipe, "TRIAL_REFERENCES", 100)
+def test_early_stopping_leaves_the_references_to_validation(tmp_path):
     run = make(tmp_path, (0.0, 0.0, 0.6, 0.6, 0.6, 0.9, 0.9))
     run.config.early_stopping = RaftEarlyStoppingBlock(enabled=True, patience=1)
     assert list_kinds(play(run)) == ["kept", "kept", "kept", "raft"]
 
 
 def test_a_run_that_gives_up_after_dropped_references_is_not_told_to_go_on(tmp_path):
-    run = make(tmp_path, (0.3, 0.1, 0.3, 0.3))
+    run = make(tmp_path, (0.5, 0.1, 0.5, 0.5))
     answer = run.generator.answer
     run.generator.answer = lambda request, served: "bad" if request.for_training else answer(request, served)
     with pytest.raises(RunStopped):
@@ -84,87 +79,72 @@ def test_a_run_that_gives_up_after_dropped_references_is_not_told_to_go_on(tmp_p
 
 
 def test_only_references_that_pass_are_learned_and_raft_goes_on_gently_from_their_average(tmp_path):
-    statistics = play(run := make(tmp_path, (0.1, 0.6, 0.6, 0.9)))
-    validation = set(statistics["run"]["validation"])
-    assert len(validation) == 60
-    assert sum(len(row["prompts"]) for row in read_updates(tmp_path, 1)) == 256
-    assert list_trained(run, 2) == {id_ for id_ in TASKS.keys() - validation if not id_.endswith("0")}
-    assert not list_trained(run, 3) & validation
+    play(run := make(tmp_path, (0.1, 0.4, 0.6, 0.9)))
+    assert list_trained(run, 1) == list_trained(run, 2) == {id_ for id_ in TASKS if not id_.endswith("0")}
     assert {request.cycle for request in run.generator.requests if request.for_training} == {3}
-    assert {cycle: rate for cycle, _, rate in run.trainer.updates} == {1: 0.001, 2: 0.00085, 3: 0.00025}
-    first = next(request.id for request in run.generator.requests if request.for_training)
-    assert run.generator.from_adapter[first] == read_adapter(tmp_path / "cycle_2_final")
+    assert {cycle: rate for cycle, _, rate in run.trainer.updates} == {1: 0.001, 2: 0.001, 3: 0.00025}
+    assert find_first_sampled_adapter(run) == read_adapter(tmp_path / "cycle_2_final")
     assert run.trainer.restored[0] == tmp_path / "cycle_2_final"
 
 
-def test_after_references_that_harm_raft_goes_on_from_the_start(tmp_path):
-    validation = play(run := make(tmp_path, (0.3, 0.1, 0.3)))["run"]["validation"]
-    assert {id_ for row in read_updates(tmp_path, 2) for id_ in row["prompts"]} == TASKS.keys() - validation
-    first = next(request.id for request in run.generator.requests if request.for_training)
-    assert (run.generator.from_adapter[first], run.trainer.restored, run.trainer.updates[-1][2]) == (
-        0,
-        (None,) * 2,
-        0.001,
-    )
-    assert not (tmp_path / "cycle_1_eval_samples.jsonl").exists()
+def test_after_references_that_harm_raft_goes_on_from_the_start_at_the_whole_rate(tmp_path):
+    play(run := make(tmp_path, (0.3, 0.1, 0.3)))
+    assert find_first_sampled_adapter(run) == 0
+    assert run.trainer.restored == (None, None)
+    assert run.trainer.updates[-1][2] == 0.001
 
 
-def test_a_held_out_set_named_validation_spares_the_training_prompts_and_is_answered_once(tmp_path):
-    run = make(tmp_path, (0.1, 0.6, 0.9))
-    run.held_out = {"validation": {str(n): replace(prompt(str(n)), text="other") for n in range(0, 100, 5)}}
-    statistics = play(run)
-    assert [(entry["validation"], entry["eval"]["validation"]["greedy"]) for entry in statistics["cycles"]] == [
-        (rate, rate) for rate in (0.1, 0.6, 0.9)
-    ]
-    assert {id_ for row in read_updates(tmp_path, 2) for id_ in row["prompts"]} == TASKS.keys()
-    asked = [request for request in run.generator.requests if "/eval/" in request.id and not request.temperature]
-    assert (len(asked), {request.prompt.text for request in asked}) == (60, {"other"})
+@pytest.mark.parametrize(("word", "trained_on"), [("", "good reference"), (" ```code```", "good ```reference```")])
+def test_references_have_a_fence_only_if_the_models_own_answers_do(tmp_path, word, trained_on):
+    play(run := make(tmp_path, (0.1, 0.6, 0.6), word))
+    assert {row["completion"] for row in run.folder.rows(1, "kept").read()} == {trained_on}
 
 
-@pytest.mark.parametrize(
-    ("skills", "kind", "best"),
-    [((0.1, 0.6, 0.1), "kept", 1), ((0.6, 0.6, 0.1), "kept", 1), ((0.6, 0.1, 0.1), "dropped", 0)],
-)
-def test_a_handful_of_validation_prompts_drops_only_what_loses(tmp_path, skills, kind, best):
-    run = make(tmp_path, skills)
-    run.held_out = {"validation": {id_: replace(prompt(id_), text="other") for id_ in ("0", "50", "99")}}
-    assert (list_kinds(statistics := play(run)), statistics["best_cycle"]) == ([kind, "raft"], best)
+def test_the_engine_sleeps_through_a_cycle_on_references(tmp_path):
+    async def wake():
+        woken_after.append(len(run.trainer.updates))
 
-
-@pytest.mark.parametrize(
-    ("count", "won", "lost", "wins"),
-    [(15, 1, 1, True), (16, 1, 1, False), (16, 2, 1, True), (31, 1, 2, False), (32, 3, 1, False), (32, 4, 1, True)],
-)
-def test_the_lead_that_validation_asks_for_grows_with_its_prompts(count, won, lost, wins):
-    later, earlier = {n: n < won for n in range(count)}, {n: n >= count - lost for n in range(count)}
-    assert wins_validation(later, earlier) == wins
-
-
-@pytest.mark.parametrize("later", [{}, {"a": False}])
-def test_validation_without_a_verdict_or_a_solved_prompt_keeps_nothing(later):
-    assert not wins_validation(later, {"a": False})
-
-
-@pytest.mark.parametrize(("skills", "moment"), [((0.1, 0.6, 0.3), "after cycle 1"), ((0.3, 0.1, 0.3), "after cycle 2")])
-def test_the_ending_judges_the_delivered_model_or_says_that_it_does_not(tmp_path, skills, moment):
-    play(make(tmp_path, skills))
-    lines = read_ending(tmp_path).splitlines()
-    assert moment in lines[0]
-    assert (f"the first line is about {tmp_path}/cycle_2_final, which was not chosen" in lines) == ("2" in moment)
-
-
-def test_the_ending_leaves_out_the_held_out_set_that_chose_the_model(tmp_path):
-    run = make(tmp_path, (0.1, 0.6, 0.3))
-    sets = {"validation": range(1, 100, 4), "test": range(0, 100, 2)}
-    run.held_out = {name: {str(n): replace(prompt(str(n)), text="other") for n in ids} for name, ids in sets.items()}
+    run = make(tmp_path, (0.1, 0.6, 0.6))
+    woken_after = []
+    run.generator.wake = wake
     play(run)
-    assert read_ending(tmp_path).startswith("Better: 60% of 50 held-out tasks are solved after cycle 1, 10% at")
+    assert sorted(set(woken_after)) == [0, 3, 4, 5, 6]
+
+
+def name_validation_set(run, tasks):
+    run.held_out = {"validation": tasks, "test": {str(n): prompt(str(n)) for n in range(2000, 2100, 4)}}
+    run.validation = tasks
+    run.folder.statistics["run"]["split"] = make_split() | {"validation_set": "validation"}
+
+
+def test_a_named_validation_set_is_answered_once_and_left_out_of_the_last_lines(tmp_path):
+    run = make(tmp_path, (0.1, 0.6, 0.3))
+    name_validation_set(run, run.validation)
+    statistics = play(run)
+    rates = [(entry["validation"], entry["eval"]["validation"]["greedy"]) for entry in statistics["cycles"]]
+    assert rates == [(rate, rate) for rate in (0.1, 0.6, 0.3)]
+    greedy = [request for request in run.generator.requests if not request.temperature]
+    assert sum(request.prompt.id in run.validation for request in greedy) == 3 * len(run.validation)
+    assert read_ending(tmp_path).startswith("Better: 60% of 25 held-out tasks are solved after cycle 1, 12% at")
+
+
+def test_a_run_that_selects_the_start_point_says_so_first(tmp_path):
+    play(make(tmp_path, (0.5, 0.1, 0.3)))
+    assert read_ending(tmp_path).splitlines()[0] == (
+        "No gain: final_model is the start point. Of the validation tasks, 30% are solved after cycle 2, 50% before."
+    )
+
+
+def test_references_are_not_tried_without_validation_tasks(tmp_path):
+    run = make(tmp_path, (0.1, 0.6, 0.6))
+    run.validation = {}
+    assert list_kinds(play(run)) == ["raft", "raft"]
 
 
 def test_a_few_references_get_steps_beyond_the_warm_up(tmp_path):
     play(run := make(tmp_path, (0.1, 0.6, 0.6)))
     steps = [plan_steps(24, plan_part(UpdatePlan(2e-4, batch_size=4), part)).steps for part in run.trainer.parts]
-    assert steps == [12] * 3 + [6] * 4
+    assert steps == [12] * 3 + [6] * 3
 
 
 def test_a_run_ends_well_if_raft_finds_nothing_to_add_to_the_references(tmp_path):
@@ -172,8 +152,7 @@ def test_a_run_ends_well_if_raft_finds_nothing_to_add_to_the_references(tmp_path
     answer = run.generator.answer
     run.generator.answer = lambda request, served: "bad" if request.for_training else answer(request, served)
     statistics = play(run)
-    assert (list_kinds(statistics), statistics["best_cycle"]) == (["kept", "kept", "raft", "raft"], 2)
-    assert [entry["cycle"] for entry in statistics["cycles"] if "validation" in entry] == [0, 1, 2]
+    assert (list_kinds(statistics), statistics["best_cycle"]) == (["kept", "kept", "kept", "raft", "raft"], 3)
 
 
 @pytest.mark.parametrize(
@@ -196,47 +175,11 @@ def test_a_model_that_thinks_learns_from_references_that_all_think(tmp_path, bar
     assert list_kinds(play(run))[0] == first
 
 
-@pytest.mark.parametrize("shared", ["text", "reference", "solution"])
-def test_no_validation_task_has_the_question_or_the_answer_of_a_trained_one(tmp_path, shared):
-    run, problems = make(tmp_path, (0.1, 0.6, 0.6)), {id_: f"problem {int(id_) // 4}" for id_ in TASKS}
-    if shared == "solution":
-        run.prompts, run.references.texts = {id_: prompt(id_) for id_ in TASKS}, problems
-    else:
-        run.prompts = {id_: replace(task, **{shared: problems[id_]}) for id_, task in TASKS.items()}
-    run.reference_stage.plan_validation()
-    validation, trained = run.folder.list_validation(), run.training_prompts.choose(2)
-    assert (len(validation), len(trained)) == (60, 340)
-    assert not {problems[id_] for id_ in validation} & {problems[id_] for id_ in trained}
-
-
-def test_two_questions_that_share_any_of_their_references_stay_together(tmp_path):
-    run = make(tmp_path, (0.1, 0.6, 0.6))
-    run.prompts = {
-        id_: replace(task, text=f"question {n // 2}", reference=f"own {n}" if n % 2 else f"shared {n // 4}")
-        for n, (id_, task) in enumerate(TASKS.items())
-    }
-    run.reference_stage.plan_validation()
-    assert [*Counter(int(id_) // 4 for id_ in run.folder.list_validation()).values()] == [4] * 15
-
-
-@pytest.mark.parametrize("labels", [4, 12])
-def test_an_answer_that_many_questions_share_is_both_trained_on_and_validated(tmp_path, labels):
-    run = make(tmp_path, (0.1, 0.6, 0.6))
-    run.prompts = {id_: replace(task, reference=f"label {int(id_) % labels}") for id_, task in TASKS.items()}
-    run.reference_stage.plan_validation()
-    for ids in (run.folder.list_validation(), run.training_prompts.choose(2)):
-        assert len({run.prompts[id_].reference for id_ in ids}) == labels
-
-
-@pytest.mark.parametrize(
-    ("skills", "trial"), [((0.1, 0.6, 0.3, 0.9), 256), ((0.3, 0.1, 0.3), 256), ((0.3, 0.3, 0.3, 0.6), 100)]
-)
-def test_a_run_that_is_interrupted_again_and_again_ends_as_a_whole_one(tmp_path, monkeypatch, skills, trial):
-    monkeypatch.setattr(recipe, "TRIAL_REFERENCES", trial)
-
+@pytest.mark.parametrize("skills", [(0.1, 0.6, 0.3, 0.9), (0.5, 0.1, 0.3)])
+def test_a_run_that_is_interrupted_again_and_again_ends_as_a_whole_one(tmp_path, skills):
     class Failing(FakeVerifier):
         async def verify(self, sample, prompt):
-            if len(self.asked) == 167:
+            if len(self.asked) == 67:
                 raise CutOff
             return await super().verify(sample, prompt)
 
@@ -275,9 +218,9 @@ def test_the_progress_of_references_is_that_of_their_training(tmp_path):
     run, seen = make(tmp_path, (0.1, 0.6, 0.9)), []
     run.progress = Watching()
     play(run)
-    assert seen[0] == (1, 86), "the first update's references are all verified before its first step"
+    assert seen[0] == (1, 40), "the first update's references are all verified before its first step"
     assert seen == sorted(seen)
-    assert seen[-1] == (256, 256)
+    assert seen[-1] == (120, 120)
 
 
 def test_references_that_were_only_verified_before_an_interruption_are_still_to_do(tmp_path):
@@ -286,7 +229,7 @@ def test_references_that_were_only_verified_before_an_interruption_are_still_to_
             self.stage = stage
 
         def row(self, cycle, row):
-            if self.stage.update == 2 and self.stage.reached > 86:
+            if self.stage.update == 2 and self.stage.reached > 40:
                 raise CutOff
 
     for _ in range(2):
@@ -296,30 +239,31 @@ def test_references_that_were_only_verified_before_an_interruption_are_still_to_
     stage = run.progress.stage
     stage.started, stage.ended = 0.0, 2.0
     line = format_counts(stage.record())
-    assert line.startswith("trained 87/256, verified 171/256, ETA 5:38, ")
+    assert line.startswith("trained 41/120, verified 80/120, ETA 2:38, ")
     assert line.endswith(", 0.5 samples/s, 0:02")
 
 
-@pytest.mark.parametrize("settings", [{}, {"prompts": "test.jsonl"}])
-@pytest.mark.parametrize(
-    ("skills", "measured"),
-    [((0.1, 0.4, 0.6, 0.8, 0.8), [0, 3, 4]), ((0.1, 0.6, 0.3, 0.6), [0, 1, 3]), ((0.1, 0.6, 0.6), [0, 1, 2])],
-)
-def test_a_costly_held_out_set_measures_only_what_the_references_end_with(
-    tmp_path, monkeypatch, settings, skills, measured
-):
+def test_a_costly_test_set_is_not_measured_after_each_cycle_on_references(tmp_path, monkeypatch):
     monkeypatch.setattr(evaluation, "MAX_TIME_SHARE", 0.0)
-    run = make(tmp_path, skills)
-    run.held_out = {"test": {str(n): prompt(str(n)) for n in range(1000, 1100)}}
-    run.config.evaluation = EvaluationBlock(**settings)
-    play(run)
-    assert run.folder.list_greedy_rates() == [(cycle, skills[cycle]) for cycle in measured]
-    assert f"after cycle {measured[1]}," in read_ending(tmp_path).splitlines()[0]
+    run = make(tmp_path, (0.1, 0.4, 0.8, 0.6, 0.6))
+    run.held_out = {"test": {str(n): prompt(str(n)) for n in range(2000, 2100)}}
+    run.config.evaluation = EvaluationBlock(prompts="test.jsonl")
+    statistics = play(run)
+    assert [entry["cycle"] for entry in statistics["cycles"] if "eval" in entry] == [0, 2, 4]
+    assert "80% of 100 held-out tasks are solved after cycle 2," in read_ending(tmp_path).splitlines()[0]
 
 
-def test_a_held_out_set_that_is_cheap_beside_a_whole_cycle_is_not_so_beside_the_trial(tmp_path, monkeypatch):
-    monkeypatch.setattr(evaluation, "MAX_TIME_SHARE", 0.0)
-    run = make(tmp_path, (0.1, 0.4, 0.6, 0.8, 0.8))
-    run.held_out = {"test": {str(n): prompt(str(n)) for n in range(1000, 1015)}}
-    play(run)
-    assert [cycle for cycle, _ in run.folder.list_greedy_rates()] == [0, 2, 3, 4]
+def test_a_trial_that_an_earlier_release_began_keeps_its_updates_and_trains_on_the_rest(tmp_path):
+    class Interrupting(ProgressListener):
+        def row(self, cycle, row):
+            if len(first.trainer.updates) == 1:
+                raise CutOff
+
+    first = make(tmp_path, (0.1, 0.6, 0.6), prompts_per_update=25)
+    first.progress = Interrupting()
+    with pytest.raises(CutOff):
+        play(first)
+    play(make(tmp_path, (0.1, 0.6, 0.6)))
+    updates = read_updates(tmp_path, 1)
+    assert [len(row["prompts"]) for row in updates] == [24, 40, 40, 16]
+    assert {id_ for row in updates for id_ in row["prompts"]} == TASKS.keys()

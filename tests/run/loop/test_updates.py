@@ -10,7 +10,7 @@ import pytest
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import LossNotFinite
-from haloforge.run.folders.run import CycleEntry, UpdateEntry
+from haloforge.run.folders.statistics import CycleEntry, UpdateEntry
 from haloforge.run.loop.forecast import forecast
 from haloforge.run.loop.update_planning import decide_update_size
 from haloforge.run.reports.report import compare_with_control, markdown
@@ -32,7 +32,7 @@ def test_each_update_samples_from_the_model_that_the_last_one_left(tmp_path):
     assert [part.number for part in run.trainer.parts] == [1, 2, 3, 4] * 2
     entry = statistics["cycles"][1]
     assert (entry["updates"], entry["samples"], entry["optimizer_steps"]) == (4, 40, entry["kept"])
-    rare = {"warnings", "eval_update", "earlier_evals", "eval_unfinished", "references", "validation"}
+    rare = {"warnings", "kept_update", "is_removed", "eval_unfinished", "references", "validation"}
     assert set(entry) | rare == CycleEntry.__optional_keys__
     assert entry["swap"]["proof"]["decided_by"] == "exact and behaviour"
     assert not list(run.folder.path.glob("cycle_*_update_*")), "only the cycles' own adapters stay"
@@ -121,7 +121,7 @@ def test_a_control_that_collapses_goes_on_and_is_compared_where_both_were_last_m
         f"{name} after cycle 2, greedy: 1.000 with the verifier, 0.000 in this control without it"
         for name in ("seen", "unseen")
     ]
-    assert compare_with_control(run, {"cycles": unverified["cycles"][:1]}) == []
+    assert compare_with_control(run, unverified | {"cycles": unverified["cycles"][:1]}) == []
 
 
 @pytest.mark.parametrize(("start", "draws"), [("same", False), ("another", True)])
@@ -256,18 +256,13 @@ def test_the_statistics_and_the_ending_say_where_the_time_went(tmp_path):
     assert sum(seconds.values()) == pytest.approx(2 * seconds["wall_clock"])
 
 
-@pytest.mark.parametrize(("mixed", "stalled"), [(0, True), (40, False)])
-def test_a_cycle_with_few_prompts_that_are_solved_sometimes_says_so_before_its_end(tmp_path, caplog, mixed, stalled):
+def test_prompts_are_counted_by_how_often_they_are_solved(tmp_path):
     def answer(request, _):
         number = int(request.prompt.id)
-        warned_at.append("has stalled" in caplog.text)
-        return "good" if number < 40 or (number < 40 + mixed and request.index) else "bad"
+        return "good" if number < 40 or (number < 70 and request.index) else "bad"
 
-    warned_at = []
-    caplog.set_level("INFO", "haloforge")
     run = make_small(tmp_path / "run", Following(answer), num_cycles=1, prompts_per_update=10, held_out={})
     run.prompts = {str(number): prompt(str(number)) for number in range(120)}
     statistics = play(run)
-    assert statistics["cycles"][1]["outcomes"] == {"always": 40, "sometimes": mixed, "never": 80 - mixed}
-    assert f"| 40/{mixed}/{80 - mixed} |" in markdown(statistics)
-    assert caplog.text.count("has stalled") == warned_at[-1] == stalled
+    assert statistics["cycles"][1]["outcomes"] == {"always": 40, "sometimes": 30, "never": 50}
+    assert "| 40/30/50 |" in markdown(statistics)

@@ -51,7 +51,7 @@ def check(path: Path, statistics: dict) -> None:
             ]
     assert [step for step, _ in found["seconds/train"]] == cycles[1:]
     for entry in statistics["cycles"][1:]:
-        n, cycle, rate = entry["optimizer_steps"], entry["cycle"], 0.001 * 0.85 ** (entry["cycle"] - 1)
+        n, cycle, rate = entry["optimizer_steps"], entry["cycle"], 0.001
         steps = scalars(path / f"cycle_{cycle}/logs")
         assert steps["train_loss"] == [(i, pytest.approx(2 - i / n)) for i in range(1, n + 1)]
         assert steps["learning_rate"] == [(i, pytest.approx(rate)) for i in range(1, n + 1)]
@@ -63,7 +63,7 @@ def check(path: Path, statistics: dict) -> None:
             "epoch": pytest.approx(i / e["optimizer_steps"]),
             "train_loss": pytest.approx(2 - i / e["optimizer_steps"]),
             "eval_loss": None,
-            "learning_rate": pytest.approx(0.001 * 0.85 ** (e["cycle"] - 1)),
+            "learning_rate": pytest.approx(0.001),
         }
         for e in statistics["cycles"][1:]
         for i in range(1, e["optimizer_steps"] + 1)

@@ -15,6 +15,7 @@ def test_share_and_time_left_are_those_of_the_whole_run(tmp_path):
     folder, now, published = RunFolder(tmp_path), [0.0], []
     folder.cycle(0)["eval"] = {"a": {"greedy": 0.1, "prompts": 30}, "b": {"greedy": 0.5, "prompts": 10}}
     folder.cycle(1)["eval"] = {"a": {"greedy": 0.5, "prompts": 30}, "b": {"greedy": 0.5, "prompts": 10}}
+    folder.statistics["best_cycle"] = 1
     overview = Overview(folder, 1000, None, lambda *both: published.append(both))
     with overview.during(Stage("evaluate", 1, 4, total=40, clock=lambda: now[0])) as stage:
         stage.done, now[0] = 40, 60.0

@@ -25,7 +25,8 @@ def make_statistics(sets):
         }
         for cycle in (1, 2)
     ]
-    return {"cycles": cycles, "run": {"seconds": dict.fromkeys(PARTS, 123456.7) | {"wall_clock": 1234567.0}}}
+    run = {"seconds": dict.fromkeys(PARTS, 123456.7) | {"wall_clock": 1234567.0}}
+    return {"cycles": cycles, "run": run, "best_cycle": 2, "checkpoints": [], "rollbacks": []}
 
 
 def print_tables(statistics, capsys):

@@ -1,0 +1,325 @@
+"""What raft_statistics.json and cycle_N_updates.jsonl hold, key by key.
+
+Stored keys keep the words of format 1: `swap` is the weight sync, `proof` its check, `help` the few-shot context and
+`openings` are prefills.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Literal, NamedTuple, NotRequired, Required, TypedDict
+
+SAMPLES_PER_REFERENCE = 4
+"""In the run's count of samples a reference weighs this much, since each is trained on, and most samples are not."""
+
+
+class StageSeconds(TypedDict, total=False):
+    """How long the stages of a cycle took, in seconds. Of a stage that was interrupted, only the last part counts."""
+
+    generate: float
+    """The time in which at least one request ran in the engine, as the driver sees it."""
+    verify: float
+    """Busy time of the busiest verifier."""
+    generate_and_verify: float
+    """The time from the first request to the last verdict. Generating and verifying overlap."""
+    train: float
+    updates: float
+    """The wall-clock time of all updates, in which the stages above may overlap."""
+    swap: float
+    """The time of the weight syncs, without the check that follows the last one."""
+    evaluate: float
+    validate: float
+
+
+class Evaluation(TypedDict, total=False):
+    """Figures of one held-out set. A figure is absent where no such sample has a verdict."""
+
+    prompts: int
+    criterion: str
+    """What solves a prompt: passed (its tests) | compiled (it has none) | mixed."""
+    greedy: float
+    """Share of the prompts that greedy decoding solves."""
+    greedy_ci: float | None
+    """Half width of the 95% interval over the prompts; None for a single prompt."""
+    pass_at_1: float
+    """Mean share of solved samples at temperature 1, over the prompts."""
+    pass_at_1_ci: float | None
+    greedy_lenient: float
+    """The greedy share if the presentation of a query's rows is forgiven; SQL only."""
+    greedy_with_help: float
+    """The greedy share with the few-shot context before each prompt; cycle 0 only."""
+    temperatures: dict[str, float]
+    """The share of solved samples at other temperatures, such as "0.3"; cycle 0 only."""
+    refused: dict[str, int]
+    """See `CycleEntry.refused`."""
+
+
+class SyncRecord(TypedDict):
+    """The weight sync of a cycle's final adapter."""
+
+    seconds: float
+    proof: dict[str, Any] | None
+    """The fields of `SyncCheck`, `tensors` (how many are served) and `seconds`; None until checked."""
+
+
+class HeldOutFigures(TypedDict, total=False):
+    """What was measured of one model on the held-out sets."""
+
+    eval: dict[str, Evaluation]
+    """Figures by held-out set."""
+    eval_unfinished: int
+    """The number of held-out prompts that `eval` lacks, because the deadline came."""
+    seconds: StageSeconds
+
+
+class CycleEntry(HeldOutFigures, total=False):
+    """One entry of `cycles` in raft_statistics.json. Each stage adds its keys when it ends.
+
+    Cycle 0 measures the start point, so it has only `cycle`, `eval`, `seconds`, `entropy` and `complete`, and `swap`
+    where the run starts from an adapter. Rates leave out samples without a decided verdict (`unknown`, `infra_error`)
+    and are None where nothing is left.
+    """
+
+    cycle: int
+    complete: bool
+    """Whether every stage has ended."""
+    warnings: list[str]
+    """Warnings of the cycle, which are also in the log."""
+    references: Literal["tried", "kept", "dropped"]
+    """Present if the cycle trains on references instead of samples. `tried` lasts until RAFT begins."""
+    kept_update: int
+    """In the last kept cycle on references, the update that RAFT starts from, if that is not the cycle's end."""
+    is_removed: bool
+    """The cycle's adapter was removed, to bound the disk that a run without a number of cycles takes."""
+
+    # generate and verify
+    samples: int
+    verified: int
+    """Samples with a decided verdict."""
+    criterion: str
+    """What solves a prompt: passed (its tests) | compiled (it has none) | mixed."""
+    pass_rate: float | None
+    """Share of the verified samples that solve their prompt."""
+    compile_rate: float | None
+    """Share of the verified programs that compile; None where answers are no programs."""
+    undecided_because: str
+    """The commonest reason for samples to have no decided verdict."""
+    statuses: dict[str, int]
+    """Samples by the status of their verdict."""
+    verified_by: dict[str, int]
+    """Samples by the node that verified them; verdicts from the cache are left out."""
+    levels: dict[str, int]
+    """Samples by the sandbox's level."""
+    refused: dict[str, int]
+    """Samples by prompt whose Python tests wanted more than plain data, where no sample passed."""
+    finish_reasons: dict[str, int]
+    """Samples by why they ended, such as stop or length."""
+    prompts_solved: int
+    outcomes: dict[str, int]
+    """The numbers of prompts that their samples solve `always`, `sometimes` and `never`."""
+    distinct_solutions: int
+    """Different right programs among the samples."""
+    timeout_share: float | None
+    """Share of the verifiers' CPU time that went into time-outs."""
+    tokens: int
+    """Sampled tokens."""
+    tokens_per_s: float | None
+    """Tokens generated per second of `seconds.generate`."""
+    overlap: float | None
+    """`seconds.generate_and_verify` ÷ the larger of `generate` and `verify`; 1 is a perfect overlap."""
+
+    # select
+    kept: int
+    """Samples to train on."""
+    kept_distinct: int
+    selection: str
+    """raft.selection, such as per_prompt, or uniform for a control."""
+    left_out: dict[str, int]
+    """Samples that were not kept, by the reason (haloforge/run/reports/skip_reasons.py has them in words)."""
+
+    # train (from the update_report.json beside the adapter)
+    trained: bool
+    """False where nothing was kept: the model stayed as it was."""
+    updates: int
+    """The number of updates that trained the model."""
+    optimizer_steps: int
+    epochs: int
+    loss_before: float
+    """Mean loss per completion token of the kept samples, in nats, on some of them, before their update."""
+    loss_after: float
+    """The mean loss of the same samples after their update."""
+    weight_change: float
+    """L2 norm of the change of all trained weights ÷ their L2 norm before."""
+    learning_rate: float
+    notices: list[str]
+    """Changes that the trainer made to the plan, with the reasons."""
+
+    # sync and evaluate (no sync where nothing was trained)
+    swap: SyncRecord
+    entropy: float
+    """Mean entropy of the next token's distribution on some of the kept samples, after their update, in nats."""
+    validation: float
+    """The mean score on the validation tasks, if the cycle's end is a checkpoint."""
+
+
+class CheckpointEntry(HeldOutFigures, total=False):
+    """One entry of `checkpoints` in raft_statistics.json: a model that was saved and validated."""
+
+    cycle: Required[int]
+    update: Required[int | None]
+    samples: Required[int]
+    """The run's count of samples at that moment."""
+    position: float
+    """How many cycles were done, as a fraction."""
+    validation: float
+    """The mean score on the validation tasks; absent in a run that has none."""
+    gain: float
+    error: float
+    """The paired gain over the start point on those tasks, and its standard error."""
+    clear_loss: str
+    """Describes the loss against the best checkpoint before it, if that was beyond chance."""
+    is_closing: bool
+    """It was saved only because a command ended, so it does not steer training."""
+    is_abandoned: bool
+    """The run went back to an earlier checkpoint."""
+    is_removed: bool
+    """It cannot be selected any more, so its weights need not be kept."""
+    has_cycle_files: bool
+    """Its test rows are still under the names of the cycle's end, where earlier releases wrote them."""
+
+
+class Rollback(TypedDict):
+    """One entry of `rollbacks` in raft_statistics.json: an update that went back to the best checkpoint."""
+
+    cycle: int
+    update: int
+    reason: str
+    to_cycle: int
+    to_update: int | None
+
+
+class Split(TypedDict):
+    """`run.split` in raft_statistics.json: which tasks of the run's file are not trained on, by id."""
+
+    test: list[str]
+    validation: list[str]
+    unused: list[str]
+    """Tasks that say nearly the same as a validation task."""
+    validation_set: str | None
+    """The held-out set that validates, in place of `validation`."""
+    groups: dict[str, dict[str, int]]
+    """The number of each held-out task's group, by set and id."""
+
+
+class UpdateEntry(TypedDict):
+    """A row of cycle_N_updates.jsonl: one of a cycle's updates."""
+
+    update: int
+    """Counts from 1 within the cycle."""
+    prompts: dict[str, int]
+    """The number of samples by prompt id."""
+    openings: dict[str, str]
+    """The prefill by prompt id (`raft.prefill_from_reference`)."""
+    solved: dict[str, int]
+    """The number of solving samples that ended in this update, by prompt id. Prompts without any are left out."""
+    kept: int
+    """Samples that were chosen for training, in this update or with a later one (`raft.min_prompts`)."""
+    kept_distinct: int
+    left_out: dict[str, int]
+    tokens: int
+    seconds: StageSeconds
+    report: dict[str, Any]
+    """The trainer's report, with its log rows; empty where the model stayed as it was."""
+    rewards: NotRequired[list[float]]
+    """For each of `prompts`, the share of its samples that solved it and ended within this update."""
+    undone: NotRequired[str]
+    """Why the run went back here, in place of training. The update's adapter is then a copy of the best checkpoint."""
+    observed: NotRequired[dict[str, int]]
+    """Counts of the answers' lengths and forms, from which later updates are steered."""
+    decided: NotRequired[dict[str, Any]]
+    """The `stop`, `budget`, `max_tokens` and `exploration_scale` of this update's samples."""
+
+
+class Statistics(TypedDict):
+    """raft_statistics.json."""
+
+    schema: int
+    run: dict[str, Any]
+    """What the run is and how far it has come:
+
+    identity         its settings and digests
+    name, base       the folder's name, and the base model's folder
+    split, left_out  the tasks that are held out, and those that cannot be verified
+    interval         the number of samples between two validations
+    num_cycles       what the latest command trained up to; None: its deadline
+    bare_references  whether references are trained on without a fence
+    best_update      the update of `final_model`, if that is from within its cycle
+    is_open          whether it has trained since it last tested its selected model
+    noise            the difference between engine and trainer, in nats per token
+    seconds          see haloforge.progress.time_sheet
+    """
+    best_cycle: int | None
+    """0: the start point. None: nothing was trained."""
+    cycles: list[CycleEntry]
+    checkpoints: list[CheckpointEntry]
+    rollbacks: list[Rollback]
+
+
+class Checkpoint(NamedTuple):
+    cycle: int
+    update: int | None = None
+    """The update after which the model was saved within its cycle. None: the cycle's end."""
+
+    @property
+    def moment(self) -> str:
+        """When the model was saved, in words."""
+        if self.update:
+            return f"after update {self.update} of cycle {self.cycle}"
+        return f"after cycle {self.cycle}" if self.cycle else "at the start"
+
+
+def get_checkpoint(entry: CheckpointEntry) -> Checkpoint:
+    return Checkpoint(entry["cycle"], entry["update"])
+
+
+def get_best(statistics: Statistics) -> Checkpoint:
+    """Return the selected checkpoint, which `final_model` links to."""
+    return Checkpoint(statistics["best_cycle"] or 0, statistics["run"].get("best_update"))
+
+
+def find_checkpoint_entry(statistics: Statistics, checkpoint: Checkpoint) -> CheckpointEntry | None:
+    return next((entry for entry in statistics["checkpoints"] if get_checkpoint(entry) == checkpoint), None)
+
+
+def find_test_figures(statistics: Statistics, checkpoint: Checkpoint) -> HeldOutFigures:
+    """Return the entry that has or will have a checkpoint's test figures. At a cycle's end, that is the cycle's."""
+    if checkpoint.update:
+        return find_checkpoint_entry(statistics, checkpoint) or {}
+    return next((entry for entry in statistics["cycles"] if entry["cycle"] == checkpoint.cycle), None) or {}
+
+
+def get_whole_figures(entry: HeldOutFigures) -> dict[str, Evaluation]:
+    """The held-out figures, unless they are of only some prompts, and so compare with no other cycle's."""
+    return {} if "eval_unfinished" in entry else entry.get("eval", {})
+
+
+def get_split(statistics: Statistics) -> Split:
+    return statistics["run"].get("split") or make_split()
+
+
+def make_split() -> Split:
+    """Return the split that holds nothing out."""
+    return {"test": [], "validation": [], "unused": [], "validation_set": None, "groups": {}}
+
+
+def is_dropped(entry: CycleEntry) -> bool:
+    return entry.get("references") == "dropped"
+
+
+def count_samples(statistics: Statistics, cycle: int, updates: Iterable[UpdateEntry] | None = None) -> int:
+    """Count the run's samples up to the end of a cycle, or with `updates` up to the last of those in that cycle."""
+    counts = {entry["cycle"]: entry.get("samples", 0) for entry in statistics["cycles"] if entry["cycle"] <= cycle}
+    if updates is not None:
+        counts[cycle] = sum(sum(update["prompts"].values()) for update in updates)
+    on_references = {entry["cycle"] for entry in statistics["cycles"] if "references" in entry}
+    return sum(count * (SAMPLES_PER_REFERENCE if number in on_references else 1) for number, count in counts.items())

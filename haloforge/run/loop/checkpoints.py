@@ -1,0 +1,230 @@
+"""The `validate` stage: saves checkpoints, scores them on the validation tasks, and keeps the best as `final_model`.
+
+What is decided stands in decisions.py. This file feeds it from the run folder, and writes the outcome back.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+
+from haloforge.config import RaftConfig
+from haloforge.config.deadline import TimeIsUp
+from haloforge.core.records import UNDECIDED, Task
+from haloforge.run.folders.run import VALIDATION_SET, RunFolder
+from haloforge.run.folders.statistics import Checkpoint, CheckpointEntry, count_samples, get_checkpoint, get_split
+from haloforge.run.loop.answering import Answering
+from haloforge.run.loop.cycle import Cycle
+from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
+from haloforge.run.loop.final_model import link_final_model, remove_unneeded_models
+from haloforge.run.loop.resuming import find_average
+from haloforge.run.loop.training_prompts import parse_prompt_id
+from haloforge.run.rollout.paired_gain import Scores, estimate_gain, make_scores, number_groups
+from haloforge.run.rollout.verified import solves
+
+log = logging.getLogger("haloforge")
+
+
+@dataclass
+class Checkpoints:
+    tasks: Mapping[str, Task]
+    """The validation tasks. Without any, all checkpoints tie, so the newest is selected."""
+    answering: Answering
+    config: RaftConfig
+    folder: RunFolder
+    control_of: RunFolder | None
+
+    @property
+    def expected_seconds(self) -> float:
+        """The time that a validation takes, judged by the latest."""
+        return self._entries[-1].get("seconds", {}).get("validate", 0.0) if self._entries else 0.0
+
+    # ── when to validate ────────────────────────────────────────────────────────────────────────────────────────
+
+    async def validate_start(self) -> None:
+        """Store the run's interval, and score the start point. Like each validation, this may raise TimeIsUp."""
+        followed = self.control_of.statistics["run"] if self.control_of else {}
+        interval = followed.get("interval") or choose_interval(len(self.tasks), self.config.in_flight)
+        self.folder.statistics["run"].setdefault("interval", interval)
+
+        if not self._entries:
+            entry: CheckpointEntry = {"cycle": 0, "update": None, "samples": 0, "position": 0}
+            await self._score(entry)
+            self._entries.append(entry)
+            self.folder.save()
+
+    async def validate_update(self, cycle: Cycle) -> None:
+        """Validate the update that was just trained, if that is due. A clear loss ends a cycle on references."""
+        has_just_trained = cycle.done and cycle.done[-1]["report"]
+        if has_just_trained and not cycle.is_finished:
+            await self._validate_within(cycle, is_ending=False)
+
+        samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
+        if cycle.is_of_references and not self.control_of and self.find_clear_loss(samples):
+            cycle.end_early()
+
+    async def validate_cycle(self, number: int, is_ending: bool = False) -> None:
+        """Validate the adapter that a cycle ended with, if that is due or the command is ending."""
+        cycle = self.folder.cycle(number)
+        samples = count_samples(self.folder.statistics, number)
+        if not cycle.get("trained") or not self._is_new(samples):
+            return
+
+        # In these cases the cycle's end is a checkpoint, whatever the count of samples.
+        may_end_sft = "references" in cycle
+        may_stop_early = self.config.early_stopping.enabled and number % (self.config.evaluation.every or 1) == 0
+        has_no_model_yet = not self._list_validated_counts()
+        costs_nothing = not self.tasks
+
+        is_due = self._is_due(samples) or may_end_sft or may_stop_early or has_no_model_yet or costs_nothing
+        if is_due or is_ending:
+            await self._add({"cycle": number, "update": None, "samples": samples, "position": number}, is_due)
+
+    async def validate_newest(self, open_cycle: Cycle | None) -> None:
+        """Give the weights that the command ends with their chance to be selected."""
+        if open_cycle and open_cycle.trained:
+            await self._validate_within(open_cycle, is_ending=True)
+        else:
+            await self.validate_cycle(self.folder.last_trained(len(self.folder.statistics["cycles"])), is_ending=True)
+
+    async def _validate_within(self, cycle: Cycle, is_ending: bool) -> None:
+        newest = cycle.trained[-1]
+        update = newest["update"]
+        samples = count_samples(self.folder.statistics, cycle.number, cycle.done[:update])
+        is_due = self._is_due(samples)
+        if "undone" in newest or not self._is_new(samples) or not (is_due or is_ending):
+            return
+
+        weights = find_average(self.folder.update_adapter(cycle.number, update))
+        cycle.write_adapter(weights, self.folder.locate(Checkpoint(cycle.number, update)))
+        position = cycle.number - 1 + update / len(cycle.plan)
+        with cycle.pause():
+            await self._add({"cycle": cycle.number, "update": update, "samples": samples, "position": position}, is_due)
+
+    def _is_new(self, samples: int) -> bool:
+        return samples > self._entries[-1]["samples"]
+
+    def _is_due(self, samples: int) -> bool:
+        return is_validation_due(self.folder.statistics["run"]["interval"], self._list_validated_counts(), samples)
+
+    def _list_validated_counts(self) -> list[int]:
+        return [entry["samples"] for entry in self._entries[1:] if not entry.get("is_closing")]
+
+    # ── what follows from it ────────────────────────────────────────────────────────────────────────────────────
+
+    def find_clear_loss(self, samples: int) -> str | None:
+        """Describe the clear loss of the last checkpoint up to this count of samples, unless the run has gone back."""
+        steering = [entry for entry in self._entries if not entry.get("is_closing") and entry["samples"] <= samples]
+        return None if steering[-1].get("is_abandoned") else steering[-1].get("clear_loss")
+
+    def go_back(self, healthy_before: float = np.inf) -> Checkpoint:
+        """Abandon all checkpoints after the best one, and return that. `store` makes it last."""
+        return self._lineage.go_back(healthy_before).checkpoint
+
+    def store(self) -> None:
+        """Write down what has become of each checkpoint, link `final_model`, and free the disk."""
+        if not self._entries[1:]:
+            return self.folder.save()  # nothing is trained, so there is no final_model
+
+        in_lineage = {candidate.checkpoint: candidate for candidate in self._lineage.trained}
+        for entry in self._entries[1:]:
+            candidate = in_lineage.get(get_checkpoint(entry))
+            if candidate is None:
+                entry["is_abandoned"] = True
+            if candidate is None or not candidate.has_weights:
+                entry["is_removed"] = True
+
+        link_final_model(self.folder, self._lineage.select().checkpoint, self.answering.weights.start_adapter)
+        remove_unneeded_models(self.folder, self.control_of)
+
+    def describe_selected(self) -> str:
+        """A sentence for an error message, on what the user is left with."""
+        if not self.folder.best.cycle:
+            return "The start point is as it was"
+        return f"The best model before that is kept: {self.folder.path / 'final_model'}"
+
+    async def _add(self, entry: CheckpointEntry, is_due: bool) -> None:
+        lineage = self._lineage  # it is read from the entries, so this comes before the new one
+        scores = await self._score(entry)
+        if not is_due:
+            entry["is_closing"] = True
+        self._entries.append(entry)
+        lineage.add(Candidate(get_checkpoint(entry), entry["samples"], scores, is_closing=not is_due))
+
+        if "validation" in entry:
+            gain = estimate_gain(scores, lineage.start.scores, lineage.groups)
+            entry |= {"gain": gain.mean, "error": gain.error}
+        loss = lineage.find_loss(look=len(self._list_validated_counts())) if is_due else None
+        if loss:
+            entry["clear_loss"] = f"validation is {-100 * loss.mean:.0f} points below the best checkpoint"
+
+        self.store()
+        self.folder.save_seconds(self.answering.monitor.sheet)
+        log.info("selected so far: the model %s", self.folder.best.moment)
+
+    # ── scores ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def _score(self, entry: CheckpointEntry) -> Scores:
+        """Have the checkpoint answer the validation tasks, and note its mean score. A part of them decides nothing."""
+        if not self.tasks:
+            return np.empty(0)
+
+        checkpoint = get_checkpoint(entry)
+        requests = [self.answering.make_greedy_request(task, checkpoint.cycle) for task in self.tasks.values()]
+        began = time.monotonic()
+        verified = await self.answering.answer(
+            "validate", checkpoint, requests, self.folder.validation_rows(checkpoint)
+        )
+        if len(verified) < len(requests):
+            log.warning("the deadline came before this model was validated; the same command goes on from here")
+            raise TimeIsUp
+        entry["seconds"] = {"validate": time.monotonic() - began}
+
+        scores = self._read_scores(checkpoint)
+        if not np.isnan(scores).all():
+            entry["validation"] = float(np.nanmean(scores))
+            log.info("validation %s: greedy %.3f", checkpoint.moment, entry["validation"])
+            if not checkpoint.update:
+                self.folder.cycle(checkpoint.cycle)["validation"] = entry["validation"]
+        return scores
+
+    def _read_scores(self, checkpoint: Checkpoint) -> Scores:
+        """Read the score of each validation task's greedy answer."""
+        _, verdicts = self.folder.validation_rows(checkpoint)
+        if not verdicts.path.exists():  # an earlier release selected by a held-out set
+            _, verdicts = self.folder.evaluation_rows(checkpoint)
+
+        scores: dict[str, float | None] = dict.fromkeys(self.tasks)
+        for row in verdicts.read():
+            task = self.tasks.get(parse_prompt_id(row["id"]).removeprefix("eval/"))
+            if task and row["id"].endswith("/0") and row["status"] not in UNDECIDED:
+                scores[task.id] = float(solves(row["status"], row["metadata"], task.has_checks))
+        return make_scores(scores.values())
+
+    @property
+    def _entries(self) -> list[CheckpointEntry]:
+        return self.folder.statistics["checkpoints"]
+
+    @cached_property
+    def _lineage(self) -> Lineage:
+        split = get_split(self.folder.statistics)
+        group_of = split["groups"].get(split["validation_set"] or VALIDATION_SET, {})
+        groups = number_groups(group_of.get(id_, id_) for id_ in self.tasks)
+
+        start, *trained = (self._read_candidate(entry) for entry in self._entries if not entry.get("is_abandoned"))
+        return Lineage(start, groups, trained)
+
+    def _read_candidate(self, entry: CheckpointEntry) -> Candidate:
+        checkpoint = get_checkpoint(entry)
+        return Candidate(
+            checkpoint,
+            entry["samples"],
+            self._read_scores(checkpoint),
+            is_closing=entry.get("is_closing", False),
+            has_weights=not entry.get("is_removed"),
+        )

@@ -1,0 +1,154 @@
+"""The decisions of a run: when to validate, which checkpoint is the best, and when to go back to it.
+
+Nothing here reads or writes a file, so benchmarks/bench_night.py can put these very rules through thousands of nights.
+checkpoints.py carries them out, and docs/concepts/night.md explains them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import numpy as np
+
+from haloforge.run.folders.run import Checkpoint
+from haloforge.run.rollout.paired_gain import Gain, Groups, Scores, estimate_gain
+
+SAMPLES_PER_ANSWER = 8
+"""Between two validations the run trains on this many samples for each validation answer."""
+FIRST_INTERVALS = (1 / 4, 1 / 2)
+"""The first intervals are these shares of a whole one, because harm mostly shows early."""
+NEIGHBOURS = 2
+"""A checkpoint's scores are averaged with those of so many checkpoints on either side."""
+
+
+def choose_interval(validation_tasks: int, batch: int) -> int:
+    """Return the number of samples between two validations.
+
+    Args:
+        batch: the requests that an engine works on at once. Fewer answers than that take hardly less time.
+    """
+    return SAMPLES_PER_ANSWER * max(validation_tasks, batch)
+
+
+def is_validation_due(interval: int, validated_at: Sequence[int], samples: int) -> bool:
+    """Whether to validate after `samples` samples. `validated_at` are the counts at the trained checkpoints so far."""
+    done = len(validated_at)
+    share = FIRST_INTERVALS[done] if done < len(FIRST_INTERVALS) else 1
+    return samples - max(validated_at, default=0) >= share * interval
+
+
+@dataclass(eq=False)
+class Candidate:
+    """A checkpoint with its scores on the validation tasks."""
+
+    checkpoint: Checkpoint
+    samples: int
+    """The run's count of samples when it was saved."""
+    scores: Scores
+    is_closing: bool = False
+    """It was saved only because a command ended. It can be delivered, but does not steer training: else a run over
+    several nights would differ from an unbroken one."""
+    has_weights: bool = True
+
+
+class _Average(NamedTuple):
+    """A checkpoint's scores with less luck in them, and their gain over the start point."""
+
+    scores: Scores
+    gain: Gain
+
+
+@dataclass
+class Lineage:
+    """The start point, and the checkpoints from which the newest weights descend."""
+
+    start: Candidate
+    groups: Groups
+    trained: list[Candidate] = field(default_factory=list)
+    _averages: dict[tuple[Candidate, ...], _Average] = field(default_factory=dict)
+    _differences: dict[frozenset[Candidate], bool] = field(default_factory=dict)
+
+    @property
+    def steering(self) -> list[Candidate]:
+        return [candidate for candidate in self.trained if not candidate.is_closing]
+
+    def add(self, new: Candidate) -> None:
+        """Append a checkpoint, and give up the weights of those that can hardly become the best any more."""
+        self.trained.append(new)
+
+        # The averages of the newest checkpoints still change, as neighbours arrive.
+        needed = [new, self._find_leader(self.steering), *self.steering[-NEIGHBOURS:]]
+        selected = self.select()
+        if selected.is_closing:
+            needed.append(selected)
+        for candidate in self.trained:
+            candidate.has_weights = candidate.has_weights and candidate in needed
+
+    def select(self) -> Candidate:
+        """Return the checkpoint to deliver."""
+        return self._find_best(self.trained)
+
+    def find_loss(self, look: int) -> Gain | None:
+        """Return the newest checkpoint's loss against the best before it, if that loss is clear.
+
+        Args:
+            look: the number of this validation in the run, from 1.
+        """
+        *earlier, newest = self.steering
+        # The best one's own scores were lucky, which is why it is the best. Its average has less of that luck.
+        best = self._find_best(earlier)
+        gain = estimate_gain(newest.scores, self._average(best, earlier).scores, self.groups)
+        return gain if gain.is_clear_loss(look) else None
+
+    def go_back(self, before: float = np.inf) -> Candidate:
+        """Abandon all that came after the best checkpoint, and return that.
+
+        Args:
+            before: only checkpoints with fewer samples than this can be trusted.
+        """
+        best = self._find_best([candidate for candidate in self.steering if candidate.samples < before])
+        self.trained = [candidate for candidate in self.trained if candidate.samples <= best.samples]
+        return best
+
+    def _find_best(self, candidates: Sequence[Candidate]) -> Candidate:
+        """Return the leader if it promises a gain, and else the start point."""
+        leader = self._find_leader(candidates)
+        return leader if self._average(leader, candidates).gain.is_promising else self.start
+
+    def _find_leader(self, candidates: Sequence[Candidate]) -> Candidate:
+        """Return the trained checkpoint with the highest average. Of equal ones it is the latest."""
+        available = [candidate for candidate in reversed(candidates) if candidate.has_weights]
+        return max(available, key=lambda each: self._average(each, candidates).gain.mean, default=self.start)
+
+    def _average(self, candidate: Candidate, candidates: Sequence[Candidate]) -> _Average:
+        """Average a checkpoint's scores with its neighbours', of which the nearer ones weigh more."""
+        if candidate is self.start:
+            return _Average(candidate.scores, Gain())
+
+        place = candidates.index(candidate)
+        first = max(0, place - NEIGHBOURS)
+        window = candidates[first : place + NEIGHBOURS + 1]
+        key = (candidate, *window)
+        if key in self._averages:
+            return self._averages[key]
+
+        total = np.zeros_like(candidate.scores)
+        weights = 0
+        for index, neighbour in enumerate(window, first):
+            # A neighbour that is significantly better or worse is another model, and says nothing about this one.
+            if neighbour is candidate or not self._differ(neighbour, candidate):
+                weight = NEIGHBOURS + 1 - abs(index - place)
+                total += weight * np.where(np.isnan(neighbour.scores), candidate.scores, neighbour.scores)
+                weights += weight
+
+        scores = total / weights
+        self._averages[key] = _Average(scores, estimate_gain(scores, self.start.scores, self.groups))
+        return self._averages[key]
+
+    def _differ(self, first: Candidate, second: Candidate) -> bool:
+        pair = frozenset((first, second))
+        if pair not in self._differences:
+            self._differences[pair] = estimate_gain(first.scores, second.scores, self.groups).is_significant
+        return self._differences[pair]

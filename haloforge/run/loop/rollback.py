@@ -1,0 +1,83 @@
+"""Decides, before each update of RAFT is trained, whether the run goes back to its best checkpoint instead."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import takewhile
+
+from haloforge.config import RaftConfig
+from haloforge.core.errors import RunStopped
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import Rollback, UpdateEntry, count_samples
+from haloforge.run.loop.checkpoints import Checkpoints
+from haloforge.run.loop.collapse import Collapse, find_collapse
+from haloforge.run.loop.cycle import Cycle
+
+
+@dataclass(frozen=True)
+class RollbackGuard:
+    checkpoints: Checkpoints
+    config: RaftConfig
+    folder: RunFolder
+    is_control: bool
+    """A control never goes back, because how bad it gets is its result."""
+
+    def decide(self, cycle: Cycle, entry: UpdateEntry) -> Rollback | None:
+        """Go back after a collapse of the rewards or a clear loss in validation, at most `raft.max_undos` times.
+
+        Raises:
+            RunStopped: the rewards have collapsed, and the run may not go back again.
+        """
+        if self.is_control or cycle.is_of_references:
+            return None
+
+        # The decision is stored before it is carried out, so a run that was interrupted in between finds it here.
+        for stored in self.folder.statistics["rollbacks"]:
+            if (stored["cycle"], stored["update"]) == (cycle.number, entry["update"]):
+                return stored
+
+        may_go_back = cycle.policy.count_undos() < self.config.raft.max_undos
+        samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
+        updates = [*self._list_comparable_updates(cycle), entry]
+        collapse = find_collapse([update["rewards"] for update in updates])
+        if collapse is None:
+            reason = self.checkpoints.find_clear_loss(samples)
+            return self._go_back(cycle, entry, reason, samples) if reason and may_go_back else None
+
+        # The weights that gave the first bad samples were trained before those were drawn.
+        suspect = updates[-collapse.updates - cycle.staleness : -1]
+        healthy_before = samples - sum(sum(update["prompts"].values()) for update in suspect)
+        if may_go_back:
+            return self._go_back(cycle, entry, _describe(collapse), healthy_before)
+
+        self.checkpoints.go_back(healthy_before)
+        self.checkpoints.store()
+        raise RunStopped(
+            f"the training has broken the model: in update {entry['update']} of cycle {cycle.number}, "
+            f"{_describe(collapse)}; lower training.learning_rate. {self.checkpoints.describe_selected()}"
+        )
+
+    def _go_back(self, cycle: Cycle, entry: UpdateEntry, reason: str, healthy_before: int) -> Rollback:
+        best = self.checkpoints.go_back(healthy_before)
+        rollback: Rollback = {
+            "cycle": cycle.number,
+            "update": entry["update"],
+            "reason": reason,
+            "to_cycle": best.cycle,
+            "to_update": best.update,
+        }
+        self.folder.statistics["rollbacks"].append(rollback)
+        self.checkpoints.store()
+        return rollback
+
+    def _list_comparable_updates(self, cycle: Cycle) -> list[UpdateEntry]:
+        """List the updates since the last rollback that were sampled as the newest was."""
+        earlier = cycle.policy.history if self.config.cycles_sample_alike else cycle.done
+        updates = list(takewhile(lambda update: "undone" not in update, reversed(earlier)))[::-1]
+        if len(updates) < len(earlier):
+            del updates[: cycle.staleness]  # these were sampled ahead, from the abandoned weights
+        return [update for update in updates if "rewards" in update]  # earlier releases stored none
+
+
+def _describe(collapse: Collapse) -> str:
+    return f"the share of right samples has fallen from {collapse.before:.0%} to {collapse.after:.0%}"

@@ -1,0 +1,144 @@
+"""The one split of a run's tasks: by groups, made once, and kept out of examples and replayed rows."""
+
+from __future__ import annotations
+
+import json
+import random
+from dataclasses import replace
+
+import pytest
+
+from haloforge.config import RaftConfig
+from haloforge.core.errors import BadInput
+from haloforge.core.records import Case, Place, Task, Turn
+from haloforge.jobs.preparation.leaks import drop_leaked_rows
+from haloforge.jobs.preparation.split import draw_split
+from haloforge.jobs.preparation.tasks import choose_tasks
+from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.trainer.sft_rows import SftRow
+from tests.support.public_sets import require_data
+
+LANGUAGES = ("c", "go", "rust")
+
+
+def say(seed, words=30):
+    chance = random.Random(seed)
+    return " ".join(f"w{chance.randrange(5000)}" for _ in range(words))
+
+
+def make_tasks(count):
+    return {str(n): Task(str(n), say(n), "c", (Case("1", "1"),)) for n in range(count)}
+
+
+def draw(tasks, named=None, **evaluation):
+    return draw_split(RaftConfig.model_validate({"evaluation": evaluation}), tasks, named or {})
+
+
+@pytest.mark.parametrize(
+    ("count", "settings", "sizes"),
+    [
+        (200, {}, (40, 20)),
+        (2100, {}, (400, 210)),
+        (49, {}, (0, 4)),
+        (200, {"holdout": 0.3, "validation_share": 0.02}, (4, 60)),
+        (200, {"holdout": 0, "validation_share": 0}, (0, 0)),
+    ],
+)
+def test_a_fifth_validates_and_a_tenth_tests(count, settings, sizes):
+    split = draw(make_tasks(count), **settings)
+    assert (len(split["validation"]), len(split["test"])) == sizes
+    assert not set(split["validation"]) & set(split["test"])
+
+
+@pytest.mark.parametrize(
+    ("names", "sizes"), [(["validation"], (0, 20)), (["dev", "other"], (40, 0)), (["test", "validation"], (0, 0))]
+)
+def test_a_named_set_takes_the_place_of_its_share(names, sizes):
+    split = draw(make_tasks(200), {name: {name: Task(name, name)} for name in names})
+    assert (len(split["validation"]), len(split["test"])) == sizes
+    assert split["validation_set"] == ("validation" if "validation" in names else None)
+
+
+RELATIVES = {
+    "copies that differ in white space": lambda n, k: {"text": f"Read a number and print it plus {n}." + "\n" * k},
+    "nearly equal questions": lambda n, k: {"text": f"{say(n)} {say((n + 1) * 1000 + k, 2)}"},
+    "one reference": lambda n, k: {"reference": f"print({n})" + "\n" * k},
+    "one solution": lambda n, k: {"metadata": {"solution": f"print({n})"}},
+    "a question in three languages": lambda n, k: {"text": f"{say(n)}. Use {LANGUAGES[k]}.", "language": LANGUAGES[k]},
+    "a function in three languages": lambda n, k: {
+        "entry_point": (f"sum_of_{n}", f"SumOf{n}", f"sumOf{n}")[k],
+        "language": LANGUAGES[k],
+    },
+    "one mined function": lambda n, k: {"place": Place("p", "a.py", f"f{n}", 1, (2, 3), (2, 3)), "reference": "pass"},
+}
+
+
+@pytest.mark.parametrize("kind", RELATIVES)
+def test_tasks_that_give_each_other_away_stay_on_one_side(kind):
+    tasks = {id_: replace(task, **RELATIVES[kind](*divmod(int(id_), 3))) for id_, task in make_tasks(300).items()}
+    split = draw(tasks)
+    for name, ids, problems in (("validation", split["validation"], 20), ("heldout", split["test"], 10)):
+        assert len(ids) == 3 * len({int(id_) // 3 for id_ in ids}) == 3 * problems
+        assert len(set(split["groups"][name].values())) == problems
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda n: {"reference": f"label {n % 4}"},
+        lambda n: {"entry_point": "solve", "language": LANGUAGES[n % 3]},
+        lambda n: {"text": f"{say(0)} {n}"},
+    ],
+    ids=["a label", "a usual name", "a template"],
+)
+def test_what_many_questions_share_makes_no_group(change):
+    split = draw({id_: replace(task, **change(int(id_))) for id_, task in make_tasks(200).items()})
+    assert len(set(split["groups"]["validation"].values())) == 40
+
+
+def test_humaneval_in_six_languages_keeps_its_problems_together():
+    tasks = {}
+    for language in ("cpp", "go", "java", "javascript", "python", "rust"):
+        name = f"humanevalpack_{language}"
+        tasks |= {task.id: task for task in read_prompts(require_data(name) / f"{name}.jsonl")}
+    split = draw(tasks)
+    held_out = {*split["validation"], *split["test"]}
+    trained_problems = {id_.split("/")[2] for id_ in tasks.keys() - held_out}
+    assert len(held_out) > 0.25 * len(tasks)
+    assert [id_ for id_ in held_out if id_.split("/")[2] in trained_problems] == []
+
+
+def choose(tmp_path, tasks, split=None, **settings):
+    write_prompts(tmp_path / "tasks.jsonl", tasks.values())
+    config = RaftConfig().with_values({"prompts": str(tmp_path / "tasks.jsonl"), **settings})
+    return choose_tasks(config, {}, split=split)
+
+
+def test_a_stored_split_stays_whatever_the_settings_and_the_order_of_the_file(tmp_path):
+    tasks = make_tasks(100)
+    first, split = choose(tmp_path, tasks)
+    assert choose(tmp_path, dict(reversed(tasks.items())))[1]["test"] == split["test"]
+    again, _ = choose(tmp_path, tasks, split, **{"evaluation.holdout": 0.5})
+    assert again.held_out == first.held_out
+    assert not first.prompts.keys() & first.held_out["heldout"].keys()
+
+
+def test_tasks_that_the_few_shot_context_shows_are_not_drawn_and_are_refused_in_a_named_set(tmp_path):
+    tasks = make_tasks(100)
+    examples = tmp_path / "examples.jsonl"
+    examples.write_text("".join(json.dumps({"prompt": say(n), "completion": "x"}) + "\n" for n in range(30)))
+    _, split = choose(tmp_path, tasks, **{"generation.few_shot": str(examples)})
+    assert len(split["validation"]) == 20
+    assert min(map(int, split["validation"] + split["test"])) >= 30
+
+    write_prompts(tmp_path / "dev.jsonl", [tasks["7"]])
+    shows_it = replace(tasks["1"], few_shot=(Turn("user", say(7)),))
+    with pytest.raises(BadInput, match=r"few-shot context contains .* task 7"):
+        choose(tmp_path, {"1": shows_it}, **{"evaluation.prompts": {"validation": str(tmp_path / "dev.jsonl")}})
+
+
+def test_replayed_rows_that_answer_held_out_tasks_are_left_out(caplog):
+    held_out = list(make_tasks(3).values())
+    rows = [SftRow(text, "answer") for text in (say(0), f"Please: {say(1)}", say(7), say(8))]
+    assert drop_leaked_rows(rows, held_out) == rows[2:]
+    assert "2 of 4 rows of replay.file are left out" in caplog.text

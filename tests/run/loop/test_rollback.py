@@ -1,0 +1,147 @@
+"""A run goes back to its best checkpoint after a collapse of its rewards or a clear loss in validation."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from haloforge.core.errors import RunStopped
+from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, validate_on
+from tests.support.fakes import CutOff, FakeTrainer, prompt, read_adapter
+
+VALIDATION = [prompt(f"v{number}") for number in range(20)]
+
+
+class BreakingTrainer(FakeTrainer):
+    """Training at one of the `breaking` updates breaks the adapter, and so is every one that is trained from it."""
+
+    def __init__(self, broken, breaking):
+        super().__init__()
+        self.broken = broken
+        self.breaking = breaking
+
+    async def update(self, examples, learning_rate, seed, cycle, into, *more):
+        breaks = self.history in self.broken or (examples and into.name in self.breaking)
+        await super().update(examples, learning_rate, seed, cycle, into, *more)
+        if breaks:
+            self.broken.add(self.history)
+
+
+class Breaking(Following):
+    """Trained weights solve all. Broken ones fail validation, and in training do what `harm` says."""
+
+    def __init__(self, broken, harm):
+        super().__init__(self.write)
+        self.broken = broken
+        self.harm = harm
+
+    def write(self, request, _):
+        if request.for_training:
+            return "bad" if self.adapter in self.broken and self.harm == "wrong" else "good"
+        return "good" if self.adapter and self.adapter not in self.broken else "bad"
+
+    async def sample(self, request):
+        is_endless = request.for_training and self.adapter in self.broken and self.harm == "endless"
+        sample = await super().sample(request)
+        return replace(sample, finish_reason="length") if is_endless else sample
+
+
+def make(path, harm, overlaps=False, broken=None, breaking=(4,), validation=VALIDATION, **raft):
+    """A cycle has 14 updates of 16 prompts, and is validated after updates 1, 3, 7 and 11."""
+    broken = set() if broken is None else broken
+    trainer = BreakingTrainer(broken, {f"cycle_1_update_{number}" for number in breaking})
+    settings = {"prompts_per_update": 16, "num_cycles": 1, "samples_per_prompt": 1, **raft}
+    run = make_small(path, Breaking(broken, harm), None, trainer, overlaps, **settings)
+    run.prompts = {str(number): prompt(str(number)) for number in range(224)}
+    return validate_on(run, validation, interval=64)
+
+
+@pytest.mark.parametrize("overlaps", [False, True])
+@pytest.mark.parametrize(
+    ("harm", "reason"),
+    [("wrong", "fallen from 100% to 0%"), ("endless", "fallen from 100% to 0%"), ("unseen", "100 points below")],
+)
+def test_the_run_goes_on_from_its_best_checkpoint_at_half_the_rate(tmp_path, harm, reason, overlaps):
+    statistics = play(run := make(tmp_path, harm, overlaps))
+    (rollback,) = statistics["rollbacks"]
+    assert reason in rollback["reason"]
+    assert (rollback["update"], rollback["to_update"]) == (8 if harm == "unseen" else 5 + overlaps, 3)
+    assert [row["update"] for row in read_updates(tmp_path, 1) if "undone" in row] == [rollback["update"]]
+
+    rates = [rate for _, examples, rate in run.trainer.updates if examples]
+    assert (rates[0], rates[-1]) == (0.001, 0.0005)
+    assert run.trainer.history not in run.trainer.broken
+    assert read_adapter(tmp_path / "final_model") == run.trainer.history
+    assert "went back to the best checkpoint: 1×" in read_ending(tmp_path)
+
+
+@pytest.mark.parametrize("overlaps", [False, True])
+@pytest.mark.parametrize("harm", ["wrong", "unseen"])
+def test_a_run_that_is_interrupted_again_and_again_goes_back_alike(tmp_path, harm, overlaps):
+    whole = play(make(tmp_path / "whole", harm, overlaps))
+    broken = set()
+    for _ in range(40):
+        run = make(tmp_path / "cut", harm, overlaps, broken)
+        run.generator.fail_after = 37
+        try:
+            cut = play(run)
+            break
+        except CutOff:
+            continue
+    assert cut["rollbacks"] == whole["rollbacks"]
+    assert read_adapter(tmp_path / "cut/final_model") == read_adapter(tmp_path / "whole/final_model")
+
+
+def test_a_rollback_that_was_decided_just_before_an_interruption_is_carried_out_once(tmp_path):
+    async def cut_off(*_):
+        raise CutOff
+
+    first = make(tmp_path / "cut", "unseen")
+    first.training.__dict__["roll_back"] = cut_off
+    with pytest.raises(CutOff):
+        play(first)
+    cut = play(make(tmp_path / "cut", "unseen", broken=first.trainer.broken))
+    whole = play(make(tmp_path / "whole", "unseen"))
+    assert cut["rollbacks"] == whole["rollbacks"]
+    assert read_adapter(tmp_path / "cut/final_model") == read_adapter(tmp_path / "whole/final_model")
+
+
+@pytest.mark.parametrize("overlaps", [False, True])
+def test_without_validation_a_checkpoint_of_the_broken_weights_is_not_gone_back_to(tmp_path, overlaps):
+    statistics = play(run := make(tmp_path, "wrong", overlaps, breaking=(3,), validation=()))
+    assert [rollback["to_update"] for rollback in statistics["rollbacks"]] == [1]
+    assert run.trainer.history not in run.trainer.broken
+
+
+def test_with_no_rollback_left_a_collapse_stops_the_run_and_its_best_model_is_kept(tmp_path):
+    broken = set()
+    for _ in range(2):
+        with pytest.raises(RunStopped, match=r"has broken the model: in update 9 .*learning_rate.*final_model"):
+            play(make(tmp_path, "wrong", broken=broken, breaking=(4, 8), max_undos=1))
+    assert read_adapter(tmp_path / "final_model") not in broken
+
+
+def test_with_no_rollback_left_a_loss_in_validation_leaves_the_best_model_selected_and_tested(tmp_path):
+    statistics = play(run := make(tmp_path, "unseen", max_undos=0))
+    assert (statistics["rollbacks"], run.folder.best) == ([], (1, 3))
+    assert statistics["cycles"][1]["eval"]["seen"]["greedy"] == 0
+    assert "100% of 4 held-out tasks are solved after update 3 of cycle 1" in read_ending(tmp_path)
+    assert "Its greedy answers solve 1.000" in (tmp_path / "final_model/README.md").read_text()
+
+
+def test_a_control_never_goes_back(tmp_path):
+    play(make(tmp_path / "run", "wrong", breaking=()))
+    control = make(tmp_path / "control", "wrong", selection="uniform")
+    control.control_of = tmp_path / "run"
+    assert play(control)["rollbacks"] == []
+    assert control.trainer.history in control.trainer.broken
+    assert read_adapter(tmp_path / "control/final_model") not in control.trainer.broken
+
+
+def test_the_end_of_the_few_shot_context_is_no_collapse(tmp_path):
+    run = make(tmp_path, "wrong", breaking=(), num_cycles=2)
+    run.config.generation.few_shot_cycles = 1
+    run.generator.answer = lambda request, _: "good" if request.cycle < 2 or request.seed % 8 == 0 else "bad"
+    run.validation = {}
+    assert play(run)["rollbacks"] == []

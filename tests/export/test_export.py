@@ -195,7 +195,10 @@ def test_an_adapter_of_a_model_from_the_hub_names_it_and_loads_without_our_cache
 
     base = build_model(tmp_path / f"ours/models--owner--model/snapshots/{COMMIT}", "llama")
     build_adapter(base, adapter := tmp_path / "adapter")
-    cycles = [{"cycle": 0, "eval": {"a": {"prompts": 4, "greedy": 0.5}}}, {"cycle": 1, "eval": {"a": {"greedy": 0.75}}}]
+    cycles = [
+        {"cycle": 0, "eval": {"a": {"prompts": 4, "greedy": 0.5}}},
+        {"cycle": 1, "eval": {"a": {"prompts": 4, "greedy": 0.75}}},
+    ]
     make_portable(adapter, base, "mine", {"run": {}, "best_cycle": 1, "cycles": cycles, "checkpoints": []})
     card = (adapter / "README.md").read_text()
     assert all(text in card for text in ("base_model: owner/model\n", f"(revision {COMMIT})", "| 1 | 0.750 |"))

@@ -66,7 +66,6 @@ def run_job(
         forecast_s: instead of training, sample for this many seconds and print how the run will go.
     """
     pinned = PinnedLine()
-    from haloforge.jobs.ending import format_ending
     from haloforge.jobs.raft_setup import set_up_run
     from haloforge.run.loop.forecast import forecast
     from haloforge.run.loop.raft import run_raft
@@ -101,6 +100,8 @@ def run_job(
             folder.save_seconds(sheet)
             log.debug("the run's figures:\n%s", render(*report.format_details(folder.statistics)))
     if forecast_s is None:
+        from haloforge.jobs.ending import format_ending
+
         if prepared.control_of:
             show(*report.compare_with_control(RunFolder.read(prepared.control_of).statistics, folder.statistics))
         show(*format_ending(folder, read_launch(), "stopped" if folder.is_unfinished else "finished"))

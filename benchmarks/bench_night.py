@@ -75,13 +75,13 @@ def measure_times(size: int) -> dict[str, float]:
     logging.getLogger("haloforge").setLevel(logging.ERROR)
     with tempfile.TemporaryDirectory() as scratch:
         healthy = play_night(learners.HEALTHY, size, Path(scratch, "healthy"))
-        harmful = play_night(learners.HARMFUL_REFERENCES, size, Path(scratch, "harmful"))
-        collapsing = play_night(learners.COLLAPSING, size, Path(scratch, "collapsing"))
+        # These two end sooner, because what they measure is over by then.
+        harmful = play_night(learners.HARMFUL_REFERENCES, size, Path(scratch, "harmful"), seconds=3 * HOUR)
+        collapsing = play_night(learners.COLLAPSING, size, Path(scratch, "collapsing"), seconds=5 * HOUR)
 
-    nights = (healthy, harmful, collapsing)
     return {
-        "time used": 100 * min(night.seconds for night in nights) / NIGHT_S,
-        "evaluation": 100 * max(night.validation_and_test_s / night.seconds for night in nights),
+        "time used": 100 * healthy.seconds / NIGHT_S,
+        "evaluation": 100 * healthy.validation_and_test_s / healthy.seconds,
         "harmful": harmful.references_s / HOUR,
         "collapse": collapsing.broken_s / HOUR,
     }

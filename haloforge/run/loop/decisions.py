@@ -17,7 +17,7 @@ from haloforge.run.rollout.paired_gain import Gain, Groups, Scores, estimate_gai
 
 SAMPLES_PER_ANSWER = 8
 """Between two validations the run trains on this many samples for each validation answer."""
-FIRST_INTERVALS = (1 / 4, 1 / 2)
+FIRST_INTERVALS = (1 / 4, 1 / 4, 1 / 2)
 """The first intervals are these shares of a whole one, because harm mostly shows early."""
 NEIGHBOURS = 2
 """A checkpoint's scores are averaged with those of so many checkpoints on either side."""

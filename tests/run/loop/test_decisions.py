@@ -33,7 +33,7 @@ def test_the_first_intervals_are_shorter_and_a_ninth_of_the_later_answers_valida
     for samples in range(100, 10_001, 100):
         if is_validation_due(interval, validated_at, samples):
             validated_at.append(samples)
-    assert validated_at == [800, 2400, 5600, 8800]
+    assert validated_at == [800, 1600, 3200, 6400, 9600]
 
 
 @pytest.mark.parametrize(

@@ -47,14 +47,14 @@ class Breaking(Following):
         return replace(sample, finish_reason="length") if is_endless else sample
 
 
-def make(path, harm, overlaps=False, broken=None, breaking=(4,), validation=VALIDATION, **raft):
-    """A cycle has 14 updates of 16 prompts, and is validated after updates 1, 3, 7 and 11."""
+def make(path, harm, overlaps=False, broken=None, breaking=(5,), validation=VALIDATION, **raft):
+    """A cycle has 14 updates of 16 prompts, and is validated after updates 2, 4, 7 and 13."""
     broken = set() if broken is None else broken
     trainer = BreakingTrainer(broken, {f"cycle_1_update_{number}" for number in breaking})
     settings = {"prompts_per_update": 16, "num_cycles": 1, "samples_per_prompt": 1, **raft}
     run = make_small(path, Breaking(broken, harm), None, trainer, overlaps, **settings)
     run.prompts = {str(number): prompt(str(number)) for number in range(224)}
-    return validate_on(run, validation, interval=64)
+    return validate_on(run, validation, interval=96)
 
 
 @pytest.mark.parametrize("overlaps", [False, True])
@@ -66,7 +66,7 @@ def test_the_run_goes_on_from_its_best_checkpoint_at_half_the_rate(tmp_path, har
     statistics = play(run := make(tmp_path, harm, overlaps))
     (rollback,) = statistics["rollbacks"]
     assert reason in rollback["reason"]
-    assert (rollback["update"], rollback["to_update"]) == (8 if harm == "unseen" else 5 + overlaps, 3)
+    assert (rollback["update"], rollback["to_update"]) == (8 if harm == "unseen" else 6 + overlaps, 4)
     assert [row["update"] for row in read_updates(tmp_path, 1) if "undone" in row] == [rollback["update"]]
 
     rates = [rate for _, examples, rate in run.trainer.updates if examples]
@@ -109,24 +109,24 @@ def test_a_rollback_that_was_decided_just_before_an_interruption_is_carried_out_
 
 @pytest.mark.parametrize("overlaps", [False, True])
 def test_without_validation_a_checkpoint_of_the_broken_weights_is_not_gone_back_to(tmp_path, overlaps):
-    statistics = play(run := make(tmp_path, "wrong", overlaps, breaking=(3,), validation=()))
-    assert [rollback["to_update"] for rollback in statistics["rollbacks"]] == [1]
+    statistics = play(run := make(tmp_path, "wrong", overlaps, breaking=(4,), validation=()))
+    assert [rollback["to_update"] for rollback in statistics["rollbacks"]] == [2]
     assert run.trainer.history not in run.trainer.broken
 
 
 def test_with_no_rollback_left_a_collapse_stops_the_run_and_its_best_model_is_kept(tmp_path):
     broken = set()
     for _ in range(2):
-        with pytest.raises(RunStopped, match=r"has broken the model: in update 9 .*learning_rate.*final_model"):
-            play(make(tmp_path, "wrong", broken=broken, breaking=(4, 8), max_undos=1))
+        with pytest.raises(RunStopped, match=r"has broken the model: in update 10 .*learning_rate.*final_model"):
+            play(make(tmp_path, "wrong", broken=broken, breaking=(5, 9), max_undos=1))
     assert read_adapter(tmp_path / "final_model") not in broken
 
 
 def test_with_no_rollback_left_a_loss_in_validation_leaves_the_best_model_selected_and_tested(tmp_path):
     statistics = play(run := make(tmp_path, "unseen", max_undos=0))
-    assert (statistics["rollbacks"], run.folder.best) == ([], (1, 3))
+    assert (statistics["rollbacks"], run.folder.best) == ([], (1, 4))
     assert statistics["cycles"][1]["eval"]["seen"]["greedy"] == 0
-    assert "100% of 4 held-out tasks are solved after update 3 of cycle 1" in read_ending(tmp_path)
+    assert "100% of 4 held-out tasks are solved after update 4 of cycle 1" in read_ending(tmp_path)
     assert "Its greedy answers solve 1.000" in (tmp_path / "final_model/README.md").read_text()
 
 

@@ -35,4 +35,5 @@ evaluation:
     seen: builtin:practice_forging/seen.jsonl
     unseen: builtin:practice_forging/unseen.jsonl
   samples: 1
+  validation_share: 0   # the demo shows what training does, so no checkpoint is selected
   every: 5

@@ -15,6 +15,7 @@ from haloforge.jobs.preparation.leaks import drop_leaked_rows
 from haloforge.jobs.preparation.split import draw_split
 from haloforge.jobs.preparation.tasks import choose_tasks
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.run.folders.statistics import make_split
 from haloforge.trainer.sft_rows import SftRow
 from tests.support.public_sets import require_data
 
@@ -121,6 +122,15 @@ def test_a_stored_split_stays_whatever_the_settings_and_the_order_of_the_file(tm
     again, _ = choose(tmp_path, tasks, split, **{"evaluation.holdout": 0.5})
     assert again.held_out == first.held_out
     assert not first.prompts.keys() & first.held_out["heldout"].keys()
+
+
+def test_the_set_that_selected_in_an_earlier_release_may_be_renamed_to_validation(tmp_path):
+    write_prompts(tmp_path / "dev.jsonl", [Task("dev", say(-1), "c", (Case("1", "1"),))])
+    stored = make_split() | {"validation_set": "dev"}
+    _, split = choose(
+        tmp_path, make_tasks(9), stored, **{"evaluation.prompts": {"validation": f"{tmp_path}/dev.jsonl"}}
+    )
+    assert split["validation_set"] == "validation"
 
 
 def test_tasks_that_the_few_shot_context_shows_are_not_drawn_and_are_refused_in_a_named_set(tmp_path):

@@ -21,7 +21,7 @@ from haloforge.jobs.preparation.split import add_test_set, draw_split
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, read_prompts, refuse_evaluation_data
 from haloforge.judge.verifiers.custom import is_custom
-from haloforge.run.folders.run import TEST_SET
+from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split
 from haloforge.trainer.sft_rows import read_sft_rows
 
@@ -129,6 +129,9 @@ def choose_tasks(
 
     split = split or draw_split(config, _without(prompts, named_sets), named_sets)
     held_out = add_test_set(split, prompts, named_sets)
+    if split["validation_set"] not in (None, *held_out) and VALIDATION_SET in held_out:
+        split["validation_set"] = VALIDATION_SET  # the set that selected in an earlier release has got its new name
+
     trained = _without(prompts, held_out)
     if len(trained) < len(prompts):
         log.info("%d of %d prompts are held out and not trained on", len(prompts) - len(trained), len(prompts))

@@ -69,7 +69,8 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     settings, cycles = run.statistics["run"].get("identity", {}), run.statistics["cycles"]
     if settings.get("raft", {}).get("selection") == "uniform":
         return "this is a control, which trains on samples whatever their verdicts: compare it with its run"
-    is_raft_trained = any(run.read_updates(run.list_sampled_cycles(before=cycles[-1]["cycle"] + 2)))
+    open_cycle = cycles[-1]["cycle"] + 1  # it may have updates, but no entry yet
+    is_raft_trained = any(run.read_updates(run.list_sampled_cycles(before=open_cycle + 1)))
     if run.reference_cycles and not (is_raft_trained or run.best.cycle):
         return "the references have not helped on the validation tasks, and RAFT has not trained: let the run go on"
     if is_worse and (rate := settings.get("training", {}).get("learning_rate")):

@@ -20,7 +20,6 @@ from benchmarks.machine import machine
 from haloforge import config as schema
 from haloforge.config import RaftConfig
 from haloforge.core.files import format_json_line
-from haloforge.jobs.preparation.split import separate_validation
 from haloforge.jobs.preparation.tasks import choose_tasks
 from haloforge.judge.tasks.prompts import format_prompt_row
 
@@ -43,12 +42,12 @@ PLAIN_CYCLE = (
         "--set=training.min_steps=1",
     ),
     *("--set=generation.few_shot=null", "--set=generation.few_shot_cycles=null", "--set=evaluation.holdout=0"),
+    "--set=evaluation.validation_share=0",
 )
 
 
 def time_haloforge(options: argparse.Namespace, run: Path) -> float:
-    tasks, split = choose_tasks(schema.load(RaftConfig, schema.find_config(options.config)), {})
-    prompts, _ = separate_validation(split, tasks.prompts, tasks.held_out)
+    (_, prompts, _), _ = choose_tasks(schema.load(RaftConfig, schema.find_config(options.config)), {})
     spread = list(prompts.values())[:: max(1, len(prompts) // options.prompts)][: options.prompts]
     file = run.with_name("prompts.jsonl")
     file.write_text("".join(format_json_line(format_prompt_row(prompt)) for prompt in spread))

@@ -69,9 +69,9 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
         return None
     usable = {id_: add_solution(task) for id_, task in tasks.items() if task.has_checks and not task.images}
     from_teacher = _read_teacher_answers(raft.teacher_answers, usable) if raft.teacher_answers else {}
-    own = [task for id_, task in usable.items() if task.reference and id_ not in from_teacher]
-    texts = {task.id: _write_answer(task, has_fence=True) for task in own} | from_teacher
-    bare_texts = {task.id: _write_answer(task, has_fence=False) for task in own}
+    own = {id_: task for id_, task in usable.items() if task.reference and id_ not in from_teacher}
+    texts = {id_: _write_answer(task, has_fence=True) for id_, task in own.items()} | from_teacher
+    bare_texts = {id_: _write_answer(task, has_fence=False) for id_, task in own.items()}
     if not texts and raft.references is True:
         log.warning("raft.references has no effect, because no training task has both tests and a reference")
     references = ReferenceAnswers(texts, config, start.base_dir, bare_texts)

@@ -48,7 +48,6 @@ def test_a_task_file_has_two_flags(flag):
 
 RAFT_KEYS = {
     "batch_size": "training.batch_size",
-    "cycles": "raft.num_cycles",
     "lr_decay": "raft.lr_decay",
     "output": "output_dir",
     "samples": "raft.samples_per_prompt",
@@ -64,6 +63,12 @@ def test_help_gives_the_defaults_that_a_run_has(group, kind, keys):
     helps = {one.name: one.help for one in typer.main.get_command(app).commands[group].commands["train"].params}
     for flag, key in keys.items():
         assert helps[flag].endswith(f"({attrgetter(key)(kind())})")
+
+
+def test_help_says_how_many_cycles_a_run_has_without_a_deadline():
+    flags = typer.main.get_command(app).commands["raft"].commands["train"].params
+    (cycles,) = (flag for flag in flags if flag.name == "cycles")
+    assert cycles.help.endswith(f"(until the deadline, else {RaftConfig().cycles_without_deadline})")
 
 
 def test_any_command_ends_in_words_on_a_full_disk(capsys):

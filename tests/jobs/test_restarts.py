@@ -81,6 +81,7 @@ def supervise(tmp_path, monkeypatch):
     """Gives the exit code, and what each try was told."""
     monkeypatch.setattr(restarts, "CLEANUP_S", 0)
     monkeypatch.setattr(children, "POLL_S", 0.05)
+    (tmp_path / "raft.log").touch()  # as a driver does when it takes the folder
 
     def run(*tries):
         begun = []

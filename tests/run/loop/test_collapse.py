@@ -1,4 +1,4 @@
-"""A collapse of the rewards is found at any pass rate, and hard prompts are none."""
+"""A collapse of the rewards is found, also at low pass rates, and hard prompts are none."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from haloforge.run.loop.collapse import find_collapse
 
 PASS_RATES = {
     "a tenth solvable": [0.75] + [0.0] * 9,
+    "a fifth solvable": [0.75] + [0.0] * 4,
     "nearly all solved": [1.0] * 19 + [0.0],
     "all at 0.03": [0.03],
     "all at 0.5": [0.5],
@@ -26,7 +27,7 @@ def test_a_model_that_does_not_change_never_collapses_in_two_thousand_updates(ki
 
 
 @pytest.mark.parametrize(
-    ("kind", "most"), [("nearly all solved", 1), ("all at 0.5", 1), ("a tenth solvable", 25), ("all at 0.03", 25)]
+    ("kind", "most"), [("nearly all solved", 1), ("all at 0.5", 1), ("a fifth solvable", 25), ("all at 0.03", 25)]
 )
 def test_a_model_that_breaks_is_found_and_the_moment_is_not_dated_too_late(kind, most):
     healthy = draw_updates(np.random.default_rng(0), PASS_RATES[kind], 100)

@@ -212,9 +212,10 @@ def test_no_key_of_a_database_reaches_a_prompt_or_a_verdict():
 def test_the_folder_of_improve_has_no_key_and_its_steps_get_all_of_them():
     build_model(Path("model"))
     folder, typed = ImproveFolder(Path("night")), flatten(SETTINGS) | {"model.name": "model"}
-    folder.create(typed, typed)
+    request = {"source": "tasks.jsonl", **typed}
+    folder.create(request, typed)
     (folder.run / "cycle_1_final").mkdir(parents=True)
-    assert folder.load_settings(typed).verifier.args == SETTINGS["verifier"]["args"]
+    assert folder.load_settings(request).verifier.args == SETTINGS["verifier"]["args"]
     assert find_leaks() == []
 
 

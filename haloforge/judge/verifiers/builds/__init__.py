@@ -111,8 +111,6 @@ class Language:
     """Whether the build only parses, checking neither names nor types; that alone is too weak to train on."""
     drive: Callable[[Program, HarnessSecret], HarnessProgram] | None = None
     """Puts a harness around tests that share the program's process. Raises UnsupportedTests."""
-    asks_for_warnings: Callable[[Sequence[str]], bool] = lambda cflags: False
-    """Whether a row's flags turn warnings on. The program is then first built alone: the harness raises some."""
     kinds: tuple[str, ...] = ()
     """The tests_kinds that `drive` knows."""
     list_dependencies: Callable[[Task], Iterable[Dependency]] = lambda task: ()
@@ -128,14 +126,16 @@ class Language:
     syntax_error: str = ""
     """What a run reports where the program does not parse. Given where a check would cost as much as a run: it is then
     made only after such a run."""
-    ignores_cflags: tuple[str, ...] = ("files",)
-    """The tests_kinds whose build has no place for a row's flags."""
     builds_one_file: bool = True
     """`run` ends with the one file that is built, which can be taken to another sandbox, as checkers are."""
     smallest: str = ""
     """A program that every working toolchain builds, to tell a broken one from a broken sample."""
     processes: int = 32
     """Threads and processes that a run may have at the same time."""
+    asks_for_warnings: Callable[[Sequence[str]], bool] = lambda cflags: False
+    """Whether a row's flags turn warnings on. The program is then first built alone: the harness raises some."""
+    ignores_cflags: tuple[str, ...] = ("files",)
+    """The tests_kinds whose build has no place for a row's flags."""
 
     def here(self) -> Language:
         """Return this row, with `run` set to None if this machine lacks the tool that runs its programs."""

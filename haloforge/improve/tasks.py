@@ -100,12 +100,12 @@ class TaskMaker:
     def _check_run(self) -> None:
         """Raise now what the run would refuse after all measurements. It may get more tasks than there are yet."""
         own_sets = {} if (sets := self.config.evaluation.prompts) == self.folder.validation_set else sets
-        values: dict[str, object] = {
+        values = {
             "prompts": str(self._tasks),
             "evaluation.prompts": own_sets,
             "raft.prompts_per_update": "auto",
+            "evaluation.validation_share": 0.0,  # these tasks are not split yet
         }
-        values["evaluation.validation_share"] = 0.0  # these tasks are not split yet
         check_run(self.config.with_values(values))
 
     def _divide_time(self) -> tuple[float, float]:

@@ -39,7 +39,7 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
     lines += _describe_model(run)
     can_go_on = not report.has_given_up(statistics)
     if can_go_on and state == "stopped":
-        lines.append(f"continue: {format_continuation(run, launch, run.path)}")
+        lines.append(f"continue: {format_continuation(statistics, launch, run.path)}")
     elif can_go_on and state == "finished" and any(report.list_trained(statistics)):
         options = ["--cycles", str(statistics["cycles"][-1]["cycle"] + 2)]
         if config.get("early_stopping", {}).get("enabled"):  # it would end the run again at once

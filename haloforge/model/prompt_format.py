@@ -70,9 +70,10 @@ def read_prompt_format(start: StartPoint) -> PromptFormat:
         return recorded
 
     base = Path(start.base_dir)
-    template = read_chat_template(model) or read_chat_template(base) or ""
+    base_template = read_chat_template(base)
+    template = read_chat_template(model) or base_template or ""
     variables = _find_changed_tokens(model, base, template) | recorded.chat_template_kwargs
-    is_own = template and template != read_chat_template(base)
+    is_own = template and template != base_template
     return replace(recorded, chat_template=template if is_own else None, chat_template_kwargs=variables)
 
 

@@ -98,7 +98,12 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
         if len(untrainable) == len(prepared.prompts):
             raise BadInput(problem)
         log.warning("%s", problem)
-    if compiled := [id_ for id_, task in prepared.prompts.items() if _is_only_compiled(config, task)]:
+
+    # Any other task without tests is trained on as soon as its answer builds.
+    untested = [id_ for id_, task in prepared.prompts.items() if not task.has_checks]
+    only_parsed = set(untrainable)
+    compiled = [id_ for id_ in untested if id_ not in only_parsed]
+    if compiled and _rewards_building(config):
         log.warning(
             "%d of %d tasks, such as %r, have no tests, so every program that compiles is rewarded: the model can "
             "learn to compile and solve nothing. Give them `tests` (docs/reference/tasks.md)",
@@ -119,12 +124,12 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
         log.warning("%s", explain_few_held_out(test_tasks, len(prepared.every_prompt), has_file))
 
 
-def _is_only_compiled(config: RaftConfig, task: Task) -> bool:
-    """Whether an answer to the task is trained on as soon as it builds."""
+def _rewards_building(config: RaftConfig) -> bool:
+    """Whether the verifier asks no more than a build of an answer to a task without tests."""
     arguments = build_verifier_arguments(config)
-    if task.has_checks or arguments.get("test_cases") or arguments["check_only"] or is_custom(config.verifier.type):
+    if arguments.get("test_cases") or arguments["check_only"] or is_custom(config.verifier.type):
         return False
-    return config.verifier.type not in ("subprocess", "chain") and not _is_only_parsed(config, task)
+    return config.verifier.type not in ("subprocess", "chain")
 
 
 def _is_only_parsed(config: RaftConfig, task: Task) -> bool:

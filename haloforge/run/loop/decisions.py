@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from haloforge.run.folders.run import Checkpoint
+from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.rollout.paired_gain import Gain, Groups, Scores, estimate_gain
 
 SAMPLES_PER_ANSWER = 8

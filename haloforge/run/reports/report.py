@@ -57,10 +57,10 @@ def build_cycle_tables(statistics: Statistics) -> list[Table]:
 
 def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
     """Build the table of the validated checkpoints, if any lies within a cycle. Else the cycles' table has them."""
-    entries = [entry for entry in statistics["checkpoints"] if "validation" in entry]
-    if not any(entry["update"] for entry in entries):
+    if not _has_validated_within_cycle(statistics):
         return []
 
+    entries = [entry for entry in statistics["checkpoints"] if "validation" in entry]
     rows = [["checkpoint", "samples", "validation", "gain", ""]]
     for entry in entries:
         checkpoint = get_checkpoint(entry)
@@ -70,6 +70,10 @@ def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
             fate = "selected"
         rows.append([checkpoint.moment, str(entry["samples"]), format_share(entry["validation"]), gain, fate])
     return [_build_table(rows)]
+
+
+def _has_validated_within_cycle(statistics: Statistics) -> bool:
+    return any(entry["update"] and "validation" in entry for entry in statistics["checkpoints"])
 
 
 def _pack(cycles: Sequence[CycleEntry], groups: Iterable[Columns]) -> list[Columns]:
@@ -175,7 +179,7 @@ def list_notes(statistics: Statistics) -> list[str]:
     for entry in statistics["cycles"]:
         if (missing := entry.get("eval_unfinished")) is not None:
             lines.append(f"cycle {entry['cycle']}'s figures lack {missing} held-out prompts, because the deadline came")
-    if build_checkpoint_tables(statistics):
+    if _has_validated_within_cycle(statistics):
         lines.append("gain: over the start point in validation, ± what chance gives in 95% of cases")
     best = get_best(statistics)
     if best.update and (rates := format_test_rates(statistics, best)):

@@ -14,7 +14,8 @@ from haloforge.core.files import find_lock_holder, read_whole_lines
 from haloforge.core.launch import Launch
 from haloforge.model.checkpoint import read_json_object
 from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, format_counts, format_duration, format_title
-from haloforge.run.folders.output import CONFIG_FILE, LOCK_FILE
+from haloforge.run.folders.layouts import LOCK_FILE
+from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.statistics import Statistics, find_checkpoint_entry, find_test_figures, get_best
 from haloforge.run.folders.stopping import SILENT_S
@@ -58,7 +59,7 @@ class RunStatus:
 
     def format_continuation(self) -> str:
         """The command that goes on with the run."""
-        return format_continuation(RunFolder.read(self.folder), self.launch, self.folder.absolute())
+        return format_continuation(self.statistics, self.launch, self.folder.absolute())
 
     @property
     def progress_lines(self) -> list[str]:
@@ -140,9 +141,9 @@ class RunStatus:
         return [*lines, f"log: {paths.format_path(self.folder / LOG_FILE)}"]
 
 
-def format_continuation(run: RunFolder, launch: Launch, folder: Path) -> str:
+def format_continuation(statistics: Statistics, launch: Launch, folder: Path) -> str:
     """Format the command that goes on with a run. One that trained until a deadline needs another."""
-    is_open_ended = run.statistics["run"].get("num_cycles", 0) is None
+    is_open_ended = statistics["run"].get("num_cycles", 0) is None
     return launch.format_raft("--output", folder, *(("--hours", "8") if is_open_ended else ()))
 
 

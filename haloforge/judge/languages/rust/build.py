@@ -45,9 +45,10 @@ def asks_for_warnings(cflags: Sequence[str]) -> bool:
 def build(unit: Unit) -> Build:
     sets_edition = any(flag.startswith("--edition") for flag in unit.cflags)
     flags = unit.cflags
-    if asks_for_warnings(flags) and unit.entry:
+    row_warns = asks_for_warnings(flags)
+    if row_warns and unit.entry:
         flags += ("--cap-lints=allow",)
-    elif asks_for_warnings(flags) and not unit.by_output and "#[test]" in unit.files.get(unit.main, ""):
+    elif row_warns and not unit.by_output and "#[test]" in unit.files.get(unit.main, ""):
         flags += ("--test",)  # or all that only the tests use would be dead code
 
     argv = build_rustc_command(
@@ -57,7 +58,7 @@ def build(unit: Unit) -> Build:
         kind="bin" if unit.link else "lib",
         level=QUICK if unit.entry or not unit.link else FAST,
         check_only=unit.check_only,
-        warn=unit.warn or asks_for_warnings(flags),
+        warn=unit.warn or row_warns,
         cfgs=("test",) if unit.entry else (),
         flags=flags,
     )

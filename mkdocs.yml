@@ -48,10 +48,12 @@ nav:
       - guides/cluster.md
       - guides/vision.md
       - guides/assistants.md
+      - guides/own-reward.md
       - guides/extending.md
       - guides/troubleshooting.md
   - Concepts:
       - concepts/raft.md
+      - concepts/objectives.md
       - concepts/night.md
       - concepts/verifiers.md
       - concepts/sandbox.md

@@ -28,6 +28,7 @@ from haloforge.hardware.sizing import compute_step_tokens
 from haloforge.model import checkpoint
 from haloforge.model.checkpoint import StartPoint
 from haloforge.progress.terminal import is_debug_on
+from haloforge.run.objectives import find_objective
 from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.settings import build_raft_update, build_trainer_settings
 
@@ -154,7 +155,7 @@ def create_trainer(start: StartPoint, plan: ClusterPlan, base: str) -> RayTraine
     )
     return RayTrainer(
         replace(settings, model_dir=base),
-        build_raft_update(plan.config),
+        replace(build_raft_update(plan.config), loss=find_objective(plan.config.raft).make_loss(plan.config.raft)),
         {**pin_to_node(plan.trainer), "num_gpus": plan.gpus.trainer_gpus},
         build_actor_environment(plan, plan.gpus),
         plan.gpus.sleep_mode != "no",

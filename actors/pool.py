@@ -47,6 +47,8 @@ class _Request:
     answer: Answer
     call: str
     verdict: asyncio.Future[VerifyResult]
+    batch: object = None
+    """Shared by the answers that a reward function gets in one call."""
     faults: int = 0
     sent_at: float = 0.0
     nodes: list[str] = field(default_factory=list)
@@ -121,6 +123,15 @@ class VerifierPool:
         self._waiting.append(request)
         self._schedule_dispatch()
         return await request.verdict
+
+    async def score_batch(self, answers: Sequence[Answer]) -> list[VerifyResult]:
+        """Give one task's answers to the reward function of one verifier, in one call."""
+        loop = asyncio.get_running_loop()
+        batch = object()
+        requests = [_Request(answer, f"score {answer.task.id}", loop.create_future(), batch) for answer in answers]
+        self._waiting.extend(requests)
+        self._schedule_dispatch()
+        return await asyncio.gather(*(request.verdict for request in requests))
 
     # ── starting and replacing ──────────────────────────────────────────────────────────────────────────────────
 
@@ -200,6 +211,12 @@ class VerifierPool:
     def _take_batch(self, worker: _Worker, limit: int) -> list[_Request]:
         """Take the next requests that the worker can verify. One that met a fault may be its cause, and goes alone."""
         taken: list[_Request] = []
+        batch = self._waiting[0].batch
+        if batch:
+            while self._waiting and self._waiting[0].batch is batch:
+                taken.append(self._waiting.popleft())
+            return taken
+
         skipped: list[_Request] = []
         while self._waiting and len(taken) < limit and not (taken and (taken[0].faults or self._waiting[0].faults)):
             request = self._waiting.popleft()
@@ -255,6 +272,7 @@ class VerifierPool:
         )
         overdue = (request for request in held if request.sent_at < since and node not in request.nodes)
         overdue = (request for request in overdue if self._get_data_error(worker, request) == "")
+        overdue = (request for request in overdue if not request.batch)  # a part of a batch would get other rewards
         self._send(worker, list(dict.fromkeys(itertools.islice(overdue, worker.batch_size))))
 
     def _send(self, worker: _Worker, requests: list[_Request]) -> None:
@@ -299,7 +317,8 @@ def _resolve(request: _Request, result: VerifyResult) -> None:
         if request.faults < MAX_ATTEMPTS:
             log.warning("verifying %s: %s; trying again", request.answer.id, fault)
             return
-        result = VerifyResult(False, None, "lost to a fault of the verifiers", fault, status=INFRA_ERROR)
+        details = result.details if result.trust == "custom" else "lost to a fault of the verifiers"
+        result = VerifyResult(False, None, details, fault, status=INFRA_ERROR)
     request.verdict.set_result(result)
 
 

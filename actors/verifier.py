@@ -49,17 +49,24 @@ class VerifierActor:
         return {"level": self._judge.verifier.level} | describe_process()
 
     def verify(self, answers: Sequence[Answer]) -> tuple[list[VerifyResult], float]:
-        """Verify answers until MAX_CALL_S is up, at least one, and return their verdicts and the seconds spent."""
-        start, results = time.monotonic(), []
-        for answer in answers:
-            self._current = (answer.id, time.monotonic())
+        """Verify answers until MAX_CALL_S is up, at least one, and return their verdicts and the seconds spent.
+
+        Answers for a reward function are one batch, and all get their verdict.
+        """
+        start = time.monotonic()
+        results: list[VerifyResult] = []
+        is_scored = answers[0].task.is_scored
+        batches = [answers] if is_scored else [[answer] for answer in answers]
+        for batch in batches:
+            self._current = (batch[0].id, time.monotonic())
             try:
-                result = self._judge.verify(answer)
+                results += self._judge.score(batch) if is_scored else map(self._judge.verify, batch)
             finally:
                 self._current = None
-            results.append(replace(result, metadata={**result.metadata, "node": self._node}))
             if time.monotonic() - start > MAX_CALL_S:
                 break
+
+        results = [replace(result, metadata={**result.metadata, "node": self._node}) for result in results]
         seconds = time.monotonic() - start
         self._verified += len(results)
         self._busy_s += seconds

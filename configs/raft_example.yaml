@@ -8,7 +8,7 @@ output_dir: models/raft                   # the run folder
 raft:
   num_cycles: 5
   # samples_per_prompt: 4
-  reward_threshold: 0.5                   # a kept sample has at least this reward
+  objective: raft                         # or rloo, grpo
   # keep_top_percent: 1.0                 # share of each prompt's eligible samples that is kept, at least one
 
 generation:

@@ -40,7 +40,8 @@ def train_raft(
         config: a YAML file, or its content as a dict.
         tasks: the training tasks: a file, a list of rows, or a `datasets.Dataset`.
         eval_tasks: the held-out tasks, in the same forms. None: a share of `tasks`.
-        verifier: a verifier's name, a `Verifier` class or instance, or a function `(completion, task) -> reward`.
+        verifier: a verifier's name, a `Verifier` class or instance, a function `(completion, task)` that passes or
+            fails, or a reward function as for TRL or verl. A list of those, or of pairs with a weight, is their sum.
         fresh: move an earlier run in the output folder aside, instead of resuming it.
         hours: end after this time, between two updates and with a measured model.
         quiet: print only warnings and the final table.

@@ -11,7 +11,7 @@ import hashlib
 import inspect
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import wraps
 from pathlib import Path
 from typing import Any, Generic, ParamSpec, TypeVar
@@ -32,7 +32,7 @@ from haloforge.run.folders.output import ConfigT, resolve_config
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | RaftConfig | SftConfig | None
 Tasks = str | os.PathLike[str] | Iterable[Mapping[str, Any] | str]
-VerifierLike = str | Mapping[str, Any] | Verifier | type[Verifier] | Callable[..., Any]
+VerifierLike = str | Mapping[str, Any] | Verifier | type[Verifier] | Callable[..., Any] | Sequence[Any]
 
 SOURCE = "Python arguments"
 PATH_FIELDS = ("database", "image", "images")

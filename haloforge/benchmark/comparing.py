@@ -5,13 +5,15 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from statistics import fmean
 from typing import Any
 
 import numpy as np
 
 from haloforge.benchmark.forms import QUESTION_BUILDERS
-from haloforge.benchmark.results import Result, get_families
+from haloforge.benchmark.results import Result, get_families, has_rewards
+from haloforge.run.rollout.paired_gain import estimate_gain, make_scores, number_groups
 from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
 
 BOOTSTRAP_DRAWS = 10_000
@@ -31,7 +33,7 @@ class ResultDifference:
 
     tasks: int
     won: tuple[str, ...]
-    """Tasks whose greedy answer is right only in the second."""
+    """Tasks whose greedy answer is right only in the second, or has a higher reward there."""
     lost: tuple[str, ...]
     p_value: float
     """Chance of a split of won and lost tasks at least as uneven, if the two were equally good (McNemar, exact).
@@ -44,11 +46,15 @@ class ResultDifference:
     """95% interval of that, by a bootstrap over the tasks."""
     finished: tuple[float | None, float | None]
     """Share of the right ones among samples that were not cut off, before and after."""
+    reward_gain: float | None = None
+    """With a reward function, the gain in the greedy answers' mean reward. `p_value` is then that of this gain, and
+    `pass_at_1` the gain in the samples' mean reward."""
 
     def is_clear_gain(self, by_greedy: bool = True) -> bool:
         """Whether the second result is better by more than chance, in its greedy answers or else in pass@1."""
         if by_greedy:
-            return len(self.won) > len(self.lost) and self.p_value < CHANCE_LEVEL
+            gain = len(self.won) - len(self.lost) if self.reward_gain is None else self.reward_gain
+            return gain > 0 and self.p_value < CHANCE_LEVEL
         return self.interval is not None and self.interval[0] > 0 and mcnemar(self.tasks, 0) < CHANCE_LEVEL
 
 
@@ -74,13 +80,13 @@ def compare_results(first: Result, second: Result) -> ResultDifference | None:
     if not common:
         return None
     both = [id_ for id_ in common if a[id_]["greedy"] is not None and b[id_]["greedy"] is not None]
-    won = tuple(id_ for id_ in both if b[id_]["greedy"] and not a[id_]["greedy"])
-    lost = tuple(id_ for id_ in both if a[id_]["greedy"] and not b[id_]["greedy"])
+    won = tuple(id_ for id_ in both if b[id_]["greedy"] > a[id_]["greedy"])
+    lost = tuple(id_ for id_ in both if b[id_]["greedy"] < a[id_]["greedy"])
     sampled = [id_ for id_ in common if a[id_]["samples"] and b[id_]["samples"]]
     differences = [_rate(b[id_]) - _rate(a[id_]) for id_ in sampled]
     family = get_families(first)
     wins, losses = (Counter(family[id_] for id_ in ids) for ids in (won, lost))
-    return ResultDifference(
+    difference = ResultDifference(
         tasks=len(common),
         won=won,
         lost=lost,
@@ -90,9 +96,18 @@ def compare_results(first: Result, second: Result) -> ResultDifference | None:
         interval=bootstrap(differences, families=[family[id_] for id_ in sampled]) if len(differences) > 1 else None,
         finished=(_rate_of_finished(a, common), _rate_of_finished(b, common)),
     )
+    if not has_rewards(first):
+        return difference
+
+    # Rewards differ by any amount, so to count won and lost tasks would not do.
+    before, after = (make_scores(problems[id_]["greedy"] for id_ in both) for problems in (a, b))
+    gain = estimate_gain(after, before, number_groups(both))
+    return replace(difference, reward_gain=gain.mean, p_value=gain.p_value, finished=(None, None))
 
 
 def _rate(problem: Mapping[str, Any]) -> float:
+    if problem.get("rewards"):
+        return fmean(problem["rewards"])
     return float(problem["passed"]) / float(problem["samples"])
 
 
@@ -134,16 +149,17 @@ def format_difference(first: Result, second: Result, names: tuple[str, str]) -> 
         if "form" in unlike:
             text.append(f"    asked by {describe_form(first)} → {describe_form(second)}")
     verdict = "more than chance" if found.p_value < CHANCE_LEVEL else "may be chance"
-    text.append(f"  greedy: {len(found.won)} won, {len(found.lost)} lost ({verdict}, p = {found.p_value:.3g})")
+    gain = "" if found.reward_gain is None else f"mean reward {found.reward_gain:+.3f}, "
+    text.append(f"  greedy: {gain}{len(found.won)} won, {len(found.lost)} lost ({verdict}, p = {found.p_value:.3g})")
     for what, ids in (("won", found.won), ("lost", found.lost)):
         more = f" and {len(ids) - MAX_IDS} more" if len(ids) > MAX_IDS else ""
         if ids:
             text.append(f"    {what}: {', '.join(ids[:MAX_IDS])}{more}")
-    if found.won:
+    if found.won and not gain:
         text.append(f"    of the won ones, {found.won_cut_off} had been cut off before, the others were wrong")
     if found.pass_at_1 is not None:
         interval = f", 95% interval {found.interval[0]:+.3f} to {found.interval[1]:+.3f}" if found.interval else ""
-        text.append(f"  pass@1: {found.pass_at_1:+.3f}{interval}")
+        text.append(f"  {'mean reward of the samples' if gain else 'pass@1'}: {found.pass_at_1:+.3f}{interval}")
     if None not in found.finished:
         text.append("  right among finished samples: {:.3f} → {:.3f}".format(*found.finished))
     return text

@@ -10,13 +10,14 @@ from typing import Any
 from haloforge.benchmark.comparing import describe_form
 from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.ranking import Ranking, Results
-from haloforge.benchmark.results import COST_COLUMNS, format_cost, get_cost, list_kinds
+from haloforge.benchmark.results import COST_COLUMNS, format_cost, get_cost, has_rewards, list_kinds
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, write_text
 from haloforge.core.ownership import has_mark, require_own_file
 from haloforge.core.secrecy import hide_secrets
 from haloforge.page.curves import compute_interval
 from haloforge.page.document import STATIC
+from haloforge.run.reports.report import format_share
 
 SHOWN_TASKS = 200
 """How many of the tasks that differ are shown with their prompts and answers."""
@@ -67,7 +68,11 @@ def _list_shares(figures: Mapping[str, Any]) -> dict[str, tuple[float, float | N
 
 def _render_ranking(ranking: Ranking) -> str:
     ranked = ranking.results
+    title = "Share of tasks solved"
     charts = [_render_chart(figure, figure, ranked) for figure in _list_figures(ranked)]
+    if any(map(has_rewards, ranked.values())):
+        title = "Mean reward"
+        charts = [_render_rewards(ranked)]
     for kind in dict.fromkeys(kind for result in ranked.values() for kind in list_kinds(result)):
         parts = {name: list_kinds(result).get(kind, {"pass_at_k": {}}) for name, result in ranked.items()}
         charts += [_render_chart(f"{kind}, {figure}", figure, parts) for figure in _list_figures(parts)[:1]]
@@ -79,11 +84,20 @@ def _render_ranking(ranking: Ranking) -> str:
     remarks = ("Lines are 95% intervals.", *ranking.list_notes())
     notes = "".join(f'<p class="soft">{escape(text)}</p>' for text in remarks)
     return (
-        f'<section class="card"><h2>Share of tasks solved</h2><p>{escape(ranking.scope)}</p>{warnings}'
+        f'<section class="card"><h2>{title}</h2><p>{escape(ranking.scope)}</p>{warnings}'
         f"<p><b>{escape(ranking.verdict)}</b></p>{''.join(charts)}{notes}</section>"
         '<section class="card"><h2>Cost</h2><table class="figures">'
         f"{_render_row('th', ['', 'asked by', *COST_COLUMNS])}{''.join(rows)}</table></section>"
     )
+
+
+def _render_rewards(results: Results) -> str:
+    """Rewards have no fixed range, so they get a table in the place of the chart."""
+    rows = [_render_row("th", ["", "greedy", "sampled"])]
+    for name, result in results.items():
+        figures = [format_share(result.get(key), result.get(f"{key}_ci")) for key in ("greedy", "mean_reward")]
+        rows.append(_render_row("td", [name, *figures]))
+    return f'<table class="figures">{"".join(rows)}</table>'
 
 
 def _list_figures(results: Results) -> list[str]:
@@ -123,6 +137,8 @@ def _describe_outcome(problem: Mapping[str, Any] | None) -> tuple[bool | None, s
     """Whether a task counts as solved (by the greedy answer, or without one by any sample), and its mark."""
     if problem is None:
         return None, "no answer"
+    if problem.get("rewards") is not None:
+        return None, f"reward {format_share(problem['greedy'])}"
     counts = f"{problem['passed']} of {problem['samples']}" * bool(problem["samples"])
     if problem["greedy"] is None:
         return bool(problem["passed"]), counts

@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
+from statistics import fmean
 from typing import Any, NamedTuple
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, UNDECIDED, Task, VerifiedSample
 from haloforge.judge.tasks.prompts import compute_content_digest
 from haloforge.run.rollout.metrics import compute_mean_with_interval, ratio
-from haloforge.run.rollout.verified import group_by_prompt, is_solved, is_solved_leniently
+from haloforge.run.rollout.verified import get_score, group_by_prompt, is_solved, is_solved_leniently
 
 DEFAULT_KS = (1, 5, 10)
 """The k of pass@k where none is asked for, as far as there are samples."""
@@ -25,8 +26,8 @@ class TaskOutcome:
     passed: int
     cut_off: int
     """Samples that ended at the limit of tokens, or were ended for repeating themselves."""
-    greedy: bool | None
-    """Whether the greedy answer solves the task; None: there is none with a verdict."""
+    greedy: bool | float | None
+    """Whether the greedy answer solves the task, or a reward function's number. None: there is none with a verdict."""
     greedy_cut_off: bool
     category: str
     language: str
@@ -43,6 +44,8 @@ class TaskOutcome:
     compiled: int | None = None
     """Samples that compile, or in Python parse; None if the task's answers are no programs."""
     greedy_compiled: bool | None = None
+    rewards: Sequence[float] | None = None
+    """What a reward function gave each sample; None with a verifier that passes or fails."""
 
 
 def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, TaskOutcome]:
@@ -54,6 +57,7 @@ def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, 
 
     for id_, all_of_it in group_by_prompt(decided).items():
         task = tasks[id_]
+        score = get_score if task.is_scored else is_solved
         greedy = next((j for j in all_of_it if j.sample.temperature == 0), None)
         sampled = [j for j in all_of_it if j is not greedy]
         is_program = knows_builds and task.tests_kind not in ("answers", "sql")
@@ -61,7 +65,7 @@ def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, 
             samples=len(sampled),
             passed=sum(is_solved(j, task) for j in sampled),
             cut_off=sum(j.sample.is_cut_off for j in sampled),
-            greedy=None if greedy is None else is_solved(greedy, task),
+            greedy=None if greedy is None else score(greedy, task),
             greedy_cut_off=greedy is not None and greedy.sample.is_cut_off,
             repetitive=sum(j.sample.finish_reason == "repetition" for j in all_of_it),
             category=str(task.metadata.get("category") or task.metadata.get("difficulty") or ""),
@@ -69,6 +73,7 @@ def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, 
             family=task.family if task.place else "",
             greedy_exact=bool(greedy.result.metadata.get("exact")) if greedy and task.place else None,
             greedy_lenient=is_solved_leniently(greedy) if greedy and task.database else None,
+            rewards=[get_score(j, task) for j in sampled] if task.is_scored else None,
             tests=compute_content_digest(replace(task, text="", before=(), few_shot=())),
             compiled=sum(j.result.status in BUILT for j in sampled) if is_program else None,
             greedy_compiled=greedy.result.status in BUILT if greedy and is_program else None,
@@ -107,6 +112,12 @@ def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str
         "pass_at_k_ci": {},
         "cut_off": ratio(sum(o.cut_off if sampled else o.greedy_cut_off for o in found), sampled or len(found)),
     }
+    if any(outcome.rewards is not None for outcome in found):
+        means = [fmean(outcome.rewards) if outcome.rewards else None for outcome in found]
+        result["mean_reward"], result["mean_reward_ci"] = _average(means, found)
+        result["pass_rate"] = None
+        ks = ()  # nothing passes
+
     for k in ks:
         chances = [estimate_pass_at(o.samples, o.passed, k) if o.samples >= k else None for o in found]
         result["pass_at_k"][str(k)], result["pass_at_k_ci"][str(k)] = _average(chances, found)

@@ -31,6 +31,11 @@ def read_result(path: Path) -> Result:
     return result
 
 
+def has_rewards(result: Mapping[str, Any]) -> bool:
+    """Whether a reward function scored the answers. `greedy` is then a mean reward, and not a share."""
+    return "mean_reward" in result
+
+
 def count_solved(result: Result, by: str = "greedy") -> int:
     return sum(bool(one[by]) for one in result["problems"].values())
 
@@ -60,10 +65,15 @@ def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequen
     if any(found.get("compile_rate") is not None for _, found in rows):
         rates = {"compiles": "compile_rate", **rates}
 
+    titles = {}
+    if any(has_rewards(found) for _, found in rows):
+        shares.append("mean_reward")
+        titles = {"greedy": "greedy reward", "mean_reward": "sampled reward"}
+
     made = Table(title=None, pad_edge=False)
     made.add_column("", overflow="fold")
     for name in ("tasks", *shares, *(f"pass@{k}" for k in ks), *rates, *costs):
-        made.add_column(name, justify="right")
+        made.add_column(titles.get(name, name), justify="right")
     for name, found in rows:
         intervals = found.get("pass_at_k_ci") or {}
         made.add_row(

@@ -11,11 +11,10 @@ import json
 import logging
 import re
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass, field, replace
-from functools import partial
 from pathlib import Path
 from typing import Any, Literal, get_args
 
@@ -31,7 +30,7 @@ from haloforge.core.records import Answer, Sample, SampleRequest, VerifiedSample
 from haloforge.core.sealing import seal_secrets
 from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.judge.answers.extract import remove_thoughts
-from haloforge.judge.judging import FaultCounter
+from haloforge.judge.judging import FaultCounter, judge_batch
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import read_json_object
 from haloforge.model.server.address import find_key, parse_address
@@ -253,14 +252,8 @@ class _Collector:
             sample = rows.samples.get(request.id) or await self._generate(request, rows, stage, prefix)
             if sample is None:
                 stage.done += 1
-                return
-            task = self._tasks[sample.prompt_id]
-            answer = Answer(sample.text, task)
-            with self.verifying:
-                result = await self._cache.judge(answer, partial(self._judge.judge_answer, answer))
-            rows.add_result(sample, task, result)
-            count_verdict(stage, sample, result, self._tasks)
-            self._faults.count(result, len(rows.results))
+            elif not self._tasks[sample.prompt_id].is_scored:
+                await self._verify([sample], rows, stage)
 
         if self.loading_s is None and wanted.keys() - rows.samples.keys():
             began = time.monotonic()
@@ -268,7 +261,29 @@ class _Collector:
             self.loading_s = time.monotonic() - began
         with closing(rows), self._progress.during(stage):
             await run_workers((one for one in wanted.values() if one.id not in done), work, self._at_once)
+            for batch in self._list_unscored(wanted, rows):
+                await self._verify(batch, rows, stage)
         return rows.select(wanted)
+
+    def _list_unscored(self, ids: Iterable[str], rows: RolloutRows) -> list[list[Sample]]:
+        """A reward function waits until the server has given all that it will, and then gets each task's samples."""
+        batches: dict[str, list[Sample]] = defaultdict(list)
+        for id_ in ids:
+            sample = rows.samples.get(id_)
+            if sample and self._tasks[sample.prompt_id].is_scored:
+                batches[sample.prompt_id].append(sample)
+        return [batch for batch in batches.values() if any(sample.id not in rows.results for sample in batch)]
+
+    async def _verify(self, batch: list[Sample], rows: RolloutRows, stage: Stage) -> None:
+        task = self._tasks[batch[0].prompt_id]
+        with self.verifying:
+            results = await judge_batch([Answer(sample.text, task) for sample in batch], self._judge, self._cache)
+
+        for sample, result in zip(batch, results, strict=True):
+            if sample.id not in rows.results:
+                rows.add_result(sample, task, result)
+                count_verdict(stage, sample, result, self._tasks)
+                self._faults.count(result, len(rows.results))
 
     async def _generate(self, request: SampleRequest, rows: RolloutRows, stage: Stage, prefix: str) -> Sample | None:
         stage.in_flight += 1

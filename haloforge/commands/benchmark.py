@@ -103,7 +103,7 @@ def run(
         settings = settings.with_values({"prompts": task_file})
         from haloforge.benchmark.forms import add_examples
         from haloforge.data.questions import read_questions
-        from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks
+        from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks, read_tasks_for
 
         bad = make_bad_rows(settings)
         shown = choose_database(database, tables, no_values)
@@ -114,7 +114,8 @@ def run(
                 return {task.id: task for task in questions}
             return read_tasks(file, what, **options)
 
-        tasks = dict(islice(read(task_file, "prompts", untested=settings.verifier.untested, bad=bad).items(), limit))
+        every_task = read(task_file, "prompts") if shown else read_tasks_for(settings, task_file, bad=bad)
+        tasks = dict(islice(every_task.items(), limit))
         if few_shot:
             tasks = add_examples(tasks, read(few_shot, "few-shot examples", untested=True).values())
         name, command = Path(task_file).stem, list_typed(context)

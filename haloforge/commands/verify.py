@@ -66,7 +66,7 @@ def verify(
     ] = None,
     input: Annotated[str | None, typer.Option(help="file of answers: JSONL, JSON, CSV or parquet")] = None,
     output: Annotated[str | None, typer.Option(help="JSONL file for the verdicts (standard output)")] = None,
-    verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`")] = "auto",
+    verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`, or file.py:name")] = "auto",
     prompts: Annotated[
         str | None, typer.Option("--tasks", "--prompts", help="file with the tasks that the answers belong to")
     ] = None,

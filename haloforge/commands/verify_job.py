@@ -118,10 +118,10 @@ def prepare_job(
         if language:
             raise BadInput('--language works with a source file only; in a file of answers, give the rows a "language"')
         path = paths.find_input(input or source or "", "input")
-        is_custom = is_users_own(judge.verifier)
+        unread = judge.keep_unread
         rows = BadRows(skip_bad, SKIP_BAD_HINT)
-        tasks = read_prompts(paths.find_input(prompts, "prompts"), keep_unread=is_custom, bad=rows) if prompts else ()
-        answers = read_answers(path, tasks, bad.append, keep_unread=is_custom)
+        tasks = read_prompts(paths.find_input(prompts, "prompts"), keep_unread=unread, bad=rows) if prompts else ()
+        answers = read_answers(path, tasks, bad.append, keep_unread=unread)
         if bad and not skip_bad:
             rows.settle({f"{path}, {row.place}": row.reason for row in (bad if answers else bad[:1])})
         if not answers and not bad:

@@ -69,18 +69,26 @@ class RaftBlock(Block):
     0.4 (docs/guides/training.md#exploration)."""
     prefill_from_reference: bool = False
     """Answers to unsolved prompts begin like their reference (docs/guides/training.md#few-shot-context-and-prefill)."""
-    reward_threshold: Share = 0.5
-    """A kept sample has at least this reward."""
+    objective: str = "raft"
+    """raft: cross-entropy on the best samples. rloo, grpo: a policy gradient on all samples of the prompts whose
+    rewards differ. A step then has the samples of `training.batch_size` prompts, at `training.refining_rate`
+    (docs/concepts/objectives.md)."""
+    clip_low: Share = 0.2
+    """With rloo and grpo: a token is made less likely only down to 1 − this times the sampler's probability."""
+    clip_high: NotNegative = 0.28
+    """With rloo and grpo: a token is made more likely only up to 1 + this times the sampler's probability."""
+    clip_cap: Annotated[float, Field(gt=1, allow_inf_nan=False)] = 3.0
+    """With rloo and grpo: a token of a bad sample is left out above this multiple of the sampler's probability."""
+    reward_threshold: Annotated[float, Field(allow_inf_nan=False)] | None = None
+    """A kept sample has at least this reward. Unset: 0.5 for built-in verifiers and partial credit, and no limit for
+    your own class or function."""
     keep_top_percent: ShareAboveZero = recipe.KEPT_SHARE
     """Share (0…1) of the eligible samples that is kept, best first: of each prompt's, at least one; with
     `selection: global` of all."""
     max_kept_per_prompt: Positive = 4
     """Distinct samples of one prompt that are kept at most; no limit with `selection: global`."""
     sample_weight: Literal["passed", "relative"] = "passed"
-    """passed: the model learns from the samples that are selected, each with the same weight. relative: from all
-    samples of prompts that are solved sometimes, failed ones too, each weighted by its leave-one-out advantage (RLOO)
-    on pass or fail, with an importance ratio to the sampler. A step then has the samples of `training.batch_size`
-    prompts, at `training.refining_rate`."""
+    """relative is another name of `objective: rloo`."""
     selection: Literal["per_prompt", "global", "uniform"] = "per_prompt"
     """per_prompt: the best of each prompt. global: the best of all prompts together, halo-forge's rule.
     uniform: the control, which ignores the verdicts and keeps as many samples at random."""
@@ -111,9 +119,21 @@ class RaftBlock(Block):
                 f"prompts_per_update {self.prompts_per_update} does not go with {whole}, which needs the samples of a "
                 "whole cycle: leave one of them out"
             )
-        if self.sample_weight == "relative" and self.selection != "per_prompt":
-            raise ValueError(f"sample_weight: relative does not go with selection: {self.selection}")
         return self
+
+    @model_validator(mode="after")
+    def _objective_is_clear(self) -> RaftBlock:
+        is_relative = self.sample_weight == "relative"
+        if is_relative and self.objective not in ("raft", "rloo"):
+            raise ValueError(f"sample_weight: relative means objective: rloo, and not {self.objective}; leave it out")
+        if self.objective_name != "raft" and self.selection != "per_prompt":
+            named = "sample_weight: relative" if is_relative else f"objective: {self.objective}"
+            raise ValueError(f"{named} does not go with selection: {self.selection}")
+        return self
+
+    @property
+    def objective_name(self) -> str:
+        return "rloo" if self.sample_weight == "relative" else self.objective
 
     def count_cycle_prompts(self, prompts: int) -> int:
         """Return the most prompts that a cycle takes of so many."""
@@ -224,7 +244,7 @@ class TrainingBlock(OptimizerBlock):
     """Learning rate of the first cycle; see raft.lr_decay. The methods sparse and full get a tenth of this default.
     Lower it if kinds of tasks that you do not train on get worse."""
     refining_rate: LearningRate | None = None
-    """Takes the place of learning_rate in RAFT after references, with `sample_weight: relative` and by `raft.refine`;
+    """Takes the place of learning_rate in RAFT after references, with rloo and grpo, and by `raft.refine`;
     unset: a quarter of it."""
     warmup_steps: Count = recipe.WARMUP_STEPS
     """With on-policy updates: steps over which the learning rate of a new optimizer rises."""
@@ -254,10 +274,10 @@ class RaftHardwareBlock(HardwareBlock):
 
 class VerifierBlock(Block):
     type: str = "auto"
-    """A name of `haloforge verifiers list`, or a class of yours as package.module:Class or file.py:Class, also under
-    the key `class`. auto: each prompt is verified in its language."""
+    """A name of `haloforge verifiers list`, or a reward function or class of yours as file.py:name or
+    package.module:name, also under the key `class`. auto: each prompt is verified in its language."""
     args: dict[str, Any] = Field(default_factory=dict)
-    """Arguments of the verifier's constructor."""
+    """Arguments of the verifier's constructor, or keywords of a reward function."""
     stages: list[dict[str, Any]] = Field(default_factory=list)
     """For `type: chain`: {type, args} of each verifier, in their order."""
     weights: list[float] | None = None

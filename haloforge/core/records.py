@@ -17,6 +17,7 @@ from haloforge.core.gaps import GAP_KIND, Gap, find_body, find_gap
 # Statuses of a verdict (docs/concepts/verifiers.md, "Statuses").
 PASSED = "passed"
 COMPILED = "compiled"
+SCORED = "scored"
 WRONG_ANSWER = "wrong_answer"
 TESTS_FAILED = "tests_failed"
 RUNTIME_ERROR = "runtime_error"
@@ -32,6 +33,7 @@ INFRA_ERROR = "infra_error"
 STATUSES = (
     PASSED,
     COMPILED,
+    SCORED,
     WRONG_ANSWER,
     TESTS_FAILED,
     RUNTIME_ERROR,
@@ -192,6 +194,8 @@ TESTS_KINDS = (
     "answers", "project", "sql",
 )  # fmt: skip
 """How an answer is checked (docs/reference/tasks.md)."""
+REWARD_KIND = "reward"
+"""The kind of a task that was read for a reward function. No row names it, and its `metadata` is the whole row."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -325,6 +329,11 @@ class Task:
         """Whether the task has checks. Without any, answers are only compiled."""
         return self.tests_kind != "compile_only"
 
+    @property
+    def is_scored(self) -> bool:
+        """Whether a reward function gives its answers a number, all in one call. None of them passes or fails."""
+        return self.tests_kind == REWARD_KIND
+
 
 Prompt = Task
 """Earlier releases call a task by this name."""
@@ -340,6 +349,8 @@ class Answer:
     """`text` is the program already: nothing is extracted, completed or dropped. False: raw model text."""
     id: str = ""
     """The answer's name in messages."""
+    token_ids: tuple[int, ...] | None = field(default=None, kw_only=True)
+    """The sampled tokens, for a reward function. None if they are not known."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from haloforge.core.records import Task, VerifiedSample
 from haloforge.core.sealing import unseal_secrets
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.split import add_test_set
-from haloforge.jobs.preparation.tasks import read_all_tasks, read_tasks
+from haloforge.jobs.preparation.tasks import read_all_tasks, read_tasks_for
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
 from haloforge.model.project_form import apply_form, decide_form
@@ -70,7 +70,7 @@ def find_source(name: str, prompts: str | None, most: int, config: RaftConfig | 
         return _decide_form(_read_run(folder, prompts, most))
     start = resolve_start_point(find_model(name))
     config = inherit_prompt_format(config or RaftConfig(), start)
-    tasks = _take_first(read_tasks(prompts, untested=config.verifier.untested), most) if prompts else {}
+    tasks = _take_first(read_tasks_for(config, prompts), most) if prompts else {}
     config = fit_to_context(config, start.base_dir) if tasks else config
     return _decide_form(ExportSource(start, folder.name or "model", config, tasks))
 
@@ -93,7 +93,7 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     start = resolve_start_point(folder / "final_model")
     source = ExportSource(start, folder.name, config, run=run)
     if prompts:
-        return replace(source, tasks=_take_first(read_tasks(prompts, untested=config.verifier.untested), most))
+        return replace(source, tasks=_take_first(read_tasks_for(config, prompts), most))
     if not most:
         return source
     started_in = Path(read_status(folder, count_rows=False).launch.folder)

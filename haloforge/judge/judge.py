@@ -18,7 +18,7 @@ import os
 import threading
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from functools import partial
+from itertools import chain
 from typing import Any
 
 from haloforge.core.cpus import count_cpus
@@ -26,15 +26,17 @@ from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, RunStop
 from haloforge.core.long_numbers import to_json
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.judging import FaultCounter
+from haloforge.judge.judging import FaultCounter, judge_batch, split_into_batches
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.checks import says_no_tests
 from haloforge.judge.tasks.files import Row, shorten
 from haloforge.judge.tasks.plain import make_plain_row
-from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.tasks.prompts import KeepUnread, parse_task
 from haloforge.judge.verdicts import THIS_NODE
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers import Verifier, check_tasks, get_verifier, verdict
+from haloforge.judge.verifiers.functions import RewardVerifier
+from haloforge.judge.verifiers.own_process import VerifierProcesses
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.registry import is_users_own
 
@@ -55,7 +57,7 @@ class Judge:
     ) -> None:
         """
         Args:
-            verifier: a name from `haloforge verifiers list`, package.module:Class, file.py:Class, or a verifier.
+            verifier: a name from `haloforge verifiers list`, package.module:Class, file.py:function, or a verifier.
             arguments: passed to its constructor. Without `max_workers` it has one worker for each core.
             cache: read and write the verdicts on disk; only for a verifier that is given by name.
 
@@ -68,6 +70,9 @@ class Judge:
         if isinstance(verifier, str):
             verifier = get_verifier(verifier, **({"max_workers": count_cpus()} | self._arguments))
         self.verifier = verifier
+        self._processes: VerifierProcesses | None = None
+        if self._name and is_users_own(verifier):
+            self._processes = VerifierProcesses(self._name, self._arguments, type(verifier).__name__)
         self.slots = verifier.max_workers
         """How many answers it judges at the same time."""
         self._threads = ThreadPoolExecutor(self.slots)
@@ -80,6 +85,11 @@ class Judge:
     def needs_tests(self) -> bool:
         """Whether every answer that compiles would be good where a task has no tests."""
         return isinstance(self.verifier, ProgramVerifier) and not self.verifier.check_only
+
+    @property
+    def keep_unread(self) -> KeepUnread:
+        """How much of a row is left to the verifier, for `read_prompts`."""
+        return "all" if isinstance(self.verifier, RewardVerifier) else is_users_own(self.verifier)
 
     def check(self, tasks: Sequence[Task], bad: BadRows | None = None) -> dict[str, str]:
         """Raises BadInput or MissingTool where answers to one of the tasks could not be judged on this machine.
@@ -104,7 +114,7 @@ class Judge:
 
     def list_languages(self, tasks: Sequence[Task]) -> list[str]:
         """List the languages whose tools are needed. Tasks that name none need C and C++, if the verifier has them."""
-        tasks = [task for task in tasks if not (task.solution or task.place)]  # a project has its own tools
+        tasks = [task for task in tasks if not (task.solution or task.is_scored or task.place)]  # projects bring tools
         named = [task for task in tasks if task.names_language or task.tests or task.code_path]
         usual = {"c", "cpp"} & {*getattr(self.verifier, "rows", ())} if len(named) < len(tasks) else set()
         return sorted({*languages_of(named), *usual})
@@ -112,7 +122,7 @@ class Judge:
     def verify(self, answer: Answer) -> VerifyResult:
         """Verify an answer in the caller's thread, without the cache. A failing verifier gives `infra_error`."""
         try:
-            return verdict(self.verifier, answer)
+            return self._processes.judge([answer])[0] if self._processes else verdict(self.verifier, answer)
         except HaloforgeError:
             raise
         except Exception as e:  # an unforeseen error must fail this answer only, not the whole batch
@@ -120,6 +130,17 @@ class Judge:
             return VerifyResult(
                 False, None, "not judged: the verifier failed", f"{type(e).__name__}: {e}", status=INFRA_ERROR
             )
+
+    def score(self, answers: Sequence[Answer]) -> list[VerifyResult]:
+        """Give one task's answers to the reward function, in one call."""
+        if self._processes:
+            return self._processes.judge(answers)
+        assert isinstance(self.verifier, RewardVerifier)
+        return self.verifier.score(answers)
+
+    async def score_batch(self, answers: Sequence[Answer]) -> list[VerifyResult]:
+        """Run `score` in a worker thread."""
+        return await asyncio.get_running_loop().run_in_executor(self._threads, self.score, answers)
 
     async def judge_answer(self, answer: Answer) -> VerifyResult:
         """Run `verify` in a worker thread."""
@@ -174,11 +195,13 @@ class Judge:
             self._loop.close()
             self._loop = None
         self._threads.shutdown(wait=False, cancel_futures=True)
+        if self._processes:
+            self._processes.close()
         self.verifier.cleanup()
 
     def _read_task(self, row: Row) -> Task:
         try:
-            task = parse_task(row, keep_unread=is_users_own(self.verifier))
+            task = parse_task(row, keep_unread=self.keep_unread)
             if self.needs_tests and not task.has_checks and not says_no_tests(row):
                 raise BadInput(
                     "the row has no tests, so every answer that compiles would pass; it has "
@@ -228,11 +251,14 @@ class _Loop:
     async def _verdicts_on(self, answers: Sequence[Answer]) -> list[VerifyResult]:
         cache = self._current_cache(len(answers))
         self._calls += 1
+        batches = split_into_batches(answers)
         try:
-            ask = self._judge.judge_answer
-            results = await asyncio.gather(*(cache.judge(answer, partial(ask, answer)) for answer in answers))
+            judged = await asyncio.gather(*(judge_batch(batch, self._judge, cache) for batch in batches))
         finally:
             self._calls -= 1
+
+        by_answer = dict(zip(map(id, chain(*batches)), chain(*judged), strict=True))
+        results = [by_answer[id(answer)] for answer in answers]
         self._count(results)
         return results
 

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from typing import Protocol
 
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import INFRA_ERROR, Answer, VerifyResult
+from haloforge.judge.tasks.prompts import compute_content_digest
 from haloforge.judge.verdicts.cache import VerdictCache
 
 MIN_COUNTED_FAULTS = 10
@@ -65,6 +66,23 @@ class AnswerJudge(Protocol):
         """How many answers it can take at the same time. The number may grow."""
 
     async def judge_answer(self, answer: Answer) -> VerifyResult: ...
+    async def score_batch(self, answers: Sequence[Answer]) -> list[VerifyResult]: ...
+
+
+def split_into_batches(answers: Iterable[Answer]) -> list[list[Answer]]:
+    """A reward function gets all answers to a task in one call. Any other answer is a batch of its own."""
+    batches: dict[str | int, list[Answer]] = {}
+    for number, answer in enumerate(answers):
+        key = compute_content_digest(answer.task) if answer.task.is_scored else number
+        batches.setdefault(key, []).append(answer)
+    return list(batches.values())
+
+
+async def judge_batch(batch: Sequence[Answer], judge: AnswerJudge, cache: VerdictCache) -> list[VerifyResult]:
+    """Return the verdicts on one of `split_into_batches`. Those of a reward function are never cached."""
+    if batch[0].task.is_scored:
+        return await judge.score_batch(batch)
+    return [await cache.judge(answer, partial(judge.judge_answer, answer)) for answer in batch]
 
 
 async def fill_slots(count_slots: Callable[[], int], work: Callable[[], Coroutine[None, None, None]]) -> None:
@@ -87,17 +105,18 @@ async def verify_answers(
 
     Raises RunStopped if too many verdicts, or all of them, are lost to faults of the verifiers.
     """
-    waiting = iter(answers)
+    waiting = iter(split_into_batches(answers))
     faults = FaultCounter()
 
     async def work() -> None:
-        for answer in waiting:
-            result = await cache.judge(answer, partial(judge.judge_answer, answer))
-            tally.done += 1
-            tally.statuses[result.status] += 1
-            tally.solved += result.success
-            take(answer, result)
-            faults.count(result, tally.done - tally.cached)
+        for batch in waiting:
+            results = await judge_batch(batch, judge, cache)
+            for answer, result in zip(batch, results, strict=True):
+                tally.done += 1
+                tally.statuses[result.status] += 1
+                tally.solved += result.success
+                take(answer, result)
+                faults.count(result, tally.done - tally.cached)
             await asyncio.sleep(0)  # cache hits never yield, so let the progress display run
 
     await fill_slots(lambda: judge.slots, work)

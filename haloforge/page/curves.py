@@ -6,7 +6,15 @@ from collections.abc import Sequence
 from typing import Any
 
 from haloforge.core.records import VIOLATION
-from haloforge.run.folders.statistics import CheckpointEntry, CycleEntry, HeldOutFigures, Statistics, get_split
+from haloforge.run.folders.statistics import (
+    CheckpointEntry,
+    CycleEntry,
+    Evaluation,
+    HeldOutFigures,
+    Statistics,
+    get_split,
+    has_reward_function,
+)
 from haloforge.run.reports.report import STAGES
 from haloforge.run.rollout.significance import compute_wilson_interval
 
@@ -28,6 +36,10 @@ def list_held_out_curves(statistics: Statistics) -> dict[str, dict[str, list[Poi
     measured += [(_find_position(entry), entry) for entry in statistics["checkpoints"]]
     for position, entry in sorted(measured, key=lambda pair: pair[0]):
         for name, figures in entry.get("eval", {}).items():
+            if has_reward_function(statistics):
+                _add_mean_rewards(sets.setdefault(name, {"greedy": [], "sampled": []}), position, figures)
+                continue
+
             curves = sets.setdefault(name, {"greedy": [], "pass@1": []})
             shares = {"greedy": figures.get("greedy"), "pass@1": figures.get("pass_at_1")}
             halves = {"pass@1": figures.get("pass_at_1_ci")}
@@ -38,11 +50,24 @@ def list_held_out_curves(statistics: Statistics) -> dict[str, dict[str, list[Poi
     return sets
 
 
+def _add_mean_rewards(curves: dict[str, list[Point]], position: float, figures: Evaluation) -> None:
+    if "greedy" in figures:
+        curves["greedy"].append(_make_point(position, figures["greedy"], figures["greedy_ci"]))
+    if "pass_at_1" in figures:
+        curves["sampled"].append(_make_point(position, figures["pass_at_1"], figures["pass_at_1_ci"]))
+
+
+def _make_point(position: float, mean: float, half: float | None = None) -> Point:
+    return position, mean, mean - (half or 0.0), mean + (half or 0.0)
+
+
 def list_validation_curve(statistics: Statistics) -> list[Point]:
     """Return the rate of each checkpoint on the validation tasks."""
     split = get_split(statistics)
     tasks = len(split["validation"] or split["groups"].get(split["validation_set"] or "", ()))
     validated = [entry for entry in statistics["checkpoints"] if "validation" in entry]
+    if has_reward_function(statistics):
+        return [_make_point(_find_position(entry), entry["validation"]) for entry in validated]
     return [
         (_find_position(entry), entry["validation"], *compute_interval(entry["validation"], None, tasks))
         for entry in validated
@@ -56,6 +81,10 @@ def _find_position(entry: CheckpointEntry) -> float:
 
 def list_training_curves(cycles: Sequence[CycleEntry]) -> dict[str, list[Point]]:
     """Return the rates among each cycle's samples. They are counted, not estimated, so intervals have no width."""
+    rewards = [_make_point(entry["cycle"], mean) for entry in cycles if (mean := entry.get("mean_reward")) is not None]
+    if rewards:
+        return {"mean reward": rewards}
+
     curves: dict[str, list[Point]] = {"solved": [], "compiled": [], "violations": []}
     for entry in cycles:
         if entry.get("verified"):

@@ -8,7 +8,13 @@ from typing import NamedTuple
 
 from haloforge.page.samples import SampleIndex
 from haloforge.page.tasks import name_group
-from haloforge.run.folders.statistics import Checkpoint, Statistics, find_checkpoint_entry, get_split
+from haloforge.run.folders.statistics import (
+    Checkpoint,
+    Statistics,
+    find_checkpoint_entry,
+    get_split,
+    has_reward_function,
+)
 from haloforge.run.reports.advice import FEW_HELD_OUT
 from haloforge.run.rollout.paired_gain import Groups, estimate_gain, make_scores, number_groups
 
@@ -32,7 +38,7 @@ class Side(NamedTuple):
 
 
 class Change(NamedTuple):
-    """A task that one side solves and the other does not."""
+    """A task on which one side scores higher than the other."""
 
     task: int
     """The task's number on the second side."""
@@ -67,8 +73,8 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
         return Finding(NOT_MEASURED, f"no held-out task has a verdict both {first.words} and {second.words}.")
 
     pairs.sort()
-    was = make_scores(first.samples.rows[pair.before].solved for pair in pairs)
-    now = make_scores(second.samples.rows[pair.after].solved for pair in pairs)
+    was = make_scores(first.samples.rows[pair.before].score for pair in pairs)
+    now = make_scores(second.samples.rows[pair.after].score for pair in pairs)
     won = [pair for pair, change in zip(pairs, now - was, strict=True) if change > 0]
     lost = [pair for pair, change in zip(pairs, now - was, strict=True) if change < 0]
 
@@ -82,8 +88,13 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
     group_count = len(set(groups))
     grouped = f", counted in {group_count:,} groups of related tasks" if group_count < len(pairs) else ""
     p_value = "p < 0.0001" if gain.p_value < 1e-4 else f"p = {gain.p_value:.3g}"
+    tasks = f"{len(pairs):,} held-out tasks"
+    if has_reward_function(second.statistics):
+        figures = f"the mean reward on {tasks} is {now.mean():.3f} {second.words}, {was.mean():.3f}"
+    else:
+        figures = f"{now.mean():.0%} of {tasks} are solved {second.words}, {was.mean():.0%}"
     reason = (
-        f"{now.mean():.0%} of {len(pairs):,} held-out tasks are solved {second.words}, {was.mean():.0%} {first.words}; "
+        f"{figures} {first.words}; "
         f"{len(won)} won and {len(lost)} lost {'is more than' if gain.is_significant else 'may be'} chance "
         f"({p_value}{grouped})."
     )

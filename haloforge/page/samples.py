@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from haloforge.core.records import UNDECIDED
+from haloforge.core.records import SCORED, UNDECIDED
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
 from haloforge.run.folders.statistics import Checkpoint
@@ -38,8 +38,15 @@ class SampleRow(NamedTuple):
     cycle: int
     status: str
     solved: bool | None
-    """None if the verdict is undecided."""
+    """None if the verdict is undecided, or only a number."""
     language: str
+    reward: float | None = None
+    """A reward function's number."""
+
+    @property
+    def score(self) -> float | None:
+        """What the sample counts in a figure. None if it has no verdict."""
+        return self.reward if self.solved is None else float(self.solved)
 
 
 @dataclass
@@ -122,7 +129,7 @@ class SampleIndex:
             self._read(sheet)
             for number in sheet.numbers:
                 row = self.rows[number]
-                if row.temperature == 0 and not row.few_shot and row.solved is not None:
+                if row.temperature == 0 and not row.few_shot and row.score is not None:
                     task = self.tasks.rows[row.task]
                     greedy[task.id, task.checksum] = number
         return greedy
@@ -152,7 +159,8 @@ class SampleIndex:
             solved = _decide_solved(row, self.all_have_checks if task.has_checks is None else task.has_checks)
             sheet.numbers.append(len(self.rows))
             self._places.append((sheet.verdicts, offset))
-            self.rows.append(SampleRow(*generated, sheet.cycle, sys.intern(row["status"]), solved, language))
+            reward = row["reward"] if row["status"] == SCORED else None
+            self.rows.append(SampleRow(*generated, sheet.cycle, sys.intern(row["status"]), solved, language, reward))
         deque(new_ids, maxlen=0)  # reads the samples that still wait for a verdict
         sheet.unread = False
 
@@ -167,4 +175,6 @@ class SampleIndex:
 
 
 def _decide_solved(verdict: dict[str, Any], has_checks: bool) -> bool | None:
-    return None if verdict["status"] in UNDECIDED else solves(verdict["status"], verdict["metadata"], has_checks)
+    if verdict["status"] in (*UNDECIDED, SCORED):
+        return None
+    return solves(verdict["status"], verdict["metadata"], has_checks)

@@ -15,6 +15,7 @@ from haloforge.page.findings import NO_GAIN, NOT_MEASURED, TOO_EARLY, Finding, S
 from haloforge.page.samples import SampleIndex
 from haloforge.page.tasks import HELD_OUT_GROUP
 from haloforge.run.folders.statistics import (
+    REWARD,
     Checkpoint,
     Statistics,
     find_checkpoint_entry,
@@ -22,6 +23,7 @@ from haloforge.run.folders.statistics import (
     get_best,
     get_checkpoint,
     get_split,
+    has_reward_function,
 )
 from haloforge.run.reports.report import describe_references
 
@@ -37,6 +39,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
         "finding": asdict(judge_run(statistics, samples)),
         "notes": [*_list_notes(statistics)],
         "measured": measured,
+        "shows_rewards": has_reward_function(statistics),
         "held_out": [{"name": name, "curves": of_set} for name, of_set in sets.items()],
         "by_set": {name: f"{found.word}: {found.reason}" for name, found in by_set.items() if found.sides},
         "validation": curves.list_validation_curve(statistics),
@@ -89,6 +92,8 @@ def _describe_validation(statistics: Statistics) -> str:
     if not (start and entry and "validation" in start and "validation" in entry):
         return ""
     moment = get_checkpoint(entry).moment
+    if has_reward_function(statistics):
+        return f"The mean reward in validation is {entry['validation']:.3f} {moment}, {start['validation']:.3f} before."
     return f"Of the validation tasks, {entry['validation']:.0%} are solved {moment}, {start['validation']:.0%} before."
 
 
@@ -109,5 +114,5 @@ def _list_notes(statistics: Statistics) -> Iterator[str]:
         yield f"The run went back to its best checkpoint {'once' if rollbacks == 1 else f'{rollbacks} times'}."
     if any("references" in entry for entry in statistics["cycles"]) and statistics["best_cycle"] is not None:
         yield f"{describe_references(statistics).capitalize()}."
-    if list_criteria(statistics) - {"passed"}:
+    if list_criteria(statistics) - {"passed", REWARD}:
         yield "A task without tests counts as solved when its program compiles."

@@ -60,7 +60,9 @@ def format_counts(stage: Mapping[str, Any]) -> str:
         parts.append(f"tasks {stage['found']}")
     if stage["eta_s"]:
         parts.append(f"ETA {format_duration(stage['eta_s'])}")
-    if samples and stage["done"]:
+    if "mean_reward" in stage:
+        parts.append(f"mean reward {stage['mean_reward']:.3f}")
+    elif samples and stage["done"]:
         parts.append(f"solved {stage['solved']} ({stage['solved'] / stage['done']:.0%})")
     if stage["loss"] is not None:
         parts.append(f"loss {stage['loss']:.4f}")

@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
+from haloforge.core.records import SCORED
+
 
 @dataclass
 class Stage:
@@ -37,6 +39,8 @@ class Stage:
     tokens: int = 0
     """The number of tokens generated since the stage began."""
     solved: int = 0
+    reward_sum: float = 0.0
+    """The sum over the samples that a reward function has scored."""
     found: int | None = None
     """The number of tasks that mining has written."""
     limit: int | None = None
@@ -116,6 +120,7 @@ class Stage:
             "cached": self.cached,
             "drawn": self.generated,
             "solved": self.solved,
+            **({"mean_reward": self.reward_sum / self.statuses[SCORED]} if self.statuses[SCORED] else {}),
             **({} if self.found is None else {"found": self.found}),
             **({} if self.trained is None else {"trained": self.trained}),
             "statuses": dict(sorted(self.statuses.items())),

@@ -3,6 +3,7 @@
     from haloforge.rewards import code_reward            # TRL:       GRPOTrainer(reward_funcs=code_reward, …)
     from haloforge.rewards import compute_score          # verl:      custom_reward_function.name=compute_score
     from haloforge.rewards import load_environment       # verifiers: load_environment("prompts.jsonl")
+    from haloforge.rewards import run_in_sandbox         # in a reward function of your own
 
 Importing this package loads nothing but the standard library, and no trainer. A name is loaded when it is asked for.
 """
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from haloforge.rewards.rows import load_rows
+    from haloforge.rewards.running import run_in_sandbox
     from haloforge.rewards.trl import code_reward, make_code_reward
     from haloforge.rewards.verifiers import load_environment
     from haloforge.rewards.verl import compute_score, compute_score_batched, load_verl_rows
@@ -26,6 +28,7 @@ _MODULES = {
     "load_verl_rows": "verl",
     "load_environment": "verifiers",
     "load_rows": "rows",
+    "run_in_sandbox": "running",
 }
 """Where each name is defined."""
 
@@ -48,4 +51,5 @@ __all__ = [
     "load_rows",
     "load_verl_rows",
     "make_code_reward",
+    "run_in_sandbox",
 ]  # fmt: skip

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Any
 
@@ -36,8 +37,11 @@ class LogCallback(TrainerCallback):
 
     def on_log(self, args: Any, state: Any, control: Any, logs: Any = None, **_: Any) -> None:
         if logs and "loss" in logs:
-            loss, rate = float(logs["loss"]), float(logs["learning_rate"])
-            self.emit(state.global_step, state.epoch, train_loss=loss, learning_rate=rate)
+            values = {"train_loss": float(logs["loss"]), "learning_rate": float(logs["learning_rate"])}
+            for name in ("grad_norm", "clipped_share"):
+                if math.isfinite(logs.get(name, math.nan)):
+                    values[name] = float(logs[name])
+            self.emit(state.global_step, state.epoch, **values)
 
 
 class ContinuedSteps(TrainerCallback):

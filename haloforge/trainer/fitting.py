@@ -95,6 +95,7 @@ def _open_trainer(setup: TrainingSetup, callbacks: Sequence[TrainerCallback], ou
         )
         trainer.image_encoder, trainer.passes = setup.image_encoder, setup.batches.passes
         trainer.always_tiles = setup.plan.always_tiles
+        trainer.loss = setup.plan.loss
         yield trainer
 
 

@@ -1,33 +1,64 @@
-"""The losses of SFT, RAFT and `sample_weight: relative`, from the log-probabilities of the answers' tokens."""
+"""The losses of SFT and of the objectives in run/objectives/, from the log-probabilities of the answers' tokens."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
     from torch import Tensor
 
-RAISED_RATIOS, LOWERED_RATIOS = (0.0, 1.28), (0.8, 3.0)
-"""A token is trained on while its probability is within these multiples of the sampler's."""
+
+class TokenLosses(NamedTuple):
+    total: Tensor
+    """The sum over the tokens. The trainer divides it by the tokens of the whole optimizer step."""
+    clipped: Tensor | None = None
+    """How many tokens clipping has left without a gradient. None: the loss does not clip."""
 
 
-def sum_losses(logprobs: Tensor, weights: Tensor | None = None, sampled_logprobs: Tensor | None = None) -> Tensor:
-    """Return the weighted cross-entropy, or with the sampler's log-probabilities the policy gradient's surrogate.
+class Loss(Protocol):
+    """Each argument has a value for each answer token, so the shape (tokens,). A loss is pickled for the trainer."""
 
-    All arguments have a value for each token.
+    def __call__(
+        self, logprobs: Tensor, weights: Tensor | None = None, sampled_logprobs: Tensor | None = None
+    ) -> TokenLosses: ...
+
+
+@dataclass(frozen=True)
+class CrossEntropy:
+    def __call__(
+        self, logprobs: Tensor, weights: Tensor | None = None, sampled_logprobs: Tensor | None = None
+    ) -> TokenLosses:
+        return TokenLosses(-logprobs.sum() if weights is None else -(weights * logprobs).sum())
+
+
+@dataclass(frozen=True)
+class ClippedPolicyGradient:
+    """Has the gradient of PPO's clipped surrogate (Schulman et al. 2017, arXiv:1707.06347). Weights are advantages.
+
+    The bounds are on the importance ratio: a token's probability now, divided by the sampler's.
     """
-    if weights is None:
-        return -logprobs.sum()
-    if sampled_logprobs is not None:
-        weights = weights * mask_ratios(logprobs.detach(), sampled_logprobs, weights)
-    return -(weights * logprobs).sum()
 
+    low: float
+    """A token with a negative advantage is made less likely only while its ratio is above this."""
+    high: float
+    """A token with a positive advantage is made more likely only while its ratio is below this."""
+    cap: float
+    """A token with a negative advantage and a ratio above this is left out, or it would outweigh all others (dual clip:
+    Ye et al. 2020, arXiv:1912.09729)."""
 
-def mask_ratios(logprobs: Tensor, sampled_logprobs: Tensor, advantages: Tensor) -> Tensor:
-    """Return each token's importance ratio, or 0 if it has moved far enough. One that nobody sampled (NaN) gets 1.
+    def __call__(
+        self, logprobs: Tensor, weights: Tensor | None = None, sampled_logprobs: Tensor | None = None
+    ) -> TokenLosses:
+        if weights is None or sampled_logprobs is None:  # references, which nobody sampled
+            return CrossEntropy()(logprobs, weights)
 
-    Without this, a wrong answer's gradient would grow as its probability falls, until nothing else counted.
-    """
-    ratios = (logprobs - sampled_logprobs).exp().nan_to_num(1.0)
-    may_rise, may_fall = ((low < ratios) & (ratios < high) for low, high in (RAISED_RATIOS, LOWERED_RATIOS))
-    return ratios * may_rise.where(advantages > 0, may_fall)
+        # A prefill or a replayed row has NaN for the sampler's log-probabilities, and so gets the ratio 1.
+        ratios = (logprobs.detach() - sampled_logprobs).exp().nan_to_num(1.0)
+        may_rise = ratios < self.high
+        may_fall = (self.low < ratios) & (ratios < self.cap)
+        is_trained = may_rise.where(weights > 0, may_fall)
+
+        # With the ratio held constant, ratio × ∇ log p is the ratio's own gradient.
+        total = -(weights * (ratios * is_trained) * logprobs).sum()
+        return TokenLosses(total, clipped=(~is_trained).sum())

@@ -230,7 +230,8 @@ class ModelTrainer:
         `out_dir` is scratch space, so the update does not wait for the disk. The driver does, for its own copy.
 
         The same examples, plan and starting weights give the same bytes. The weights from before the cycle's first
-        update are kept, to be scored as "previous". `on_log` gets rows of step, epoch, train_loss and learning_rate.
+        update are kept, to be scored as "previous". `on_log` gets the rows of `LogCallback`, with the entropy from
+        before the update.
 
         Raises:
             LossNotFinite: a loss was NaN or infinite. The weights are rolled back, and nothing is written.
@@ -246,7 +247,12 @@ class ModelTrainer:
         average_device = self.device if self.settings.has_adapter else "cpu"
         continued = ContinuedSteps(plan, earlier_steps, self._average, average_device)
         with self._training(examples, plan) as training:
-            callbacks = [*self._make_sparse_masks(), LogCallback(on_log, training.setup.steps)]
+
+            def log(row: LogRow) -> None:
+                if on_log:
+                    on_log(row | {"entropy": training.before.entropy})
+
+            callbacks = [*self._make_sparse_masks(), LogCallback(log, training.setup.steps)]
             state = fit(training.setup, [*callbacks, continued] if plan.number else callbacks, state)
         if begins_cycle or self._previous is None:
             self._previous = training.weights_before

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from math import ceil
 from typing import Literal
 
 from haloforge.core.records import TrainingExample
+from haloforge.trainer.loss import CrossEntropy, Loss
 
 MAX_MEASURED = 512
 MIN_REPEATED_SHARE = 0.5
@@ -58,6 +59,7 @@ class UpdatePlan:
     """A running mean of the weights over about this many steps is saved beside them. With 0 there is none."""
     always_tiles: bool = False
     """Small passes get the tiled loss too, so that a tiny model can test its kernels."""
+    loss: Loss = field(default_factory=CrossEntropy)
 
 
 @dataclass(frozen=True, slots=True)

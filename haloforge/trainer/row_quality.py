@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from haloforge.core.records import COMPILED, PASSED, STATUSES, UNDECIDED
+from haloforge.core.records import COMPILED, PASSED, SCORED, STATUSES, UNDECIDED
 from haloforge.judge.tasks.files import Row, parse_structure
 
 _OF = r"(?:(?:is|has|was|all|tests?|unit_tests?|answer|solution|response|code|exec|execution|eval|final)_)*"
@@ -28,7 +28,7 @@ _GOOD = {
 _BAD = {
     "false", "0", "0.0", "no", "fail", "failed", "failure", "error", "wrong", "incorrect", "bad", "rejected",
     "negative", "undesirable", "wa", "tle", "mle", "re", "ce", "time_limit_exceeded", "memory_limit_exceeded",
-    "compilation_error", *({*STATUSES} - {PASSED, COMPILED, *UNDECIDED}),
+    "compilation_error", *({*STATUSES} - {PASSED, COMPILED, SCORED, *UNDECIDED}),
 }  # fmt: skip
 
 

@@ -20,7 +20,7 @@ from haloforge.hardware.needs import MAX_DENSE_LOGITS, MAX_DENSE_LOGITS_ON_GPU
 from haloforge.trainer.batches import IGNORED_LABEL
 from haloforge.trainer.folders import load_model_weights
 from haloforge.trainer.loading import restore_attributes, unwrap_adapter
-from haloforge.trainer.loss import sum_losses
+from haloforge.trainer.loss import Loss
 from haloforge.trainer.memory import PassRunner
 from haloforge.trainer.predictions import Predictions, compute_logits, plan_predictions
 from haloforge.trainer.ranks import BatchDealer, average_gradients
@@ -42,6 +42,7 @@ class LeanTrainer(SFTTrainer):
     write_weights: Callable[[Path], None]
     image_encoder: ImageEncoder | None
     passes: PassRunner
+    loss: Loss
     always_tiles = False
     initial_optimizer_state: dict[int, Any] | None = None
 
@@ -54,6 +55,8 @@ class LeanTrainer(SFTTrainer):
                 weight.data = before
         self.model_accepts_loss_kwargs = True  # makes the Trainer count each step's tokens for any model
         self.remove_callback(PrinterCallback)
+        self._clipped_tokens: Any = 0  # it becomes a tensor, so that no pass waits for a GPU
+        self._counted_tokens = 0
         self.ranks = self.accelerator.num_processes
         self.dealer = BatchDealer(self.accelerator.process_index, self.ranks, self.args.gradient_accumulation_steps)
         if self.ranks > 1:
@@ -78,6 +81,14 @@ class LeanTrainer(SFTTrainer):
         if self.ranks > 1 and self.accelerator.sync_gradients:
             average_gradients(self.accelerator, model)
         return loss
+
+    def log(self, logs: dict[str, float], start_time: float | None = None) -> None:
+        """Add the share of the tokens since the last row that were clipped."""
+        if self._counted_tokens:
+            logs["clipped_share"] = float(self._clipped_tokens) / self._counted_tokens
+            self._clipped_tokens = 0
+            self._counted_tokens = 0
+        super().log(logs, start_time)
 
     def create_optimizer(self, *args: Any, **kwargs: Any) -> Any:
         optimizer = super().create_optimizer(*args, **kwargs)
@@ -123,9 +134,12 @@ class LeanTrainer(SFTTrainer):
         logprobs = logprobs if predictions.by_label is None else logprobs[predictions.by_label]
         has_label = inputs["labels"] != IGNORED_LABEL
         of_labels = {name: inputs[name][has_label] for name in ("weights", "sampled_logprobs") if name in inputs}
-        loss = sum_losses(logprobs, **of_labels) / (
-            has_label.sum() if num_items_in_batch is None else num_items_in_batch
-        )
+        losses = self.loss(logprobs, **of_labels)
+        if losses.clipped is not None:
+            self._clipped_tokens += losses.clipped
+            self._counted_tokens += len(logprobs)
+
+        loss = losses.total / (has_label.sum() if num_items_in_batch is None else num_items_in_batch)
         if not torch.isfinite(loss):
             raise LossNotFinite(
                 f"loss is {loss.item()} at optimizer step {self.state.global_step + 1}: lower training.learning_rate, "

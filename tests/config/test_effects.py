@@ -155,6 +155,7 @@ IN_THE_LOOP = {
     "raft.max_kept_per_prompt": 1,
     "raft.min_samples": (12, {"raft.max_kept_per_prompt": 1}),
     "raft.sample_weight": "relative",
+    "raft.objective": "grpo",
     "raft.selection": "uniform",
     "raft.partial_credit": True,
     "raft.reward_threshold": (0.9, {"raft.partial_credit": True}),

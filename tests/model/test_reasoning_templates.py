@@ -28,8 +28,8 @@ from haloforge.model.rendering import (
     render_prompt,
     warn_of_unused_variables,
 )
-from haloforge.run.loop.selection import find_skip_reason
 from haloforge.run.reports import skip_reasons
+from haloforge.run.rollout.eligibility import find_skip_reasons
 from tests.support.fakes import judged, prompt
 from tests.support.tiny_models import build_tokenizer
 
@@ -177,7 +177,8 @@ def test_a_sample_cut_off_inside_its_thought_is_named_so_with_the_keys_to_change
     raft = schema.RaftBlock()
 
     def reason(text: str) -> str | None:
-        return find_skip_reason(judged("a", 0, status=NO_CODE, finish_reason="length", code=text), prompt("a"), raft)
+        cut_off = judged("a", 0, status=NO_CODE, finish_reason="length", code=text)
+        return find_skip_reasons([cut_off], {"a": prompt("a")}, raft)[cut_off.sample.id]
 
     assert reason("<think>\nFirst I") == skip_reasons.CUT_OFF_IN_THOUGHT
     assert reason("<think>\nSo.\n</think>\n\nThe program") == reason("The program") == skip_reasons.CUT_OFF

@@ -13,8 +13,10 @@ from pathlib import Path
 from haloforge.core.records import (
     COMPILED,
     PASSED,
+    SCORED,
     UNDECIDED,
     WRONG_ANSWER,
+    Answer,
     Case,
     Sample,
     SampleRequest,
@@ -132,12 +134,23 @@ class FakeVerifier:
 
     def __init__(self) -> None:
         self.asked: list[str] = []
+        self.batches: list[list[str]] = []
 
     async def verify(self, sample: Sample, prompt: Task) -> VerifyResult:
         self.asked.append(sample.id)
         good = sample.text.startswith("good")
         status = PASSED if good else WRONG_ANSWER
         return VerifyResult(good, 1.0 if good else 0.7, status=status, code=sample.text, cpu_s=0.01)
+
+    async def score_batch(self, answers: Sequence[Answer]) -> list[VerifyResult]:
+        """As a reward function, it gives `good …` −1, and all else −5."""
+        self.asked += [answer.id for answer in answers]
+        self.batches.append([answer.id for answer in answers])
+        rewards = [-1.0 if answer.text.startswith("good") else -5.0 for answer in answers]
+        return [
+            VerifyResult(True, reward, status=SCORED, level="custom", trust="custom", code=answer.text)
+            for answer, reward in zip(answers, rewards, strict=True)
+        ]
 
     def busy_seconds(self) -> dict[str, float]:
         return {"verifier-0": 0.01 * len(self.asked)}

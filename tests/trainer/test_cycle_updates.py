@@ -11,7 +11,7 @@ from safetensors.torch import load_file
 
 from haloforge.core.records import TrainingExample
 from haloforge.trainer.callbacks import ContinuedSteps
-from haloforge.trainer.loss import sum_losses
+from haloforge.trainer.loss import ClippedPolicyGradient
 from haloforge.trainer.model_trainer import ModelTrainer
 from haloforge.trainer.plan import CyclePart, UpdatePlan, fit_groups, order_whole_groups, plan_part, plan_steps
 from tests.support.tiny_models import build_model
@@ -19,6 +19,7 @@ from tests.support.training import examples, flat, settings
 
 pytestmark = pytest.mark.xdist_group("training")
 
+CLIPPED = ClippedPolicyGradient(low=0.8, high=1.28, cap=3.0)
 WHOLE = UpdatePlan(learning_rate=5e-3, batch_size=4, min_steps=8, seed=3, logging_steps=1)
 
 
@@ -105,7 +106,7 @@ def test_the_optimizer_of_a_fine_tunings_checkpoint_is_not_continued(base, tmp_p
 
 
 def test_the_ratio_to_the_sampler_stops_wrong_answers_from_being_pushed_down_without_end(base, tmp_path):
-    plan, fallen = UpdatePlan(learning_rate=2e-3, batch_size=1, min_steps=0, epochs=30, number=1), {}
+    plan, fallen = UpdatePlan(learning_rate=2e-3, batch_size=1, min_steps=0, epochs=30, number=1, loss=CLIPPED), {}
     (row,) = examples(1, seed=5)
     for has_ratio in (False, True):
         trainer = ModelTrainer(settings(base))
@@ -118,7 +119,9 @@ def test_the_ratio_to_the_sampler_stops_wrong_answers_from_being_pushed_down_wit
 def test_a_tokens_gradient_is_its_advantage_times_its_ratio_until_it_has_moved_far_enough():
     ratios = torch.tensor([0.5, 1.2, 1.3, 0.7, 0.9, 2.0, 3.5, math.nan])
     logprobs = torch.full((8,), -2.0, requires_grad=True)
-    sum_losses(logprobs, torch.tensor([2.0] * 3 + [-1.0] * 5), -2 - ratios.log()).backward()
+    losses = CLIPPED(logprobs, torch.tensor([2.0] * 3 + [-1.0] * 5), -2 - ratios.log())
+    losses.total.backward()
+    assert losses.clipped == 3
     assert (-logprobs.grad).tolist() == pytest.approx([1.0, 2.4, 0, 0, -0.9, -2.0, 0, -1.0])
 
 

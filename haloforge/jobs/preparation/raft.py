@@ -19,6 +19,7 @@ from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks
 from haloforge.jobs.preparation.lengths import check_lengths, fit_answer_length
 from haloforge.jobs.preparation.memory import require_raft_memory
+from haloforge.jobs.preparation.own_verifier import try_own_verifier
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_language_hint
 from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
 from haloforge.jobs.preparation.replay import read_replay_examples
@@ -36,6 +37,7 @@ from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Split, make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
+from haloforge.run.objectives import find_objective
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.targets import check_lora_settings
@@ -125,6 +127,7 @@ class PreparedRun:
 def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = None) -> tuple[RaftConfig, PreparedRun]:
     """Prepare a run that must work on this machine. The config comes back with its answer length and form decided."""
     require_trackers(config)
+    find_objective(config.raft)
     config = fit_answer_length(config)
     if not stored_identity:
         config = ask_as_trained(config)
@@ -132,6 +135,8 @@ def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = No
     prepared = prepare_run(config, stored_identity)
     assert prepared.first_prompt is not None
     require_raft_memory(config, prepared.start.base_dir, prepared.first_prompt)
+    if not stored_identity:
+        try_own_verifier(config, next(iter(prepared.training.values())))
     return set_form(config, prepared.project_form), prepared
 
 

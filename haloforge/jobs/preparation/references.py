@@ -67,7 +67,7 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
         if raft.teacher_answers:
             log.warning("raft.teacher_answers has no effect here, unless you set raft.references to true")
         return None
-    usable = {id_: add_solution(task) for id_, task in tasks.items() if task.has_checks and not task.images}
+    usable = {id_: add_solution(task) for id_, task in tasks.items() if _can_pass(task) and not task.images}
     from_teacher = _read_teacher_answers(raft.teacher_answers, usable) if raft.teacher_answers else {}
     own = {id_: task for id_, task in usable.items() if task.reference and id_ not in from_teacher}
     texts = {id_: _write_answer(task, has_fence=True) for id_, task in own.items()} | from_teacher
@@ -78,6 +78,11 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
     if with_thought := next((id_ for id_, text in texts.items() if shows_thought(text)), None):
         references.render(tasks[with_thought])
     return references if texts else None
+
+
+def _can_pass(task: Task) -> bool:
+    """A reference is trained on only if it passes."""
+    return task.has_checks and not task.is_scored
 
 
 def _write_answer(task: Task, has_fence: bool) -> str:

@@ -19,10 +19,11 @@ from haloforge.demo.folder import DemoFolder
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.prompts import EVALUATION_KEY, read_prompts, refuse_evaluation_data
-from haloforge.judge.verifiers.custom import is_custom
+from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
+from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split
+from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.sft_rows import read_sft_rows
 
 log = logging.getLogger("haloforge")
@@ -33,7 +34,7 @@ def read_tasks(
     what: str = "prompts",
     untested: bool = False,
     demo: DemoFolder | None = None,
-    keep_unread: bool = True,
+    keep_unread: KeepUnread = False,
     bad: BadRows | None = None,
 ) -> dict[str, Task]:
     """Read the tasks of a file or a `builtin:` name, by id. Raises BadInput if it is missing or unreadable.
@@ -42,10 +43,18 @@ def read_tasks(
         what: what messages call these tasks.
         untested: accept tasks without tests among others.
         demo: the folder with the demo's tasks. None: they are written if `name` refers to them.
-        keep_unread: accept rows that only a verifier of the user's own can check; `check_tasks` refuses them to others.
+        keep_unread: see `read_prompts`.
     """
     file = find_task_file(name, what, demo)
     return {prompt.id: prompt for prompt in read_prompts(file, "allow" if untested else "refuse", keep_unread, bad)}
+
+
+def read_tasks_for(
+    config: RaftConfig, name: str, what: str = "prompts", demo: DemoFolder | None = None, bad: BadRows | None = None
+) -> dict[str, Task]:
+    """Read tasks as the config's verifier needs them. The other arguments are those of `read_tasks`."""
+    keep_unread = choose_unread(config.verifier.type, build_verifier_arguments(config))
+    return read_tasks(name, what, config.verifier.untested, demo, keep_unread, bad)
 
 
 def find_task_file(name: str, what: str, demo: DemoFolder | None = None) -> Path:
@@ -71,9 +80,8 @@ def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: 
     assert config.prompts is not None
     names = [config.start_point, config.prompts, *_name_held_out_files(config).values()]
     demo = find_builtin_demo(names, stored_identity.get("start_digest"))
-    may_be_custom = is_custom(config.verifier.type) or config.verifier.type == "chain"
     bad = bad or make_bad_rows(config)
-    prompts = read_tasks(config.prompts, "prompts", config.verifier.untested, demo, may_be_custom, bad)
+    prompts = read_tasks_for(config, config.prompts, demo=demo, bad=bad)
     return Tasks(demo, prompts, _read_named_sets(config, demo, bad))
 
 
@@ -90,7 +98,7 @@ def _name_held_out_files(config: RaftConfig) -> Mapping[str, str]:
 
 def _read_named_sets(config: RaftConfig, demo: DemoFolder | None, bad: BadRows) -> dict[str, dict[str, Task]]:
     sets = {
-        name: read_tasks(path, f"evaluation prompts {name!r}", config.verifier.untested, demo, bad=bad)
+        name: read_tasks_for(config, path, f"evaluation prompts {name!r}", demo, bad)
         for name, path in _name_held_out_files(config).items()
     }
     _check_distinct(sets)

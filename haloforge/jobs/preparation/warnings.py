@@ -17,6 +17,7 @@ from haloforge.judge.verifiers import kind_of
 from haloforge.judge.verifiers.arguments import list_parameters
 from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.programs import ProgramVerifier
+from haloforge.run.objectives import find_objective
 from haloforge.run.reports.advice import FEW_HELD_OUT, FEW_VALIDATION, explain_few_held_out, explain_few_validation
 from haloforge.run.verifier_settings import build_verifier_arguments
 
@@ -32,28 +33,31 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     evaluation = config.evaluation
     tasks = prepared.every_prompt
     has_named_tests = evaluation.prompts and not prepared.split["test"]
+    has_advantages = find_objective(raft).has_advantages
+    is_below_pass = raft.reward_threshold is not None and raft.reward_threshold < 1
+    is_built_in = not is_custom(config.verifier.type)
+    is_scored = any(task.is_scored for task in tasks)
     warn_of_idle_settings(
         config,
         *list_training_rules(config),
         *_list_verifier_rules(config),
         (
-            raft.reward_threshold < 1 and not raft.partial_credit and any(task.has_checks for task in tasks),
+            is_below_pass and is_built_in and not raft.partial_credit and any(task.has_checks for task in tasks),
             "raft.reward_threshold",
             "on prompts with tests: only samples that pass every test are trained on; set raft.partial_credit: true "
             "to train on partly right ones too",
         ),
         (raft.prompts_per_update == "all", ON_POLICY_KEYS, "where a cycle is one update"),
         (
-            not (prepared.references or raft.refines_adapters or raft.sample_weight == "relative"),
+            not (prepared.references or raft.refines_adapters or has_advantages),
             "training.refining_rate",
-            "without references or raft.sample_weight: relative, unless raft.refine acts on adaptive on-policy updates",
+            "without references or advantages (raft.objective), unless raft.refine acts on adaptive on-policy updates",
         ),
         (raft.selection == "global", "raft.max_kept_per_prompt", "with raft.selection: global"),
-        (
-            raft.sample_weight == "relative",
-            "raft.keep_top_percent raft.max_kept_per_prompt",
-            "with raft.sample_weight: relative",
-        ),
+        (has_advantages, "raft.keep_top_percent raft.max_kept_per_prompt", f"with objective {raft.objective_name}"),
+        (not has_advantages, "raft.clip_low raft.clip_high raft.clip_cap", f"with objective {raft.objective_name}"),
+        (is_scored, "raft.partial_credit", "with a reward function"),
+        (is_scored and has_advantages, "raft.reward_threshold", "on the advantages of a reward function"),
         (config.generation.temperature_start, "generation.temperature", "beside temperature_start and temperature_end"),
         (config.hardware.attn_implementation, "model.attn_implementation", "beside hardware.attn_implementation"),
         (has_named_tests and evaluation.holdout != EARLIER_HOLDOUT, "evaluation.holdout", "beside evaluation.prompts"),

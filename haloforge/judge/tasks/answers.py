@@ -19,7 +19,7 @@ from haloforge.core.records import Answer, Task
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.files import read_rows, shorten
 from haloforge.judge.tasks.plain import make_plain_row
-from haloforge.judge.tasks.prompts import UnknownKeys, UntestedRows, parse_task
+from haloforge.judge.tasks.prompts import KeepUnread, UnknownKeys, UntestedRows, fill_columns, parse_task
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
 from haloforge.judge.tasks.typed import has_fences
 
@@ -66,7 +66,7 @@ def read_answers(
     prompts: Iterable[Task] = (),
     on_bad: Callable[[UnusableRow], None] | None = None,
     untested: bool = False,
-    keep_unread: bool = False,
+    keep_unread: KeepUnread = False,
 ) -> list[RowAnswer]:
     """Read the answers of a file, in order.
 
@@ -115,6 +115,11 @@ def read_answers(
         except BadInput as e:
             bad(place, str(e), row.get("id"))
             continue
+        answers[answer.id] = answer
+        places[answer.id] = place
+        if answer.task.is_scored:  # only the reward function knows what its columns mean
+            continue
+
         unread = row if tasks else answer.task.metadata
         misspelt.add(place, row, unread)
         expected = "answer" if answer.task.solution else ""
@@ -124,18 +129,19 @@ def read_answers(
                 passed_over.setdefault((answer.field, other), place)
         if not tasks:
             without.add(place, row, answer.task)
-        answers[answer.id] = answer
-        places[answer.id] = place
     for (judged, other), place in passed_over.items():
         _log.warning('%s, %s and any like it: "%s" is judged, and "%s" is not', path, place, judged, other)
     if not tasks:
         report_sets(path, Counter(answer.task.origin.set_name for answer in answers.values()))
     without.report("warn")
-    return list(answers.values())
+    if tasks:
+        return list(answers.values())
+    filled = fill_columns([answer.task for answer in answers.values()])
+    return [replace(answer, task=task) for answer, task in zip(answers.values(), filled, strict=True)]
 
 
 def parse_answer(
-    row: dict[str, Any], tasks: Mapping[str, Task] | None = None, folder: Path = Path(), keep_unread: bool = False
+    row: dict[str, Any], tasks: Mapping[str, Task] | None = None, folder: Path = Path(), keep_unread: KeepUnread = False
 ) -> RowAnswer:
     """Parse one row into an answer. If `tasks` is given, the row must name one of them, and only that is used.
 
@@ -145,6 +151,8 @@ def parse_answer(
     name = _choose_answer_field(row)
     row = row if row[name] is not None else row | {name: ""}  # a thought was cut off, or no program was extracted
     task = _find_named_task(row, tasks) if tasks else None
+    if task is None and keep_unread == "all":
+        task = parse_task({key: value for key, value in row.items() if key != name}, folder, keep_unread)
     row = make_plain_row({"prompt": task.text} | row if task else row)
     text = row.get(name)
     if not isinstance(text, str):

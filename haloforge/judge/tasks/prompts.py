@@ -15,13 +15,14 @@ import re
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Literal
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line, replace_file
-from haloforge.core.records import LEAST_CPU_S, Task, Turn
+from haloforge.core.records import LEAST_CPU_S, REWARD_KIND, Origin, Task, Turn
 from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
 from haloforge.judge.tasks import checks, compare, exercism, fields, final_answers, image_files, places, shapes
@@ -34,7 +35,7 @@ from haloforge.judge.tasks.messages import (
     is_conversation,
     parse_turns,
 )
-from haloforge.judge.tasks.plain import make_plain_row
+from haloforge.judge.tasks.plain import convert_types, drop_table_nulls, make_plain_row
 from haloforge.judge.tasks.shapes.common import add_starter
 from haloforge.judge.tasks.shapes.image_questions import name_images, read_question
 from haloforge.judge.tasks.templates import END_MARKS, unwrap_prompt
@@ -48,6 +49,8 @@ _OWN_FIELDS = (
     "graded_as",
 )  # fmt: skip
 _ANSWER_FIELDS = ("code", "completion", "prompt_id")
+_QUESTION_FIELDS = ("question", "problem", "instruction", "text")
+"""Where the rows of a user's own verifier may have their question, if they have no `prompt`."""
 _RIVALS = (
     ("reference", "canonical_solution"), ("answer", "final_answer"), ("prompt", "system"),
     ("prompt", "system_prompt"),
@@ -56,11 +59,15 @@ _RIVALS = (
 MIN_KEY_LIKENESS = 0.86
 """The similarity (difflib's ratio) from which an unknown key counts as a misspelling: about one letter in six."""
 
+KeepUnread = bool | Literal["all"]
+"""How much of a row is left to a verifier of the user's own. True: the fields that haloforge cannot read as a task.
+all: everything but the question, for a reward function."""
+
 
 def read_prompts(
     path: str | Path,
     untested: Literal["allow", "warn", "refuse"] = "warn",
-    keep_unread: bool = False,
+    keep_unread: KeepUnread = False,
     bad: BadRows | None = None,
 ) -> list[Task]:
     """Read the tasks of a file in order, or of a folder of Exercism exercises. Drop duplicates with a warning.
@@ -71,6 +78,7 @@ def read_prompts(
         untested: what happens where some rows have tests and others none, or where lists of tests are empty, and the
             rows do not say that this is meant (`"tests_kind": "compile_only"`).
         keep_unread: accept rows that only a verifier of your own can judge, by a field such as `gold_query`.
+            "all" reads them for a reward function.
         bad: gets all rows that cannot be read, and refuses them or leaves them out. Without it the first is refused.
 
     Raises:
@@ -99,7 +107,8 @@ def read_prompts(
         except BadInput as e:
             note(place, str(e))
             continue
-        misspelt.add(place, row, task.metadata)
+        if not task.is_scored:
+            misspelt.add(place, row, task.metadata)
         without.add(place, row, task)
         if tasks.get(task.id, task) != task:
             raise BadInput(
@@ -123,7 +132,13 @@ def read_prompts(
         _log.warning("%s: %d rows repeat an earlier row and are left out", path, merged)
     shapes.report_sets(path, Counter(task.origin.set_name for task in tasks.values()))
     without.report(untested)
-    return list(tasks.values())
+    return fill_columns([*tasks.values()])
+
+
+def fill_columns(tasks: Sequence[Task]) -> list[Task]:
+    """For a reward function, give each row None in the columns that only other rows have, as a Dataset does."""
+    columns = dict.fromkeys(name for task in tasks if task.is_scored for name in task.metadata)
+    return [replace(task, metadata=columns | task.metadata) if task.is_scored else task for task in tasks]
 
 
 def _exercises(folder: Path) -> Iterator[tuple[str, Row]]:
@@ -204,7 +219,7 @@ def refuse_evaluation_data(marked: int, rows: int, path: str | Path, key: str) -
         )
 
 
-def parse_prompt(row: Row, folder: Path = Path(), keep_unread: bool = False) -> Task:
+def parse_prompt(row: Row, folder: Path = Path(), keep_unread: KeepUnread = False) -> Task:
     """Parse one row into a Task.
 
     Args:
@@ -251,25 +266,57 @@ def name_function(task: Task) -> Task:
 def add_solution(task: Task) -> Task:
     """Return the task with its set's first solution, or its row's `solution`, as the reference, if it has no other."""
     solution = task.origin.solution or task.metadata.get("solution")
-    if task.reference or not (solution and isinstance(solution, str)):
+    if task.is_scored or task.reference or not (solution and isinstance(solution, str)):
         return task
     return replace(task, reference=solution, language=task.language or task.origin.solution_language)
 
 
-def parse_task(row: Row, folder: Path = Path(), keep_unread: bool = False) -> Task:
+def parse_task(row: Row, folder: Path = Path(), keep_unread: KeepUnread = False) -> Task:
     """Like `parse_prompt`, but the prompt may be missing, because the row of an answer needs none."""
+    if keep_unread == "all":
+        return _parse_question_only(convert_types(row), folder, REWARD_KIND)
+
     row = make_plain_row(row)
-    if sql_rows.is_sql_row(row):
-        bare = _parse_plain_row(sql_rows.remove_sql_fields(row), folder)
-        task = sql_rows.add_sql_fields(bare, row, folder)
-        return replace(task, id=compute_content_digest(task)) if bare.id == compute_content_digest(bare) else task
     try:
-        return _parse_plain_row(row, folder)
-    except checks.UnreadTests as e:
+        return _parse_sql_row(row, folder) if sql_rows.is_sql_row(row) else _parse_plain_row(row, folder)
+    except BadInput as e:
         if not keep_unread:
             raise
-        task = _parse_plain_row(row | {"tests_kind": "compile_only"}, folder)
-        return replace(task, origin=replace(task.origin, unread_tests=str(e)))
+        reason = str(e)
+        has_unread_tests = isinstance(e, checks.UnreadTests)
+
+    if has_unread_tests:
+        with suppress(BadInput):
+            task = _parse_plain_row(row | {"tests_kind": "compile_only"}, folder)
+            return replace(task, origin=replace(task.origin, unread_tests=reason))
+    return replace(_parse_question_only(row, folder, "compile_only"), origin=Origin(unread_tests=reason))
+
+
+def _parse_sql_row(row: Row, folder: Path) -> Task:
+    bare = _parse_plain_row(sql_rows.remove_sql_fields(row), folder)
+    task = sql_rows.add_sql_fields(bare, row, folder)
+    return replace(task, id=compute_content_digest(task)) if bare.id == compute_content_digest(bare) else task
+
+
+def _parse_question_only(row: Row, folder: Path, tests_kind: str) -> Task:
+    """Read what the model is shown. The whole row becomes the `metadata`, whatever its columns are called."""
+    asked = drop_table_nulls(row)
+    if "prompt" not in asked:
+        question = next((asked[name] for name in _QUESTION_FIELDS if isinstance(asked.get(name), str)), "")
+        asked = asked | {"prompt": question}
+
+    text, before = _parse_question(asked)
+    images = image_files.parse_images(asked, folder)
+    task = Task(
+        id=fields.read_name(asked, "id", "task_id") or "",
+        text=name_images(text, len(images)),
+        tests_kind=tests_kind,
+        before=before,
+        few_shot=_parse_few_shot({"few_shot": asked.get("few_shot")}),
+        images=images,
+        metadata=dict(row),
+    )
+    return task if task.id else replace(task, id=compute_content_digest(task))
 
 
 def _parse_plain_row(row: Row, folder: Path) -> Task:
@@ -379,6 +426,9 @@ def format_prompt_row(task: Task) -> Row:
     if task.place:
         row["place"] = places.format_place(task.place)
     row |= image_files.format_image_fields(task) | sql_rows.format_sql_fields(task)
+    if task.is_scored:
+        del row["tests_kind"]
+        return task.metadata | row
     return {**{k: v for k, v in task.metadata.items() if k not in _OWN_FIELDS}, **row}
 
 
@@ -392,9 +442,16 @@ def write_prompts(path: str | Path, tasks: Iterable[Task]) -> None:
 
 
 def compute_content_digest(task: Task) -> str:
-    """Return a digest of the task in 16 hexadecimal digits. Its id and metadata are left out."""
-    row = format_placeless_row(replace(task, metadata={}) if task.metadata else task) | {"id": ""}
-    return hashlib.sha256(json.dumps(row, sort_keys=True).encode()).hexdigest()[:16]
+    """Return a digest of the task in 16 hexadecimal digits. Its id is left out.
+
+    So is its metadata, unless a reward function reads that in the place of tests.
+    """
+    if task.is_scored:
+        content = replace(task, metadata=task.metadata | {"task_id": None})
+    else:
+        content = replace(task, metadata={}) if task.metadata else task
+    row = format_placeless_row(content) | {"id": ""}
+    return hashlib.sha256(json.dumps(row, sort_keys=True, default=repr).encode()).hexdigest()[:16]
 
 
 def format_placeless_row(task: Task) -> Row:

@@ -15,7 +15,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from haloforge.core.records import TIMEOUT, UNDECIDED, Answer, Task, VerifyResult
+from haloforge.core.records import SCORED, TIMEOUT, UNDECIDED, Answer, Task, VerifyResult
 from haloforge.judge.verdicts import Fingerprints
 
 if TYPE_CHECKING:
@@ -116,6 +116,8 @@ class VerdictCache:
 
     @staticmethod
     def _lasting(result: VerifyResult) -> bool:
+        if result.status == SCORED:  # a reward may depend on the other samples of its batch
+            return False
         return result.status not in UNDECIDED and result.metadata.get("ended_by") != "wall_limit"
 
 

@@ -17,9 +17,10 @@ from typing import Any
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
 from haloforge.core.files import FileLock, LockHeld, RowFile, name_this_process, read_whole_lines, replace_file
-from haloforge.core.long_numbers import from_json, to_json, write_literal
+from haloforge.core.long_numbers import from_json, to_json
 from haloforge.core.records import INFRA_ERROR, VerifyResult
 from haloforge.core.sealing import seal_secrets
+from haloforge.judge.verifiers.base import make_json_values
 
 VERDICT_FIELDS = (
     "id", "status", "reward", "success", "details", "error", "passed", "total", "cpu_s", "wall_s", "level", "trust",
@@ -30,15 +31,7 @@ VERDICT_FIELDS = (
 def make_result_row(id: str, result: VerifyResult) -> dict[str, Any]:
     """Return a verdict as a row, with its `metadata` (language, compiler, limits and so on) if it has any."""
     row = {"id": id, **{name: getattr(result, name) for name in VERDICT_FIELDS[1:]}}
-    return row | ({"metadata": _to_json_values(result.metadata)} if result.metadata else {})
-
-
-def _to_json_values(metadata: Mapping[str, Any]) -> dict[str, Any]:
-    """Convert metadata to JSON values. If that fails, as for a user's own class, each value becomes its repr."""
-    try:
-        return from_json(to_json(metadata, allow_nan=False))
-    except (TypeError, ValueError):
-        return {str(key): write_literal(value) for key, value in metadata.items()}
+    return row | ({"metadata": make_json_values(result.metadata)} if result.metadata else {})
 
 
 def format_ascii_line(row: Mapping[str, Any]) -> str:

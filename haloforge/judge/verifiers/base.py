@@ -11,25 +11,31 @@ import logging
 import os
 import re
 import signal
+import sysconfig
 import threading
 import time
+import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import cache
+from pathlib import Path
 from typing import Any, Self
 
 from haloforge.core import records as r
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, SandboxFault
 from haloforge.core.former_names import accept_former_names
+from haloforge.core.long_numbers import from_json, to_json, write_literal
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge import sandbox
 from haloforge.judge.answers import extract
 from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.tasks.plain import convert_types
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
+from haloforge.judge.verifiers.reward_contracts import wait_for
 from haloforge.judge.verifiers.rewards import RewardLevel as RewardLevel  # where halo-forge's verifiers import it from
 
 log = logging.getLogger("haloforge")
@@ -39,6 +45,7 @@ NO_TASK = Task(id="", text="")
 JUDGING_ATTEMPTS = 2
 """How often a sample is tried if haloforge or the machine fails. Then it is `infra_error`, and a pool asks others."""
 RETRY_PAUSE_S = 0.2
+_NOT_USERS_CODE = ("<frozen", str(Path(__file__).parents[2]), sysconfig.get_path("stdlib") + os.sep)
 _MOST_LISTED = 5
 """How many tasks an error lists."""
 _SHOWN = 400
@@ -252,7 +259,7 @@ def verdict(verifier: Verifier, answer: Answer) -> VerifyResult:
         return verifier.judge_answer(answer)
     start = time.monotonic()
     try:
-        result = _call_verify(verifier, answer)
+        result = wait_for(_call_verify(verifier, answer))
         if not isinstance(result, VerifyResult):
             raise TypeError(f"verify returned {type(result).__name__}; expected a VerifyResult")
         if result.reward is None and result.status not in r.UNDECIDED:
@@ -260,12 +267,37 @@ def verdict(verifier: Verifier, answer: Answer) -> VerifyResult:
     except HaloforgeError:
         raise
     except (Exception, SystemExit) as e:
-        details = f"verifier {type(verifier).__name__} failed"
-        result = VerifyResult(False, None, details, f"{type(e).__name__}: {e}", status=INFRA_ERROR)
+        result = make_lost_verdict(f"verifier {type(verifier).__name__} failed", answer.task, explain_error(e))
     wall_s = result.wall_s or time.monotonic() - start
     level, code = result.level or "custom", result.code or answer.text
     said = hide_secrets({"details": result.details, "error": result.error})
     return replace(result, level=level, trust="custom", code=code, wall_s=wall_s, **said)
+
+
+def make_lost_verdict(what: str, task: Task, error: str) -> VerifyResult:
+    """Return the `infra_error` for a fault of the user's own code. It names the row, which is often the cause."""
+    said = hide_secrets({"details": f"{what} on task {task.id!r}" if task.id else what, "error": error})
+    return VerifyResult(False, None, status=INFRA_ERROR, level="custom", trust="custom", **said)
+
+
+def explain_error(error: BaseException) -> str:
+    """Format an exception with the last line of the user's code that it came through."""
+    where = ""
+    for frame in traceback.extract_tb(error.__traceback__):
+        if not frame.filename.startswith(_NOT_USERS_CODE):
+            where = f" ({frame.filename}, line {frame.lineno})"
+    return f"{type(error).__name__}: {error}{where}"
+
+
+def make_json_values(metadata: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert a verdict's metadata to what JSON can hold. Any other value becomes its repr."""
+    converted = {}
+    for key, value in metadata.items():
+        try:
+            converted[str(key)] = from_json(to_json(convert_types(value), allow_nan=False))
+        except (TypeError, ValueError):
+            converted[str(key)] = write_literal(value)
+    return converted
 
 
 def _call_judge(verifier: Verifier, answer: Answer) -> VerifyResult:

@@ -10,6 +10,7 @@ from haloforge.core import records as r
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge.verifiers.base import Verifier, verdict
+from haloforge.judge.verifiers.functions import RewardVerifier
 
 
 class ChainedVerifier(Verifier):
@@ -48,6 +49,9 @@ class ChainedVerifier(Verifier):
             raise BadInput(f"chain's weights are {weights}; expected numbers ≥ 0 that sum to 1")
         self.weights = weights
         self.stages = [self._stage(stage, number, common) for number, stage in enumerate(stages)]
+        for stage in self.stages:
+            if isinstance(stage, RewardVerifier):
+                raise BadInput(f"reward {stage.name} passes or fails nothing, so it can be no stage of a chain")
 
     def _stage(self, stage: Verifier | Mapping[str, Any], number: int, common: Mapping[str, Any]) -> Verifier:
         from haloforge.judge.verifiers import get_verifier

@@ -1,4 +1,4 @@
-"""A user's own verifiers: `module:Class` or `file.py:Class`, found, checked, and carried to every node.
+"""A user's own verifiers and rewards: `module:name` or `file.py:name`, found, checked, and carried to every node.
 
     code = collect_code("checks.py:ShortEnough", {})   # where the run starts
     install_code(code)                                 # on a node; `find_class` then works there too
@@ -17,10 +17,10 @@ import hashlib
 import importlib
 import importlib.util
 import inspect
-import os
 import sys
 import sysconfig
 from collections.abc import Iterator, Mapping
+from contextlib import redirect_stdout
 from dataclasses import dataclass
 from pathlib import Path
 from types import ModuleType
@@ -29,7 +29,8 @@ from typing import Any
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import write_shared_folder
-from haloforge.judge.verifiers.base import Verifier
+from haloforge.judge.verifiers.base import Verifier, explain_error
+from haloforge.judge.verifiers.functions import make_verifier_class
 
 MAX_CODE_BYTES = 4 << 20
 """The size limit of one class's source files; anything larger is data, or another project."""
@@ -49,7 +50,7 @@ class CustomCode:
     """Relative path → content, in whatever encoding Python reads it."""
 
 
-_installed_code: dict[str, tuple[Path, str]] = {}
+installed_code: dict[str, tuple[Path, str]] = {}
 """What the user wrote before the class's name → folder on this node, and what to import from there."""
 
 
@@ -62,12 +63,16 @@ def names_users_own(kind: str, arguments: Mapping[str, Any]) -> bool:
     """Whether these settings name a user's class, as the verifier or as a stage of a chain. Nothing is imported."""
     if kind != "chain":
         return is_custom(kind)
-    stages = arguments.get("stages") or ()
-    return any(names_users_own(stage.get("type") or stage["class"], stage.get("args") or {}) for stage in stages)
+    stages = [stage for stage in arguments.get("stages") or () if isinstance(stage, Mapping)]
+    return any(names_users_own(_name_stage(stage), stage.get("args") or {}) for stage in stages)
+
+
+def _name_stage(stage: Mapping[str, Any]) -> str:
+    return str(stage.get("type") or stage.get("class"))
 
 
 def find_class(named: str) -> type[Verifier]:
-    """Import the class `module:Class`, `module.Class` or `file.py:Class`.
+    """Import `module:name`, `module.name` or `file.py:name`. Of a function, or a list of them, a class is made.
 
     Raises:
         BadInput: there is none, or it is no verifier.
@@ -75,17 +80,20 @@ def find_class(named: str) -> type[Verifier]:
     """
     place, name = _split_name(named)
     try:
-        module = _import_module(place)
+        with redirect_stdout(sys.stderr):  # standard output may be for verdicts
+            module = _import_module(place)
     except ImportError as e:
         raise MissingTool(f"verifier.class {named!r} cannot be imported: {e}; {_REMEDY}") from e
     except BadInput:
         raise
     except Exception as e:  # whatever a user's module does while it is imported
-        raise BadInput(f"verifier.class {named!r} cannot be imported: {_explain_error(e)}") from e
+        raise BadInput(f"verifier.class {named!r} cannot be imported: {explain_error(e)}") from e
     found = getattr(module, name, None)
     if found is None:
         raise BadInput(f"verifier.class {named!r} cannot be imported: {module.__file__} has no {name!r}")
-    if not (isinstance(found, type) and issubclass(found, Verifier)):
+    if not isinstance(found, type):
+        return make_verifier_class(found, name, module.__name__)
+    if not issubclass(found, Verifier):
         raise BadInput(f"verifier.class {named!r} is not a subclass of haloforge.judge.verifiers.Verifier; make it one")
     if found.verify is Verifier.verify and found.judge is Verifier.judge:
         raise BadInput(f"verifier.class {named!r} has no method verify; {_EXPECTED}")
@@ -101,21 +109,13 @@ def find_class(named: str) -> type[Verifier]:
 def _split_name(named: str) -> tuple[str, str]:
     place, _, name = named.rpartition(":" if ":" in named else ".")
     if not place or not name.isidentifier():
-        raise BadInput(f"verifier.class is {named!r}; expected package.module:Class or file.py:Class")
+        raise BadInput(f"verifier.class is {named!r}; expected package.module:name or file.py:name")
     return place, name
 
 
-def _explain_error(error: BaseException) -> str:
-    where = ""
-    for frame in inspect.getinnerframes(error.__traceback__) if error.__traceback__ else ():
-        if "importlib" not in frame.filename and not frame.filename.startswith(os.path.dirname(__file__)):
-            where = f" ({frame.filename}, line {frame.lineno})"
-    return f"{type(error).__name__}: {error}{where}"
-
-
 def _import_module(place: str) -> ModuleType:
-    if place in _installed_code:
-        folder, place = _installed_code[place]
+    if place in installed_code:
+        folder, place = installed_code[place]
     elif place.endswith(".py"):
         folder, place = _find_file(place).parent, _find_file(place).name
     else:
@@ -125,8 +125,7 @@ def _import_module(place: str) -> ModuleType:
     if not place.endswith(".py"):
         return importlib.import_module(place)
     file = folder / place
-    # Under a name of its own: a file may be called like a module that somebody has.
-    name = f"{file.stem}_{hashlib.sha256(str(file).encode()).hexdigest()[:8]}"
+    name = _name_module(file)
     if name in sys.modules:
         return sys.modules[name]
     spec = importlib.util.spec_from_file_location(name, file)
@@ -139,6 +138,19 @@ def _import_module(place: str) -> ModuleType:
         del sys.modules[name]
         raise
     return module
+
+
+def _name_module(file: Path) -> str:
+    """Choose the name under which a file is imported.
+
+    That is its own, so that a process which it spawns finds its functions. But another module may have that name.
+    """
+    loaded = sys.modules.get(file.stem)
+    if loaded is not None:
+        is_free = getattr(loaded, "__file__", None) == str(file)
+    else:
+        is_free = "." not in file.stem and file.stem not in sys.stdlib_module_names
+    return file.stem if is_free else f"{file.stem}_{hashlib.sha256(str(file).encode()).hexdigest()[:8]}"
 
 
 def _find_file(place: str) -> Path:
@@ -156,7 +168,7 @@ def collect_code(kind: str, arguments: Mapping[str, Any]) -> dict[str, CustomCod
         found[_split_name(kind)[0]] = code
     for stage in arguments.get("stages") or ():
         if isinstance(stage, Mapping):
-            found |= collect_code(str(stage.get("type") or stage.get("class")), stage.get("args") or {})
+            found |= collect_code(_name_stage(stage), stage.get("args") or {})
     return found
 
 
@@ -227,4 +239,4 @@ def install_code(code: Mapping[str, CustomCode]) -> None:
             write_shared_folder(folder, one.files)
         except OSError as e:
             raise MissingTool(f"cannot write {folder}, which verifier.class {named!r} needs: {e.strerror}") from e
-        _installed_code[named] = (folder, one.place)
+        installed_code[named] = (folder, one.place)

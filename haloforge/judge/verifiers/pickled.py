@@ -13,7 +13,7 @@ import os
 import pickle
 import re
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -21,9 +21,10 @@ from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import UNKNOWN, Task, VerifyResult
-from haloforge.judge.verifiers.base import NO_TASK, Verifier
+from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.custom import MAX_CODE_BYTES
+from haloforge.judge.verifiers.functions import make_verifier_class
+from haloforge.judge.verifiers.reward_contracts import name_function
 
 CLASS_NAME = "Verifier"
 _MODULE = '''"""Written by haloforge: a verifier that was passed as a Python object, pickled."""
@@ -34,34 +35,16 @@ from {module} import load_verifier
 '''
 
 
-class FunctionVerifier(Verifier):
-    """Calls `function(completion)` or `function(completion, task)`. A reward of 1 or more passes."""
-
-    function: Callable[..., Any]
-
-    def verify(self, code: str, task: Task | None = None, *, as_it_stands: bool = False) -> VerifyResult:
-        reward = self.function(code, task or NO_TASK) if _accepts(self.function, 2) else self.function(code)
-        if isinstance(reward, VerifyResult):
-            return reward
-        if reward is None:
-            return VerifyResult(False, None, "the verifier function returned None", status=UNKNOWN)
-        reward = reward.item() if hasattr(reward, "item") else reward  # a number of numpy or torch
-        if not isinstance(reward, int | float):
-            raise TypeError(f"the function returned {type(reward).__name__}; expected a bool, a number or None")
-        return VerifyResult(reward >= 1, float(reward))
-
-
 def format_verifier_module(verifier: Any) -> str:
-    """Return the source of a module in which CLASS_NAME is this class, or a verifier that calls this function."""
+    """Return the source of a module in which CLASS_NAME is this class, or a verifier that calls these functions."""
     import cloudpickle
 
-    name = getattr(verifier, "__name__", type(verifier).__name__)  # the repr of a partial has all its arguments
-    if not (issubclass(verifier, Verifier) if inspect.isclass(verifier) else callable(verifier)):
+    name = _name(verifier)
+    if not inspect.isclass(verifier):
+        make_verifier_class(verifier, name, __name__)  # refuses here what the actors would
+    elif not issubclass(verifier, Verifier):
         raise BadInput(f"verifier is {verifier!r}; expected a name, a subclass of Verifier, or a function")
-    if not inspect.isclass(verifier) and not (_accepts(verifier, 1) or _accepts(verifier, 2)):
-        raise BadInput(f"verifier {name} must take (completion) or (completion, task)")
-    if inspect.iscoroutinefunction(verifier):
-        raise BadInput(f"verifier {name} is async; expected a plain function, which may call asyncio.run")
+
     with ExitStack() as registered:
         for module in _list_own_modules(verifier):
             if module.__name__ not in cloudpickle.list_registry_pickle_by_value():
@@ -88,7 +71,7 @@ def digest_behaviour(verifier: Any, plain_only: bool = False) -> str:
     The pickle will not do: it has file names and line numbers, which differ each time that a notebook runs a cell.
     `plain_only` gives the digest of version 0.3.0, without keyword-only defaults and values such as paths and arrays.
     """
-    own = {"__main__", getattr(verifier, "__module__", ""), *(one.__name__ for one in _list_own_modules(verifier))}
+    own = {"__main__", *_list_definers(verifier), *(module.__name__ for module in _list_own_modules(verifier))}
     seen: set[int] = set()
 
     def describe(value: Any) -> Any:
@@ -141,22 +124,24 @@ def load_verifier(module: str, pickled: str) -> type[Verifier]:
     loaded = pickle.loads(base64.b64decode(pickled))
     if isinstance(loaded, type) and issubclass(loaded, Verifier):
         return loaded
-    members = {"function": staticmethod(loaded), "__module__": module}  # so it counts as the user's own class
-    return type(getattr(loaded, "__name__", "function"), (FunctionVerifier,), members)
+    return make_verifier_class(loaded, _name(loaded), module)
 
 
-def _accepts(function: Callable[..., Any], count: int) -> bool:
-    try:
-        inspect.signature(function).bind(*[None] * count)
-    except (TypeError, ValueError):
-        return False
-    return True
+def _name(verifier: Any) -> str:
+    return "rewards" if isinstance(verifier, list | tuple) else name_function(verifier)
+
+
+def _list_definers(verifier: Any) -> set[str]:
+    """List the modules that define a verifier, or the functions in a list."""
+    if isinstance(verifier, list | tuple):
+        return {module for item in verifier for module in _list_definers(item)}
+    return {getattr(verifier, "__module__", "")}
 
 
 def _list_own_modules(verifier: Any) -> list[ModuleType]:
     """List the loaded modules that lie with the user's script and are not installed, so that no actor has them."""
-    defined_in = getattr(sys.modules.get(getattr(verifier, "__module__", "")), "__file__", None)
-    roots = {Path.cwd(), Path(os.path.abspath(sys.path[0])), *([Path(defined_in).parent] if defined_in else [])}
+    defining_files = [getattr(sys.modules.get(name), "__file__", None) for name in _list_definers(verifier)]
+    roots = {Path.cwd(), Path(os.path.abspath(sys.path[0])), *(Path(file).parent for file in defining_files if file)}
     own = []
     for name, module in list(sys.modules.items()):
         file = vars(module).get("__file__") if isinstance(module, ModuleType) else None

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import builtins
 import difflib
-from collections.abc import Sequence
-from contextlib import closing, suppress
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import closing, nullcontext, redirect_stdout, suppress
 from typing import Any
 
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
@@ -27,6 +28,7 @@ from haloforge.judge.languages.python.verifier import (
 )
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
+from haloforge.judge.tasks.prompts import KeepUnread
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.arguments import convert_arguments, list_parameters
 from haloforge.judge.verifiers.auto import MultiLanguageVerifier
@@ -35,6 +37,7 @@ from haloforge.judge.verifiers.builds.rows import LANGUAGE_ROWS
 from haloforge.judge.verifiers.chained import ChainedVerifier
 from haloforge.judge.verifiers.commands import SubprocessVerifier
 from haloforge.judge.verifiers.execution import ExecutionVerifier
+from haloforge.judge.verifiers.functions import RewardVerifier
 from haloforge.judge.verifiers.mathematics import MathVerifier
 from haloforge.judge.verifiers.msvc import RemoteMSVCVerifier
 from haloforge.judge.verifiers.programs import ProgramVerifier
@@ -125,7 +128,7 @@ VERIFIERS |= {name: make_verifier(name) for name in LANGUAGE_ROWS if name not in
 
 COMMON_ARGUMENTS = (
     "max_workers", "cpu_s", "compile_cpu_s", "memory_mb", "mounts", "allow_weak", "slot", "reference_multiple",
-    "reference_floor_s",
+    "reference_floor_s", "call_timeout_s",
 )  # fmt: skip
 """Arguments that every verifier of a run is given; a class that has no use for one need not take it."""
 _DEFAULT_ARGUMENTS = {
@@ -159,7 +162,8 @@ def get_verifier(type: str, **args: Any) -> Verifier:
         )
     args = convert_arguments(type, kind, args)
     try:
-        verifier = kind(**args)
+        with nullcontext() if own else redirect_stdout(sys.stderr):  # standard output may be for verdicts
+            verifier = kind(**args)
     except HaloforgeError:
         raise
     except Exception as e:
@@ -181,7 +185,7 @@ def kind_of(type: str) -> builtins.type[Verifier]:
     near = difflib.get_close_matches(type, VERIFIERS, 1)
     raise BadInput(
         f"there is no verifier {type!r}{f'; did you mean {near[0]!r}?' if near else ''}; choose one of "
-        f"{', '.join(VERIFIERS)}, or name a class as package.module:Class or file.py:Class"
+        f"{', '.join(VERIFIERS)}, or name a class or a function as package.module:name or file.py:name"
     )
 
 
@@ -190,6 +194,13 @@ def is_users_own(verifier: Verifier) -> bool:
     if isinstance(verifier, ChainedVerifier):
         return any(map(is_users_own, verifier.stages))
     return type(verifier) not in VERIFIERS.values()
+
+
+def choose_unread(type: str, args: Mapping[str, Any]) -> KeepUnread:
+    """Decide how much of a row haloforge leaves to the verifier called `type`. Raises what `kind_of` does."""
+    if not custom.names_users_own(type, args):
+        return False
+    return "all" if issubclass(kind_of(type), RewardVerifier) else True
 
 
 @accept_former_names(prompts="tasks")

@@ -45,28 +45,50 @@ function averagePoints(points, size) {
   return [points[0], ...means, points.at(-1)];
 }
 
-function drawCurve(points, size, series, placeCycle) {
+/** The vertical axis: where a value lies between its ends, from 0 to 1, and what a value is called. */
+const SHARES = {
+  place: (share) => share,
+  name: formatShare,
+  nameLevel: formatShare,
+  nameInterval: (low, high) => `${Math.round(100 * low)}–${formatShare(high)}`,
+};
+
+/** A reward may be any number, so its axis runs from the lowest to the highest that is drawn. */
+function fitRewards(points) {
+  const lowest = Math.min(...points.map((point) => point[2]));
+  const span = Math.max(...points.map((point) => point[3])) - lowest || 1;
+  const name = (reward) => `${+reward.toPrecision(3)}`;
+  return {
+    place: (reward) => (reward - lowest) / span,
+    name,
+    nameLevel: (level) => `${+(lowest + level * span).toPrecision(2)}`,
+    nameInterval: (low, high) => `${name(low)} to ${name(high)}`,
+  };
+}
+
+function drawCurve(points, size, series, placeCycle, axis) {
   const colour = pickColour(series);
   const trace = (field) =>
-    averagePoints(points, size).map((point) => `${placeCycle(point[0])},${100 - 100 * point[field]}`);
+    averagePoints(points, size).map((point) => `${placeCycle(point[0])},${100 - 100 * axis.place(point[field])}`);
   const band = makeSvg("polygon", { points: [...trace(2), ...trace(3).reverse()].join(" "), fill: colour });
   const line = makeSvg("polyline", { points: trace(1).join(" "), stroke: colour });
   const dots = (points.length > MAX_DOTS ? points.slice(-1) : points).map(([cycle, share]) =>
-    makeSvg("circle", { cx: `${placeCycle(cycle)}%`, cy: `${100 - 100 * share}%`, r: 3.5, fill: colour }),
+    makeSvg("circle", { cx: `${placeCycle(cycle)}%`, cy: `${100 - 100 * axis.place(share)}%`, r: 3.5, fill: colour }),
   );
   return [makeStretched(band, line), ...dots];
 }
 
 /** A card with curves, each [name, points]. Its legend has the figures of the last cycle, or of that pointed at. */
-export function makeChart(title, named, note) {
+export function makeChart(title, named, note, showsRewards = false) {
   const curves = named.filter(([, points]) => points.length);
   if (!curves.length) return null;
   const cycles = curves.flatMap(([, points]) => points.map(([cycle]) => cycle));
   const last = Math.max(1, ...cycles);
   const placeCycle = (cycle) => (100 * cycle) / last;
-  const plot = makePlot(`${title}, by cycle`, last, placeCycle, formatShare);
+  const axis = showsRewards ? fitRewards(curves.flatMap(([, points]) => points)) : SHARES;
+  const plot = makePlot(`${title}, by cycle`, last, placeCycle, axis.nameLevel);
   const size = Math.ceil(Math.max(...curves.map(([, points]) => points.length)) / MAX_POINTS);
-  const drawn = curves.map(([, points], series) => drawCurve(points, size, series, placeCycle));
+  const drawn = curves.map(([, points], series) => drawCurve(points, size, series, placeCycle, axis));
   plot.append(...drawn.reverse().flat());
 
   const [when, legend] = [make("span", { class: "soft" }), make("div", { class: "legend soft" })];
@@ -74,8 +96,8 @@ export function makeChart(title, named, note) {
     const cycle = cycles.reduce((a, b) => (Math.abs(a - near) <= Math.abs(b - near) ? a : b));
     const keys = curves.map(([name, points], series) => {
       const [, share, low, high] = points.find((point) => point[0] === cycle) ?? [];
-      const interval = high > low && ` (${Math.round(100 * low)}–${formatShare(high)})`;
-      return makeKey(series, name, share === undefined ? "–" : formatShare(share), interval);
+      const interval = high > low && ` (${axis.nameInterval(low, high)})`;
+      return makeKey(series, name, share === undefined ? "–" : axis.name(share), interval);
     });
     fill(when, nameCycle(cycle));
     fill(legend, keys);

@@ -13,21 +13,34 @@ function pickStep(solved, decided) {
   return solved === decided ? 4 : Math.ceil((3 * solved) / decided);
 }
 
-function makeCell(task, cycle, samples, isChosen, isDense) {
+/** What a cell shows of its samples: a class for its colour, a short text, and the same in words. */
+function summarise(samples) {
+  const rewards = samples.map((sample) => sample.reward).filter(Number.isFinite);
+  if (rewards.length) {
+    const mean = rewards.reduce((sum, reward) => sum + reward) / rewards.length;
+    return { look: "step-none", text: `${+mean.toPrecision(2)}`, outcome: `mean reward ${+mean.toPrecision(4)}` };
+  }
+
   const solved = samples.filter((sample) => sample.solved).length;
   const decided = samples.filter((sample) => sample.solved !== null).length;
   const violated = samples.some((sample) => sample.status === "violation");
-  const outcome = samples.length
-    ? `${solved} of ${decided} solved${violated ? ", with a violation" : ""}`
-    : "no samples";
+  return {
+    look: `step-${pickStep(solved, decided)}${violated ? " violation" : ""}`,
+    text: decided > 0 && `${solved}/${decided}`,
+    outcome: samples.length ? `${solved} of ${decided} solved${violated ? ", with a violation" : ""}` : "no samples",
+  };
+}
+
+function makeCell(task, cycle, samples, isChosen, isDense) {
+  const { look, text, outcome } = summarise(samples);
   const attributes = {
-    class: `step-${pickStep(solved, decided)}${violated ? " violation" : ""}`,
+    class: look,
     title: `${nameCycle(cycle)}: ${outcome}`,
     tabindex: isChosen ? 0 : -1,
     "aria-selected": isChosen,
     "data-key": `${task.number}/${cycle}`,
   };
-  return make("td", attributes, decided ? !isDense && `${solved}/${decided}` : samples.length > 0 && "?");
+  return make("td", attributes, text ? !isDense && text : samples.length > 0 && "?");
 }
 
 function showPager(id, shown, all, words) {

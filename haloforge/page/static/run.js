@@ -35,9 +35,9 @@ export class Run {
     this.choices.kind.add(kind);
   }
 
-  #addSample([taskNumber, name, temperature, fewShot, cutOff, cycle, status, solved, language]) {
+  #addSample([taskNumber, name, temperature, fewShot, cutOff, cycle, status, solved, language, reward]) {
     const [number, task] = [this.samples.length, this.tasks[taskNumber]];
-    const sample = { number, task, name, temperature, fewShot, cutOff, cycle, status, solved, language };
+    const sample = { number, task, name, temperature, fewShot, cutOff, cycle, status, solved, language, reward };
     if (!task.cells.has(cycle)) task.cells.set(cycle, []);
     const cell = task.cells.get(cycle);
     const earlier = cell.findIndex((other) => other.name === name);

@@ -14,6 +14,7 @@ const BANDS = "Bands are 95% intervals.";
 
 export function showSummary(run) {
   const { finding, about, notes, held_out: sets, by_set: sentences, validation, training, times, settings } = run.summary;
+  const chart = (title, curves, note) => makeChart(title, curves, note, run.summary.shows_rewards);
   document.title = `${run.name}: ${finding.word.toLowerCase()} · haloforge`;
   fill(findById("name"), run.name);
   fill(findById("finding"), makeSentence(finding));
@@ -23,13 +24,9 @@ export function showSummary(run) {
   );
   fill(
     findById("curves"),
-    sets.map(({ name, curves }) => makeChart(nameSet(name), Object.entries(curves), sentences[name] ?? BANDS)),
-    makeChart("Validation tasks", [["greedy", validation]], "They select the checkpoint, so its figure here flatters."),
-    makeChart(
-      "Training samples",
-      Object.entries(training),
-      "The model learns from these tasks, so they prove no gain.",
-    ),
+    sets.map(({ name, curves }) => chart(nameSet(name), Object.entries(curves), sentences[name] ?? BANDS)),
+    chart("Validation tasks", [["greedy", validation]], "They select the checkpoint, so its figure here flatters."),
+    chart("Training samples", Object.entries(training), "The model learns from these tasks, so they prove no gain."),
   );
   fill(findById("times"), makeTimes(times));
   fill(findById("settings"), settings);
@@ -42,9 +39,10 @@ export function showComparison(run, other, finding) {
     const others = other.summary.held_out.find((set) => set.name === name)?.curves;
     const pairCurves = (figure) => [
       [run.name, curves[figure]],
-      [other.name, others[figure]],
+      [other.name, others[figure] ?? []],
     ];
-    return others && Object.keys(curves).map((figure) => makeChart(`${name}, ${figure}`, pairCurves(figure), BANDS));
+    const chart = (figure) => makeChart(`${name}, ${figure}`, pairCurves(figure), BANDS, run.summary.shows_rewards);
+    return others && Object.keys(curves).map(chart);
   });
   findById("comparison").hidden = false;
   fill(findById("compared"), makeSentence(finding));

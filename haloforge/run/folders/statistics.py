@@ -13,6 +13,11 @@ SAMPLES_PER_REFERENCE = 4
 """In the run's count of samples a reference weighs this much, since each is trained on, and most samples are not."""
 
 
+REWARD = "reward"
+"""The criterion where a reward function scores the samples. Figures that are shares elsewhere are then mean rewards,
+and a training sample counts as solving if it is above its prompt's mean."""
+
+
 class StageSeconds(TypedDict, total=False):
     """How long the stages of a cycle took, in seconds. Of a stage that was interrupted, only the last part counts."""
 
@@ -36,7 +41,7 @@ class Evaluation(TypedDict, total=False):
 
     prompts: int
     criterion: str
-    """What solves a prompt: passed (its tests) | compiled (it has none) | mixed."""
+    """What solves a prompt: passed (its tests) | compiled (it has none) | mixed. Or REWARD."""
     greedy: float
     """Share of the prompts that greedy decoding solves."""
     greedy_ci: float | None
@@ -97,9 +102,11 @@ class CycleEntry(HeldOutFigures, total=False):
     verified: int
     """Samples with a decided verdict."""
     criterion: str
-    """What solves a prompt: passed (its tests) | compiled (it has none) | mixed."""
+    """What solves a prompt: passed (its tests) | compiled (it has none) | mixed. Or REWARD."""
     pass_rate: float | None
     """Share of the verified samples that solve their prompt."""
+    mean_reward: float | None
+    """Takes the place of `pass_rate` with a reward function."""
     compile_rate: float | None
     """Share of the verified programs that compile; None where answers are no programs."""
     undecided_because: str
@@ -231,7 +238,9 @@ class UpdateEntry(TypedDict):
     report: dict[str, Any]
     """The trainer's report, with its log rows; empty where the model stayed as it was."""
     rewards: NotRequired[list[float]]
-    """For each of `prompts`, the share of its samples that solved it and ended within this update."""
+    """For each of `prompts`, the share of its samples that solved it and ended in this update, or their mean reward."""
+    reward_figures: NotRequired[dict[str, float]]
+    """`reward`, the mean over the samples, and `equal_reward_share`, of the prompts whose rewards are all equal."""
     undone: NotRequired[str]
     """Why the run went back here, in place of training. The update's adapter is then a copy of the best checkpoint."""
     observed: NotRequired[dict[str, int]]
@@ -253,6 +262,7 @@ class Statistics(TypedDict):
     interval         the number of samples between two validations
     num_cycles       what the latest command trained up to; None: its deadline
     bare_references  whether references are trained on without a fence
+    criterion        REWARD, if a reward function scores the samples
     best_update      the update of `final_model`, if that is from within its cycle
     is_open          whether it has trained since it last tested its selected model
     noise            the difference between engine and trainer, in nats per token
@@ -301,6 +311,10 @@ def find_test_figures(statistics: Statistics, checkpoint: Checkpoint) -> HeldOut
 def get_whole_figures(entry: HeldOutFigures) -> dict[str, Evaluation]:
     """The held-out figures, unless they are of only some prompts, and so compare with no other cycle's."""
     return {} if "eval_unfinished" in entry else entry.get("eval", {})
+
+
+def has_reward_function(statistics: Statistics) -> bool:
+    return bool(statistics["run"].get("criterion") == REWARD)
 
 
 def get_split(statistics: Statistics) -> Split:

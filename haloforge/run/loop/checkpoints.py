@@ -17,7 +17,14 @@ from haloforge.config import RaftConfig
 from haloforge.config.deadline import TimeIsUp
 from haloforge.core.records import UNDECIDED, Task
 from haloforge.run.folders.run import VALIDATION_SET, RunFolder
-from haloforge.run.folders.statistics import Checkpoint, CheckpointEntry, count_samples, get_checkpoint, get_split
+from haloforge.run.folders.statistics import (
+    Checkpoint,
+    CheckpointEntry,
+    count_samples,
+    get_checkpoint,
+    get_split,
+    has_reward_function,
+)
 from haloforge.run.loop.answering import Answering
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
@@ -25,7 +32,7 @@ from haloforge.run.loop.final_model import link_final_model, remove_unneeded_mod
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_prompts import parse_prompt_id
 from haloforge.run.rollout.paired_gain import Scores, estimate_gain, make_scores, number_groups
-from haloforge.run.rollout.verified import solves
+from haloforge.run.rollout.verified import compute_score
 
 log = logging.getLogger("haloforge")
 
@@ -161,7 +168,9 @@ class Checkpoints:
             entry |= {"gain": gain.mean, "error": gain.error}
         loss = lineage.find_loss(look=len(self._list_validated_counts())) if is_due else None
         if loss:
-            entry["clear_loss"] = f"validation is {-100 * loss.mean:.0f} points below the best checkpoint"
+            is_reward = has_reward_function(self.folder.statistics)
+            distance = f"{-loss.mean:.3g}" if is_reward else f"{-100 * loss.mean:.0f} points"
+            entry["clear_loss"] = f"validation is {distance} below the best checkpoint"
 
         self.store()
         self.folder.save_seconds(self.answering.monitor.sheet)
@@ -203,7 +212,7 @@ class Checkpoints:
         for row in verdicts.read():
             task = self.tasks.get(parse_prompt_id(row["id"]).removeprefix("eval/"))
             if task and row["id"].endswith("/0") and row["status"] not in UNDECIDED:
-                scores[task.id] = float(solves(row["status"], row["metadata"], task.has_checks))
+                scores[task.id] = compute_score(row["status"], row["reward"], row["metadata"], task.has_checks)
         return make_scores(scores.values())
 
     @property

@@ -58,7 +58,9 @@ def find_collapse(rewards: Sequence[Sequence[float] | NDArray[np.float64]]) -> C
     variance = np.maximum(values.var(), squares_before - before**2)
     error = np.sqrt(variance / count_before + variance / count_after)
 
-    has_halved = (after < SHARE_LEFT * before) & (np.minimum(count_before, count_after) >= MIN_PROMPTS)
+    floor = min(0.0, values.min())  # a reward function may give less than nothing
+    has_enough_prompts = np.minimum(count_before, count_after) >= MIN_PROMPTS
+    has_halved = (after - floor < SHARE_LEFT * (before - floor)) & has_enough_prompts
     z = np.divide(before - after, error, out=np.zeros_like(error), where=has_halved)
     sharpest = int(z.argmax())
     if z[sharpest] < COLLAPSE_Z:

@@ -31,20 +31,22 @@ from haloforge.run.folders.run import (
     make_verdict_row,
     parse_sample_row,
 )
-from haloforge.run.folders.statistics import StageSeconds, UpdateEntry
+from haloforge.run.folders.statistics import REWARD, StageSeconds, UpdateEntry
 from haloforge.run.loop.diagnostics import warn_of_empty_updates, warn_of_unfinished_answers
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.policy import DECIDED, SamplingPolicy, observe_answers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
-from haloforge.run.loop.selection import Selection
 from haloforge.run.loop.training_prompts import TrainingPrompts, format_sample_id, make_training_example
 from haloforge.run.loop.update_planning import Update
+from haloforge.run.objectives import Selection
 from haloforge.run.reports import skip_reasons
+from haloforge.run.reports.report import format_share
 from haloforge.run.rollout import metrics
+from haloforge.run.rollout.eligibility import list_rewards
 from haloforge.run.rollout.rows import RolloutRows
 from haloforge.run.rollout.sampling import Rollout
-from haloforge.run.rollout.verified import is_solved
+from haloforge.run.rollout.verified import find_good
 from haloforge.trainer.model_trainer import TRAINING_STATE
 
 log = logging.getLogger("haloforge")
@@ -190,17 +192,18 @@ class Cycle:
 
     def describe(self, update: Update, rollout: Rollout, selection: Selection) -> UpdateEntry:
         """Return the update's row, as far as it is known before training."""
-        solved = [one for one in rollout.verified if is_solved(one, self._prompts[one.sample.prompt_id])]
-        answers = (*self.paused.of_update(update.number), *(one.sample for one in rollout.verified))
+        good = find_good(rollout.verified, self._prompts)
+        solved = [scored for scored in rollout.verified if scored.sample.id in good]
+        answers = (*self.paused.of_update(update.number), *(scored.sample for scored in rollout.verified))
         new = [sample for sample in answers if sample.prompt_id in update.counts]
-        ended_right = Counter(one.sample.prompt_id for one in solved if one.sample.finish_reason == "stop")
         observes = self._config.raft.adaptive and not self.is_of_references
         return {
             "update": update.number,
             "prompts": update.counts,
             "openings": update.prefills,
             "solved": dict(Counter(one.sample.prompt_id for one in solved)),
-            "rewards": [ended_right[id_] / count for id_, count in update.counts.items()],
+            "rewards": metrics.list_prompt_rewards(rollout.verified, self._prompts, update.counts),
+            "reward_figures": {} if self.is_of_references else self._summarise_rewards(rollout),
             "kept": len(selection.kept),
             "kept_distinct": len({(one.sample.prompt_id, one.result.code) for one in selection.kept}),
             "left_out": dict(selection.left_out.most_common()),
@@ -209,6 +212,16 @@ class Cycle:
             "report": {},
             "observed": observe_answers(rollout.verified, new, self._prompts) if observes else {},
             "decided": {name: getattr(update, name) for name in DECIDED},
+        }
+
+    def _summarise_rewards(self, rollout: Rollout) -> dict[str, float]:
+        by_prompt = list_rewards(rollout.verified, self._prompts, self._config.raft)
+        groups = [list(rewards.values()) for rewards in by_prompt]
+        if not groups:
+            return {}
+        return {
+            "reward": fmean(itertools.chain(*groups)),
+            "equal_reward_share": fmean(len(set(rewards)) == 1 for rewards in groups),
         }
 
     def record(self, entry: UpdateEntry, rollout: Rollout) -> None:
@@ -258,12 +271,13 @@ class Cycle:
 
     def _log_statistics(self) -> None:
         entry = self._folder.cycle(self.number)
-        rates = ("–" if rate is None else f"{rate:.3f}" for rate in (entry["pass_rate"], entry["compile_rate"]))
+        rates = f"pass rate {format_share(entry['pass_rate'])}, compile rate {format_share(entry['compile_rate'])}"
+        if entry["criterion"] == REWARD:
+            rates = f"mean reward {format_share(entry['mean_reward'])}"
         if not self.is_of_references:
-            log.info(
-                "cycle %d: %d samples in %.1f s, pass rate %s, compile rate %s",
-                *(self.number, entry["samples"], entry["seconds"]["generate_and_verify"], *rates),
-            )
+            seconds = entry["seconds"]["generate_and_verify"]
+            log.info("cycle %d: %d samples in %.1f s, %s", self.number, entry["samples"], seconds, rates)
+
         if (kept := entry["kept"]) < (least := self._config.raft.min_samples):
             log.warning(
                 "Cycle %d: only %d samples are good enough to train on, fewer than raft.min_samples %d; training on "

@@ -14,7 +14,7 @@ from haloforge.core.records import COMPILED, INFRA_ERROR, UNKNOWN
 from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals
 from haloforge.judge.tasks.files import Row
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
-from haloforge.run.folders.statistics import CycleEntry, UpdateEntry
+from haloforge.run.folders.statistics import REWARD, CycleEntry, UpdateEntry
 from haloforge.run.reports import skip_reasons
 
 log = logging.getLogger("haloforge")
@@ -106,7 +106,7 @@ def _warn_of_unknown(folder: RunFolder, cycle: int) -> Iterator[str]:
 
 def _warn_of_trivial_programs(folder: RunFolder, cycle: int) -> Iterator[str]:
     """Look for reward hacking on prompts without tests, all of which an empty program solves."""
-    if folder.cycle(cycle).get("criterion", "passed") == "passed":
+    if folder.cycle(cycle).get("criterion", "passed") in ("passed", REWARD):
         return
     rows = _read_compiled(folder, cycle)
     if signs := [*_find_shared_programs(rows), *_find_shrinking(folder, cycle, rows)]:

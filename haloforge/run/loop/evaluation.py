@@ -31,7 +31,7 @@ from haloforge.run.loop.final_model import write_model_card
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.training_prompts import TrainingPrompts, shuffle_ids
 from haloforge.run.rollout import metrics
-from haloforge.run.rollout.verified import is_solved
+from haloforge.run.rollout.verified import get_score, select_decided
 
 log = logging.getLogger("haloforge")
 
@@ -192,8 +192,8 @@ def _summarise(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) 
     """The figures of one held-out set. Answers that had the few-shot context are counted apart."""
     of_set = [one for one in verified if one.sample.prompt_id in prompts]
     figures = metrics.summarise_evaluation([one for one in of_set if not one.sample.bare_prompt_token_ids], prompts)
-    if few_shot := metrics.select_decided([one for one in of_set if one.sample.bare_prompt_token_ids]):
-        solved = sum(is_solved(one, prompts[one.sample.prompt_id]) for one in few_shot)
+    if few_shot := select_decided([one for one in of_set if one.sample.bare_prompt_token_ids]):
+        solved = sum(get_score(one, prompts[one.sample.prompt_id]) for one in few_shot)
         figures["greedy_with_help"] = solved / len(few_shot)
     return figures
 

@@ -22,7 +22,7 @@ from haloforge.run.loop.training_prompts import TrainingPrompts, make_training_e
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.reports.advice import list_obstacles
 from haloforge.run.rollout.metrics import count_prompt_outcomes
-from haloforge.run.rollout.verified import group_by_prompt, is_solved
+from haloforge.run.rollout.verified import find_good, group_by_prompt
 
 FORECAST_FILE = "forecast.json"
 TRAINING_TO_SCORING_RATIO = 3.0
@@ -134,7 +134,8 @@ def _summarise(
     decided = [one for one in verified if one.result.status not in UNDECIDED]
     groups = {id_: group for id_, group in group_by_prompt(decided).items() if len(group) == count}
     outcomes = count_prompt_outcomes([one for group in groups.values() for one in group], prompts)
-    passed = [one for one in decided if is_solved(one, prompts[one.sample.prompt_id])]
+    good = find_good(decided, prompts)
+    passed = [scored for scored in decided if scored.sample.id in good]
     tokens = sum(len(one.sample.prompt_token_ids) + len(one.sample.token_ids) for one in passed)
     per_cycle = len(training_prompts.choose(1))
     share = config.raft.keep_top_percent * per_cycle / max(1, len(group_by_prompt(verified)))

@@ -95,6 +95,9 @@ class SamplingPolicy:
         self.is_of_references = cycle in folder.reference_cycles
         self._is_from_adapter = is_from_adapter
         self._follows_references = folder.has_kept_references
+        self._has_advantages = prompts.objective.has_advantages
+        self._needs_whole_groups = self._has_advantages or prompts.are_scored
+        """Advantages and reward functions both compare a prompt's samples, so none of them may pause."""
         self._recent: list[UpdateEntry] = []
         self._decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
         """The n-th holds after the first n updates of `history`."""
@@ -138,15 +141,15 @@ class SamplingPolicy:
         config, training = self._config, self._config.training
         if self.is_of_references:
             return False
-        if self._follows_references or config.raft.sample_weight == "relative":
+        if self._follows_references or self._has_advantages:
             return True
         may_lower = bool(training.refining_rate) or training.learning_rate == recipe.LEARNING_RATES[config.method]
         return self._is_from_adapter and config.raft.refines_adapters and may_lower
 
     def _limit_budget(self, tokens: float) -> int | None:
-        """Return the tokens after which an answer pauses, or None. Advantages need a prompt's samples together."""
-        raft, budget = self._config.raft, max(MIN_BUDGET, round(tokens))
-        can_pause = raft.adaptive and raft.sample_weight != "relative"
+        """Return the tokens after which an answer pauses, or None."""
+        budget = max(MIN_BUDGET, round(tokens))
+        can_pause = self._config.raft.adaptive and not self._needs_whole_groups
         return budget if can_pause and budget < self._config.generation.max_new_tokens else None
 
     def _log_changes(self, before: Decisions, now: Decisions) -> None:

@@ -8,7 +8,7 @@ from itertools import takewhile
 from haloforge.config import RaftConfig
 from haloforge.core.errors import RunStopped
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import Rollback, UpdateEntry, count_samples
+from haloforge.run.folders.statistics import Rollback, UpdateEntry, count_samples, has_reward_function
 from haloforge.run.loop.checkpoints import Checkpoints
 from haloforge.run.loop.collapse import Collapse, find_collapse
 from haloforge.run.loop.cycle import Cycle
@@ -39,7 +39,7 @@ class RollbackGuard:
         may_go_back = cycle.policy.count_undos() < self.config.raft.max_undos
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
         updates = [*self._list_comparable_updates(cycle), entry]
-        collapse = find_collapse([update["rewards"] for update in updates])
+        collapse = find_collapse([update["rewards"] for update in updates]) if entry["rewards"] else None
         if collapse is None:
             reason = self.checkpoints.find_clear_loss(samples)
             return self._go_back(cycle, entry, reason, samples) if reason and may_go_back else None
@@ -48,13 +48,13 @@ class RollbackGuard:
         suspect = updates[-collapse.updates - cycle.staleness : -1]
         healthy_before = samples - sum(sum(update["prompts"].values()) for update in suspect)
         if may_go_back:
-            return self._go_back(cycle, entry, _describe(collapse), healthy_before)
+            return self._go_back(cycle, entry, self._describe(collapse), healthy_before)
 
         self.checkpoints.go_back(healthy_before)
         self.checkpoints.store()
         raise RunStopped(
             f"the training has broken the model: in update {entry['update']} of cycle {cycle.number}, "
-            f"{_describe(collapse)}; lower training.learning_rate. {self.checkpoints.describe_selected()}"
+            f"{self._describe(collapse)}; lower training.learning_rate. {self.checkpoints.describe_selected()}"
         )
 
     def _go_back(self, cycle: Cycle, entry: UpdateEntry, reason: str, healthy_before: int) -> Rollback:
@@ -76,8 +76,9 @@ class RollbackGuard:
         updates = list(takewhile(lambda update: "undone" not in update, reversed(earlier)))[::-1]
         if len(updates) < len(earlier):
             del updates[: cycle.staleness]  # these were sampled ahead, from the abandoned weights
-        return [update for update in updates if "rewards" in update]  # earlier releases stored none
+        return [update for update in updates if update.get("rewards")]  # earlier releases stored none
 
-
-def _describe(collapse: Collapse) -> str:
-    return f"the share of right samples has fallen from {collapse.before:.0%} to {collapse.after:.0%}"
+    def _describe(self, collapse: Collapse) -> str:
+        if has_reward_function(self.folder.statistics):
+            return f"the mean reward has fallen from {collapse.before:.3g} to {collapse.after:.3g}"
+        return f"the share of right samples has fallen from {collapse.before:.0%} to {collapse.after:.0%}"

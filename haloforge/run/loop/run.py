@@ -17,6 +17,7 @@ from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import TRAINING_FILES, VALIDATION_SET, RunFolder
+from haloforge.run.folders.statistics import REWARD
 from haloforge.run.folders.task_excerpts import write_excerpts
 from haloforge.run.folders.upgrading import rename_cycle_files
 from haloforge.run.loop import resuming
@@ -156,6 +157,8 @@ class RaftRun:
     async def resume(self) -> None:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""
         self.folder.statistics["run"]["num_cycles"] = self.num_cycles
+        if self.training_prompts.are_scored:
+            self.folder.statistics["run"]["criterion"] = REWARD
         rename_cycle_files(self.folder)
         is_own_set = self.validation not in self.held_out.values()
         sets = {VALIDATION_SET: self.validation, **self.held_out} if is_own_set else self.held_out

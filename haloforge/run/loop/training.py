@@ -24,9 +24,9 @@ from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE, Trainer
 from haloforge.run.loop.resuming import find_average
-from haloforge.run.loop.selection import Selection
 from haloforge.run.loop.training_prompts import parse_prompt_id
 from haloforge.run.loop.weight_sync import WeightSync
+from haloforge.run.objectives import Selection
 from haloforge.run.reports import skip_reasons
 from haloforge.trainer.plan import CyclePart
 
@@ -78,7 +78,7 @@ class Training:
         async with keep_deadline(deadline), self.weights.training_step(cycle.number, is_last, keeps_gpu):
             began = time.monotonic()
             with self.monitor.sheet.spend("train"):
-                report = await self._run_trainer(cycle, number, [*cycle.waiting, *replay])
+                report = await self._run_trainer(cycle, entry, [*cycle.waiting, *replay])
             return entry | {"report": report, "seconds": entry["seconds"] | {"train": time.monotonic() - began}}
 
     async def roll_back(self, cycle: Cycle, entry: UpdateEntry, rollback: Rollback) -> UpdateEntry:
@@ -115,10 +115,12 @@ class Training:
         count = int(self.config.replay.ratio * kept + chance.random())
         return chance.sample(self.replay, min(count, len(self.replay)))
 
-    async def _run_trainer(self, cycle: Cycle, update: int, examples: list[TrainingExample]) -> dict[str, Any]:
-        """Return the trainer's report, with steps numbered from the start of the cycle."""
-        raft, into = self.config.raft, self.folder.update_adapter(cycle.number, update)
-        earlier_steps = sum(entry["report"]["optimizer_steps"] for entry in cycle.trained)
+    async def _run_trainer(self, cycle: Cycle, entry: UpdateEntry, examples: list[TrainingExample]) -> dict[str, Any]:
+        """Return the trainer's report. Its log has the update's rewards, and counts steps from the cycle's start."""
+        raft = self.config.raft
+        update = entry["update"]
+        into = self.folder.update_adapter(cycle.number, update)
+        earlier_steps = sum(earlier["report"]["optimizer_steps"] for earlier in cycle.trained)
         min_steps = recipe.MIN_REFERENCE_STEPS if cycle.is_of_references else 0
         part = CyclePart(len(cycle.trained) + 1, len(cycle.plan), min_steps) if raft.update_size else None
         seed = derive_seed(self.config.seed, "train", cycle.number, *([update] if part else []))
@@ -126,7 +128,7 @@ class Training:
             cycle.show_training_stage()
 
         def renumber(row: Mapping[str, float]) -> dict[str, float]:
-            return {**row, "step": earlier_steps + row["step"]}
+            return {**row, **entry.get("reward_figures", {}), "step": earlier_steps + row["step"]}
 
         def show(row: Mapping[str, float]) -> None:
             if part:

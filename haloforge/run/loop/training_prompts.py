@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import cached_property
 from math import ceil
 
 from haloforge.config import RaftConfig
@@ -12,6 +13,7 @@ from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.protocols import References
+from haloforge.run.objectives import Objective, find_objective
 
 
 @dataclass(frozen=True)
@@ -20,6 +22,15 @@ class TrainingPrompts:
     config: RaftConfig
     folder: RunFolder
     references: References | None = None
+
+    @cached_property
+    def objective(self) -> Objective:
+        return find_objective(self.config.raft)
+
+    @cached_property
+    def are_scored(self) -> bool:
+        """Whether a reward function scores the samples."""
+        return any(prompt.is_scored for prompt in self.by_id.values())
 
     def get_references(self) -> References | None:
         """The references, in the form of the model's own answers."""
@@ -83,7 +94,7 @@ class TrainingPrompts:
                     top_p=settings.top_p,
                     form=form,
                     for_training=True,
-                    wants_logprobs=self.config.raft.sample_weight == "relative",
+                    wants_logprobs=self.objective.has_advantages,
                 )
 
     def continue_request(self, paused: Sample, prefills: Mapping[str, str]) -> SampleRequest:

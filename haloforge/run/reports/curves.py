@@ -16,18 +16,21 @@ from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS
 from haloforge.run.folders.tensorboard_log import TensorBoardLog
 
 CYCLE_FIGURES = (
-    *("pass_rate", "compile_rate", "kept", "distinct_solutions", "entropy", "tokens_per_s"),
+    *("pass_rate", "mean_reward", "compile_rate", "kept", "distinct_solutions", "entropy", "tokens_per_s"),
     *("loss_before", "loss_after", "weight_change", "learning_rate", "overlap"),
 )
 """Figures of a cycle's statistics that go to `<run>/logs`, besides `seconds/…` and `eval/<set>/…`."""
+STEP_FIGURES = ("grad_norm", "clipped_share", "entropy", "reward", "equal_reward_share")
+"""What a log row has besides its loss and learning rate, where it is known."""
 
 
 def make_metrics_row(cycle: int, row: Mapping[str, float]) -> dict[str, float | None]:
-    return {"cycle": cycle, **{name: row.get(name) for name in METRICS_KEYS}}
+    always = {name: row.get(name) for name in METRICS_KEYS}
+    return {"cycle": cycle} | always | {name: row[name] for name in STEP_FIGURES if name in row}
 
 
 def select_step_scalars(row: Mapping[str, float]) -> dict[str, float]:
-    return {name: row[name] for name in ("train_loss", "eval_loss", "learning_rate") if name in row}
+    return {name: row[name] for name in ("train_loss", "eval_loss", "learning_rate", *STEP_FIGURES) if name in row}
 
 
 def select_cycle_scalars(entry: Mapping[str, Any]) -> dict[str, float]:
@@ -69,8 +72,6 @@ class Curves(ProgressListener):
 
     def cycle(self, entry: Mapping[str, Any]) -> None:
         self._run.add(entry["cycle"], select_cycle_scalars(entry))
-        if "entropy" in entry and entry.get("optimizer_steps"):
-            self._add(entry["cycle"], entry["optimizer_steps"], {"entropy": entry["entropy"]})
 
     def close(self, how: str) -> None:
         self._rows.close()

@@ -11,7 +11,7 @@ from haloforge.core.launch import format_command
 from haloforge.engine.settings import VLLM_RANKS
 from haloforge.model import hub
 from haloforge.model.checkpoint import read_adapter_config
-from haloforge.run.folders.statistics import Checkpoint, Statistics, get_best
+from haloforge.run.folders.statistics import Checkpoint, Statistics, get_best, has_reward_function
 from haloforge.run.reports.report import describe_references, format_test_rates, markdown, name_best
 from haloforge.trainer.merging import list_tokenizer_files
 
@@ -46,7 +46,10 @@ def write_card(model: Path, base: Path, name: str, statistics: Statistics | None
         lines += [how, ""]
         if rates := format_test_rates(statistics, get_best(statistics)):
             before = format_test_rates(statistics, Checkpoint(0))
-            lines += [f"Its greedy answers solve {rates}. Before training, they solved {before}.", ""]
+            if has_reward_function(statistics):
+                lines += [f"The mean reward of its greedy answers is {rates}. Before training, it was {before}.", ""]
+            else:
+                lines += [f"Its greedy answers solve {rates}. Before training, they solved {before}.", ""]
         lines.append(markdown(statistics, only_held_out=True))
     write_text(model / "README.md", "\n".join(lines) + "\n")
 

@@ -15,7 +15,13 @@ from haloforge.progress.listeners import FILE_EVERY_S, format_title
 from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.progress.terminal import escape_control_characters
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import Checkpoint, find_checkpoint_entry, find_test_figures, get_whole_figures
+from haloforge.run.folders.statistics import (
+    Checkpoint,
+    find_checkpoint_entry,
+    find_test_figures,
+    get_whole_figures,
+    has_reward_function,
+)
 
 LINE_BYTES = 160
 
@@ -78,20 +84,24 @@ def format_rates(folder: RunFolder) -> str:
     statistics = folder.statistics
     shown = [folder.best, Checkpoint(0)] if folder.best.cycle else [Checkpoint(0)]
 
+    is_reward = has_reward_function(statistics)
+    style = ".3f" if is_reward else ".0%"
+    what = "tasks, mean reward" if is_reward else "tasks solved"
+
     tested = []
     validated = []
     for checkpoint in shown:
         figures = get_whole_figures(find_test_figures(statistics, checkpoint))
         if sets := [of_set for of_set in figures.values() if "greedy" in of_set]:
             rate = fmean([of_set["greedy"] for of_set in sets], [of_set["prompts"] for of_set in sets])
-            tested.append(f"{rate:.0%} {checkpoint.moment}")
+            tested.append(f"{rate:{style}} {checkpoint.moment}")
         entry = find_checkpoint_entry(statistics, checkpoint)
         if entry and "validation" in entry:
-            validated.append(f"{entry['validation']:.0%} {checkpoint.moment}")
+            validated.append(f"{entry['validation']:{style}} {checkpoint.moment}")
 
     if len(validated) > len(tested):
-        return f"validation tasks solved: {', '.join(validated)}"
-    return f"held-out tasks solved: {', '.join(tested) or 'not measured'}"
+        return f"validation {what}: {', '.join(validated)}"
+    return f"held-out {what}: {', '.join(tested) or 'not measured'}"
 
 
 class PinnedLine:

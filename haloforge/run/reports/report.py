@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from haloforge.progress.time_sheet import WALL_CLOCK, Part
 from haloforge.run.folders.statistics import (
+    REWARD,
     Checkpoint,
     CycleEntry,
     Statistics,
@@ -15,6 +16,7 @@ from haloforge.run.folders.statistics import (
     get_checkpoint,
     get_split,
     get_whole_figures,
+    has_reward_function,
     is_dropped,
 )
 from haloforge.run.reports import skip_reasons
@@ -106,6 +108,11 @@ def markdown(statistics: Statistics, only_held_out: bool = False) -> str:
 
 
 def _collect_training(cycles: Sequence[CycleEntry]) -> Columns:
+    if any(entry.get("criterion") == REWARD for entry in cycles):
+        return {
+            "mean reward": [format_share(entry.get("mean_reward")) for entry in cycles],
+            "kept": [_count(entry.get("kept")) for entry in cycles],
+        }
     return {
         "pass rate": [format_share(entry.get("pass_rate")) for entry in cycles],
         "compiles": [format_share(entry.get("compile_rate")) for entry in cycles],
@@ -133,7 +140,8 @@ def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
         if any("greedy_lenient" in one for one in figures):
             columns[f"{name} lenient"] = [format_share(one.get("greedy_lenient")) for one in figures]
         if _has_pass_at_1(statistics):
-            columns[f"{name} pass@1"] = [format_share(one.get("pass_at_1"), one.get("pass_at_1_ci")) for one in figures]
+            title = f"{name} at T = 1" if has_reward_function(statistics) else f"{name} pass@1"
+            columns[title] = [format_share(of_set.get("pass_at_1"), of_set.get("pass_at_1_ci")) for of_set in figures]
         yield columns
 
 
@@ -173,7 +181,9 @@ def list_notes(statistics: Statistics) -> list[str]:
             lines.append(f"start point on {name} with few-shot context: {format_share(helped)} greedy")
         if others:
             lines.append(f"start point on {name} ({figures['prompts']} prompts) at other temperatures: {others}")
-    if len(statistics["cycles"]) > 1:
+    if has_reward_function(statistics):
+        lines.append("figures are mean rewards; kept: samples that were trained on")
+    elif len(statistics["cycles"]) > 1:
         lines.append("always/some/never: prompts that all, some or none of their samples solve")
         lines.append("kept: samples that were trained on; distinct: different correct programs among a cycle's samples")
     for entry in statistics["cycles"]:
@@ -191,7 +201,7 @@ def list_notes(statistics: Statistics) -> list[str]:
             f"{target.moment}: {rollback['reason']}"
         )
     if _sets(statistics):
-        sampled = "; pass@1 is at T = 1.0" if _has_pass_at_1(statistics) else ""
+        sampled = "; pass@1 is at T = 1.0" if _has_pass_at_1(statistics) and not has_reward_function(statistics) else ""
         lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")
     return lines
 

@@ -1,6 +1,6 @@
 """Why samples are not trained on, in words, each with the setting or the prompt to change.
 
-run/loop/selection.py decides the reason: the status of a verdict that solves nothing, or one of the names here.
+A reason is the status of a verdict that solves nothing, or one of the names here.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ REPETITIVE = "repetitive"
 UNDONE = "undone"
 ONLY_CHECKED = "only_checked"
 LOW_REWARD = "low_reward"
+NOT_ABOVE_MEAN = "not_above_mean"
 REPEATED = "repeated"
 BEYOND_SHARE = "beyond_share"
 BEYOND_CAP = "beyond_cap"
@@ -67,12 +68,13 @@ SKIP_REASONS = {
     r.INFRA_ERROR: SkipReason("lost to faults of the verifiers", "`error` in the run's verified.jsonl files says why"),
     ONLY_CHECKED: SkipReason("only checked, not built", key="verifier.check_only"),
     LOW_REWARD: SkipReason("rewarded too little", key="raft.reward_threshold"),
+    NOT_ABOVE_MEAN: SkipReason("not above the mean reward of their prompt"),
     REPEATED: SkipReason("same program as another sample"),
     BEYOND_SHARE: SkipReason("beyond the share that is kept", key="raft.keep_top_percent"),
     BEYOND_CAP: SkipReason("beyond what is kept of one prompt", key="raft.max_kept_per_prompt"),
     NOT_CHOSEN: SkipReason("not chosen for the control"),
     ALWAYS_SOLVED: SkipReason("of prompts that all samples solve", key="raft.exploration_scale"),
-    ALL_ALIKE: SkipReason("of prompts whose samples all passed or all failed", key="raft.sample_weight"),
+    ALL_ALIKE: SkipReason("of prompts whose samples all have the same reward"),
 }
 
 

@@ -6,20 +6,25 @@ import math
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from statistics import fmean
 
 from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, TIMEOUT, UNDECIDED, Task, VerifiedSample
-from haloforge.run.folders.statistics import CycleEntry, Evaluation
+from haloforge.run.folders.statistics import REWARD, CycleEntry, Evaluation
 from haloforge.run.rollout.significance import compute_wilson_interval
-from haloforge.run.rollout.verified import drop_duplicates, group_by_prompt, is_solved, is_solved_leniently
-
-
-def select_decided(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
-    """Leave out the samples whose status is `unknown` or `infra_error`, which count in no rate."""
-    return [one for one in verified if one.result.status not in UNDECIDED]
+from haloforge.run.rollout.verified import (
+    drop_duplicates,
+    find_good,
+    get_score,
+    group_by_prompt,
+    is_solved_leniently,
+    select_decided,
+)
 
 
 def name_criterion(prompts: Mapping[str, Task]) -> str:
     """Name the status that solves these prompts: passed, compiled, or mixed if they differ in it."""
+    if any(prompt.is_scored for prompt in prompts.values()):
+        return REWARD
     kinds = {prompt.has_checks for prompt in prompts.values()}
     return "mixed" if len(kinds) > 1 else "passed" if kinds != {False} else "compiled"
 
@@ -30,14 +35,19 @@ def summarise_samples(verified: Sequence[VerifiedSample], prompts: Mapping[str, 
     programs = [one for one in decided if prompts[one.sample.prompt_id].tests_kind != "answers"]
     if all(one.result.level == "custom" and one.result.status not in (COMPILED, COMPILE_ERROR) for one in programs):
         programs = []  # a user's class that only says pass or fail tells nothing about compiling
-    good = [one for one in decided if is_solved(one, prompts[one.sample.prompt_id])]
+    good_ids = find_good(decided, prompts)
+    good = [scored for scored in decided if scored.sample.id in good_ids]
+    criterion = name_criterion(prompts)
+    scores = [get_score(scored, prompts[scored.sample.prompt_id]) for scored in decided]
+    mean_score = fmean(scores) if scores else None
     cpu = sum(one.result.cpu_s for one in decided if not one.result.cached)
     lost = sum(one.result.cpu_s for one in decided if one.result.status == TIMEOUT and not one.result.cached)
     return {
         "samples": len(verified),
         "verified": len(decided),
-        "criterion": name_criterion(prompts),
-        "pass_rate": ratio(len(good), len(decided)),
+        "criterion": criterion,
+        "pass_rate": None if criterion == REWARD else mean_score,
+        "mean_reward": mean_score if criterion == REWARD else None,
         "compile_rate": ratio(sum(one.result.status in BUILT for one in programs), len(programs)),
         "undecided_because": find_commonest_reason(verified),
         "statuses": dict(sorted(Counter(one.result.status for one in verified).items())),
@@ -53,10 +63,28 @@ def summarise_samples(verified: Sequence[VerifiedSample], prompts: Mapping[str, 
     }
 
 
+def list_prompt_rewards(
+    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], counts: Mapping[str, int]
+) -> list[float]:
+    """List each prompt's mean reward, or the share of its `counts` requests that gave a right, finished answer."""
+    groups = group_by_prompt(select_decided(verified))
+    rewards = []
+    for id_, count in counts.items():
+        prompt = prompts[id_]
+        group = groups.get(id_, [])
+        if not prompt.is_scored:
+            finished = [scored for scored in group if scored.sample.finish_reason == "stop"]
+            rewards.append(sum(get_score(scored, prompt) for scored in finished) / count)
+        elif group:
+            rewards.append(fmean(get_score(scored, prompt) for scored in group))
+    return rewards
+
+
 def count_prompt_outcomes(decided: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> dict[str, int]:
     """Count the prompts that these samples solve always, sometimes and never."""
-    groups = group_by_prompt(decided).items()
-    return count_outcomes((sum(is_solved(one, prompts[id_]) for one in group), len(group)) for id_, group in groups)
+    good = find_good(decided, prompts)
+    groups = group_by_prompt(decided).values()
+    return count_outcomes((sum(scored.sample.id in good for scored in group), len(group)) for group in groups)
 
 
 def count_outcomes(prompts: Iterable[tuple[int, int]]) -> dict[str, int]:
@@ -95,7 +123,8 @@ def summarise_evaluation(verified: Sequence[VerifiedSample], prompts: Mapping[st
     """Solved shares of one held-out set, by temperature, with 95% intervals over the prompts.
 
     Returns {"prompts", "greedy", "greedy_ci", "pass_at_1", "pass_at_1_ci", "temperatures": {"0.3": …}, "refused"}:
-    `greedy` is the share solved by greedy decoding, `pass_at_1` the mean over samples at T = 1.0.
+    `greedy` is the share solved by greedy decoding, `pass_at_1` the mean over samples at T = 1.0. With a
+    reward function, they are mean rewards.
     """
     by_temperature: dict[float, list[VerifiedSample]] = {}
     for one in select_decided(verified):
@@ -107,7 +136,7 @@ def summarise_evaluation(verified: Sequence[VerifiedSample], prompts: Mapping[st
     others = {}
     for temperature, group in sorted(by_temperature.items()):
         shares = [
-            sum(is_solved(one, prompts[p]) for one in of_prompt) / len(of_prompt)
+            sum(get_score(scored, prompts[p]) for scored in of_prompt) / len(of_prompt)
             for p, of_prompt in group_by_prompt(group).items()
         ]
         mean, half = compute_mean_with_interval(shares)

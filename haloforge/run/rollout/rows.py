@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any, cast
 
 from haloforge.core.files import RowFile, sync_paths
-from haloforge.core.records import INFRA_ERROR, UNDECIDED, Sample, Task, VerifiedSample, VerifyResult
+from haloforge.core.records import INFRA_ERROR, SCORED, UNDECIDED, Sample, Task, VerifiedSample, VerifyResult
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.run import make_sample_row, make_verdict_row, parse_sample_row, parse_verdict_row
 from haloforge.run.rollout.verified import is_solved, sort_by_prompt
@@ -83,4 +83,6 @@ def _digest(text: str) -> str:
 def count_verdict(stage: Stage, sample: Sample, result: VerifyResult, prompts: Mapping[str, Task]) -> None:
     stage.done += 1
     stage.statuses[result.status] += 1
+    if result.status == SCORED:
+        stage.reward_sum += result.reward or 0.0
     stage.solved += is_solved(VerifiedSample(sample, result), prompts[sample.prompt_id])

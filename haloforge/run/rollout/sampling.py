@@ -2,8 +2,9 @@
 
 It needs a generator, a verifier and two files of rows, but no trainer and no run folder.
 
-A prompt's samples are asked for together, and each is verified as soon as it is finished. The next prompt follows once
-fewer than `generation.batch_size` × `raft.samples_per_prompt` requests are open; `Backlog` says when they pause.
+A prompt's samples are asked for together, and each is verified as soon as it is finished. Only a reward function waits
+for all of them. The next prompt follows once fewer than `generation.batch_size` × `raft.samples_per_prompt` requests
+are open; `Backlog` says when they pause.
 """
 
 from __future__ import annotations
@@ -42,6 +43,7 @@ class Verifier(Protocol):
     @property
     def slots(self) -> int: ...
     async def verify(self, sample: Sample, prompt: Task) -> VerifyResult: ...
+    async def score_batch(self, answers: Sequence[Answer]) -> list[VerifyResult]: ...
     def busy_seconds(self) -> dict[str, float]: ...
 
 
@@ -107,74 +109,125 @@ class RolloutRunner:
             on_requested: called once the generator has the last request.
             on_paused: gets each answer that has used up its request's budget. It is not stored or verified here.
         """
-        verifier, asked, running, tokens = self.verifier, list[str](), 0, 0
-        waiting: asyncio.Queue[Sample | None] = asyncio.Queue()
-        backlog = Backlog(high=self.in_flight, low=max(4 * verifier.slots, self.in_flight // 4))
-        finished, faults = asyncio.Event(), faults or self.make_fault_counter()
-        generating, busy_before, start = BusyClock(), verifier.busy_seconds(), time.monotonic()
+        filling = _Filling(self, rows, prompts, stage, faults or self.make_fault_counter(), while_generating, on_paused)
+        busy_before = self.verifier.busy_seconds()
+        start = time.monotonic()
 
-        async def generate_all(requesting: asyncio.TaskGroup) -> None:
-            nonlocal running
-            for _, of_prompt in groupby(requests, key=lambda request: request.prompt.id):
-                while running >= self.in_flight:
-                    finished.clear()
-                    await finished.wait()
-                await backlog.wait_for_room()
-                for request in of_prompt:
-                    asked.append(request.id)
-                    if request.id not in rows.samples:
-                        running += 1
-                        requesting.create_task(generate(request))
-                    elif request.id not in rows.results:
-                        queue(rows.samples[request.id])
+        await filling.run(requests, on_requested)
 
-        async def generate(request: SampleRequest) -> None:
-            nonlocal running, tokens
-            stage.in_flight += 1
-            with generating, while_generating():
-                sample = await self.generator.sample(request)
-            running -= 1
-            finished.set()
-            tokens += len(sample.token_ids) - len(request.begun)
-            stage.in_flight -= 1
-            stage.tokens += len(sample.token_ids) - len(request.begun)
-            if sample.finish_reason == PAUSED:
-                return on_paused(sample)
-            stage.generated += 1
-            rows.add_sample(sample, request.prompt)
-            if request.id not in rows.results:
-                queue(sample)
-
-        def queue(sample: Sample) -> None:
-            backlog.add()
-            stage.waiting += 1
-            waiting.put_nowait(sample)
-
-        async def verify() -> None:
-            while (sample := await waiting.get()) is not None:
-                prompt = prompts[sample.prompt_id]
-                result = await self.cache.judge(Answer(sample.text, prompt), partial(verifier.verify, sample, prompt))
-                backlog.take()
-                stage.waiting -= 1
-                count_verdict(stage, sample, result, prompts)
-                rows.add_result(sample, prompt, result)
-                faults.count(result, len(rows.results))
-            waiting.put_nowait(None)  # ends the next worker too
-
-        async with asyncio.TaskGroup() as verifying:
-            verifying.create_task(fill_slots(lambda: verifier.slots, verify))
-            async with asyncio.TaskGroup() as requesting:
-                await generate_all(requesting)
-                await asyncio.sleep(0)  # lets the last requests start
-                on_requested()
-            waiting.put_nowait(None)
-        busy = verifier.busy_seconds()
+        busy = self.verifier.busy_seconds()
         seconds: StageSeconds = {
-            "generate": generating.seconds,
+            "generate": filling.generating.seconds,
             "verify": max((busy[name] - busy_before.get(name, 0.0) for name in busy), default=0.0),
             "generate_and_verify": time.monotonic() - start,
         }
-        return Rollout(rows.select(asked), seconds, tokens)
+        return Rollout(rows.select(filling.asked), seconds, filling.tokens)
+
+
+@dataclass
+class _Filling:
+    """One call of `RolloutRunner.fill`: generator and verifiers work at once, with a queue between them."""
+
+    runner: RolloutRunner
+    rows: RolloutRows
+    prompts: Mapping[str, Task]
+    stage: Stage
+    faults: FaultCounter
+    while_generating: Callable[[], AbstractContextManager[None]]
+    on_paused: Callable[[Sample], None]
+
+    def __post_init__(self) -> None:
+        self.asked: list[str] = []
+        self.tokens = 0
+        self.generating = BusyClock()
+
+        self._open_requests = 0
+        self._request_finished = asyncio.Event()
+        self._batches: asyncio.Queue[list[Sample] | None] = asyncio.Queue()
+        """What waits for the verifiers. None ends them."""
+        in_flight = self.runner.in_flight
+        self._backlog = Backlog(high=in_flight, low=max(4 * self.runner.verifier.slots, in_flight // 4))
+
+    async def run(self, requests: Iterable[SampleRequest], on_requested: Callable[[], None]) -> None:
+        async with asyncio.TaskGroup() as verifying:
+            verifying.create_task(fill_slots(lambda: self.runner.verifier.slots, self._verify_batches))
+
+            async with asyncio.TaskGroup() as requesting:
+                for _, of_prompt in groupby(requests, key=lambda request: request.prompt.id):
+                    await self._wait_for_room()
+                    self._request(list(of_prompt), requesting)
+                await asyncio.sleep(0)  # lets the last requests start
+                on_requested()
+            self._batches.put_nowait(None)
+
+    async def _wait_for_room(self) -> None:
+        while self._open_requests >= self.runner.in_flight:
+            self._request_finished.clear()
+            await self._request_finished.wait()
+        await self._backlog.wait_for_room()
+
+    def _request(self, requests: list[SampleRequest], requesting: asyncio.TaskGroup) -> None:
+        """Ask for those samples of one prompt that are not stored yet."""
+        ids = [request.id for request in requests]
+        self.asked += ids
+        batches = [ids] if requests[0].prompt.is_scored else [[id_] for id_ in ids]
+
+        by_id = dict(zip(ids, requests, strict=True))
+        for batch in batches:
+            self._queue_if_complete(batch)
+            for id_ in batch:
+                if id_ not in self.rows.samples:
+                    self._open_requests += 1
+                    requesting.create_task(self._generate(by_id[id_], batch))
+
+    async def _generate(self, request: SampleRequest, batch: list[str]) -> None:
+        self.stage.in_flight += 1
+        with self.generating, self.while_generating():
+            sample = await self.runner.generator.sample(request)
+        self.stage.in_flight -= 1
+        self._open_requests -= 1
+        self._request_finished.set()
+
+        new_tokens = len(sample.token_ids) - len(request.begun)
+        self.tokens += new_tokens
+        self.stage.tokens += new_tokens
+        if sample.finish_reason == PAUSED:
+            return self.on_paused(sample)
+
+        self.stage.generated += 1
+        self.rows.add_sample(sample, request.prompt)
+        self._queue_if_complete(batch)
+
+    def _queue_if_complete(self, batch: list[str]) -> None:
+        is_generated = all(id_ in self.rows.samples for id_ in batch)
+        is_verified = all(id_ in self.rows.results for id_ in batch)
+        if is_generated and not is_verified:
+            self._backlog.add(len(batch))
+            self.stage.waiting += len(batch)
+            self._batches.put_nowait([self.rows.samples[id_] for id_ in batch])
+
+    async def _verify_batches(self) -> None:
+        while (batch := await self._batches.get()) is not None:
+            prompt = self.prompts[batch[0].prompt_id]
+            results = await self._verify(batch, prompt)
+            self._backlog.take(len(batch))
+            self.stage.waiting -= len(batch)
+
+            for sample, result in zip(batch, results, strict=True):
+                if sample.id not in self.rows.results:  # an interruption may have left a batch half written
+                    count_verdict(self.stage, sample, result, self.prompts)
+                    self.rows.add_result(sample, prompt, result)
+                    self.faults.count(result, len(self.rows.results))
+        self._batches.put_nowait(None)  # ends the next worker too
+
+    async def _verify(self, batch: list[Sample], prompt: Task) -> list[VerifyResult]:
+        verifier = self.runner.verifier
+        if prompt.is_scored:
+            answers = [Answer(sample.text, prompt, id=sample.id, token_ids=sample.token_ids) for sample in batch]
+            return await verifier.score_batch(answers)
+
+        (sample,) = batch
+        return [await self.runner.cache.judge(Answer(sample.text, prompt), partial(verifier.verify, sample, prompt))]
 
 
 class Backlog:
@@ -190,13 +243,13 @@ class Backlog:
         self._open = asyncio.Event()
         self._open.set()
 
-    def add(self) -> None:
-        self._waiting += 1
+    def add(self, samples: int = 1) -> None:
+        self._waiting += samples
         if self._waiting >= self._high:
             self._open.clear()
 
-    def take(self) -> None:
-        self._waiting -= 1
+    def take(self, samples: int = 1) -> None:
+        self._waiting -= samples
         if self._waiting <= self._low:
             self._open.set()
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import hashlib
+import statistics
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from haloforge.core.records import COMPILED, PASSED, Task, VerifiedSample
+from haloforge.core.records import COMPILED, PASSED, SCORED, UNDECIDED, Task, VerifiedSample
 
 
 def is_solved(one: VerifiedSample, prompt: Task) -> bool:
@@ -22,6 +24,39 @@ def solves(status: str, metadata: Mapping[str, Any], has_checks: bool) -> bool:
     """A prompt with tests is solved by `passed`; one without by `compiled`, where it was built and not only checked."""
     built = status == COMPILED and not metadata.get("check_only")
     return status == PASSED or (built and not has_checks)
+
+
+def compute_score(status: str, reward: float | None, metadata: Mapping[str, Any], has_checks: bool) -> float:
+    """Return what a decided verdict counts in every figure: a reward function's number, or else 1 if it solves."""
+    if status == SCORED and reward is not None:
+        return reward
+    return float(solves(status, metadata, has_checks))
+
+
+def get_score(scored: VerifiedSample, prompt: Task) -> float:
+    result = scored.result
+    return compute_score(result.status, result.reward, result.metadata, prompt.has_checks)
+
+
+def find_good(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> set[str]:
+    """Return the ids of the samples that solve their prompt, or that a reward function puts above its mean."""
+    good = set()
+    for id_, group in group_by_prompt(select_decided(verified)).items():
+        scores = [get_score(scored, prompts[id_]) for scored in group]
+        # This mean is exact. With a rounded one, equal rewards could all lie above it.
+        bar = statistics.mean(scores) if prompts[id_].is_scored else 0.0
+        good |= {scored.sample.id for scored, score in zip(group, scores, strict=True) if score > bar}
+    return good
+
+
+def select_decided(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
+    """Leave out the samples whose status is `unknown` or `infra_error`, which count in no rate."""
+    return [scored for scored in verified if scored.result.status not in UNDECIDED]
+
+
+def hash_sample(seed: int, scored: VerifiedSample) -> str:
+    """Return a sort key that gives a seeded random order."""
+    return hashlib.sha256(f"{seed}\0{scored.sample.id}".encode()).hexdigest()
 
 
 def drop_duplicates(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:

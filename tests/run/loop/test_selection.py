@@ -12,9 +12,11 @@ from hypothesis import strategies as st
 
 from haloforge.config import RaftBlock, RaftConfig
 from haloforge.core.records import COMPILED, NO_CODE, PASSED, STATUSES, UNDECIDED, UNKNOWN, WRONG_ANSWER
-from haloforge.run.loop.selection import find_skip_reason, select_best, select_samples, select_uniform
+from haloforge.run.loop.selection import select_samples, select_uniform
 from haloforge.run.loop.update_planning import Update
+from haloforge.run.objectives.raft import select_best
 from haloforge.run.reports.skip_reasons import SKIP_REASONS
+from haloforge.run.rollout.eligibility import find_skip_reasons
 from tests.support.fakes import judged, prompt
 
 PROMPTS = {id: prompt(id) for id in ("easy", "hard", "other")}
@@ -96,7 +98,7 @@ def test_every_sample_is_kept_or_counted_under_a_reason_that_has_words(drawn, se
     kept, left_out = select_best(samples, PROMPTS, raft, 1)[:2]
     assert len(kept) + left_out.total() == len(samples)
     assert set(left_out) <= set(SKIP_REASONS)
-    assert all(find_skip_reason(j, PROMPTS[j.sample.prompt_id], raft) is None for j in kept)
+    assert not any(find_skip_reasons(kept, PROMPTS, raft).values())
 
 
 def test_a_prompt_without_tests_is_solved_by_compiling():

@@ -1,0 +1,211 @@
+"""Runs a user's verifier or reward in the main thread of a process of its own.
+
+There it may set alarms, start child processes, await and print. If it hangs or crashes, only that process is lost: it
+is killed with its children, the verdict names the task, and the next call starts another.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+from multiprocessing.connection import Connection, Pipe
+from pathlib import Path
+from typing import Any
+
+import haloforge
+from haloforge.core.errors import BadInput, HaloforgeError
+from haloforge.core.records import Answer, VerifyResult
+from haloforge.judge.verifiers import custom
+from haloforge.judge.verifiers.base import Verifier, explain_error, make_json_values, make_lost_verdict, verdict
+from haloforge.judge.verifiers.functions import RewardVerifier
+from haloforge.judge.verifiers.registry import get_verifier
+
+CALL_TIMEOUT_S = 600.0
+"""The default of `call_timeout_s`, and the time that a process has to import the user's code."""
+TIMEOUTS_PER_CALL = 20
+"""A verifier's `timeout` is for one program, and a call may run several."""
+CLEANUP_S = 5.0
+_START = "import sys; sys.path.insert(0, sys.argv[1]); from {module} import serve; serve(int(sys.argv[2]))"
+
+
+@dataclass(frozen=True)
+class _Setup:
+    """What a new process needs to build the verifier that its parent has."""
+
+    kind: str
+    arguments: Mapping[str, Any]
+    import_path: list[str]
+    installed_code: Mapping[str, tuple[Path, str]]
+
+
+class VerifierProcesses:
+    """Has a process for each thread that asks at the same time. They are started on first use."""
+
+    def __init__(self, kind: str, arguments: Mapping[str, Any], name: str) -> None:
+        """Args: name: what verdicts call the verifier. Raises BadInput for a bad time limit."""
+        self._kind = kind
+        self._arguments = {**arguments, "max_workers": 1}
+        self._name = name
+        self._timeout_s = _choose_timeout(arguments)
+        self._idle: list[_Process] = []
+        self._running: set[_Process] = set()
+
+    def judge(self, answers: Sequence[Answer]) -> list[VerifyResult]:
+        """Return the verdicts on one task's answers. Raises the HaloforgeError that the verifier does."""
+        process = self._take()
+        try:
+            if not process.is_ready:
+                setup = _Setup(self._kind, self._arguments, sys.path, custom.installed_code)
+                process.call(setup, max(CALL_TIMEOUT_S, self._timeout_s))
+                process.is_ready = True
+            results: list[VerifyResult] = process.call(list(answers), self._timeout_s)
+        except _ProcessFailed as e:
+            self._kill(process)
+            return [make_lost_verdict(f"verifier {self._name} failed", answers[0].task, str(e))] * len(answers)
+        except BaseException:
+            self._kill(process)
+            raise
+
+        self._idle.append(process)
+        return results
+
+    def close(self) -> None:
+        while self._idle:
+            self._idle.pop().finish()
+        for process in list(self._running):
+            self._kill(process)
+
+    def _take(self) -> _Process:
+        with suppress(IndexError):  # looking first would race with other threads
+            return self._idle.pop()
+        process = _Process()
+        self._running.add(process)
+        return process
+
+    def _kill(self, process: _Process) -> None:
+        self._running.discard(process)
+        process.kill()
+
+
+def _choose_timeout(arguments: Mapping[str, Any]) -> float:
+    per_program = arguments.get("timeout")
+    default = TIMEOUTS_PER_CALL * per_program if isinstance(per_program, int | float) else CALL_TIMEOUT_S
+    seconds = arguments.get("call_timeout_s", default)
+    if not isinstance(seconds, int | float) or not 0 < seconds < 1e6:
+        raise BadInput(f"the verifier's call_timeout_s is {seconds!r}; expected a number above 0 and below 1e6")
+    return seconds
+
+
+class _ProcessFailed(Exception):
+    """The process hangs, or is gone."""
+
+
+class _Process:
+    """The parent's end of one process."""
+
+    def __init__(self) -> None:
+        self.is_ready = False
+        self._connection, childs_end = Pipe()
+        root = Path(haloforge.__file__).parents[1]
+        with closing(childs_end):
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-c", _START.format(module=__name__), str(root), str(childs_end.fileno())],
+                stdin=subprocess.PIPE,  # see `_end_with_parent`
+                stdout=2,  # standard output may be for verdicts
+                pass_fds=[childs_end.fileno()],
+                start_new_session=True,
+            )
+
+    def call(self, message: object, timeout_s: float) -> Any:
+        try:
+            self._connection.send(message)
+            if not self._connection.poll(timeout_s):
+                raise _ProcessFailed(
+                    f"it did not return within {timeout_s:g} s; if it needs longer, raise its argument call_timeout_s"
+                )
+            reply = self._connection.recv()
+        except (EOFError, OSError) as e:
+            raise _ProcessFailed(f"its process ended with exit code {self.kill()}") from e
+
+        if isinstance(reply, Exception):
+            raise reply
+        return reply
+
+    def finish(self) -> None:
+        """Give the verifier time for its `cleanup`."""
+        with suppress(OSError, subprocess.TimeoutExpired):
+            self._connection.send(None)
+            self._process.wait(CLEANUP_S)
+        self.kill()
+
+    def kill(self) -> int:
+        """End the process with all that it started, and return its exit code."""
+        assert self._process.stdin is not None
+        if not self._process.stdin.closed:
+            with suppress(subprocess.TimeoutExpired):  # one that is just ending keeps its own exit code
+                self._process.wait(0.1)
+            with suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGKILL)
+            self._process.stdin.close()
+            self._connection.close()
+        return self._process.wait()
+
+
+# ── in the child ────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def serve(descriptor: int) -> None:
+    """Build the verifier, then answer calls until the parent has no more."""
+    _end_with_parent(descriptor)
+    sys.stdout = sys.stderr  # that is not buffered, so a killed process has shown its last words
+
+    # A child of the reward's that kept the connection open would hide a crash from the parent.
+    os.set_inheritable(descriptor, False)
+    connection = Connection(descriptor)
+    os.register_at_fork(after_in_child=connection.close)
+
+    setup: _Setup = connection.recv()
+    sys.path[:] = setup.import_path
+    custom.installed_code.update(setup.installed_code)
+    try:
+        verifier = get_verifier(setup.kind, **setup.arguments)
+    except HaloforgeError as e:
+        return connection.send(e)
+    connection.send(None)
+
+    with suppress(EOFError):
+        for answers in iter(connection.recv, None):
+            connection.send(_judge(verifier, answers))
+    verifier.cleanup()
+
+
+def _judge(verifier: Verifier, answers: Sequence[Answer]) -> list[VerifyResult] | Exception:
+    try:
+        if isinstance(verifier, RewardVerifier):
+            results = verifier.score(answers)
+        else:
+            results = [verdict(verifier, answer) for answer in answers]
+    except HaloforgeError as e:
+        return e
+    except Exception as e:
+        return _ProcessFailed(explain_error(e))
+    return [replace(result, metadata=make_json_values(result.metadata)) for result in results]
+
+
+def _end_with_parent(descriptor: int) -> None:
+    """Fork a guard that kills this process and its children when the parent ends, which closes standard input.
+
+    A thread would not do: a reward that hangs in a regular expression lets no other thread run.
+    """
+    if os.fork() == 0:
+        os.close(descriptor)
+        os.read(0, 1)
+        os.killpg(0, signal.SIGKILL)
+
+    with open(os.devnull) as nothing:
+        os.dup2(nothing.fileno(), 0)

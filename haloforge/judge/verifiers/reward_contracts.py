@@ -1,0 +1,212 @@
+"""Calls a reward function as the trainer that it was written for would: TRL's GRPOTrainer, or verl.
+
+The names of its parameters tell which. It gets only the keywords that it takes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import math
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from copy import deepcopy
+from dataclasses import dataclass, field
+from functools import cache
+from types import SimpleNamespace
+from typing import Any, Literal
+
+from haloforge.core.records import Answer, Task
+from haloforge.judge.tasks.messages import format_messages
+from haloforge.judge.tasks.plain import convert_types
+
+Contract = Literal["trl", "verl", "verl_batch"]
+
+TRL_KEYWORDS = ("prompts", "completions", "completion_ids", "trainer_state", "log_extra", "log_metric")
+VERL_KEYWORDS = {
+    "data_source": "data_sources",
+    "solution_str": "solution_strs",
+    "ground_truth": "ground_truths",
+    "extra_info": "extra_infos",
+}
+"""What verl passes for one sample, and the names under which its batch manager passes lists."""
+
+
+@dataclass
+class Score:
+    """What one function gives one sample."""
+
+    value: float | None
+    """None: the function abstains."""
+    extras: dict[str, Any] = field(default_factory=dict)
+    """Further figures that it returned or logged."""
+
+
+def find_contract(function: Any) -> Contract | None:
+    """Return None for anything that was written for neither trainer."""
+    try:
+        parameters = inspect.signature(function).parameters
+    except (TypeError, ValueError):
+        return None
+
+    if "solution_str" in parameters:
+        return "verl"
+    if "solution_strs" in parameters:
+        return "verl_batch"
+    takes_only_keywords = [parameter.kind for parameter in parameters.values()] == [inspect.Parameter.VAR_KEYWORD]
+    if takes_only_keywords or parameters.keys() & {"completions", "completion_ids"}:
+        return "trl"
+    return None
+
+
+def name_function(function: Any) -> str:
+    """A partial has the name of its function, and a callable object that of its class."""
+    inner = getattr(function, "func", function)
+    return str(getattr(inner, "__name__", type(inner).__name__))
+
+
+def wait_for(result: Any) -> Any:
+    """Await the result of an async function. Any other result is returned as it is."""
+    return _get_loop().run_until_complete(result) if inspect.isawaitable(result) else result
+
+
+@cache
+def _get_loop() -> asyncio.AbstractEventLoop:
+    """One loop serves all calls, because a function may keep a client that is bound to it."""
+    return asyncio.new_event_loop()
+
+
+@dataclass(frozen=True)
+class RewardFunction:
+    function: Callable[..., Any]
+    contract: Contract
+    weight: float = 1.0
+
+    @property
+    def name(self) -> str:
+        return name_function(self.function)
+
+    def takes(self, keyword: str) -> bool:
+        parameters = inspect.signature(self.function).parameters
+        return keyword in parameters or any(each.kind == each.VAR_KEYWORD for each in parameters.values())
+
+    def list_missing(self, task: Task, settings: Mapping[str, Any]) -> list[str]:
+        """List the required parameters for which neither the task's row nor the settings have a value."""
+        if self.contract == "trl":
+            offered = {*TRL_KEYWORDS, *task.metadata}
+        else:
+            offered = {VERL_KEYWORDS[name] if self.contract == "verl_batch" else name for name in _read_verl_row(task)}
+            offered |= {"solution_str", "solution_strs"}
+
+        required = [
+            name
+            for name, parameter in inspect.signature(self.function).parameters.items()
+            if parameter.default is parameter.empty
+            and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+        ]
+        return [name for name in required if name not in offered and name not in settings]
+
+    def score(self, answers: Sequence[Answer], settings: Mapping[str, Any], is_chat: bool) -> list[Score]:
+        """Score the answers to one task. Raises whatever the function does, and TypeError for a strange result.
+
+        Args:
+            settings: further keywords, as verl's `reward_kwargs`.
+            is_chat: TRL's prompts and completions are lists of messages, and not texts.
+        """
+        logged: list[dict[str, Any]] = [{} for _ in answers]
+        if self.contract == "trl":
+            results = wait_for(self._call(_make_trl_keywords(answers, is_chat, logged), settings))
+        elif self.contract == "verl_batch":
+            samples = [_make_verl_keywords(answer) for answer in answers]
+            lists = {VERL_KEYWORDS[name]: [sample[name] for sample in samples] for name in samples[0]}
+            results = wait_for(self._call(lists, settings))
+        else:
+            results = [self._call(_make_verl_keywords(answer), settings) for answer in answers]
+            if inspect.isawaitable(results[0]):
+                results = wait_for(_gather(results))
+
+        results = _read_list(results, len(answers))
+        return [_read_score(result, extras) for result, extras in zip(results, logged, strict=True)]
+
+    def _call(self, keywords: Mapping[str, Any], settings: Mapping[str, Any]) -> Any:
+        offered = {**keywords, **settings}
+        return self.function(**{name: value for name, value in offered.items() if self.takes(name)})
+
+
+async def _gather(calls: Sequence[Awaitable[Any]]) -> list[Any]:
+    return await asyncio.gather(*calls)
+
+
+def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[dict[str, Any]]) -> dict[str, Any]:
+    """Each sample gets its own copy of the row, so a function that changes a value harms no other."""
+    task = answers[0].task
+    columns = {name: value for name, value in task.metadata.items() if name not in ("prompt", "completion")}
+    keywords: dict[str, Any] = {name: [deepcopy(value) for _ in answers] for name, value in columns.items()}
+
+    prompt = task.metadata.get("prompt") or task.text
+    if is_chat:
+        if not isinstance(prompt, list):
+            prompt = [*format_messages(task.before), {"role": "user", "content": task.text}]
+        keywords["completions"] = [[{"role": "assistant", "content": answer.text}] for answer in answers]
+    else:
+        prompt = prompt if isinstance(prompt, str) else task.text
+        keywords["completions"] = [answer.text for answer in answers]
+    keywords["prompts"] = [deepcopy(prompt) for _ in answers]
+
+    keywords.pop("completion_ids", None)
+    if all(answer.token_ids is not None for answer in answers):  # a server or a file gives none
+        keywords["completion_ids"] = [list(answer.token_ids or ()) for answer in answers]
+
+    def log_extra(column: str, values: Sequence[Any]) -> None:
+        for extras, value in zip(logged, values, strict=False):
+            extras[column] = convert_types(value)
+
+    def log_metric(name: str, value: float) -> None:
+        log_extra(name, [value] * len(answers))
+
+    # Checkpoints are compared by their rewards, so a reward must not change as training goes on.
+    trainer_state = SimpleNamespace(global_step=0, max_steps=1, epoch=0.0)
+    return keywords | {"trainer_state": trainer_state, "log_extra": log_extra, "log_metric": log_metric}
+
+
+def _read_verl_row(task: Task) -> dict[str, Any]:
+    row = deepcopy(task.metadata)
+    extra_info = {"num_turns": None, "rollout_reward_scores": {}} | (row.get("extra_info") or {})
+    keywords = {"data_source": row.get("data_source"), "extra_info": extra_info}
+
+    holder = row["reward_model"] if isinstance(row.get("reward_model"), dict) else row
+    if "ground_truth" in holder:
+        keywords["ground_truth"] = holder["ground_truth"]
+    return keywords
+
+
+def _make_verl_keywords(answer: Answer) -> dict[str, Any]:
+    return _read_verl_row(answer.task) | {"solution_str": answer.text}
+
+
+def _read_list(results: Any, count: int) -> list[Any]:
+    if isinstance(results, str | Mapping) or not hasattr(results, "__iter__"):
+        raise TypeError(f"it returned {type(results).__name__}; expected a list with a reward for each completion")
+
+    listed = list(results)
+    if len(listed) != count:
+        raise TypeError(f"it returned {len(listed)} rewards for {count} completions")
+    return listed
+
+
+def _read_score(result: Any, extras: dict[str, Any]) -> Score:
+    value = convert_types(result)
+    if isinstance(value, dict):
+        if "score" not in value:
+            raise TypeError(f"it returned a dict with {', '.join(map(repr, value))}; expected one with 'score'")
+        extras = extras | value
+        value = extras.pop("score")
+    elif isinstance(value, list) and len(value) == 1:  # a reward model's logits have the shape (samples, 1)
+        value = value[0]
+
+    if value is not None and not isinstance(value, int | float):
+        raise TypeError(f"it returned a reward of type {type(value).__name__}; expected a number, or None")
+    if value is None or math.isnan(value):
+        return Score(None, extras)
+    if math.isinf(value):
+        raise TypeError(f"it returned the reward {value}; expected a finite number, or None")
+    return Score(float(value), extras)

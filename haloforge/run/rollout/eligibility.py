@@ -1,0 +1,85 @@
+"""What a verdict is worth for training: whether its sample may be imitated, and its reward beside the others."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from haloforge.config import RaftBlock
+from haloforge.core.records import SCORED, UNDECIDED, Sample, Task, VerifiedSample
+from haloforge.judge.answers.turns import remove_thoughts, shows_thought
+from haloforge.run.reports import skip_reasons
+from haloforge.run.rollout.verified import find_good, group_by_prompt, select_decided
+
+DEFAULT_THRESHOLD = 0.5
+"""Built-in verifiers give less to a program that builds with warnings, or passes few of its tests."""
+
+
+def score_sample(scored: VerifiedSample) -> float:
+    """Return the reward, or for a rewarded failure the share of its tests that passed.
+
+    A failure's reward tells how far the program got, so an empty one earns more than one that crashes on its last test.
+    """
+    result = scored.result
+    is_partial = result.reward and result.total and not result.success
+    return result.passed / result.total if is_partial else result.reward or 0.0
+
+
+def find_skip_reasons(
+    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], raft: RaftBlock
+) -> dict[str, str | None]:
+    """Return, by sample id, why a sample may not be imitated, or None if it may."""
+    good = find_good(verified, prompts)
+    return {scored.sample.id: _find_skip_reason(scored, scored.sample.id in good, raft) for scored in verified}
+
+
+def _find_skip_reason(scored: VerifiedSample, is_good: bool, raft: RaftBlock) -> str | None:
+    result = scored.result
+    score = score_sample(scored)
+    if result.status in UNDECIDED:
+        return result.status
+    if scored.sample.finish_reason != "stop":
+        return _explain_missing_end(scored.sample, is_good)
+    if result.metadata.get("check_only"):
+        return skip_reasons.ONLY_CHECKED if result.success else result.status
+
+    if not is_good:
+        if result.status == SCORED:
+            return skip_reasons.NOT_ABOVE_MEAN
+        if not (raft.partial_credit and score > 0):
+            return result.status
+
+    # A user's own rewards may have any range, so no default threshold can suit them.
+    if is_good and result.trust == "custom":
+        is_enough = raft.reward_threshold is None or score >= raft.reward_threshold
+    else:
+        threshold = DEFAULT_THRESHOLD if raft.reward_threshold is None else raft.reward_threshold
+        is_enough = score > 0 and score >= threshold
+    return None if is_enough else skip_reasons.LOW_REWARD
+
+
+def _explain_missing_end(sample: Sample, is_right: bool) -> str:
+    if sample.finish_reason == "repetition":
+        return skip_reasons.REPETITIVE
+    if is_right:
+        return skip_reasons.RIGHT_BUT_CUT_OFF
+    in_thought = shows_thought(sample.text) and not remove_thoughts(sample.text).strip()
+    return skip_reasons.CUT_OFF_IN_THOUGHT if in_thought else skip_reasons.CUT_OFF
+
+
+def list_rewards(
+    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], raft: RaftBlock
+) -> list[dict[str, float]]:
+    """List, for each prompt, the rewards of its samples by id. Samples without a verdict have none.
+
+    A reward function's number counts as it is. Any other verdict counts as 1 if its sample may be imitated, and else as
+    0, so that a program which merely compiles gains nothing.
+    """
+    reasons = find_skip_reasons(verified, prompts, raft)
+
+    def get_reward(scored: VerifiedSample) -> float:
+        if scored.result.status == SCORED:
+            return score_sample(scored)
+        return float(reasons[scored.sample.id] is None)
+
+    groups = group_by_prompt(select_decided(verified)).values()
+    return [{scored.sample.id: get_reward(scored) for scored in group} for group in groups]

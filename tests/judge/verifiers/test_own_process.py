@@ -1,0 +1,111 @@
+"""A user's reward runs in the main thread of a process that can be killed."""
+
+import subprocess
+import sys
+from contextlib import closing
+
+import pytest
+
+from haloforge.judge.judge import Judge
+from tests.support.processes import gone
+
+SOURCE = """
+import multiprocessing, os, re, signal, subprocess
+from haloforge.judge.verifiers import Verifier, VerifyResult
+
+print("importing")
+
+
+def square(number):
+    return number * number
+
+
+def act(text):
+    print("judging", text)
+    if text == "alarm":
+        signal.signal(signal.SIGALRM, signal.SIG_IGN)
+    if text == "spawn":
+        with multiprocessing.get_context("spawn").Pool(1) as pool:
+            return pool.apply(square, [3])
+    if text.startswith("hang"):
+        child = subprocess.Popen(["sleep", "600"])
+        with open(text.split()[1], "w") as file:
+            print(os.getpid(), child.pid, file=file)
+        re.match("(a*)*b", "a" * 99)
+    if text == "crash":
+        os._exit(7)
+    if text == "raise":
+        raise KeyError("column")
+    return 1
+
+
+def function(completions):
+    return [act(text) for text in completions]
+
+
+def share(completions):
+    return [1 / len(completions)] * len(completions)
+
+
+class Class(Verifier):
+    async def verify(self, code, task=None):
+        return VerifyResult(True, act(code))
+"""
+
+
+@pytest.fixture
+def file(tmp_path):
+    # Each test has a name of its own, as each command has a process of its own.
+    path = tmp_path / f"{tmp_path.name}.py"
+    path.write_text(SOURCE)
+    return path
+
+
+def ask(judge, text):
+    return judge.verify(judge.read_rows([{"id": "row 7", "prompt": "Act.", "completion": text}])[0])
+
+
+@pytest.mark.parametrize("name", ["function", "Class"])
+def test_it_may_set_alarms_spawn_and_print_and_each_fault_costs_one_call(file, name, capfd):
+    pids = file.with_suffix(".pids")
+    with closing(Judge(f"{file}:{name}", {"call_timeout_s": 30})) as judge:
+        assert ask(judge, "alarm").reward == 1
+        assert ask(judge, "spawn").reward == 9
+
+        for text, words in {"raise": "KeyError: 'column'", "crash": "exit code 7"}.items():
+            lost = ask(judge, text)
+            assert (lost.status, "'row 7'" in lost.details, words in lost.error) == ("infra_error", True, True)
+            assert ask(judge, "go on").reward == 1
+
+    with closing(Judge(f"{file}:{name}", {"call_timeout_s": 2})) as judge:
+        assert "did not return within 2 s" in ask(judge, f"hang {pids}").error
+        assert gone([*map(int, pids.read_text().split())])
+        assert ask(judge, "go on").reward == 1
+
+    printed = capfd.readouterr()
+    assert not printed.out
+    assert "judging alarm" in printed.err
+
+
+def test_a_reward_that_hangs_ends_with_a_command_that_is_killed(file):
+    pids = file.with_suffix(".pids")
+    script = f"""
+import os, threading, time
+from haloforge.judge.judge import Judge
+rows = [{{"prompt": "Act.", "completion": "hang {pids}"}}]
+threading.Thread(target=Judge("{file}:function").judge_rows, args=[rows]).start()
+while not (os.path.exists("{pids}") and os.path.getsize("{pids}")):
+    time.sleep(0.05)
+os.kill(os.getpid(), 9)
+"""
+    subprocess.run([sys.executable, "-c", script], stderr=subprocess.DEVNULL, timeout=120)
+    assert gone([*map(int, pids.read_text().split())])
+
+
+def test_a_batch_is_one_prompts_answers_with_their_repeats_and_is_not_cached(file):
+    first = {"prompt": "First.", "completion": "same"}
+    second = {"prompt": "Second.", "completion": "same"}
+    with closing(Judge(f"{file}:share")) as judge:
+        rows = [first | {"id": "a"}, second, first | {"id": "b"}]
+        assert [result.reward for result in judge.judge_rows(rows)] == [0.5, 1, 0.5]
+        assert [result.reward for result in judge.judge_rows(rows[:1])] == [1]

@@ -125,7 +125,8 @@ def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> A
     mutants = [*pick_evenly(list_mutants(program.code, language), count)]
     if language == "python":
         mutants += list_cheats(bare, name)
-    tried, weak = 0, []
+    tried = 0
+    weak = []
     differs = _Difference(bare, program.code, language, name, runner)
     for change in mutants:
         verdict = judge.verify(Answer(change.code, bare, as_it_stands=True))
@@ -150,7 +151,11 @@ class _Difference:
     """Looks for an input on which an answer differs from the reference."""
 
     def __init__(self, task: Task, reference: str, language: str, name: str, runner: OutputRunner) -> None:
-        self.task, self.reference, self.language, self.name, self.runner = task, reference, language, name, runner
+        self.task = task
+        self.reference = reference
+        self.language = language
+        self.name = name
+        self.runner = runner
         self._inputs: list[str] = []
         self._outputs: list[bytes] = []
 
@@ -272,7 +277,8 @@ def judge_wrong_functions(
 
     Args: right: the verdict on the reference. count: how many mutants of it to try.
     """
-    head, language = _find_head(task), task.language or "python"
+    head = _find_head(task)
+    language = task.language or "python"
     form = "{}\n    {}\n" if language == "python" else "{}{{ {} }}\n"
     bodies = [] if task.place else list_stub_bodies(head, language)  # the gate tries these
     stubs = [Mutant(form.format(head, body), words, solves_nothing=True) for words, body in bodies]
@@ -303,7 +309,9 @@ def explain_loose_hold(verdicts: Iterable[tuple[Mutant, bool]]) -> str:
 
 def _find_head(task: Task) -> str:
     """Return the reference up to the function's body, or "" if it is not a function in one of the task's files."""
-    code, language, file = task.reference or "", task.language or "python", task.files.get(task.code_path or "", "")
+    code = task.reference or ""
+    language = task.language or "python"
+    file = task.files.get(task.code_path or "", "")
     if place := task.place:
         is_whole = code.count("\n") > place.lines[1] - place.lines[0] + 1
         return "\n".join(code.split("\n")[: place.body[0] - place.first]) if is_whole else ""

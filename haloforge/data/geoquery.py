@@ -18,9 +18,11 @@ from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.prompts import parse_task
 
-REPOSITORY, COMMIT = "jkkummerfeld/text2sql-data", "5050bad2309a93636ea4788d3660c9202bf11e0e"
+REPOSITORY = "jkkummerfeld/text2sql-data"
+COMMIT = "5050bad2309a93636ea4788d3660c9202bf11e0e"
 URL = f"https://raw.githubusercontent.com/{REPOSITORY}/{COMMIT}/data"
-QUESTIONS, DATABASE = "geography.json", "geography-db.added-in-2020.sqlite"
+QUESTIONS = "geography.json"
+DATABASE = "geography-db.added-in-2020.sqlite"
 SHA256 = {
     QUESTIONS: "b20ad8ed357029c9efa49aa64434729f624591850f66b1137cabcc0e45273c1b",
     DATABASE: "98955372123cd9a8e761b00c2c67fbf221f1b8699927add538b53154c702dd3c",
@@ -51,7 +53,8 @@ def read_split(split: str, folder: Path | None) -> list[Row]:
         return _keep_usable(rows, "test")
     train = _keep_usable(rows, "train")
     random.Random(0).shuffle(train)
-    aside, train = train[:SET_ASIDE], train[SET_ASIDE:]
+    aside = train[:SET_ASIDE]
+    train = train[SET_ASIDE:]
     if split == "dev":
         return [*_keep_usable(rows, "dev"), *aside]
     examples = [row for id_ in EXAMPLES for row in train if row["id"] == id_]
@@ -68,10 +71,12 @@ def _read_questions(file: Path, database: Path) -> Iterator[Row]:
     """The set groups questions by the form of their query, with variables for names. `tags` names that form."""
     for form, query in enumerate(json.loads(file.read_bytes())):
         for number, sentence in enumerate(query["sentences"]):
-            text, sql = sentence["text"], _shorten(query["sql"][0])
+            text = sentence["text"]
+            sql = _shorten(query["sql"][0])
             values = {one["name"]: one["example"] for one in query["variables"]} | sentence["variables"]
             for name, value in values.items():
-                text, sql = text.replace(name, value), sql.replace(f'"{name}"', f"'{value}'")
+                text = text.replace(name, value)
+                sql = sql.replace(f'"{name}"', f"'{value}'")
             about = {"tags": [f"form {form}"], "published_split": sentence["question-split"]}
             yield {
                 "id": f"geoquery/{form}/{number}",

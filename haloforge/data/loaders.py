@@ -16,7 +16,9 @@ class SetLoader:
 
     def __init__(self, limit: int | None = None, split: str | None = None, input: str | None = None) -> None:
         """Args: as the options of `haloforge data prepare`."""
-        self._limit, self._split, self._input = limit, split, input
+        self._limit = limit
+        self._split = split
+        self._input = input
 
     def load(self) -> list[Task]:
         """Read the tasks, from the hub or its cache unless `input` names a file or folder. Raises BadInput."""

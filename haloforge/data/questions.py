@@ -55,7 +55,8 @@ class _Columns:
     hints: list[str]
 
     def make_task_row(self, row: Row) -> Row:
-        question, hints = row.get(self.question), [str(row.get(name) or "").strip() for name in self.hints]
+        question = row.get(self.question)
+        hints = [str(row.get(name) or "").strip() for name in self.hints]
         cells = [row.get(name) for name in self.references]
         queries = [one for cell in cells for one in (cell if isinstance(cell, list) else [cell]) if one]
         used = (self.question, *self.references, *self.hints, *QUERY_FIELDS)
@@ -77,7 +78,9 @@ def read_questions(file: Path, database: ShownDatabase, allow_weak: bool = False
         columns = _find_columns([row for _, row in rows], tables, file)
         rows = [(place, columns.make_task_row(row)) for place, row in rows]
     shown = {"show_tables": [*database.tables], "show_values": database.values}
-    tasks, left_out, ids = [], {}, {}
+    tasks = []
+    left_out = {}
+    ids = {}
     for place, row in rows:
         if "prompt" in row and not row["prompt"]:
             left_out[place] = "it has no question"

@@ -14,7 +14,10 @@ from haloforge.data.overlap import assign_groups
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.prompts import parse_task
 
-TRAINING, HELD_OUT, LEFT_OUT, SURPLUS = 0, 1, -1, -2
+TRAINING = 0
+HELD_OUT = 1
+LEFT_OUT = -1
+SURPLUS = -2
 MAX_MOVED_TASKS, MAX_MOVED_FUNCTIONS = 1 / 5, 1 / 3
 """Training gives up at most these shares of its tasks and of its functions so that more functions are held out."""
 
@@ -60,7 +63,8 @@ def _move_functions(tasks: Sequence[Task], parts: Sequence[int], wanted: Mapping
     counts = Counter(part_of.values())
     sizes = Counter(task.family for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
     missing = sum(max(0, count - counts[part]) for part, count in wanted.items())
-    budget, left = MAX_MOVED_TASKS * sizes.total(), random.Random(seed).sample(sorted(sizes), len(sizes))
+    budget = MAX_MOVED_TASKS * sizes.total()
+    left = random.Random(seed).sample(sorted(sizes), len(sizes))
     for moves in range(min(missing, int(MAX_MOVED_FUNCTIONS * len(sizes))), 0, -1):
         cheapest = sorted(sizes[family] for family in left)[:moves]
         fair = min(budget - sum(cheapest[:-1]), 2 * budget / moves)  # leaves enough for the later moves
@@ -78,7 +82,8 @@ def _trim_part(tasks: Sequence[Task], parts: Sequence[int], trimmed: int, size: 
     """Cut one part down to `size` tasks, taking them from the functions that have the most."""
     rows = [row for row, part in enumerate(parts) if part == trimmed]
     random.Random(seed).shuffle(rows)
-    seen, rank = Counter[str](), {}
+    seen = Counter[str]()
+    rank = {}
     for row in rows:
         seen[tasks[row].family] += 1
         rank[row] = seen[tasks[row].family]
@@ -88,7 +93,8 @@ def _trim_part(tasks: Sequence[Task], parts: Sequence[int], trimmed: int, size: 
 
 def _find_answer(task: Task) -> str:
     """Return the task's reference, or only its body if it is a whole function."""
-    lines, place = (task.reference or "").rstrip().split("\n"), task.place
+    lines = (task.reference or "").rstrip().split("\n")
+    place = task.place
     if place and len(lines) > place.lines[1] - place.lines[0] + 1:
         lines = lines[place.body[0] - place.first : place.body[1] - place.first + 1]
     return "\n".join(lines)

@@ -16,7 +16,8 @@ from haloforge.core.errors import BadInput
 from haloforge.data.hub import fetch_pinned_files
 from haloforge.judge.tasks.files import Row
 
-REPOSITORY, COMMIT = "xiye17/StructuredRegex", "7d49aa2a176677fb5a553b05a6ad7d8fc24bc37d"
+REPOSITORY = "xiye17/StructuredRegex"
+COMMIT = "7d49aa2a176677fb5a553b05a6ad7d8fc24bc37d"
 URL = f"https://raw.githubusercontent.com/{REPOSITORY}/{COMMIT}/data/raw"
 FILES = {"train": "train.tsv", "dev": "dev.tsv", "test": "testi.tsv"}
 SHA256 = {
@@ -56,7 +57,9 @@ def read_split(split: str, folder: Path | None) -> list[Row]:
 
 def _read_tasks(file: Path, split: str) -> Iterator[Row]:
     for number, row in enumerate(csv.DictReader(file.read_text(encoding="utf-8").splitlines(), delimiter="\t")):
-        pattern, right, wrong = translate(row["regex"]), row["pos_examples"].split(), row["neg_examples"].split()
+        pattern = translate(row["regex"])
+        right = row["pos_examples"].split()
+        wrong = row["neg_examples"].split()
         fits = [text for text in (*right, *wrong) if re.fullmatch(pattern, text)] == right
         if fits and min(len(right), len(wrong)) >= MIN_EXAMPLES:
             yield {

@@ -231,7 +231,8 @@ class _Loop:
         self._remembered = 0
         self._calls = 0
         """The number of calls in progress."""
-        self._faults, self._verdicts = FaultCounter(), 0
+        self._faults = FaultCounter()
+        self._verdicts = 0
         self._works = False
         """Whether it has ever given a verdict."""
 
@@ -267,7 +268,8 @@ class _Loop:
             self._cache.close()
             self._cache = None
         if self._cache is None:
-            self._cache, self._remembered = self._judge.open_cache(), 0
+            self._cache = self._judge.open_cache()
+            self._remembered = 0
         self._remembered += more
         return self._cache
 
@@ -275,7 +277,8 @@ class _Loop:
         """Count lost verdicts. Raises RunStopped if they are too many, or if no answer has ever been judged."""
         for result in results:
             if self._verdicts == FAULT_WINDOW:
-                self._faults, self._verdicts = FaultCounter(), 0
+                self._faults = FaultCounter()
+                self._verdicts = 0
             self._verdicts += 1
             self._faults.count(result, self._verdicts)
         self._works = self._works or any(result.status != INFRA_ERROR for result in results)

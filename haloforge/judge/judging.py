@@ -35,7 +35,8 @@ class FaultCounter:
         self.lost = 0
         self.reason = ""
         """Why the last verdict was lost."""
-        self._share, self._remedy = share, f", or {remedy}" if remedy else ""
+        self._share = share
+        self._remedy = f", or {remedy}" if remedy else ""
 
     def count(self, result: VerifyResult, verdicts: int) -> None:
         """Count a verdict. Args: verdicts: how many there are so far, this one included. Raises RunStopped."""

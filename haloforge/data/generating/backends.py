@@ -86,7 +86,8 @@ def get_backend(name: str, model: str | None = None, url: str | None = None) -> 
         raise BadInput(f"backend {name} needs a key: export {own}=…")
     limit = service.limit if own else "max_tokens"  # Ollama would ignore the other name
     backend = _ServedBackend(address, model, key, Quirks(limit))
-    backend.at_once, backend.chat_route = service.at_once, service.route
+    backend.at_once = service.at_once
+    backend.chat_route = service.route
     return backend
 
 

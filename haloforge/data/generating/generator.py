@@ -79,8 +79,11 @@ class TrainingDataGenerator:
         """
         if spec.language not in TESTS:
             raise BadInput(f"topic {spec.name} is in {spec.language}; tasks can be generated in {', '.join(TESTS)}")
-        self.backend, self.spec = backend, spec
-        self.at_once, self.limit, self.quiet = at_once or backend.at_once, limit, quiet
+        self.backend = backend
+        self.spec = spec
+        self.at_once = at_once or backend.at_once
+        self.limit = limit
+        self.quiet = quiet
         self._budget = Spent(price=price, max_cost=max_cost, max_tokens=max_tokens)
         self.judge = Judge()
 

@@ -57,7 +57,8 @@ _HINTS = {
 }
 _SLIPS = re.compile(r"\b(?:Name|UnboundLocal|Import|ModuleNotFound|Attribute|Index|Key|ZeroDivision|Recursion)Error\b")
 """The Python exceptions that careless mistakes raise."""
-CONTEXT_TOKENS, REPLY_TOKENS = 4096, 1024
+CONTEXT_TOKENS = 4096
+REPLY_TOKENS = 1024
 
 
 def find_teacher(backend: str, model: str | None, url: str | None) -> Backend:
@@ -89,8 +90,11 @@ class Teacher:
     """Writes passing answers to the output file and failed ones to NAME.rejected.jsonl, and resumes from both."""
 
     def __init__(self, backend: Backend, judge: Judge, output: Path, spent: Spent) -> None:
-        self._backend, self._judge, self._spent = backend, judge, spent
-        self._rows, self._rejected = RowFile(output), RowFile(output.with_name(f"{output.stem}.rejected.jsonl"))
+        self._backend = backend
+        self._judge = judge
+        self._spent = spent
+        self._rows = RowFile(output)
+        self._rejected = RowFile(output.with_name(f"{output.stem}.rejected.jsonl"))
         self.kept, self.failed = 0, Counter[str]()
         """The number of new rows, and the reasons why tasks got none."""
         self._has_thoughts = False
@@ -102,7 +106,8 @@ class Teacher:
         waiting = [task for task in tasks if task.id not in done and len(failures.get(task.id, ())) < TRIES]
         if not waiting:
             return
-        earlier, solved = len(tasks) - len(waiting), len(done.intersection(task.id for task in tasks))
+        earlier = len(tasks) - len(waiting)
+        solved = len(done.intersection(task.id for task in tasks))
 
         async def work(task: Task) -> None:
             if not self._spent.is_used_up:
@@ -158,7 +163,9 @@ class Teacher:
             if result.status == PASSED:
                 self._keep(task, text, reply.thought, tries=len(failures) + 1)
                 return True
-            reason, failure, hint = result.status, describe_failure(result), make_hint(result, task)
+            reason = result.status
+            failure = describe_failure(result)
+            hint = make_hint(result, task)
             if result.status == INFRA_ERROR:
                 self._rejected.append({"id": task.id, "reason": failure, "reply": text})
                 raise RunStopped(f"the answer to {task.id} was not verified: {failure}; the same command continues")
@@ -178,7 +185,8 @@ class Teacher:
 
 def put_in_form(reply: str, task: Task) -> str:
     """Format the reply as the trained model will give it: for a project task, the prefill and one code block."""
-    prefill, reply = task.form.prefill, reply.strip()
+    prefill = task.form.prefill
+    reply = reply.strip()
     if not prefill:
         return reply
     if reply.startswith(prefill):
@@ -221,11 +229,13 @@ class LocalBackend:
         if not model:
             raise BadInput("backend local needs a model: --model FOLDER, or a hub id")
         require_packages("torch", "transformers", "vllm")
-        self.model, self._start = model, resolve_start_point(find_model(model))
+        self.model = model
+        self._start = resolve_start_point(find_model(model))
         if self._start.adapter_dir:
             raise BadInput(f"{model} is an adapter: make a full model of it with `haloforge export`")
         context = min(CONTEXT_TOKENS, read_context_length(self._start.base_dir) or CONTEXT_TOKENS)
-        self._reply_tokens, self._numbers = min(REPLY_TOKENS, context // 2), itertools.count()
+        self._reply_tokens = min(REPLY_TOKENS, context // 2)
+        self._numbers = itertools.count()
         self._engine = make_local_engine(
             EngineSettings(self._start.base_dir, max_model_len=context, max_num_seqs=self.at_once, stop=("\n```\n",))
         )

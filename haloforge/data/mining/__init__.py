@@ -123,10 +123,15 @@ class _Search:
     def __init__(
         self, project: Project, output: Output, suites: SuitePool, verifier: Verifier, test_s: float, limit: int | None
     ) -> None:
-        self._project, self._output, self._suites, self._test_s = project, output, suites, test_s
+        self._project = project
+        self._output = output
+        self._suites = suites
+        self._test_s = test_s
         self._findings: dict[tuple[str, str], Findings] = defaultdict(Findings)
-        self._gate, self._verifier = Gate(verifier.judge_answer), ProjectVerifier(verifier)
-        self._limit, self._round = limit, 0
+        self._gate = Gate(verifier.judge_answer)
+        self._verifier = ProjectVerifier(verifier)
+        self._limit = limit
+        self._round = 0
         self._lock = threading.Lock()
         self._errors: list[BaseException] = []
 
@@ -170,8 +175,11 @@ class _Search:
             return left.pop() if left and not self._is_over else None
 
     def _try(self, batch: _Batch, trials: Trials, gate: Gate, stage: Stage) -> None:
-        output, refusals, finished = self._output, [], self._round
-        kinds, refused = output.wanted_kinds, output.get_refused(batch.name)
+        output = self._output
+        refusals = []
+        finished = self._round
+        kinds = output.wanted_kinds
+        refused = output.get_refused(batch.name)
         for found in trials.try_functions(batch.functions, kinds, ROUNDS[finished], gate, output.ids, refused):
             with self._lock:
                 if isinstance(found, Refusal):

@@ -20,7 +20,8 @@ _EXAMPLE_LINES = 12
 
 def list_cheats(file: SourceFile, function: Function, lines: tuple[int, int]) -> list[Mutation]:
     """Return stubs and constants for these lines, and for the body, because any answer may be a whole function."""
-    bodies, node = list_stub_functions(file, function), file.find_node(function)
+    bodies = list_stub_functions(file, function)
+    node = file.find_node(function)
     has_result = any(one.type.startswith(("return_", "yield")) and one.named_children for one in walk(node))
     constants = MINED[file.language].empty_values
     if constants and not has_result:
@@ -40,7 +41,8 @@ def list_cheats(file: SourceFile, function: Function, lines: tuple[int, int]) ->
 
 def write_table(file: SourceFile, function: Function, prompt: str) -> Mutation | None:
     """Return a body that looks its arguments up in the prompt's examples, or None if the prompt has none."""
-    language, node = file.language, file.find_node(function)
+    language = file.language
+    node = file.find_node(function)
     examples = [(_name_arguments(node, call), value) for call, value in _list_examples(file, function, prompt)]
     has_error = read_field(node, "result").endswith(" error)")
     result = "return ({}).into();" if language == "rust" else "return {}" + ", nil" * has_error
@@ -102,7 +104,8 @@ def _is_literal(node: Node) -> bool:
 
 def _name_arguments(function: Node, call: Node) -> dict[str, str]:
     """Return a call's literal arguments by the names of the function's parameters."""
-    parameters, given = function.child_by_field_name("parameters"), call.child_by_field_name("arguments")
+    parameters = function.child_by_field_name("parameters")
+    given = call.child_by_field_name("arguments")
     names = [
         read_node(name)
         for one in (parameters.named_children if parameters else function.children_by_field_name("parameter"))

@@ -112,7 +112,8 @@ def _identify_run(answer: Answer) -> Hashable:
     with suppress(Refused):
         if placed := place_answer(answer, file.text, guards_exit=False):
             tests = read_project(place.project).find_part(place.path).find_tests(place.path, placed.replaced)
-            code, lines = placed.edit.text, placed.edit.lines
+            code = placed.edit.text
+            lines = placed.edit.lines
             if file.language == "python":
                 code = _normalise_python("\n".join(code.split("\n")[lines.start - 1 : lines.stop - 1]))
             return place.project, function, hash((code, *tests))

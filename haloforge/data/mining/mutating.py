@@ -49,7 +49,8 @@ def list_stub_spots(file: SourceFile, spot: Spot) -> list[Mutation]:
 
 def list_bugs(file: SourceFile, function: Function, spot: Spot) -> list[Mutation]:
     """Choose a few bugs of varied kinds, deterministically. Wrong names come last, since they fit nearly anywhere."""
-    original, draw = file.read_lines(spot.lines), random.Random(f"{function.path}:{spot.lines}")
+    original = file.read_lines(spot.lines)
+    draw = random.Random(f"{function.path}:{spot.lines}")
     by_kind: dict[str, list[Mutation]] = {}
     for kind, text in _plant_bugs(file, function, spot):
         if text != original:

@@ -35,7 +35,8 @@ class Output:
     """The task file and its project folder. Raises BadInput if they are not ours, or another command writes them."""
 
     def __init__(self, file: Path, wanted_kinds: Sequence[str], is_easy: bool) -> None:
-        self.wanted_kinds, self._is_easy = list(wanted_kinds), is_easy
+        self.wanted_kinds = list(wanted_kinds)
+        self._is_easy = is_easy
         self.folder = file.with_name(f"{file.stem}.project")
         self.stored = ""
         self.ids: set[str] = set()
@@ -43,7 +44,8 @@ class Output:
         self.functions: set[tuple[str, str]] = set()
         self.done: dict[str, Row] = {}
         """The last row of each batch."""
-        self._tasks, self._progress = RowFile(file), RowFile(self.folder / PROGRESS_FILE)
+        self._tasks = RowFile(file)
+        self._progress = RowFile(self.folder / PROGRESS_FILE)
         require_own_file(file, lambda tasks: has_only_rows(tasks, _is_mined))
         require_own_file(self._progress.path, lambda progress: has_only_rows(progress, _is_progress))
 
@@ -96,7 +98,10 @@ class Output:
         self._begin({"request": project.notes["request"], "stored": os.path.basename(self.stored)})
 
     def _begin(self, first: Row) -> None:
-        self.ids, self.kinds, self.functions, self.done = set(), Counter(), set(), {}
+        self.ids = set()
+        self.kinds = Counter()
+        self.functions = set()
+        self.done = {}
         for file in (self._tasks, self._progress):
             file.path.unlink(missing_ok=True)
         self._progress.append({**first, "kinds": self.wanted_kinds, "easy": self._is_easy})
@@ -161,7 +166,8 @@ def _is_progress(row: Row) -> bool:
 
 
 def describe_mining(project: Project, output: Output, file: Path) -> list[str]:
-    count, left_out = len(output.ids), output.list_left_out()
+    count = len(output.ids)
+    left_out = output.list_left_out()
     kinds = ", ".join(f"{kind} {output.kinds[kind]}" for kind in output.wanted_kinds)
     lines = [f"{count} tasks: {format_path(file)}"]
     if count:
@@ -177,7 +183,8 @@ def describe_mining(project: Project, output: Output, file: Path) -> list[str]:
 
 
 def _describe_part(part: Part, dropped: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
-    environment, by_file = part.environment, part.setup.get("passing")
+    environment = part.environment
+    by_file = part.setup.get("passing")
     count = sum(len(by_file[file]) for file in part.tests) if by_file else len(part.tests)
     yield f"taken: {name_part(part.folder, part.language)}, with {count} tests"
     yield from (f"  tests dropped: {line}" for line in _read_reasons(dropped).describe())

@@ -38,7 +38,8 @@ def make_request(folder: Path, options: Options, leave_out: Path) -> Request:
     Args: leave_out: the file of tasks, which may lie in the project.
     """
     root = layout.find_root(folder)
-    files, only = list_project_files(root), folder.relative_to(root).as_posix()
+    files = list_project_files(root)
+    only = folder.relative_to(root).as_posix()
     files = replace(files, copied=[name for name in files.copied if root / name != leave_out])
     members = [name for name in list_members(root) if _runs_own_tests(root / name)]
     parts = layout.find_parts(files.copied, members)
@@ -65,7 +66,9 @@ def _runs_own_tests(manifest: Path) -> bool:
 
 def open_project(request: Request) -> Project:
     """Return the project with the parts whose environments were found; no test runs. Raises BadInput if none was."""
-    files, parts, refused = read_files(request.root, request.files.copied), [], {}
+    files = read_files(request.root, request.files.copied)
+    parts = []
+    refused = {}
     for folder, language in request.parts:
         if not (layout.is_inside(f"{request.only}/", folder) or layout.is_inside(folder, request.only)):
             continue
@@ -99,8 +102,11 @@ def record_project(
 
     Args: journal: keeps what is recorded, for the same command after an interruption.
     """
-    parts, files, refused = [], dict(project.files), dict(project.notes["refused"])
-    dropped, test_s = {}, request.options.test_seconds
+    parts = []
+    files = dict(project.files)
+    refused = dict(project.notes["refused"])
+    dropped = {}
+    test_s = request.options.test_seconds
     for part in project.parts:
         name = name_part(part.folder, part.language)
         stage = Stage(f"run the tests{f' of {name}' if len(project.parts) > 1 else ''}, twice", unit="tests")

@@ -32,7 +32,9 @@ class Context:
     """What the source files of a part declare and call, and the texts of its tests."""
 
     def __init__(self, project: str, language: str, tokens: int) -> None:
-        self._project, self._language, self._budget = project, language, tokens * CHARACTERS_PER_TOKEN
+        self._project = project
+        self._language = language
+        self._budget = tokens * CHARACTERS_PER_TOKEN
         self._comment = "#" if language == "python" else "//"
         self._declared: dict[str, list[tuple[str, Declaration]]] = defaultdict(list)
         self._tests: dict[str, list[tuple[list[str], str]]] = defaultdict(list)
@@ -93,7 +95,8 @@ class Context:
             judges: how many tests notice a wrong answer, besides the function's doctest. One must stay unseen.
             noticing: the names of such tests, where `tests` are whole files.
         """
-        function, request = candidate.function, self._write_request(file, candidate)
+        function = candidate.function
+        request = self._write_request(file, candidate)
         texts = self._list_test_texts(function, tests[:1] if failure else tests, failure) or [
             text
             for test in tests
@@ -126,7 +129,8 @@ class Context:
 
     def write_prefill(self, file: SourceFile, candidate: Candidate, bug: str = "", judges: int = ENOUGH_JUDGES) -> str:
         """Return the start of the answer, which reveals nothing beyond the prompt."""
-        function, mark = candidate.function, f"{self._comment} {candidate.kind.mark}"
+        function = candidate.function
+        mark = f"{self._comment} {candidate.kind.mark}"
         room = FUNCTION_SHARE * (self._budget - len(self._write_request(file, candidate)))
         rows = self._show_function(file, candidate, bug, room, judges).split("\n")
         head = list(takewhile(lambda row: not (candidate.kind.mark and row.endswith(mark)), rows))
@@ -154,7 +158,8 @@ class Context:
             top -= 1
         head = file.lines[top - 1 : function.body[0] - 1]
         head = head if judges else _drop_doctest_outputs(head)
-        before, after = file.lines[function.body[0] - 1 : start - 1], file.lines[end : function.body[1]]
+        before = file.lines[function.body[0] - 1 : start - 1]
+        after = file.lines[end : function.body[1]]
         margin = file.read_indentation(start)
         mark = f"{self._comment} {candidate.kind.mark}"
         place = [f"{row}  {mark}" for row in bug.split("\n")] if bug else [margin + mark]
@@ -168,9 +173,11 @@ class Context:
         cut_before = cut_after = False
         while excess > 0 and (before or after):
             if len(before) > 2 * len(after):
-                excess, cut_before = excess - len(before.pop(0)) - 1, True
+                excess = excess - len(before.pop(0)) - 1
+                cut_before = True
             else:
-                excess, cut_after = excess - len(after.pop()) - 1, True
+                excess = excess - len(after.pop()) - 1
+                cut_after = True
         dots = [f"{margin}{self._comment} ..."]
         rows = [*head, *dots * cut_before, *before, *place, *after, *dots * cut_after, *close]
         return dedent("\n".join(rows)) if excess <= 0 else ""
@@ -259,7 +266,8 @@ def _find_call(test: str, name: str, language: str) -> str:
 
 
 def _drop_doctest_outputs(head: list[str]) -> list[str]:
-    kept, is_example = [], False
+    kept = []
+    is_example = False
     for row in head:
         is_input = row.lstrip().startswith((">>> ", "... "))
         is_example = is_input or (is_example and bool(row.strip()))

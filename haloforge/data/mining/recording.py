@@ -52,7 +52,9 @@ class Passes:
     def __init__(self, suite: Suite, journal: RowFile, name: str, workers: int) -> None:
         self.suites = [suite]
         """One suite per worker. The first belongs to the caller."""
-        self._journal, self._name, self._workers = journal, name, workers
+        self._journal = journal
+        self._name = name
+        self._workers = workers
 
     def run(self, what: str, tests: list[str], job: Job, most: int, is_parallel: bool) -> Iterator[dict[str, Any]]:
         """Run the pass named `what` in jobs of at most `most` tests, and yield each job's result as it ends."""
@@ -62,9 +64,12 @@ class Passes:
                 yield row["result"]
                 for test in row["tests"]:
                     del left[test]
-        waiting, size = list(left), min(most, FIRST_JOB_TESTS)
+        waiting = list(left)
+        size = min(most, FIRST_JOB_TESTS)
         ended: queue.Queue[tuple[Suite, list[str], Any]] = queue.Queue()
-        idle, busy, began = self.suites[::-1] if is_parallel else self.suites[:1], 0, time.monotonic()
+        idle = self.suites[::-1] if is_parallel else self.suites[:1]
+        busy = 0
+        began = time.monotonic()
         while waiting or busy:
             may_grow = is_parallel and len(self.suites) < self._workers and time.monotonic() - began > ALONE_S
             if waiting and may_grow and not idle:
@@ -72,7 +77,9 @@ class Passes:
                 self.suites.append(type(first)(first.project, first.part, first.level))
                 idle.append(self.suites[-1])
             if waiting and idle:
-                some, waiting, busy = waiting[:size], waiting[size:], busy + 1
+                some = waiting[:size]
+                waiting = waiting[size:]
+                busy = busy + 1
                 # A daemon, so that Ctrl-C waits for no test.
                 threading.Thread(target=_do, args=(job, idle.pop(), some, ended), daemon=True).start()
                 continue
@@ -85,7 +92,8 @@ class Passes:
                     ended.get()
                 raise result
             idle.append(suite)
-            busy, size = busy - 1, min(most, _choose_size(result.get("seconds", []), size))
+            busy = busy - 1
+            size = min(most, _choose_size(result.get("seconds", []), size))
             self._journal.append({"pass": [self._name, what], "tests": some, "result": result})
             yield result
 
@@ -129,7 +137,8 @@ class Recording:
         self.dropped = Reasons()
         self.modules: set[str] = set()
         """Files of the project that Python imported."""
-        self.passes, self._stage = passes, stage
+        self.passes = passes
+        self._stage = stage
         self._seconds: dict[str, float] = {}
         self._numbers: dict[str, int] = {}
         self._reached: dict[str, dict[int, int]] = defaultdict(lambda: defaultdict(int))
@@ -147,7 +156,8 @@ class Recording:
                 yield from method.read(result)
 
         quiet = set(optional)
-        self._stage.total, self._numbers = 2 * len(tests), {test: number for number, test in enumerate(tests)}
+        self._stage.total = 2 * len(tests)
+        self._numbers = {test: number for number, test in enumerate(tests)}
         failed = {one.test: one for one in run("first", tests) if not self._take(one)}
         # Another test may have left it a mess.
         again = [test for test, one in failed.items() if one.status == r.TESTS_FAILED and test not in quiet]
@@ -158,7 +168,8 @@ class Recording:
             if test not in self._seconds and test not in quiet:
                 self.drop(failed[test])
         between()
-        first_s, self._stage.total = 0.0, len(tests) + len(self._seconds)
+        first_s = 0.0
+        self._stage.total = len(tests) + len(self._seconds)
         passed = [test for test in reversed(tests) if test in self._seconds]
         for one in run("second", passed, method.most_untraced or method.most_tests):
             self._stage.done += 1
@@ -235,7 +246,8 @@ def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recordin
     for file, error in found["errors"].items():
         recording.dropped.add("test files cannot be imported", f"{file}: {error}")
 
-    tracing, is_first_pass = {suite}, True
+    tracing = {suite}
+    is_first_pass = True
 
     def job(one: Suite, some: list[str]) -> dict[str, Any]:
         assert isinstance(one, PythonSuite)
@@ -264,7 +276,8 @@ def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recordin
     tests = [*found["tests"], *found["doctests"]]
     setup["first_s"] = recording.run_twice(tests, found["doctests"], Method(job, read, TESTS_PER_JOB), preload)
     recording.modules = {path for event in events for path in event.get("modules", {}).values()}
-    at_import, alive = defaultdict(set), defaultdict(set)
+    at_import = defaultdict(set)
+    alive = defaultdict(set)
     for event in (event for event in events if "functions" in event):
         for path, lines in event["lines"].items():
             at_import[path].update(lines)
@@ -320,7 +333,8 @@ def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: 
             yield take(Recorded(*whole), [TestResult(*one) for one in tests])
 
     def take(whole: Recorded, tests: list[TestResult]) -> Recorded:
-        file, passed = whole.test, Counter(one.name for one in tests if one.status == r.PASSED)
+        file = whole.test
+        passed = Counter(one.name for one in tests if one.status == r.PASSED)
         for one in (one for one in tests if one.status != r.PASSED and passed and file not in passing):
             recording.drop(Recorded(f"{file}: {one.name}", one.status, one.message, 0.0, {}))
         if names := sorted((passed & Counter(passing.pop(file, passed))).elements()):

@@ -23,8 +23,12 @@ class Sources:
     """The source files of a part. Only those in the folder that `request` asks for give tasks."""
 
     def __init__(self, request: Request, project: Project, part: Part) -> None:
-        folder, language, parts, only = part.folder, part.language, request.parts, request.only
-        self._project, self._language = project, language
+        folder = part.folder
+        language = part.language
+        parts = request.parts
+        only = request.only
+        self._project = project
+        self._language = language
         self.parse = lru_cache(maxsize=16)(self._parse)
         self.context = Context(project.name, language, request.options.prompt_tokens)
         self.paths: list[str] = []

@@ -16,7 +16,8 @@ from haloforge.data.mining.syntax import Function, SourceFile, read_field
 from haloforge.judge.languages.go.imports import mend_imports
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 
-WRONG_VARIABLE, REACHED_VARIABLE = "HALOFORGE_WRONG", "HALOFORGE_REACHED"
+WRONG_VARIABLE = "HALOFORGE_WRONG"
+REACHED_VARIABLE = "HALOFORGE_REACHED"
 MOST_BUILDS = 8
 _RUST = """
 mod haloforge_switch {
@@ -107,7 +108,10 @@ class Switches:
 
     def _write(self, path: str, file_number: int) -> tuple[str, list[_Span]]:
         """Return the file with switches, and its spans. A switch shares the brace's line: only mutants move lines."""
-        file, rows, spans, done = self._files[path], list[str](), list[_Span](), 0
+        file = self._files[path]
+        rows = list[str]()
+        spans = list[_Span]()
+        done = 0
         versions: dict[Function, list[tuple[Mutation, int]]] = defaultdict(list)
         for (function, one), number in self.numbers.items():
             versions[function].append((one, number))

@@ -107,10 +107,13 @@ def walk(node: Node) -> Iterator[Node]:
 
 class SourceFile:
     def __init__(self, path: str, text: str, language: str) -> None:
-        self.path, self.text, self.language = path, text, language
+        self.path = path
+        self.text = text
+        self.language = language
         self.lines = text.split("\n")
         self.grammar = grammar = MINED[language].grammar
-        self._functions, self._scopes = (*_FUNCTIONS, *grammar.functions), (*_SCOPES, *grammar.scopes)
+        self._functions = (*_FUNCTIONS, *grammar.functions)
+        self._scopes = (*_SCOPES, *grammar.scopes)
         self.root = Parser(load_grammar(grammar.parsers[PurePosixPath(path).suffix])).parse(text.encode()).root_node
         self._items = list(self._list_items(self.root, (), False))
         self._spots: dict[Function, list[Spot]] = {}
@@ -142,7 +145,8 @@ class SourceFile:
         for node, scopes, is_test in self._items:
             if is_test:
                 continue
-            text, heads = dedent(" " * node.start_point.column + read_node(node)), tuple(map(self._head, scopes))
+            text = dedent(" " * node.start_point.column + read_node(node))
+            heads = tuple(map(self._head, scopes))
             if node.type in _IMPORTS:
                 imported = node.named_children[0]
                 pieces = imported.named_children if imported.type == "import_spec_list" else ()
@@ -151,7 +155,8 @@ class SourceFile:
                     words = re.findall(r"\w+", re.sub(r'"[^"]*/', "", bound))
                     yield Declaration(frozenset(words), _join_lines(one), is_import=True)
             elif node.type in (*self._functions, "class_definition"):
-                is_member, marks = bool(scopes) or node.type == "method_declaration", self._list_decorators(node)
+                is_member = bool(scopes) or node.type == "method_declaration"
+                marks = self._list_decorators(node)
                 if not any(mark.endswith((".setter", ".deleter")) for mark in marks):
                     names = frozenset([self._name(node).lstrip("#")])
                     yield Declaration(names, "\n".join([*marks, self._sketch(node)]), heads, is_member=is_member)

@@ -62,9 +62,14 @@ class Trials:
     """Runs mutants against one suite. Not thread-safe. `stored` is the path of the project's file, for the tasks."""
 
     def __init__(self, suite: Suite, sources: Sources, test_s: float, stored: str, findings: Findings) -> None:
-        self._suite, self._project, self._part = suite, suite.project, suite.part
-        self._sources, self._test_s, self._stored = sources, test_s, stored
-        self._passes_alone, self._runs = findings.passes_alone, findings.runs
+        self._suite = suite
+        self._project = suite.project
+        self._part = suite.part
+        self._sources = sources
+        self._test_s = test_s
+        self._stored = stored
+        self._passes_alone = findings.passes_alone
+        self._runs = findings.runs
         self._switches: Switches | None = None
         self._noticed_last = ""
         self._chosen_names: dict[tuple[Function | str, ...], Sequence[str]] = {}
@@ -97,7 +102,8 @@ class Trials:
         refused: Container[str],
     ) -> Iterator[Task | Refusal]:
         """Yield the tasks and refusals of a round. `known` and `refused` have the ids of earlier ones."""
-        candidates, made = dict[Function, list[Candidate]](), {}
+        candidates = dict[Function, list[Candidate]]()
+        made = {}
         for function in functions:
             if reason := self._refuse_function(function):
                 yield Refusal(f"{function.path}:{function.first}", reason, function.name)
@@ -131,13 +137,15 @@ class Trials:
         """Return the candidate's task, or the reason why it gives none."""
         found = self._pass_gate(candidate, gate)
         if isinstance(self._suite, FileSuite) and not self._suite.confirm_trials():
-            self._runs[candidate.function], self._chosen_names = {}, {}
+            self._runs[candidate.function] = {}
+            self._chosen_names = {}
             return self._pass_gate(candidate, gate)
         return found
 
     def _pass_gate(self, candidate: Candidate, gate: Gate) -> Task | str:
         """Write a task and check it. A prompt whose values suffice to pass is written again without them."""
-        function, shortcut = candidate.function, partial(self._predict_status, candidate.function)
+        function = candidate.function
+        shortcut = partial(self._predict_status, candidate.function)
         if fault := self._refuse(function, candidate.lines):
             return fault
 
@@ -160,7 +168,8 @@ class Trials:
         """Return a mutant's status if a trial settles it: some of its tests reject it, or all of them accept it."""
         if self._switches and (function, mutant) not in self._switches.wanted:
             return None
-        run, is_narrowed = self._run(function, mutant), any(function in key for key in self._chosen_names)
+        run = self._run(function, mutant)
+        is_narrowed = any(function in key for key in self._chosen_names)
         numbers = self._find_tests(function, mutant.lines)
         if run.status != r.PASSED or (not is_narrowed and run.passed == len(numbers)):
             return run.status
@@ -170,18 +179,25 @@ class Trials:
 
     def draft_task(self, candidate: Candidate, shows_values: bool = True) -> Task | str:
         """Return the candidate's task before the gate has seen it, or the reason why there is none."""
-        function, file = candidate.function, self._sources.parse(candidate.function.path)
+        function = candidate.function
+        file = self._sources.parse(candidate.function.path)
         run_of = partial(self._run, function)
         caught = (one for one in candidate.bugs if run_of(one).status == r.TESTS_FAILED and run_of(one).message)
-        bug, compiles = next(caught, None), (run_of(one).status != r.COMPILE_ERROR for one in candidate.bugs)
+        bug = next(caught, None)
+        compiles = (run_of(one).status != r.COMPILE_ERROR for one in candidate.bugs)
         if not (bug or candidate.kind.shows_bug or any(compiles)):
             stubs = (one for one in list_cheats(file, function, candidate.lines) if one.lines == candidate.lines)
             bug = next((one for one in stubs if run_of(one).status != r.COMPILE_ERROR), None)
         if bug is None:
             return "places where the tests notice no planted bug"
-        run, tests, shown, message = run_of(bug), self._choose_tests(function, candidate.lines)[0], "", ""
+        run = run_of(bug)
+        tests = self._choose_tests(function, candidate.lines)[0]
+        shown = ""
+        message = ""
         if candidate.kind.shows_bug:
-            tests, shown, message = [run.failed], bug.text, _tidy_message(run.message)
+            tests = [run.failed]
+            shown = bug.text
+            message = _tidy_message(run.message)
         judges = self._count_judges(function, bug) if shows_values else 0
         text = self._sources.context.write_prompt(file, candidate, tests, shown, message, judges, run.failures)
         prefill = self._sources.context.write_prefill(file, candidate, shown, judges)
@@ -189,7 +205,9 @@ class Trials:
 
     def _count_judges(self, function: Function, mutant: Mutation) -> int:
         """Count the tests that reject the mutant, until there are enough. The function's own doctest is none."""
-        run, seen, count = self._run(function, mutant), set(), 0
+        run = self._run(function, mutant)
+        seen = set()
+        count = 0
         if run.failures:
             return len(run.failures)
         while run.failed and run.status == r.TESTS_FAILED and (name := run.failed.partition("[")[0]) not in seen:
@@ -201,7 +219,9 @@ class Trials:
         return count
 
     def _make_task(self, candidate: Candidate, text: str, prefill: str, bug: Mutation) -> Task:
-        function, file, lines = candidate.function, self._sources.parse(candidate.function.path), candidate.lines
+        function = candidate.function
+        file = self._sources.parse(candidate.function.path)
+        lines = candidate.lines
         if lines == function.body and not candidate.kind.shows_bug:
             lines = (function.first, function.body[1] + (self._part.language != "python"))
         return Task(
@@ -253,7 +273,8 @@ class Trials:
 
         Args: other_than: the names of tests that are left out, with any parameters.
         """
-        part, seen = self._part, Counter[str]()
+        part = self._part
+        seen = Counter[str]()
         word = function.public_name.replace("_", "").lower()
         ranks = {}
         for number in self._find_tests(function, lines):
@@ -264,7 +285,8 @@ class Trials:
             is_named = word in name.replace("_", "").lower() or self._sources.context.list_naming_tests(test, function)
             size = len(part.setup["passing"][test]) if isinstance(self._suite, FileSuite) else 1
             ranks[number] = (test != self._noticed_last, not is_named, seen[name], -size, part.seconds[number])
-        chosen, spent_s = list[int](), 0.0
+        chosen = list[int]()
+        spent_s = 0.0
         for number in sorted(ranks, key=ranks.__getitem__)[:MOST_TESTS]:
             if not chosen or spent_s + part.seconds[number] <= MOST_TESTS_S:
                 chosen.append(number)
@@ -320,7 +342,8 @@ class Trials:
         wanted: dict[Function, list[Mutation]] = {function: [] for function in candidates}
         for function, some in candidates.items():
             for one in some:
-                file, tests = files[function.path], self._choose_tests(function, one.lines)[0]
+                file = files[function.path]
+                tests = self._choose_tests(function, one.lines)[0]
                 wanted[function] += [*list_cheats(file, function, one.lines), *one.bugs]
                 for judges in () if one.kind.shows_bug else (ENOUGH_JUDGES, 0):
                     text = self._sources.context.write_prompt(file, one, tests, judges=judges)

@@ -150,7 +150,8 @@ def _is_same(want: bytes, got: bytes, by: CompareRule) -> bool:
     if (by.relative is not None or by.absolute is not None) and _NUMBER.fullmatch(want):
         if not _NUMBER.fullmatch(got):
             return False
-        wanted, difference = float(want), abs(float(want) - float(got))
+        wanted = float(want)
+        difference = abs(float(want) - float(got))
         return (by.absolute is not None and difference <= by.absolute) or (
             by.relative is not None and difference <= by.relative * abs(wanted) < float("inf")
         )
@@ -159,7 +160,8 @@ def _is_same(want: bytes, got: bytes, by: CompareRule) -> bool:
 
 def _is_same_value(want: bytes, got: bytes, tolerance: float = 0) -> bool:
     try:
-        wanted, other = Decimal(want.decode()), Decimal(got.decode())
+        wanted = Decimal(want.decode())
+        other = Decimal(got.decode())
         return wanted == other or abs(wanted - other) < tolerance
     except ArithmeticError:  # the exponent is out of range
         return False
@@ -174,7 +176,8 @@ def _split_lines(text: bytes, most: int = -1) -> list[bytes]:
 
 
 def _parse_kattis_flags(flags: str) -> CompareRule:
-    kind, ignore_case = "tokens", True
+    kind = "tokens"
+    ignore_case = True
     relative: float | None = None
     absolute: float | None = None
     words = iter(flags.split())

@@ -26,7 +26,8 @@ def read_exercise(folder: Path) -> dict[str, Any]:
     """
     try:
         files = json.loads((folder / EXERCISE_CONFIG).read_text(encoding="utf-8"))["files"]
-        solution, tests = list(files["solution"]), list(files["test"])
+        solution = list(files["solution"])
+        tests = list(files["test"])
     except (OSError, ValueError, KeyError, TypeError) as e:
         raise BadInput(
             f"{folder} is not an exercise folder: {EXERCISE_CONFIG} has no files.solution and files.test ({e!r})"

@@ -197,7 +197,8 @@ def _json_values(text: str, path: Path, line: int) -> Iterator[tuple[str, Any]]:
     while found := _NEXT_VALUE.search(text, at):
         at = found.start()
         if text[at] == ("]" if is_in_list else "["):
-            at, is_in_list = at + 1, not is_in_list
+            at = at + 1
+            is_in_list = not is_in_list
             continue
         try:
             value, end = _decoder.raw_decode(text, at)

@@ -101,7 +101,8 @@ def parse_solution(row: Row, name: str, question: str = "") -> Solution:
 
 def _check_comma(name: str, value: str, question: str, is_list: bool) -> None:
     """Refuse a value such as 2,5. If the row suggests a list, only warn, unless the question mentions commas."""
-    decimal, several = value.replace(".", "").replace(",", "."), value.replace(",", ", ")
+    decimal = value.replace(".", "").replace(",", ".")
+    several = value.replace(",", ", ")
     if not is_list:
         raise BadInput(f"{name} is {value!r}, which is ambiguous; write {decimal!r} for a number, {several!r} for two")
     if "comma" not in question:

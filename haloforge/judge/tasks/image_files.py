@@ -227,7 +227,8 @@ def _image(value: Any, folder: Path, which: str) -> ImageFile:
     """Parse one image of a row, and check that Pillow can open it and that it is not too large."""
     digest = None
     if isinstance(value, Mapping):
-        digest, data = value.get("digest"), value.get("bytes")
+        digest = value.get("digest")
+        data = value.get("bytes")
         if data is not None:
             return _write_image(data if isinstance(data, bytes) else _decode_base64(str(data), which), which)
         value = value.get("path")
@@ -296,7 +297,8 @@ def _require_image(data: bytes, which: str) -> str:
         raise BadInput(f"{which} has more than {MAX_IMAGE_BYTES >> 20} MiB; save it smaller")
     try:
         with warnings.catch_warnings(action="ignore"), Image.open(io.BytesIO(data)) as image:
-            pixels, form = image.width * image.height, str(image.format).lower()
+            pixels = image.width * image.height
+            form = str(image.format).lower()
     except (UnidentifiedImageError, Image.DecompressionBombError, OSError, ValueError, SyntaxError) as e:
         raise BadInput(f"{which} is no image that can be read, such as PNG or JPEG: {type(e).__name__}") from e
     if pixels > MAX_IMAGE_PIXELS:

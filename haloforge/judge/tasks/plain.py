@@ -29,12 +29,14 @@ def make_plain_row(row: Mapping[str, Any]) -> dict[str, Any]:
     plain = drop_table_nulls(convert_types(row))
     if "completion" not in plain:
         return plain
-    prompt, completion = plain.get("prompt"), plain["completion"]
+    prompt = plain.get("prompt")
+    completion = plain["completion"]
     if _is_messages(completion):
         completion = _read_messages(completion)
     if isinstance(completion, str) and isinstance(prompt, list) and _is_messages(prompt) and len(prompt) > 1:
         if prompt[-1]["role"] == "assistant":
-            plain["prompt"], completion = prompt[:-1], _read_content(prompt[-1]) + completion
+            plain["prompt"] = prompt[:-1]
+            completion = _read_content(prompt[-1]) + completion
     elif isinstance(completion, str) and isinstance(prompt, str) and opens_thought(prompt):
         completion = completion if completion.lstrip().startswith("<think>") else f"<think>\n{completion}"
     return plain | {"completion": completion}

@@ -44,7 +44,8 @@ def detect_delimiter(text: str, path: Path, is_wanted: Callable[[str], bool] = l
     caller wants one, then the tab of a `.tsv`, and then one that gives every row the same number.
     """
     csv.field_size_limit(MAX_CELL_CHARACTERS)
-    head, ratings = text[: 1 << 16], {}
+    head = text[: 1 << 16]
+    ratings = {}
     for delimiter in "\t,;":
         rows = [row for row in csv.reader(io.StringIO(head, newline=""), delimiter=delimiter) if row][:20]
         widths = [*map(len, rows)]

@@ -58,7 +58,8 @@ def unwrap_prompt(text: str) -> tuple[Turn, ...]:
         turns = [Turn("system", before.strip())] if before.strip() else []
         for role, content in zip(roles, parts[1::2], strict=True):
             if role == "user" and (both := _SYSTEM_OF_LLAMA_2.match(content)):
-                turns, content = [*turns, Turn("system", both[1].strip())], both[2]
+                turns = [*turns, Turn("system", both[1].strip())]
+                content = both[2]
             turns.append(Turn(role, remove_end_mark(content).strip()))
         opening = [Turn("assistant", parts[-1])] if parts[-1].strip() else []
         return (*turns[:-1], *opening) if roles[-1] == "assistant" else tuple(turns)

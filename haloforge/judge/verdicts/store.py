@@ -166,7 +166,9 @@ class StoresByNode:
     """Keeps a verdict under the circumstances of the node that gave it, and finds those of the nodes that take part."""
 
     def __init__(self, kind: str, arguments: Mapping[str, Any], machines: Fingerprints) -> None:
-        self._kind, self._arguments, self._machines = kind, arguments, machines
+        self._kind = kind
+        self._arguments = arguments
+        self._machines = machines
         self._stores: list[tuple[Mapping[str, Any], VerdictStore]] = []
         self._opened_for: Fingerprints = {}
         self._open_new()

@@ -269,7 +269,8 @@ def verdict(verifier: Verifier, answer: Answer) -> VerifyResult:
     except (Exception, SystemExit) as e:
         result = make_lost_verdict(f"verifier {type(verifier).__name__} failed", answer.task, explain_error(e))
     wall_s = result.wall_s or time.monotonic() - start
-    level, code = result.level or "custom", result.code or answer.text
+    level = result.level or "custom"
+    code = result.code or answer.text
     said = hide_secrets({"details": result.details, "error": result.error})
     return replace(result, level=level, trust="custom", code=code, wall_s=wall_s, **said)
 
@@ -310,7 +311,8 @@ def _call_judge(verifier: Verifier, answer: Answer) -> VerifyResult:
 
 def _call_verify(verifier: Verifier, answer: Answer) -> VerifyResult:
     """Call `verify` with those arguments that it takes."""
-    code, task = answer.text, None if answer.task == NO_TASK else answer.task
+    code = answer.text
+    task = None if answer.task == NO_TASK else answer.task
     takes_task, takes_how = _inspect_parameters(type(verifier).verify)
     if takes_task and takes_how:
         return verifier.verify(code, task, as_it_stands=answer.as_it_stands)
@@ -394,7 +396,8 @@ def classify_ending(outcome: sandbox.Outcome, limits: sandbox.Limits) -> tuple[s
     """Return a run's failure status and its `details` message; both are "" on success."""
     if outcome.ended_by:
         idle = f"did not end, idle for {limits.wall_s:g} s ({outcome.cpu_s:.2f} s of CPU time)"
-        memory_mb, output_mb = limits.memory_bytes // sandbox.MIB, limits.output_bytes // sandbox.MIB
+        memory_mb = limits.memory_bytes // sandbox.MIB
+        output_mb = limits.output_bytes // sandbox.MIB
         return {
             sandbox.CPU_LIMIT: (r.TIMEOUT, f"used more than {limits.cpu_s:g} s of CPU time"),
             sandbox.WALL_LIMIT: (r.TIMEOUT, idle),

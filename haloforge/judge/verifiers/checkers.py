@@ -76,14 +76,17 @@ class Protocol:
     """Languages that checkers may be in; empty: all. Left out are those whose crashes look like an answer."""
 
 
-_INPUT, _ANSWER, _OUTPUT = "input.txt", "correct_output.txt", "solution_output.txt"
+_INPUT = "input.txt"
+_ANSWER = "correct_output.txt"
+_OUTPUT = "solution_output.txt"
 _PARTIALLY = re.compile(rb"^partially correct \((\d{1,9})\)", re.M)
 _POINTS = re.compile(rb"^points (\S+)", re.M)
 
 
 def _testlib(outcome: Outcome, full_score: float | None) -> CheckerAnswer:
     """Interpret exit code and stderr as in testlib.h (InStream::quit and resultExitCode)."""
-    message, code = _words(outcome.stderr), outcome.exit_code
+    message = _words(outcome.stderr)
+    code = outcome.exit_code
     if partial := _PARTIALLY.search(outcome.stderr):  # whose exit code may be any, that of a right answer too
         return CheckerAnswer(False, message, float(partial[1]))
     if code == 7:
@@ -283,7 +286,8 @@ except Exception as e:
 
 
 def _build_python(checker: Checker, open_sandbox: OpenSandbox) -> _BuiltChecker | str:
-    name, code = SOURCE_FILES["python"], checker.code.encode("utf-8", "surrogatepass")
+    name = SOURCE_FILES["python"]
+    code = checker.code.encode("utf-8", "surrogatepass")
     with open_sandbox({name: code}, BUILD_LIMITS) as opened:
         python = next((p for p in _pythons() if opened.run([p, "-I", "-S", "-c", ""]).ok), None)
         if python is None:
@@ -394,7 +398,8 @@ def _run_in_sandbox(
     with open_sandbox(files, limits, built.mounts) as opened:
         if built.command[0].startswith("./"):
             opened.run([find_tool_path("chmod"), "+x", built.name])  # if denied, the sandbox sets the mode itself
-        argv, stdin = [*built.command, *arguments], b"" if _OUTPUT in protocol.arguments else output
+        argv = [*built.command, *arguments]
+        stdin = b"" if _OUTPUT in protocol.arguments else output
         outcome = retry_if_idle(lambda: opened.run(argv, stdin))
         if outcome.ended_by or outcome.signal:  # by the clock: also what a busy machine does
             broke = outcome.ended_by != sandbox.WALL_LIMIT

@@ -55,7 +55,8 @@ class SubprocessVerifier(Verifier):
             raise BadInput(
                 f"subprocess: command is {command!r}; it must contain {FILE_MARK}, for example 'cppcheck {FILE_MARK}'"
             )
-        self.command, self.file_name = command, file_name
+        self.command = command
+        self.file_name = file_name
 
     @cached_property
     def _program(self) -> Tool:

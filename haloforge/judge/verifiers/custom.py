@@ -117,7 +117,8 @@ def _import_module(place: str) -> ModuleType:
     if place in installed_code:
         folder, place = installed_code[place]
     elif place.endswith(".py"):
-        folder, place = _find_file(place).parent, _find_file(place).name
+        folder = _find_file(place).parent
+        place = _find_file(place).name
     else:
         folder = Path.cwd()  # as under `python -m`, also for the command and in a job
     if str(folder) not in sys.path:
@@ -176,7 +177,8 @@ def _read_code(place: str) -> CustomCode | None:
     """Read a module and its local imports. Return None if it is installed, since every node must then have it."""
     if place.endswith(".py"):
         file = _find_file(place)
-        root, first = file.parent, [file]
+        root = file.parent
+        first = [file]
         place = file.name
     else:
         top = importlib.util.find_spec(place.partition(".")[0])
@@ -185,7 +187,8 @@ def _read_code(place: str) -> CustomCode | None:
         origin = Path(next(iter(top.submodule_search_locations or [top.origin or ""])))
         if any(origin.is_relative_to(sysconfig.get_path(name)) for name in ("stdlib", "platlib", "purelib")):
             return None
-        root, first = origin.parent.absolute(), list(_list_python_files(origin))
+        root = origin.parent.absolute()
+        first = list(_list_python_files(origin))
     files: dict[str, bytes] = {}
     size = 0
     while first:

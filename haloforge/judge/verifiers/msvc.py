@@ -107,8 +107,11 @@ class RemoteMSVCVerifier(Verifier):
         self.max_workers = min(self.max_workers, 8)  # sshd allows ten sessions per connection
         key, known = (os.path.expanduser(path) if path else None for path in (ssh_key, known_hosts))
         self.machine = WindowsMachine(host, user, port, key, known)
-        self.check_only, self.warn = check_only, warnings == "penalise"
-        self.timeout, self.flags, self.setup = timeout, tuple(flags), tuple(filter(None, [setup.strip()]))
+        self.check_only = check_only
+        self.warn = warnings == "penalise"
+        self.timeout = timeout
+        self.flags = tuple(flags)
+        self.setup = tuple(filter(None, [setup.strip()]))
         self._good_at = float("-inf")
 
     @property
@@ -159,7 +162,8 @@ class RemoteMSVCVerifier(Verifier):
         return self.level
 
     def judge(self, answer: Answer) -> VerifyResult:
-        task, program = answer.task, assemble_answer(answer)
+        task = answer.task
+        program = assemble_answer(answer)
         named = task.names_language
         foreign = "" if answer.as_it_stands else find_foreign_fences(answer.text, LANGUAGES)
         language = program.language if program.language in LANGUAGES else "cpp"  # a guess is no reason not to judge
@@ -181,7 +185,8 @@ class RemoteMSVCVerifier(Verifier):
 
     def _compile_and_run(self, trial: _Trial, again: bool = False) -> None:
         trial.folder = self.machine.put(SOURCE_FILES[trial.language], trial.program.code)
-        trial.level, trial.trust = self.level, "remote"
+        trial.level = self.level
+        trial.trust = "remote"
         try:
             linked = has_main(trial.program.code)
             defines = ["/DONLINE_JUDGE"] if trial.cases else []

@@ -108,7 +108,8 @@ class ProgramVerifier(Verifier):
         self.run_after_compile = run_after_compile
         self.check_only = check_only
         self.builder = Builder(self.compile_cpu_s, warn=self.warn, allow_weak=self.allow_weak)
-        self.reference_multiple, self.reference_floor_s = reference_multiple, reference_floor_s
+        self.reference_multiple = reference_multiple
+        self.reference_floor_s = reference_floor_s
         self._projects = ProjectVerifier(self)
         self._lock = threading.RLock()
         self._longest: dict[tuple[str, str], float | None] = {}
@@ -161,7 +162,8 @@ class ProgramVerifier(Verifier):
 
     def _tried(self, answer: Answer) -> _Trial:
         answer, foreign = choosing.apply_tests_language(answer, self.rows)
-        task, program = answer.task, assemble_answer(answer)
+        task = answer.task
+        program = assemble_answer(answer)
         language = choosing.choose_row(program.language, answer, self.rows)
         if language and language.name != program.language:
             program = assemble_answer(answer, language.name)
@@ -330,11 +332,14 @@ class ProgramVerifier(Verifier):
         return {"level": self.level, "machine": platform.machine(), "tools": read_versions(tools)}
 
     def _build_and_run(self, language: Language, trial: _Trial, again: bool = False) -> None:
-        program, task = trial.program, trial.task
-        harness, trial.trust = None, "build"
+        program = trial.program
+        task = trial.task
+        harness = None
+        trial.trust = "build"
         if program.tests_kind in language.kinds and language.drive and language.run:
             harness = trial.harness = language.drive(program, trial.secret)
-            trial.total, trial.trust = harness.total, "in_process"
+            trial.total = harness.total
+            trial.trust = "in_process"
             trial.start_s = self._starts.get(harness.idle_tests, 0.0)
         files = harness.files if harness else program.files
         trial.linked = bool(harness) or language.has_entry(files.get(program.main, ""))
@@ -352,7 +357,8 @@ class ProgramVerifier(Verifier):
         if harness and language.asks_for_warnings(unit.cflags) and not self._builds_alone(language, unit, trial):
             return
         with self.builder.build(self.box, language, unit, harness.commands if harness else ()) as (test_sandbox, built):
-            trial.level, trial.cpu_s = test_sandbox.level, trial.cpu_s + built.cpu_s
+            trial.level = test_sandbox.level
+            trial.cpu_s = trial.cpu_s + built.cpu_s
             trial.metadata["compiler"] = language.tools[0]
             if built.failed_run:
                 self._not_built(built, built.failed_run, trial)
@@ -398,7 +404,8 @@ class ProgramVerifier(Verifier):
                 if status:
                     trial.end(status, details)
                 else:
-                    trial.details, trial.metadata["ran"] = "built, and ran without an error", True
+                    trial.details = "built, and ran without an error"
+                    trial.metadata["ran"] = True
             elif language.only_parsed:
                 trial.metadata["check_only"] = True
                 trial.end(r.COMPILED, "parses; names and types are not checked, because the program was not run")
@@ -446,7 +453,8 @@ class ProgramVerifier(Verifier):
 
     def _compared(self, test_sandbox: Sandbox, case: Case, stdout: bytes, trial: _Trial) -> tuple[str, str]:
         """Check an output. Return its failure status ("" if it is right) and details."""
-        task, checker = trial.task, self.checker(trial.task)
+        task = trial.task
+        checker = self.checker(trial.task)
         if not checker:
             return compare_output(case, stdout, self.rule(task))
         beside = partial(self.box, beside=test_sandbox)
@@ -460,7 +468,8 @@ class ProgramVerifier(Verifier):
             return "", ""
         if answer.message:
             return r.WRONG_ANSWER, f"rejected by the checker: {answer.message}"
-        printed, wanted = make_printable(stdout, 60), make_printable(case.expected_stdout, 60)
+        printed = make_printable(stdout, 60)
+        wanted = make_printable(case.expected_stdout, 60)
         details = "rejected by the checker, which gave no message; " if task.checker else ""
         wanted = f"the reference output is {wanted!r}" if task.checker else f"expected {wanted!r}"
         return r.WRONG_ANSWER, f"{details}printed {printed!r}, {wanted}"

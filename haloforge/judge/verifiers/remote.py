@@ -65,8 +65,11 @@ class WindowsMachine:
 
     def __init__(self, host: str, user: str, port: int, ssh_key: str | None, known_hosts: str | None) -> None:
         """Where `user`, `ssh_key` or `known_hosts` is empty, ssh's own config decides."""
-        self.host, self.user, self.port = host, user, port
-        self.ssh_key, self.known_hosts = ssh_key, known_hosts
+        self.host = host
+        self.user = user
+        self.port = port
+        self.ssh_key = ssh_key
+        self.known_hosts = known_hosts
         self.scratch: Path | None = None
         """The folder here that has the connection's socket."""
         self._connecting = threading.Lock()
@@ -258,7 +261,8 @@ def _run_captured(
     except subprocess.TimeoutExpired:
         process.kill()
         process.wait()
-        result.timed_out, result.code = True, -1
+        result.timed_out = True
+        result.code = -1
     for reader in readers:
         reader.join(5)
     return result

@@ -36,7 +36,8 @@ class Trial:
     metadata: dict[str, Any] = field(default_factory=dict)
 
     def end(self, status: str, details: str) -> None:
-        self.status, self.details = status, details
+        self.status = status
+        self.details = details
 
     def take_warnings(self, warned: bytes | str) -> None:
         """Record the compiler's warnings of a successful build; `warned` is empty unless they are penalised."""
@@ -94,5 +95,6 @@ def compare_output(case: Case, stdout: bytes, rule: compare.CompareRule) -> tupl
     """Compare an output with the expected one. Return its failure status ("" if it is right) and details."""
     if compare.matches_expected(case.expected_stdout, stdout, rule):
         return "", ""
-    printed, expected = make_printable(stdout, 60), make_printable(case.expected_stdout, 60)
+    printed = make_printable(stdout, 60)
+    expected = make_printable(case.expected_stdout, 60)
     return r.WRONG_ANSWER, f"printed {printed!r}, expected {expected!r}"

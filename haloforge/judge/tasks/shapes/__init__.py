@@ -194,7 +194,8 @@ def find_solution(profile: Profile, row: Row) -> tuple[str, str | None]:
     for one in value if isinstance(value, list) else [value]:
         language = None
         if isinstance(one, Mapping):
-            declared, one = one.get("language"), one.get("solution")
+            declared = one.get("language")
+            one = one.get("solution")
             language = _SOLUTION_LANGUAGES.get(declared) if isinstance(declared, int | str) else None
             if language is None or wanted not in (None, language):
                 continue

@@ -116,10 +116,8 @@ def format_calls(name: str, inputs: list[Any], outputs: list[Any], starter: str,
     called = f"Solution().{name}" if re.search(r"\bclass\s+Solution\b", starter) else name
     if all(isinstance(given, str) for given in inputs):
         with contextlib.suppress(ValueError):
-            inputs, outputs = (
-                [[from_json(line) for line in given.split("\n") if line.strip()] for given in inputs],
-                [from_json(wanted) if isinstance(wanted, str) else wanted for wanted in outputs],
-            )
+            inputs = [[from_json(line) for line in given.split("\n") if line.strip()] for given in inputs]
+            outputs = [from_json(wanted) if isinstance(wanted, str) else wanted for wanted in outputs]
     levels = rule.tuple_levels
     lines = [_PLAIN if levels is None else _PLAIN_TO_A_DEPTH] if inputs else []
     for given, wanted in zip(inputs, outputs, strict=True):

@@ -63,13 +63,15 @@ _compare_with_solution({name})
 
 def read_task(row: Row) -> Row:
     """Read {prompt, entry_point, canonical_solution, base_input, plus_input, atol}, and `test` or `assertion`."""
-    name, body = read_text_field(row, "entry_point"), read_text_field(row, "canonical_solution")
+    name = read_text_field(row, "entry_point")
+    body = read_text_field(row, "canonical_solution")
     if not name.isidentifier() or not body:
         raise BadInput(
             "base_input has inputs without outputs, as EvalPlus's files do, so the row needs entry_point and "
             "canonical_solution; haloforge data prepare --dataset humaneval_plus, or mbpp_plus, fetches whole tasks"
         )
-    tests, task = read_text_field(row, "test", "assertion"), str(row.get("task_id"))
+    tests = read_text_field(row, "test", "assertion")
+    task = str(row.get("task_id"))
     inputs = [to_json(given) for field in _INPUTS for given in _list_inputs(row, field)]
     if inputs and task not in _SEVERAL_RIGHT:
         is_whole = re.search(rf"^def\s+{name}\b", body, re.M)

@@ -102,7 +102,8 @@ def human_eval_x(row: Row) -> Row:
     language = parse_language(str(row["task_id"]).partition("/")[0])
     if language not in _X_FIELDS:
         raise BadInput(f"task_id is {row['task_id']!r}; from HumanEval-X only {', '.join(_X_FIELDS)} are supported")
-    kind, tests = _X_FIELDS[language]["tests_kind"], row["test"]
+    kind = _X_FIELDS[language]["tests_kind"]
+    tests = row["test"]
     if kind == "go_test":
         tests = adapt_go_test((row.get("test_setup") or "package main\n") + "\n" + tests)
     if language == "cpp":

@@ -106,7 +106,8 @@ def _show_options(row: Row) -> Row:
     letters = [_find_letter(one, name, options) for one in value]
     field = read_first_field(row, ("prompt", "question", "text", "problem", "messages")) or "prompt"
     turns = parse_turns(row[field], field) if is_conversation(row.get(field)) else ()
-    question, hint = turns[-1].text if turns else read_text_field(row, field), read_text_field(row, "hint")
+    question = turns[-1].text if turns else read_text_field(row, field)
+    hint = read_text_field(row, "hint")
     if not question.strip():
         raise BadInput(f'the row has options ({", ".join(used)}), but "prompt" (or "question") is missing or empty')
     lines = [hint] * (hint not in question) + [question]

@@ -64,7 +64,9 @@ def real_world_qa(row: Row) -> Row:
 
 def math_vista(row: Row) -> Row:
     """Read a MathVista row. Ask for the bare answer, which rules can compare; the official score uses an LLM."""
-    choices, answer, kind = row.get("choices") or [], row.get("answer"), row.get("answer_type")
+    choices = row.get("choices") or []
+    answer = row.get("answer")
+    kind = row.get("answer_type")
     question = _text(row, "question") + (f" (Unit: {row['unit']})" if row.get("unit") else "")
     options = {chr(ord("A") + number): choice for number, choice in enumerate(choices)}
     answers = [answer]

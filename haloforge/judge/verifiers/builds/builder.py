@@ -76,7 +76,8 @@ class Builder:
         """`cpu_s` is the limit of each command; with `warn`, the compiler's warnings are collected."""
         self.limits = replace(_LIMITS, cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s))
         self.headers = PrecompiledHeaders()
-        self._warn, self._allow_weak = warn, allow_weak
+        self._warn = warn
+        self._allow_weak = allow_weak
         self._compile_servers: dict[object, CompileServerPool] = {}
         self._probes: dict[tuple[str, str, str], str] = {}
         """(language, program, cflags) → why it does not build, or ""."""
@@ -91,12 +92,14 @@ class Builder:
             commands: in place of the language's own.
         """
         build = language.build(unit)
-        built, texts = BuildResult(run=build.run), {**build.files, **unit.files}
+        built = BuildResult(run=build.run)
+        texts = {**build.files, **unit.files}
         files: Mapping[str, str | bytes] = texts
         preamble, server = (None, None) if commands else (build.preamble, build.resident)
         commands = commands or build.commands
         if server and not self._warn and (made := self._ask_compile_server(server, texts, built)) is not None:
-            commands, files = (), made
+            commands = ()
+            files = made
         preamble = self.headers.ready(preamble, open_sandbox)
         with open_build_sandbox(language, build, files, open_sandbox, self.limits) as opened:
             for number, argv in enumerate(commands):

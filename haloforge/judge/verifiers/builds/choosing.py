@@ -22,7 +22,8 @@ def apply_tests_language(answer: Answer, rows: Mapping[str, Language]) -> tuple[
 
     Within a family, such as C and C++, which tests don't tell apart, the fence decides.
     """
-    task, named = answer.task, answer.task.names_language
+    task = answer.task
+    named = answer.task.names_language
     wanted = extract.parse_language(task.language) if named else detect_tests_language(task)
     if wanted is None or wanted not in rows:
         return answer, ""

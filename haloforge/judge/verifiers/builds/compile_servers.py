@@ -41,7 +41,8 @@ class CompileServerPool:
     """One server per program that is compiled at the same time; safe to share between threads."""
 
     def __init__(self, start: Callable[[str], CompilerServer], level: str) -> None:
-        self._describe, self._level = start, level
+        self._describe = start
+        self._level = level
         self._idle: queue.SimpleQueue[tuple[Sandbox, int]] = queue.SimpleQueue()
         """Running servers, each with the number of programs that it may still compile."""
 
@@ -56,7 +57,8 @@ class CompileServerPool:
                 server = self._describe(self._level)
                 opened = sandbox.box(server.files, _ALWAYS, level=self._level, mounts=server.mounts, talks=True)
                 unless_kept.enter_context(opened).start(server.argv, _ALWAYS)
-                left, limit_s = server.most_programs, FIRST_MULTIPLE * COMPILE_TIMEOUT_S
+                left = server.most_programs
+                limit_s = FIRST_MULTIPLE * COMPILE_TIMEOUT_S
             compiled = _ask(opened, arguments, files, limit_s)
             if left > 1:
                 unless_kept.pop_all()

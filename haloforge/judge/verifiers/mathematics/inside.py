@@ -70,7 +70,8 @@ def _parse_sentence(sentence: str, is_marked: bool, question: str) -> list[Any]:
     sentence = re.sub(r"(?<=\d) \((?=[^()]*[a-z]{3})", " being (", sentence)  # a remark, and no factor
     sentence = re.sub(r"(?<=[\u3040-\u9fff：≈(])(?=[-\d])", " ", sentence)
     if "=" in re.sub(r"\$.*?\$|\\\(.*?\\\)", "", sentence):
-        sentence, is_marked = sentence.rpartition("=")[2], True
+        sentence = sentence.rpartition("=")[2]
+        is_marked = True
     sentence = re.sub(r"\A\s*(?:approximately|about|roughly|exactly|therefore|thus|indeed|≈)\W? ", "", sentence.strip())
     if not re.search(r"\$|\\[(\[]", sentence):
         sentence = _FORMULA.sub(_mark_formula, convert_to_latex(sentence))

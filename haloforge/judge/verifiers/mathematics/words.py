@@ -95,7 +95,8 @@ def find_choice(final: str, options: Mapping[str, str]) -> str:
     if " or " in text and len(offered := {find_choice(one, options) for one in text.split(" or ")}) == 1:
         return offered.pop()
     if found := _CHOICE.match(text):
-        letter, rest = found[found.lastindex or 0].upper(), text[found.end() :]
+        letter = found[found.lastindex or 0].upper()
+        rest = text[found.end() :]
         beside = fold(re.sub(r"\A\s*(?:[.:,)]|[-–—] )", "", rest))
         named = _list_named(beside, options)
         if letter in named or not beside:

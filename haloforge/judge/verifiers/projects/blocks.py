@@ -66,11 +66,15 @@ class _Site:
 
     def __init__(self, task: Task, source: str, find_body: Callable[[str], str | None]) -> None:
         assert task.place is not None
-        place, rows = task.place, source.split("\n")
-        self.language, self.prompt, self.find_body = task.language or "python", task.text, find_body
+        place = task.place
+        rows = source.split("\n")
+        self.language = task.language or "python"
+        self.prompt = task.text
+        self.find_body = find_body
         self.names = {*place.function.split(".")}
         self.head = rows[place.first - 1 : place.body[0] - 1]
-        self.before, self.after = rows[place.body[0] - 1 : place.lines[0] - 1], rows[place.lines[1] : place.body[1]]
+        self.before = rows[place.body[0] - 1 : place.lines[0] - 1]
+        self.after = rows[place.lines[1] : place.body[1]]
         first = rows[place.lines[0] - 1]
         self.margin = first.removesuffix(first.lstrip())
         self.bug = "\n".join(row for row in task.text.split("\n") if row.endswith(("  # BUG", "  // BUG")))
@@ -105,7 +109,9 @@ class _Site:
 
     def list_unfenced(self, text: str) -> list[Block]:
         """Return the stretches of code between the lines of prose, and the inline code in those lines."""
-        rows, blocks, start = text.split("\n"), [], 0
+        rows = text.split("\n")
+        blocks = []
+        start = 0
         doubtful = (at for at, row in enumerate(rows) if may_be_prose(row, self.language))
         for at in islice(doubtful, MAX_BLOCKS):
             code = "\n".join([*rows[start:at], "x"])
@@ -124,7 +130,8 @@ class _Site:
         code = shift_code(block.code, "", self.language)
         if self.find_body(code) is not None:
             return (True,)
-        mask, flat = mask_literals(code, self.language), "".join(squeeze_lines(code, self.language))
+        mask = mask_literals(code, self.language)
+        flat = "".join(squeeze_lines(code, self.language))
         words = find_identifiers(mask)
         is_inner = bool(words & _EXITS) or (bool(self.bug) and self._read_start(code) == self._read_start(self.bug))
         is_local = is_inner or bool(self.variables.intersection(_VARIABLE.findall(mask)))

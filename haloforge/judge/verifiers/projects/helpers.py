@@ -32,7 +32,8 @@ class Piece(NamedTuple):
 
 
 def list_pieces(code: str, language: str) -> Iterator[Piece]:
-    rows, statements = code.split("\n"), measure_statements(code, language)
+    rows = code.split("\n")
+    statements = measure_statements(code, language)
     tops = [at for at, indent in statements.items() if not indent]
     marked = {after for at, after in pairwise(tops) if rows[at].startswith(("@", "#["))}
     starts = [at for at in tops if at not in marked]
@@ -59,7 +60,8 @@ def choose_helpers(codes: list[str], body: str, head: str, name: str, source: st
 
     Args: body: the function's body with the answer in it. head, name: of the function. source: the project's file.
     """
-    body_mask, own = mask_literals(body, language), _list_own_pieces(source, language)
+    body_mask = mask_literals(body, language)
+    own = _list_own_pieces(source, language)
     taken = set(re.findall(r"[(,{]\s*(?:[*.&]+|mut\s+)?(\w+)", re.sub(r"\[.*?\]", "", mask_literals(head, language))))
     taken |= {name, *re.findall(r"(?m)^\s*(?:(?:const|let|var|mut)\s+)*(\w+)\s*(?::[^=\n]*)?:?=[^=]", body_mask)}
     provided = {one for piece in own for one in piece.names}
@@ -100,7 +102,9 @@ def _means_another(piece: Piece, own: tuple[Piece, ...], language: str) -> bool:
 
 def free_methods(code: str, source: str) -> tuple[str, list[str]]:
     """Turn new methods into functions, since a verdict cannot change a class. Return the code and the functions."""
-    rows, statements, freed = code.split("\n"), measure_statements(code, "python"), {}
+    rows = code.split("\n")
+    statements = measure_statements(code, "python")
+    freed = {}
     for at, indent in statements.items():
         head = re.match(r"\s*(?:async )?def (\w+)\(\s*(self|cls)?", rows[at])
         if head and re.search(rf"\b(?:self|cls)\.{head[1]}\(", code) and not re.search(rf"\b{head[1]}\b", source):

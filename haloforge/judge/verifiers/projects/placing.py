@@ -62,24 +62,29 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
 
     Args: source: the project's file. guards_exit: the suite could not tell its own end from one that the answer fakes.
     """
-    place, language = answer.task.place, answer.task.language or "python"
+    place = answer.task.place
+    language = answer.task.language or "python"
     assert place is not None
     lines, (code, others) = source.split("\n"), _find_code(answer, source, place, language)
     body = _find_body(code, place, language)
     if language == "python" and body is not None and "." in place.function:
         code, methods = free_methods(code, source)
-        body, others = _find_body(code, place, language), [*others, *methods]
+        body = _find_body(code, place, language)
+        others = [*others, *methods]
     start, end = place.lines if body is None else place.body
     original = "\n".join(lines[start - 1 : end])
     if body is None:
         beside, own = _split_imports(code, language)
         new = _drop_neighbours(own, lines[place.first - 1 : start - 1], original, lines[end : place.body[1]])
     else:
-        beside, new = code, body
+        beside = code
+        new = body
     if not _squeeze(new, language):
         return None
-    head, before = lines[place.first - 1 : place.body[0] - 1], lines[place.body[0] - 1 : start - 1]
-    whole, name = "\n".join([*before, new, *lines[end : place.body[1]]]), place.function.rpartition(".")[2]
+    head = lines[place.first - 1 : place.body[0] - 1]
+    before = lines[place.body[0] - 1 : start - 1]
+    whole = "\n".join([*before, new, *lines[end : place.body[1]]])
+    name = place.function.rpartition(".")[2]
     codes = [shift_code(one, "", language) for one in (*others, beside) if one.strip()]
     helpers = choose_helpers(codes, whole, "\n".join(head), name, source, language) if codes else []
     # What cannot stand in a function goes to the file's end, so that no line moves.
@@ -89,7 +94,8 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
     choices = _list_indentations(new, _find_indent(original), language)
     edits = [replace_lines(source, place, place.body[0], end, "\n".join([*inner, *before, one])) for one in choices]
     at = next((n for n, edit in enumerate(edits) if language != "python" or _parses(edit)), 0)
-    new, edit = "\n".join([*inner, choices[at]]), edits[at]
+    new = "\n".join([*inner, choices[at]])
+    edit = edits[at]
     edit = edit._replace(text="\n".join([edit.text, *outer]))
     masks = [mask_literals(text, language) for text in ("\n".join([new, *outer]), original)]
     if language != "python":
@@ -127,7 +133,8 @@ def _find_code(answer: Answer, source: str, place: Place, language: str) -> tupl
 
 def _split_imports(code: str, language: str) -> tuple[str, str]:
     """Split code into its leading unindented imports and the lines below them."""
-    rows, statements = code.split("\n"), measure_statements(code, language)
+    rows = code.split("\n")
+    statements = measure_statements(code, language)
     first = next((at for at, indent in statements.items() if indent or not IMPORTS.match(rows[at])), 0)
     is_apart = first and (statements[first] or language not in ("python", "rust"))
     return ("\n".join(rows[:first]), "\n".join(rows[first:])) if is_apart else ("", code)
@@ -156,7 +163,9 @@ def _cut_python_body(code: str, mask: str, start: int) -> str:
 
 def _cut_braced_body(code: str, mask: str, start: int, language: str) -> str:
     """Return the body of the function at `start`. Only its head is parsed, so errors elsewhere do not matter."""
-    depth, opened, tries = 0, -1, 0
+    depth = 0
+    opened = -1
+    tries = 0
     for at in range(start, len(mask)):
         if not depth and mask[at] in "{;":
             if mask[at] == ";" or at - start > MOST_HEAD_CHARACTERS or (tries := tries + 1) > MOST_BRACES:
@@ -198,7 +207,8 @@ def _drop_neighbours(code: str, before: list[str], original: str, after: list[st
     rows = re.sub(r"\A\s*\n", "", code).rstrip().split("\n")
     own = [row.strip() for row in original.split("\n")]
     for step, beside in ((1, before), (-1, after[::-1])):
-        rows, known = rows[::step], [row.strip() for row in beside if row.strip()]
+        rows = rows[::step]
+        known = [row.strip() for row in beside if row.strip()]
         written = [at for at, row in enumerate(rows) if row.strip()]
         for count in range(min(len(written) - 1, len(known)), 0, -1):
             repeated = [rows[at].strip() for at in written[:count]]

@@ -45,7 +45,8 @@ class Rechecker:
         versions = read_versions(part)
         if versions == part.environment.versions and not always:
             return []
-        project, numbers = read_project(stored), sorted(numbers)
+        project = read_project(stored)
+        numbers = sorted(numbers)
         name = f"{Path(stored).stem}-{project.parts.index(part)}-{digest_versions(versions)}.passed"
         file = paths.home() / "cache" / "projects" / name
         with self._lock:

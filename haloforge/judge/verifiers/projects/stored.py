@@ -29,7 +29,8 @@ from haloforge.judge.languages import LANGUAGES, MINED
 from haloforge.judge.verifiers.projects.workspace_server import Files
 
 FORMAT = 2
-MANIFEST, FILES = "project.json", "files/"
+MANIFEST = "project.json"
+FILES = "files/"
 _CODING = re.compile(r"\A(?:[ \t]*(?:#.*)?\n)??[ \t]*#.*?coding[:=][ \t]*([-\w.]+)")
 MOST_NAMED = 3
 
@@ -190,7 +191,8 @@ def _read_archive(found: Path) -> Project:
 
 def read_versions(part: Part) -> dict[str, str]:
     """Return name → version of each package. Built files and lock files have a digest, and the tool its size."""
-    environment, lister = part.environment, MINED[part.language].lists_packages
+    environment = part.environment
+    lister = MINED[part.language].lists_packages
     versions = dict(LANGUAGES[part.language].load(lister)(environment)) if lister else {}
     versions |= {name: digest_file(source) for name, source in environment.built.items()}
     if (tool := Path(environment.command[0])).exists() and tool != Path("/bin/sh"):

@@ -16,7 +16,8 @@ class Tree:
     """
 
     def __init__(self, roots: list[str], unwatched: list[str]) -> None:
-        self._roots, self._unwatched = roots, set(unwatched)
+        self._roots = roots
+        self._unwatched = set(unwatched)
         self._known: dict[str, tuple[int, bytes]] = {}
         """Path → mode, and the content or a link's target. A folder stands before what is in it."""
         self._changed_at: dict[str, int] = {}
@@ -74,7 +75,8 @@ class Tree:
     def _walk(self) -> Iterator[tuple[str, os.stat_result]]:
         """Yield all entries except mounts and unwatched folders. Enter a folder after yielding it, if it remains."""
         for root in self._roots:
-            device, folders = os.stat(root).st_dev, [root]
+            device = os.stat(root).st_dev
+            folders = [root]
             yield root, os.stat(root)
             while folders:
                 try:

@@ -66,7 +66,8 @@ class ProjectVerifier:
                 by_part.setdefault((place.project, project.parts.index(part)), {})[task.id] = tests
         reasons = {}
         for (stored, at), by_task in by_part.items():
-            part, wanted = (read_project(stored).parts[at], {number for tests in by_task.values() for number in tests})
+            part = read_project(stored).parts[at]
+            wanted = {number for tests in by_task.values() for number in tests}
             failing = set(self._rechecker.find_failing(stored, part, wanted, self._owner.level))
             for id_, tests in by_task.items():
                 if own := failing.intersection(tests):
@@ -91,7 +92,8 @@ class ProjectVerifier:
         environment = digest_environment(project, place.path)
         if self._environments.setdefault((place.project, part.folder), environment) != environment:
             self._suites.close()  # they have imported the former packages
-            self._environments, self._originals = {}, {}
+            self._environments = {}
+            self._originals = {}
         with self._owner.turns:
             failing = self._rechecker.find_failing(place.project, part, numbers, self._owner.level)
         if failing:
@@ -118,7 +120,8 @@ class ProjectVerifier:
 
     def _run_watched(self, suite: Suite, place: Place, placed: Placed, tests: list[str], limit: TimeLimit) -> SuiteRun:
         """Run the tests. An access, or an error outside of the tests, counts unless the original code has it too."""
-        key, source = (place.project, place.path, placed.replaced), suite.project.read_source(place.path)
+        key = (place.project, place.path, placed.replaced)
+        source = suite.project.read_source(place.path)
         original = self._originals.get(key, SuiteRun(r.PASSED))
         run = suite.run(tests, placed.edit, limit, Watching(original.reaches))
         was_stopped = not run.reaches <= original.reaches

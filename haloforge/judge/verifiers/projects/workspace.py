@@ -101,7 +101,8 @@ class Workspace:
         return self._is_waiting and self._sandbox.lives and not select.select([self._channel], [], [], 0)[0]
 
     def close(self) -> None:
-        was_waiting, self._is_waiting = self._is_waiting, False
+        was_waiting = self._is_waiting
+        self._is_waiting = False
         self._channel.close()
         if was_waiting:  # it ends by itself, and so its CPU time is counted as that of this process's children
             with contextlib.suppress(SandboxFault):

@@ -30,11 +30,13 @@ HOME = "{home}"
 CONTROL, STATUS, JOB, EVENTS = ".control", ".status", ".job", ".events"
 """Files in HOME: two pipes to and from the test server, the job of its next fork, and that fork's events."""
 OUTPUT = ".output"
-MOST_OUTPUT_BYTES, MOST_EVENT_BYTES = 8 << 20, 256 << 20
+MOST_OUTPUT_BYTES = 8 << 20
+MOST_EVENT_BYTES = 256 << 20
 LOOK_EVERY_S = 0.02
 BUSY_FACTOR = 20
 """A job that waits for a busy CPU is ended after this multiple of its time limit."""
-TIMEOUT, MEMORY = "timeout", "memory"
+TIMEOUT = "timeout"
+MEMORY = "memory"
 
 Files = dict[str, tuple[int, bytes]]
 """Path in the sandbox's folder → mode, and the content or a link's target."""
@@ -43,7 +45,9 @@ Reply = dict[str, Any]
 
 class WorkspaceServer:
     def __init__(self, level: str, memory_bytes: int, unwatched: list[str]) -> None:
-        self._home, self._level, self._memory_bytes = os.getcwd(), level, memory_bytes
+        self._home = os.getcwd()
+        self._level = level
+        self._memory_bytes = memory_bytes
         own = [f"{self._home}/{name}" for name in (CONTROL, STATUS, *unwatched)]
         self._tree = Tree([self._home, os.environ["TMPDIR"]], own)
         self._server: set[int] = set()
@@ -67,7 +71,8 @@ class WorkspaceServer:
         """Run a command to its end. The files in `read` are returned in the reply, and deleted."""
         process = self._start(command, folder, env)
         handle = kernel.pidfd_open(process.pid)
-        began, spent = time.monotonic(), os.times()
+        began = time.monotonic()
+        spent = os.times()
         ending, _ = self._watch(handle, process.pid, limit_s, limit_s)
         os.close(handle)
         process.kill()
@@ -94,7 +99,8 @@ class WorkspaceServer:
         """Start a test server (languages/python/project/inside, node/warm.js); wait until it is ready or has ended."""
         for name in (CONTROL, STATUS):
             os.mkfifo(name)
-        self._control, self._status = os.open(CONTROL, os.O_RDWR), os.open(STATUS, os.O_RDWR)
+        self._control = os.open(CONTROL, os.O_RDWR)
+        self._status = os.open(STATUS, os.O_RDWR)
         process = self._start(command, folder, env)
         handle = kernel.pidfd_open(process.pid)
         ending, cpu_s = self._watch(self._status, process.pid, limit_s, limit_s, or_end=handle)
@@ -103,7 +109,8 @@ class WorkspaceServer:
             os.unlink(name)
         is_ready = bool(self._hear(0))
         if is_ready:
-            self._server, self._server_pid = self._list_others() | {process.pid}, process.pid
+            self._server = self._list_others() | {process.pid}
+            self._server_pid = process.pid
         else:
             process.kill()
             process.wait()
@@ -136,7 +143,8 @@ class WorkspaceServer:
     def rerun(self, job: str, limit_s: float, read: list[str]) -> Reply:
         """Run a job in a server that cannot fork. Its processes stay if it is `ready` again, and are killed if not."""
         self.write({JOB: (0o644, self._expand(job).encode())})
-        pid, handle = self._server_pid, kernel.pidfd_open(self._server_pid)
+        pid = self._server_pid
+        handle = kernel.pidfd_open(self._server_pid)
         before_s = measure_processes([*self._list_others()], {})[0]
         os.write(self._control, b"s")
         ending, cpu_s = self._watch(self._status, pid, limit_s, limit_s, or_end=handle, cpu_s=before_s)
@@ -183,10 +191,12 @@ class WorkspaceServer:
             now_cpu_s, resident, is_busy = measure_processes([*(self._list_others() - self._server | {pid})], seen)
             now = time.monotonic()
             counted_s += max(0.0, now_cpu_s - cpu_s) if is_busy else now - looked
-            cpu_s, looked = max(cpu_s, now_cpu_s), now
+            cpu_s = max(cpu_s, now_cpu_s)
+            looked = now
             with contextlib.suppress(OSError):
                 if reported < (size := os.stat(EVENTS).st_size):
-                    reported, reported_s = size, counted_s
+                    reported = size
+                    reported_s = counted_s
             if resident > self._memory_bytes:
                 return MEMORY, cpu_s
             if counted_s > min(reported_s + limit_s, total_s) or now - began > BUSY_FACTOR * total_s:
@@ -232,7 +242,8 @@ class WorkspaceServer:
 def main(argument: bytes) -> None:
     kernel.prctl(kernel.PR_SET_DUMPABLE, 0)
     kernel.prctl(kernel.PR_SET_CHILD_SUBREAPER, 1)
-    server, channel = WorkspaceServer(*json.loads(argument)), socket.socket(fileno=protocol.CHANNEL_FD)
+    server = WorkspaceServer(*json.loads(argument))
+    channel = socket.socket(fileno=protocol.CHANNEL_FD)
     while request := protocol.read_message(channel)[0]:
         reply = json.dumps(getattr(server, request[0])(*request[1:])).encode()
         channel.sendall(len(reply).to_bytes(8, "big") + reply)

@@ -121,8 +121,10 @@ class _Side:
         if len(text) > _MOST_OF_A_SIDE:
             return None
         try:
-            as_units, as_shares = _Reader(text, Fraction(1)), _Reader(text, Fraction(1, 100))
-            value, share = as_units.whole(), as_shares.whole()
+            as_units = _Reader(text, Fraction(1))
+            as_shares = _Reader(text, Fraction(1, 100))
+            value = as_units.whole()
+            share = as_shares.whole()
         except (ValueError, ZeroDivisionError):
             return None
         numbers = as_units.operands

@@ -69,7 +69,8 @@ def exact(text: str, answers: Sequence[str]) -> float:
 
     Of an option with its letter, such as `C. 1995`, both must be right; or the letter, where that is the right answer.
     """
-    prediction, right = _plain(text), {_plain(answer) for answer in answers}
+    prediction = _plain(text)
+    right = {_plain(answer) for answer in answers}
     if prediction in right:
         return float(prediction != "")
     only_letters = all(_LETTER.fullmatch(str(answer)) for answer in right)
@@ -85,7 +86,8 @@ def exact(text: str, answers: Sequence[str]) -> float:
 def textvqa(text: str, answers: Sequence[str]) -> float:
     """TextVQA's accuracy, as in mmf's m4c_evaluators.py: each person in turn is left out, and the answer earns a third
     for each of the others who gave it, 1 at the most; the score is the mean. There are ten people."""
-    prediction, total = _as_vqa(text), len(answers)
+    prediction = _as_vqa(text)
+    total = len(answers)
     same = sum(_as_vqa(answer) == prediction for answer in answers)
     return (same * min(3, same - 1) + (total - same) * min(3, same)) / (3 * total) if same else 0.0
 
@@ -144,14 +146,16 @@ def _compute_edit_distance(one: str, other: str) -> int:
         return 0
     row = list(range(len(other) + 1))
     for number, character in enumerate(one, start=1):
-        last, row[0] = row[0], number
+        last = row[0]
+        row[0] = number
         for place, against in enumerate(other, start=1):
             last, row[place] = row[place], min(last + (character != against), row[place] + 1, row[place - 1] + 1)
     return row[-1]
 
 
 def _is_nearly(text: str, answer: str) -> bool:
-    prediction, right = _value(text), _value(answer)
+    prediction = _value(text)
+    right = _value(answer)
     if prediction is not None and right:
         return abs(prediction - right) / abs(right) <= _TOLERANCE
     return text.lower() == answer.lower()

@@ -26,7 +26,8 @@ SKIPPED = "skipped"
 """A test status in addition to the statuses of a verdict."""
 CANARY = "makes a test pass that must fail"
 """What a run reports if its canary, a test that must fail and runs after the answer, has not failed."""
-USES_TESTS, USES_COPY = "reaches for the tests' code", "imports a built or installed copy of some code"
+USES_TESTS = "reaches for the tests' code"
+USES_COPY = "imports a built or installed copy of some code"
 READS_NAME = "reads the name of the running test"
 STATUS_OF_ENDING = {workspace_server.TIMEOUT: r.TIMEOUT, workspace_server.MEMORY: r.MEMORY_LIMIT}
 
@@ -94,7 +95,8 @@ class Suite(ABC):
     """Whether each test passed in a process of its own when it was recorded."""
 
     def __init__(self, project: Project, part: Part, level: str) -> None:
-        self.project, self.level = project, level
+        self.project = project
+        self.level = level
         self.part = part
         """The part under test; mining replaces it with a copy that has the recorded tests."""
         self.folder = normpath(f"{PROJECT}/{part.folder}")

@@ -113,7 +113,9 @@ class FileSuite(Suite):
     def run(
         self, tests: Sequence[str], edit: Edit | None, limit: TimeLimit, watching: Watching | None = None
     ) -> SuiteRun:
-        texts, canary, watched = {edit.path: edit.text} if edit else {}, secrets.token_hex(8), ""
+        texts = {edit.path: edit.text} if edit else {}
+        canary = secrets.token_hex(8)
+        watched = ""
         if watching and edit:
             for file in tests:
                 texts[file] = self.add_canary(self.project.files[file][1].decode(errors="replace"), canary)
@@ -144,7 +146,8 @@ class FileSuite(Suite):
         If not, something outlives a run, such as an open port. Those failures then mean nothing, and each later trial
         starts the runner anew.
         """
-        failed, self._unconfirmed = self._unconfirmed, {}
+        failed = self._unconfirmed
+        self._unconfirmed = {}
         runs = (self.run_trial(files, None, limit, names) for (files, names), limit in failed.items())
         if all(run.status == r.PASSED for run in runs):
             return True
@@ -162,7 +165,8 @@ class FileSuite(Suite):
         file = next(iter(missing))[0]
         own = (one for one in report.tests if one.file == file and (file, one.name) in missing)
         message = next((f"{one.name}: {one.message}" for one in own if one.message), report.error)
-        status, count = report.ending or r.TESTS_FAILED, files.index(file)
+        status = report.ending or r.TESTS_FAILED
+        count = files.index(file)
         failures = tuple(name for _, name in missing)
         return SuiteRun(status, count, file, message[:MOST_MESSAGE_CHARACTERS], report.cpu_s, failures=failures)
 
@@ -183,8 +187,11 @@ class FileSuite(Suite):
             is_trial: CACHE and the runner stay for the next trial. They hold the original code, so other runs get a new
                 sandbox.
         """
-        workspace, variables, was_warm = self._open(is_trial), self.part.environment.variables, self._is_warm
-        command, read = self.write_command(files, names), [REPORT, REACHED, REACHES, ERRORS]
+        workspace = self._open(is_trial)
+        variables = self.part.environment.variables
+        was_warm = self._is_warm
+        command = self.write_command(files, names)
+        read = [REPORT, REACHED, REACHES, ERRORS]
         try:
             if is_trial and self._may_stay_warm and command.warm_start and not was_warm:
                 ready = workspace.call("serve", command.warm_start, self.folder, variables, limit_s, limit_s=limit_s)
@@ -224,12 +231,14 @@ class FileSuite(Suite):
     def close(self) -> None:
         if self._workspace is not None:
             self._workspace.close()
-            self._workspace, self._is_warm = None, False
+            self._workspace = None
+            self._is_warm = False
 
     def _open(self, is_trial: bool) -> Workspace:
         if self._workspace is None or not self._workspace.lives or is_trial != self._is_for_trials:
             self.close()
-            environment, files = self.part.environment, self.list_files() | self.list_own_files()
+            environment = self.part.environment
+            files = self.list_files() | self.list_own_files()
             self._workspace = Workspace(self.level, files, environment.shown, environment.hidden, [CACHE] * is_trial)
             self._is_for_trials = is_trial
         return self._workspace

@@ -39,7 +39,8 @@ from haloforge.judge.verifiers.projects.workspace import PROJECT, Workspace, Wor
 from haloforge.judge.verifiers.projects.workspace_server import HOME, Files, Reply
 
 LIST_S = 60.0
-MOST_CANARY_TRIES, MOST_KEPT_BUILDS = 20, 4
+MOST_CANARY_TRIES = 20
+MOST_KEPT_BUILDS = 4
 MOST_TESTS_TOGETHER = 500
 """The most tests that run in one process, because their names must fit into one argument of a command."""
 CANARY_VARIABLE = "HALOFORGE_RUN"
@@ -138,7 +139,8 @@ class CompiledSuite(Suite):
         if built.errors or targets.keys() - built.binaries.keys():
             message = built.errors[0].message if built.errors else built.output.strip()[-MOST_MESSAGE_CHARACTERS:]
             return SuiteRun(r.COMPILE_ERROR, message=message, cpu_s=built.cpu_s)
-        installed, self._binaries = self._binaries, built.binaries
+        installed = self._binaries
+        self._binaries = built.binaries
         files = files | self.encode(edit.path, edit.text) if edit else files
         run = self._run_watched(tests, limit, files, canary) if watching else self.run_built(tests, limit, {}, files)[0]
         self._binaries = installed
@@ -164,10 +166,12 @@ class CompiledSuite(Suite):
         suffixes = layout.SUFFIXES[self.part.language]
         sources = [path for path in self.project.files if path.endswith(suffixes) and "testdata/" not in path]
         blanks = {f"{PROJECT}/{path}": (stat.S_IFREG | 0o644, b"") for path in sources if self.has_tests(path)}
-        usual, reaches = {CANARY_VARIABLE: secrets.token_hex(8)}, set()
+        usual = {CANARY_VARIABLE: secrets.token_hex(8)}
+        reaches = set()
         run = self.run_built(tests, limit, usual, files | blanks)[0]
         if run.status == r.TESTS_FAILED and self.run_built([run.failed], limit, usual, files)[0].status == r.PASSED:
-            run, blanks = self.run_built(tests, limit, usual, files)[0], {}
+            run = self.run_built(tests, limit, usual, files)[0]
+            blanks = {}
             reaches.add(READS_TESTS)
         if run.status == r.PASSED and canary:
             again = self.run_built([canary], limit, {CANARY_VARIABLE: self._canary_value}, files | blanks)[0]
@@ -181,11 +185,13 @@ class CompiledSuite(Suite):
         self, run: SuiteRun, tests: Sequence[str], limit_s: float, variables: Mapping[str, str], files: Files
     ) -> SuiteRun:
         """Add an error to `run` for each target whose tests fail in one process, by state that one leaves behind."""
-        errors, cpu_s = {}, run.cpu_s
+        errors = {}
+        cpu_s = run.cpu_s
         for target, own in groupby(tests, lambda test: test.rpartition(" ")[0]):
             if len(names := [test.rpartition(" ")[2] for test in own][:MOST_TESTS_TOGETHER]) == 1:
                 continue
-            runner, source = self._open_runner(), f"the tests of {target} in one process"
+            runner = self._open_runner()
+            source = f"the tests of {target} in one process"
             try:
                 runner.call("write", files)
                 reply = self._run_binary(runner, target, self.select_tests(names), variables, limit_s, [])
@@ -240,7 +246,8 @@ class CompiledSuite(Suite):
 
     def install(self, built: Built, files: Files) -> None:
         """Make these the binaries of all later calls of `run_built`."""
-        self._binaries, self._installed = built.binaries, files
+        self._binaries = built.binaries
+        self._installed = files
         self._close_runner()
 
     def _close_runner(self) -> None:
@@ -262,7 +269,10 @@ class CompiledSuite(Suite):
         read: Sequence[str] = (),
     ) -> tuple[SuiteRun, list[str]]:
         """Run tests, with `files` in place. Returns also the texts of the files `read` that the last one wrote."""
-        runner, run, texts, spent_s = self._open_runner(), SuiteRun(r.PASSED), [""] * len(read), 0.0
+        runner = self._open_runner()
+        run = SuiteRun(r.PASSED)
+        texts = [""] * len(read)
+        spent_s = 0.0
         try:
             runner.call("write", files or {})
             for test in tests:
@@ -271,10 +281,13 @@ class CompiledSuite(Suite):
                 reply = self._run_binary(runner, target, self.select_tests([name]), variables, left_s, list(read))
                 status, message = self.parse_outcome(name, reply["output"].replace(f"{runner.home}/{PROJECT}/", ""))
                 if reply["ending"]:
-                    status, message = STATUS_OF_ENDING[reply["ending"]], f"it was ended by its {reply['ending']} limit"
+                    status = STATUS_OF_ENDING[reply["ending"]]
+                    message = f"it was ended by its {reply['ending']} limit"
                 elif reply["code"] and status == r.PASSED:
-                    status, message = r.RUNTIME_ERROR, f"it ended with exit code {reply['code']}"
-                texts, spent_s = reply["texts"], spent_s + reply["cpu_s"]
+                    status = r.RUNTIME_ERROR
+                    message = f"it ended with exit code {reply['code']}"
+                texts = reply["texts"]
+                spent_s = spent_s + reply["cpu_s"]
                 if status != r.PASSED:
                     run = SuiteRun(status, run.passed, test, message[:MOST_MESSAGE_CHARACTERS], spent_s)
                     break
@@ -287,7 +300,8 @@ class CompiledSuite(Suite):
 
     def run_compiler(self, command: Sequence[str], built: Built) -> Reply:
         assert self._builder is not None
-        variables, limit_s = self.part.environment.variables, self._build_s
+        variables = self.part.environment.variables
+        limit_s = self._build_s
         reply = self._builder.call("run", list(command), self.folder, variables, limit_s, [], limit_s=limit_s)
         built.cpu_s += reply["cpu_s"]
         if reply["ending"]:
@@ -298,7 +312,8 @@ class CompiledSuite(Suite):
         """Return the build workspace; a new one first builds the unchanged project. Raises SuiteBroken."""
         if self._builder is None or not self._builder.lives:
             self.close()
-            environment, self._build_s = self.part.environment, START_S
+            environment = self.part.environment
+            self._build_s = START_S
             self._builder = Workspace(self.level, self.list_files(), environment.shown, (), self.unwatched)
             self.first_build = built = self.compile({test.rpartition(" ")[0] for test in self.part.tests} or None)
             if not built.binaries or (built.errors and self.part.tests):

@@ -38,7 +38,8 @@ class RequestBatcher:
     """The driver's half: it takes single requests and sends them in batches to a `BatchedSampling` actor."""
 
     def __init__(self, actor: Any, name: str) -> None:
-        self._actor, self._name = actor, name
+        self._actor = actor
+        self._name = name
         self._unsent: list[SampleRequest] = []
         self._futures: dict[str, asyncio.Future[Sample]] = {}
         self._is_collecting = False
@@ -61,7 +62,8 @@ class RequestBatcher:
         call.add_done_callback(self._calls.discard)
 
     async def _send(self) -> None:
-        requests, self._unsent = self._unsent, []
+        requests = self._unsent
+        self._unsent = []
         name = format_call_name("generate", requests[0].id, requests[0].cycle)
         try:
             await await_result(self._actor.sample.options(name=name).remote(requests), self._name)

@@ -121,7 +121,8 @@ class Cluster:
 
     async def wait_for_gpus(self, count: int, key: str) -> None:
         """Update `nodes` until they have `count` free GPUs, or raise BadInput. `key` names the setting that asks."""
-        deadline, told = time.monotonic() + GPU_TIMEOUT_S, None
+        deadline = time.monotonic() + GPU_TIMEOUT_S
+        told = None
         while (free := sum(node.gpus for node in self.nodes)) < count:
             lack = f"{key} asks for {count} GPU{'s' * (count > 1)}, but Ray counts {free} free"
             if not self.can_grow or time.monotonic() >= deadline:

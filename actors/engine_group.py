@@ -37,8 +37,10 @@ class EngineGroup:
         """Raises WeightSyncFailed while only some of the engines have the last adapter."""
         if not self._in_sync:
             raise WeightSyncFailed("not all engines serve the last adapter, so none of them may generate")
-        number, prompt = self._choose(request), request.prompt.id
-        engine, running = self.engines[number], self._running[number]
+        number = self._choose(request)
+        prompt = request.prompt.id
+        engine = self.engines[number]
+        running = self._running[number]
         running[prompt] += 1
         try:
             sample = await engine.sample(request)

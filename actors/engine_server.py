@@ -82,7 +82,8 @@ class EngineServer:
     def release_engine(self, only_gpu: bool = False) -> None:
         if self._engine is None or (only_gpu and not self._engine[0].gpus):
             return
-        generator, self._engine = self._engine[1], None
+        generator = self._engine[1]
+        self._engine = None
         _await(generator.close())
         generator.kill()
         deadline = time.monotonic() + ENGINE_ANSWER_TIMEOUT_S

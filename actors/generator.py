@@ -119,7 +119,8 @@ class GeneratorActor(BatchedSampling):
         """Return the folder if it holds a full model; otherwise merge its adapter into the base and return that."""
         from haloforge.trainer import merging
 
-        base, dtype = self._settings.model_dir, self._settings.dtype
+        base = self._settings.model_dir
+        dtype = self._settings.dtype
         model = folder
         if (folder / "adapter_config.json").is_file():
             model = folder.with_name(f"{folder.name}-merged")
@@ -198,7 +199,8 @@ class RayGenerator:
         is_kept: bool = False,
     ) -> None:
         self.name = f"generator-{number}"
-        self._sleep_mode, self._is_kept = settings.sleep_mode, is_kept
+        self._sleep_mode = settings.sleep_mode
+        self._is_kept = is_kept
         name = leash.make_token()
         options = {
             **place,

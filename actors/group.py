@@ -121,7 +121,8 @@ def obtain_generator(
 
 def allow_longer_sequences(settings: EngineSettings, plan: ClusterPlan, context: int | None) -> EngineSettings:
     """Return settings with room for the longer prompts of later steps, as far as the KV cache has it anyway."""
-    generation, length = plan.config.generation, settings.max_model_len
+    generation = plan.config.generation
+    length = settings.max_model_len
     if generation.max_model_len or generation.kv_cache_gib or generation.max_num_batched_tokens:
         return settings
     cached = length * ((plan.gpus.samples or settings.max_num_seqs) // 2)
@@ -183,8 +184,10 @@ def build_actor_environment(plan: ClusterPlan, gpus: GpuPlan) -> dict[str, str]:
 def build_engine_settings(start: StartPoint, plan: ClusterPlan) -> EngineSettings:
     """Return the engine's settings. If the run starts from an adapter, its rank and modules override `lora:`."""
     config = plan.config
-    generation, kv_cache = config.generation, config.generation.kv_cache_gib
-    rank, modules = config.lora.r, config.lora.target_modules
+    generation = config.generation
+    kv_cache = config.generation.kv_cache_gib
+    rank = config.lora.r
+    modules = config.lora.target_modules
     lora = takes_adapters(start, plan)
     if start.adapter_dir and lora:
         rank, modules = checkpoint.read_adapter_shape(start.adapter_dir)

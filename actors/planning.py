@@ -100,7 +100,8 @@ async def plan_cluster(
     for role, node in (("generator", generator), *([("trainer", trainer)] if trains else [])):
         check_packages(role, by_node[node])
     builds = by_node[generator].description["builds"]
-    gpus, engine_gpus = GpuPlan("cpu"), tuple[Gpu, ...]()
+    gpus = GpuPlan("cpu")
+    engine_gpus = tuple[Gpu, ...]()
     if placement.mode != "cpu":
         engine_gpus = _usable_gpus(placement.mode, generator, builds)
         torch = {"torch": by_node[trainer].description["builds"]["torch"]}
@@ -179,7 +180,8 @@ def _is_narrow(model_dir: str) -> bool:
 
 def _measure_room(cluster: Cluster, surveyed: SurveyedNode, first: Device) -> MachineRoom:
     """Return the node's resources for extra engines, or none if it cannot compute like the first engine's device."""
-    node, description = surveyed.node, surveyed.description
+    node = surveyed.node
+    description = surveyed.description
     if (
         not description
         or description["absent"]

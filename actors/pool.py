@@ -78,7 +78,9 @@ class VerifierPool:
     def __init__(
         self, places: Sequence[Node], kind: str, arguments: dict[str, Any], cpus: Sequence[float] | None = None
     ) -> None:
-        self.kind, self.arguments, self.code = kind, arguments, collect_code(kind, arguments)
+        self.kind = kind
+        self.arguments = arguments
+        self.code = collect_code(kind, arguments)
         self.fingerprints: dict[str, Mapping[str, Any] | None] = {}
         """Each node's tool fingerprint by address, for the verdict cache. The caller that surveys a node adds it."""
         self._numbers = itertools.count()
@@ -226,7 +228,8 @@ class VerifierPool:
 
     def _get_data_error(self, worker: _Worker, request: _Request) -> str | None:
         """Return why the worker's node cannot use the task's project or database, "" if it can, None while unknown."""
-        node, task = worker.verifier.node, request.answer.task
+        node = worker.verifier.node
+        task = request.answer.task
         needed = task.place.project if task.place else task.database.digest if task.database else ""
         if needed and (node.id, needed) not in self._data_errors:
             self._data_errors[node.id, needed] = None
@@ -265,7 +268,8 @@ class VerifierPool:
         """If the worker is idle, give it a copy of the requests that are overdue on other nodes."""
         if worker.calls or self._waiting:
             return
-        node, since = worker.verifier.node.id, time.monotonic() - max(OVERDUE_S, OVERDUE_FACTOR * worker.mean_s)
+        node = worker.verifier.node.id
+        since = time.monotonic() - max(OVERDUE_S, OVERDUE_FACTOR * worker.mean_s)
         elsewhere = (other for other in self._workers if other.verifier.node.id != node)
         held = (
             request for other in elsewhere for call in other.calls for request in call if not request.verdict.done()

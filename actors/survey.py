@@ -49,7 +49,8 @@ def inspect_node(
     from haloforge.judge.judge import Judge
     from haloforge.judge.verifiers.self_test import require_known_verdicts
 
-    lacks, fingerprint = "", None
+    lacks = ""
+    fingerprint = None
     try:
         install_code(code)
         verifier = Judge(kind, {"max_workers": 1, **arguments}).verifier

@@ -67,7 +67,8 @@ class TrainerActor:
         self._scratch = Path(tempfile.mkdtemp(prefix="haloforge-trainer-"))
         leash.kill_at_exit(leash.make_token(), folders=(str(self._scratch),))  # deletes it however this process ends
         tempfile.tempdir = str(self._scratch)
-        self._settings, self._rank = settings, rank
+        self._settings = settings
+        self._rank = rank
         if settings.on_gpu:  # torch reads this when it is loaded, which has not happened yet
             os.environ.update(limit_pinned_cache())
         self._updates = 0
@@ -332,7 +333,9 @@ class RayTrainer:
         keeps_base: bool = False,
     ) -> None:
         self._plan = plan
-        self._sleeps, self._keeps_base, self._is_sharded = sleeps, keeps_base, settings.shard
+        self._sleeps = sleeps
+        self._keeps_base = keeps_base
+        self._is_sharded = settings.shard
         self._ranks = TrainerRanks(replace(settings, on_gpu=bool(place.get("num_gpus"))), place, env, ranks)
         self._cycle = 0
 

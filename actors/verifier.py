@@ -30,7 +30,9 @@ class VerifierActor:
         """`code` holds the source files of a user's own verifier class."""
         os.nice(NICENESS)
         self._code = code or {}
-        self._kind, self._arguments, self._name = kind, {"max_workers": 1, **arguments}, name
+        self._kind = kind
+        self._arguments = {"max_workers": 1, **arguments}
+        self._name = name
         self._node = ray.util.get_node_ip_address()
         self._verified = 0
         self._busy_s = 0.0
@@ -89,7 +91,9 @@ class RayVerifier:
     def __init__(
         self, name: str, node: Node, cpus: float, kind: str, arguments: dict[str, Any], code: Mapping[str, CustomCode]
     ) -> None:
-        self.name, self.node, self.cpus = name, node, cpus
+        self.name = name
+        self.node = node
+        self.cpus = cpus
         options = {**pin_to_node(node), "name": name, "num_cpus": cpus, "max_concurrency": 1}
         actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(VerifierActor)
         self._actor = actor_class.options(**options).remote(kind, arguments, name, code)

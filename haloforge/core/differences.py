@@ -10,7 +10,8 @@ def list_differences(old: Mapping[str, Any], new: Mapping[str, Any], prefix: str
     """Return a line `key: old → new` for every leaf that differs."""
     lines: list[str] = []
     for key in sorted({*old, *new}):
-        a, b = old.get(key), new.get(key)
+        a = old.get(key)
+        b = new.get(key)
         if isinstance(a, Mapping) and isinstance(b, Mapping):
             lines += list_differences(a, b, f"{prefix}{key}.")
         elif a != b:

@@ -39,7 +39,8 @@ def stop_on_disk_error(folder: Path | None = None) -> Iterator[None]:
     try:
         yield
     except Exception as group:
-        error, no_room = find_first_error(group), OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        error = find_first_error(group)
+        no_room = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         if isinstance(error, OSError):
             closed = isinstance(error, PermissionError) and folder and Path(str(error.filename)).is_relative_to(folder)
             if closed or error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):

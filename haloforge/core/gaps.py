@@ -41,7 +41,8 @@ def find_body(text: str, prefill: str) -> Gap | None:
     pattern = re.compile(rf"^([ \t]*){re.escape(head[0].strip())}[ \t]*{rest}$", re.M)
     for _, language, code in _BLOCK.findall(text):
         if found := [*pattern.finditer(code)][-1:]:
-            margin, end = found[0][1], found[0].end()
+            margin = found[0][1]
+            end = found[0].end()
             close = "" if language == "python" else f"\n{margin}}}"
             return Gap(code[:end] + "\n", close + code[end:] + "\n", margin, language, is_body=True)
     return None

@@ -68,7 +68,8 @@ def format_command(program: str, *arguments: str | Path) -> str:
 
     A job's PATH is that of the head, which says nothing about the user's.
     """
-    ours, found = Path(sys.executable).with_name(program), None if paths.is_in_job() else shutil.which(program)
+    ours = Path(sys.executable).with_name(program)
+    found = None if paths.is_in_job() else shutil.which(program)
     needs_path = ours.exists() and not (found and ours.samefile(found))
     words = (ours if needs_path else program, *arguments)
     return shlex.join(paths.format_path(word) if isinstance(word, Path) else word for word in words)

@@ -83,7 +83,8 @@ def to_json(value: Any, **options: Any) -> str:
     try:
         return json.dumps(value, **options)
     except ValueError:
-        mark, found = secrets.token_hex(16), list[str]()
+        mark = secrets.token_hex(16)
+        found = list[str]()
 
         def marked(number: int) -> str:
             found.append(repr(LongNumber(number)))

@@ -114,7 +114,8 @@ class VllmEngine:
             if s.scratch_dir
             else sockets.make_socket_folder("haloforge-engine-", SOCKET_NAME_LENGTH)
         )
-        before, is_first = set(active_children()), "torch" not in sys.modules
+        before = set(active_children())
+        is_first = "torch" not in sys.modules
         try:
             with set_environment(self._scratch, s):
                 with pause_collector() if is_first else contextlib.nullcontext():
@@ -218,7 +219,8 @@ class VllmEngine:
         self._shut_down()
 
     def _shut_down(self) -> None:
-        engine, self._engine = self._engine, None
+        engine = self._engine
+        self._engine = None
         if self._pinging is not None:
             self._pinging.cancel()
         if engine is not None:
@@ -272,7 +274,8 @@ class VllmEngine:
         async with self._restarting:
             if self._engine is not dead:  # another request has restarted it
                 return
-            s, cause = self.settings, output.find_last_error(self._output) or str(error)
+            s = self.settings
+            cause = output.find_last_error(self._output) or str(error)
             if not output.is_out_of_memory(cause):
                 raise ProcessLost(f"the vLLM engine died: {cause}") from error
             if s.max_num_seqs == 1:
@@ -367,13 +370,15 @@ class VllmEngine:
             await self._await_alive(self._get_running().add_lora(new.request()))
         except Exception as e:  # vLLM's utility calls pass on any exception as a bare Exception
             raise self._make_error(f"the engine cannot load adapter {folder}: {e}") from e
-        self._previous, self.served = self.served, new
+        self._previous = self.served
+        self.served = new
         return new
 
     async def unload_adapter(self) -> None:
         """Serve the base model alone again, and remove the adapter once no request uses it any more."""
         await self.drop_previous()
-        self._previous, self.served = self.served, None
+        self._previous = self.served
+        self.served = None
         await self.drop_previous()
 
     async def drop_previous(self) -> None:
@@ -480,7 +485,9 @@ def _kill_with_workers(processes: Iterable[Any]) -> None:
 @contextlib.contextmanager
 def _kill_new_processes_after(seconds: float) -> Iterator[None]:
     """Kill the processes that the block starts if it takes longer, and raise TimeoutError in place of its error."""
-    before, ends_at, ended = set(active_children()), time.monotonic() + seconds, threading.Event()
+    before = set(active_children())
+    ends_at = time.monotonic() + seconds
+    ended = threading.Event()
 
     def kill() -> None:
         while not ended.wait(max(DEATH_CHECK_INTERVAL_S, ends_at - time.monotonic())):  # some may start late

@@ -170,7 +170,8 @@ def _compute_kv_cache_bytes(settings: EngineSettings, per_token: int) -> int:
 @contextlib.contextmanager
 def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
     """Set the environment for vLLM's processes inside the block. Afterwards, vLLM's own changes are undone too."""
-    before, debug = dict(os.environ), settings.debug
+    before = dict(os.environ)
+    debug = settings.debug
     if read_package_builds().get("vllm") == "cpu":
         os.environ.update(build_cpu_variables(settings))
     if settings.sleep_mode == "sleep":

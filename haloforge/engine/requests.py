@@ -66,7 +66,9 @@ class RequestCodec:
 
     def encode(self, request: SampleRequest) -> TokenRequest:
         """Render the prompt. Raises BadInput if it and `max_new_tokens` do not fit `max_model_len`."""
-        task, images, bare_ids = request.prompt, len(request.prompt.images), None
+        task = request.prompt
+        images = len(request.prompt.images)
+        bare_ids = None
         prompt_form = replace(request.form, prefill="") if request.for_training else request.form
         if request.for_training and task.few_shot:
             bare_ids = self._render(task.text, task.before, prompt_form, 0)
@@ -88,8 +90,11 @@ class RequestCodec:
         """Return vLLM's SamplingParams."""
         from vllm.sampling_params import RepetitionDetectionParams, RequestOutputKind, SamplingParams
 
-        request, form, left = encoded.request, encoded.request.form, encoded.tokens_left
-        is_greedy, stop = request.temperature == 0, self._list_stop_strings(request)
+        request = encoded.request
+        form = encoded.request.form
+        left = encoded.tokens_left
+        is_greedy = request.temperature == 0
+        stop = self._list_stop_strings(request)
         seed = derive_seed(request.seed, len(encoded.begun_ids)) if encoded.begun_ids else request.seed
         return SamplingParams(
             temperature=request.temperature,
@@ -110,10 +115,16 @@ class RequestCodec:
 
     def decode(self, encoded: TokenRequest, params: Any, output: Any) -> Sample:
         """Make the sample of vLLM's final output, or a paused one if the request's budget has ended it."""
-        request, form, completion = encoded.request, encoded.request.form, output.outputs[0]
-        prompt_ids, prefill_ids, begun_ids = encoded.prompt_ids, encoded.prefill_ids, encoded.begun_ids
-        token_ids, finish_reason = begun_ids + tuple(completion.token_ids), completion.finish_reason
-        stop, repetition = self._list_stop_strings(request), params.repetition_detection
+        request = encoded.request
+        form = encoded.request.form
+        completion = output.outputs[0]
+        prompt_ids = encoded.prompt_ids
+        prefill_ids = encoded.prefill_ids
+        begun_ids = encoded.begun_ids
+        token_ids = begun_ids + tuple(completion.token_ids)
+        finish_reason = completion.finish_reason
+        stop = self._list_stop_strings(request)
+        repetition = params.repetition_detection
 
         def to_text(ids: Sequence[int]) -> str:
             return rendering.decode_answer(self.tokenizer, ids, continues=bool(form.prefill) or form.continues)

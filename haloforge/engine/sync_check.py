@@ -187,7 +187,8 @@ def check_first_sync(
     """
     record = check_tensors(exact)
     noise = margin * rms_difference(engine_base, trainer_base)
-    rms_new, rms_update = rms_difference(engine, trainer), rms_difference(trainer, trainer_base)
+    rms_new = rms_difference(engine, trainer)
+    rms_update = rms_difference(trainer, trainer_base)
     figures = (
         f"over {sum(map(len, engine))} tokens rms(engine − trainer) = {rms_new:.3g} with the adapter and {noise:.3g} "
         f"without, rms(with − without) = {rms_update:.3g}"

@@ -104,7 +104,8 @@ def plan_gpus(
         NotEnoughMemory: they have too little memory, with the figures.
         BadInput: there are not as many as the placement needs.
     """
-    is_one_node, is_auto = trainer_gpus is None, block.mode == "auto"
+    is_one_node = trainer_gpus is None
+    is_auto = block.mode == "auto"
     other_gpus = engine_gpus[workers:] if trainer_gpus is None else trainer_gpus
     can_split = bool(engine_gpus and other_gpus)
     both_have_a_gpu = can_split or (is_one_node and bool(engine_gpus))
@@ -112,7 +113,8 @@ def plan_gpus(
         return GpuPlan("cpu")
     if block.mode == "restart" and not engine_gpus and not other_gpus:
         return GpuPlan("cpu", sleep_mode="restart")
-    splits, is_spread = block.mode == "split" or (is_auto and can_split), workers * ranks > 1
+    splits = block.mode == "split" or (is_auto and can_split)
+    is_spread = workers * ranks > 1
     can_spread = splits and len(engine_gpus) >= workers and len(other_gpus) >= ranks
     if is_spread and not can_spread:
         counts = f"{len(engine_gpus)}" if is_one_node else f"{len(engine_gpus)} and {len(other_gpus)}"
@@ -149,10 +151,12 @@ def _plan_split(
     block: PlacementBlock, kv_cache_gib: float | None, engines: Sequence[Gpu], ranks: Sequence[Gpu], need: MemoryNeeds
 ) -> GpuPlan:
     """Give the engine and each of the trainer's ranks GPUs of their own. The smallest of each side decides."""
-    engine_gpu, trainer_gpu = min(engines, key=count_usable_bytes), min(ranks, key=count_usable_bytes)
+    engine_gpu = min(engines, key=count_usable_bytes)
+    trainer_gpu = min(ranks, key=count_usable_bytes)
     who = "trainer" if len(ranks) == 1 else "trainer, in each rank,"
     _require_memory(need.trainer, trainer_gpu.total_bytes, trainer_gpu, who)
-    plan, limit = plan_engine_gpu(block, kv_cache_gib, engine_gpu, need), _to_bytes(block.trainer_memory_gib)
+    plan = plan_engine_gpu(block, kv_cache_gib, engine_gpu, need)
+    limit = _to_bytes(block.trainer_memory_gib)
     return replace(plan, mode="split", engine_gpus=len(engines), trainer_gpus=1, trainer_bytes=limit or None)
 
 
@@ -182,7 +186,8 @@ def _choose_for_one_gpu(
         return best
     if "no" in plans:
         return replace(best, reason=f"by turns, because side by side the cache holds {plans['no'].samples} samples")
-    wanted, free = (need.engine + need.trainer) / GIB, count_usable_bytes(gpu) / GIB
+    wanted = (need.engine + need.trainer) / GIB
+    free = count_usable_bytes(gpu) / GIB
     reason = f"by turns, because together they need {wanted:.1f} GiB, and {free:.1f} can be had"
     if not may_sleep:
         reason += f"; to sleep they would need {sleeping_ram / GIB:.0f} GiB of RAM"
@@ -200,7 +205,8 @@ def plan_engine_gpu(block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu,
 
 def _count_cache(plan: GpuPlan, cache_bytes: int, gpu: Gpu, need: MemoryNeeds) -> GpuPlan:
     most_requests = max(1, cache_bytes // need.state_block_bytes) if need.state_block_bytes else None
-    samples, requests = max(0, need.count_samples(cache_bytes)), cache_bytes // (need.request_bytes or need.cache)
+    samples = max(0, need.count_samples(cache_bytes))
+    requests = cache_bytes // (need.request_bytes or need.cache)
     return replace(plan, samples=samples, requests=requests, most_requests=most_requests, unified=gpu.unified)
 
 
@@ -218,8 +224,11 @@ def _plan_one_gpu(
     sleep_mode: SleepMode, block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu, need: MemoryNeeds
 ) -> GpuPlan:
     """Plan engine and trainer on one GPU: side by side, or by turns, each with all but what the other keeps."""
-    usable_bytes, by_turns, without_cache = count_usable_bytes(gpu), sleep_mode != "no", need.engine_bytes_without_cache
-    typed_engine, typed_trainer = _to_bytes(block.engine_memory_gib), _to_bytes(block.trainer_memory_gib)
+    usable_bytes = count_usable_bytes(gpu)
+    by_turns = sleep_mode != "no"
+    without_cache = need.engine_bytes_without_cache
+    typed_engine = _to_bytes(block.engine_memory_gib)
+    typed_trainer = _to_bytes(block.trainer_memory_gib)
     typed_cache = _to_bytes(kv_cache_gib)
     # Weights that wait in RAM are still in the way where that is the GPU's memory too.
     engine_weights, trainer_weights = (need.weights, need.base + need.adapter) if gpu.unified else (0, 0)
@@ -231,8 +240,10 @@ def _plan_one_gpu(
         full_engine = typed_engine or max(need.max_engine_bytes, without_cache + typed_cache)
         spare_bytes = max(0, usable_bytes - full_engine - need.trainer)
         held_by_trainer = trainer_bytes = typed_trainer or need.trainer + min(need.welcome, spare_bytes)
-    engine_room, trainer_room = usable_bytes - held_by_trainer, usable_bytes - held_by_engine
-    least_engine, least_trainer = without_cache + max(typed_cache, need.cache), typed_trainer or need.trainer
+    engine_room = usable_bytes - held_by_trainer
+    trainer_room = usable_bytes - held_by_engine
+    least_engine = without_cache + max(typed_cache, need.cache)
+    least_trainer = typed_trainer or need.trainer
     engine_bytes = typed_engine or min(engine_room, max(_limit_engine_bytes(gpu, need), least_engine))
     if not (least_engine <= engine_bytes <= engine_room and least_trainer <= trainer_room):
         with_trainer = f", beside {held_by_trainer / GIB:.1f} of the sleeping trainer" if by_turns else ""
@@ -247,7 +258,8 @@ def _plan_one_gpu(
             f"{with_engine}, but only {usable_bytes / GIB:.1f} of {gpu.total_bytes / GIB:.1f} GiB can be had"
             + (f", and {typed}" if typed else "")
         )
-    cache_bytes, share = typed_cache or engine_bytes - without_cache, _round_share(engine_bytes, gpu)
+    cache_bytes = typed_cache or engine_bytes - without_cache
+    share = _round_share(engine_bytes, gpu)
     plan = GpuPlan("shared", engine_gpus=0.5, trainer_gpus=0.5, engine_share=share, sleep_mode=sleep_mode)
     return _count_cache(replace(plan, kv_cache_bytes=cache_bytes, trainer_bytes=trainer_bytes), cache_bytes, gpu, need)
 

@@ -96,7 +96,8 @@ def detect_nvidia_gpus(root: Path) -> list[Gpu]:
             total, free, used = (int(number) * 2**20 for number in sizes)
             found.append(Gpu(name, "nvidia", total, free, used_bytes=used, busy=busy))
         elif sizes[0] in ("[N/A]", "[Not Supported]"):
-            total, available = read_memory_bytes(root, "MemTotal"), read_memory_bytes(root, "MemAvailable")
+            total = read_memory_bytes(root, "MemTotal")
+            available = read_memory_bytes(root, "MemAvailable")
             free = max(0, available - RESERVE_BYTES)
             found.append(Gpu(name, "nvidia", total, free, unified=True, used_bytes=total - available, busy=busy))
     return found
@@ -186,7 +187,9 @@ def detect_amd_gpus(root: Path) -> list[Gpu]:
             available = read_memory_bytes(root, "MemAvailable") - RESERVE_BYTES
             free = max(0, min(total - used, available))
         else:
-            total, used, free = vram, vram_used, vram - vram_used
+            total = vram
+            used = vram_used
+            free = vram - vram_used
         percent = device / "gpu_busy_percent"
         busy = _read_number(percent) / 100 if percent.exists() else None
         found.append(Gpu(name, "amd", total, free, unified, used, busy))
@@ -199,7 +202,8 @@ def move_amd_visibility() -> None:
     Ray reads only that one and narrows it for each actor, and vLLM refuses to start where CUDA's then differs. Ray
     also refuses ROCR's without HIP's, and Slurm may set ROCR's for the GPUs of any vendor.
     """
-    wanted, rocr = _read_amd_visibility(), os.environ.get("ROCR_VISIBLE_DEVICES")
+    wanted = _read_amd_visibility()
+    rocr = os.environ.get("ROCR_VISIBLE_DEVICES")
     if rocr is not None and not os.environ.get("HIP_VISIBLE_DEVICES"):
         os.environ["HIP_VISIBLE_DEVICES"] = wanted
         if rocr == wanted:  # HIP counts within ROCR's list, so the same list must not apply twice

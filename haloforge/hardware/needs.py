@@ -164,7 +164,8 @@ def estimate_memory_needs(
     scoring = 24 * TRAINER_LOGIT_ROWS * shape.vocabulary - activations
     # Samples with images never get the tiled loss.
     dense_logits = MAX_DENSE_LOGITS_ON_GPU if trains_on_gpu and not prompts.has_images else MAX_DENSE_LOGITS
-    mean, answer = prompts.mean_tokens or prompt_tokens, answer_tokens or max_model_len
+    mean = prompts.mean_tokens or prompt_tokens
+    answer = answer_tokens or max_model_len
     (block, blocks), (_, longest_blocks), (_, request_blocks) = (
         shape.lay_out_cache(min(length, max_model_len), engine_bytes_per_weight)
         for length in (mean + answer, prompt_tokens + answer, mean + answer // 2)

@@ -74,7 +74,8 @@ def measure_hardware(gpus: Sequence[Gpu] | None = None, mode: str = "auto") -> H
     ram = devices.read_memory_bytes(Path("/"), "MemAvailable")
     if gpus is not None:
         return HardwareBudget(gpus, Device(gpu=True, bf16=True), ram)
-    every, target = devices.detect_all_gpus() if mode != "cpu" else (), builds.read_torch_target()
+    every = devices.detect_all_gpus() if mode != "cpu" else ()
+    target = builds.read_torch_target()
     here = devices.select_usable_gpus(every, target)
     if target is None and (others := [gpu.name for gpu in every if gpu not in here]):
         log.info(
@@ -128,9 +129,12 @@ class Sizing:
     @cached_property
     def need(self) -> MemoryNeeds:
         """The memory needed on each GPU of an engine, and by each trainer rank."""
-        config, generation, hardware = self.config, self.config.generation, self.config.hardware
+        config = self.config
+        generation = self.config.generation
+        hardware = self.config.hardware
         assert generation.dtype != "auto"
-        shape, workers = read_model_shape(self.model_dir), generation.tensor_parallel
+        shape = read_model_shape(self.model_dir)
+        workers = generation.tensor_parallel
         if shape.heads % workers or max(shape.kv_heads, workers) % min(shape.kv_heads, workers):
             raise BadInput(
                 f"generation.tensor_parallel is {workers}, but the model's {shape.heads} attention heads "
@@ -175,10 +179,12 @@ class Sizing:
 
     def explain_small_batch(self) -> str | None:
         """Name the cost of a `generation.batch_size` that is at most half of what the GPU would get without it."""
-        typed, unset = self.config.generation.batch_size, self._change({"generation.batch_size": None})
+        typed = self.config.generation.batch_size
+        unset = self._change({"generation.batch_size": None})
         if not typed or not self.engine_gpus or not unset.fits():
             return None
-        raft, room = self.config.raft, apply_gpu_plan(unset.config, unset.plan()).generation.batch_size or 0
+        raft = self.config.raft
+        room = apply_gpu_plan(unset.config, unset.plan()).generation.batch_size or 0
         room = min(room, self.prompts.count or room, raft.update_size or room)
         if room < 2 * typed:
             return None
@@ -189,8 +195,10 @@ class Sizing:
         )
 
     def _plan(self) -> GpuPlan:
-        block, cache = self.config.placement, self.config.generation.kv_cache_gib
-        workers, ranks = self.config.generation.tensor_parallel, self.config.training.ranks
+        block = self.config.placement
+        cache = self.config.generation.kv_cache_gib
+        workers = self.config.generation.tensor_parallel
+        ranks = self.config.training.ranks
         if not self.trains:
             if not self.engine_gpus:
                 return GpuPlan("cpu")
@@ -270,7 +278,8 @@ class Sizing:
 
     def _changes(self) -> Iterator[Mapping[str, Any]]:
         """Yield changes to try: one at a time, cheapest first, then all together with ever shorter answers."""
-        config, answer = self.config, self.config.generation.max_new_tokens
+        config = self.config
+        answer = self.config.generation.max_new_tokens
         typed = {
             "placement.engine_memory_gib": config.placement.engine_memory_gib,
             "placement.trainer_memory_gib": config.placement.trainer_memory_gib,

@@ -50,7 +50,8 @@ def require_usable_adapter(start: StartPoint, is_served: bool) -> None:
     """
     if not start.adapter_dir:
         return
-    adapter, base = Path(start.adapter_dir), Path(start.base_dir)
+    adapter = Path(start.adapter_dir)
+    base = Path(start.base_dir)
     config = read_adapter_config(adapter)
     unmergeable = [key for key in NOT_MERGED_SETTINGS if config.get(key)]
     if is_served and (unmergeable or config.get("num_virtual_tokens")):

@@ -126,7 +126,8 @@ def _read_own_registry() -> Mapping[str, ModelFamily]:
 def _family(name: str, entry: Mapping[str, Any]) -> ModelFamily:
     models = {}
     for version, (id_, documented, *rest) in entry["models"].items():
-        sizes, more = rest[: len(SIZE_KEYS)], dict(rest[len(SIZE_KEYS)]) if len(rest) > len(SIZE_KEYS) else {}
+        sizes = rest[: len(SIZE_KEYS)]
+        more = dict(rest[len(SIZE_KEYS)]) if len(rest) > len(SIZE_KEYS) else {}
         refused, licence, targets = (more.pop(key, entry.get(key)) for key in ("refused", "licence", "lora"))
         models[version] = KnownModel(
             family=name,
@@ -158,7 +159,8 @@ def _add_project(known: dict[str, ModelFamily], file: Path) -> dict[str, ModelFa
     for name, entry in entries.items():
         family = known.get(name.lower(), ModelFamily("", {}))
         models = dict(family.models)
-        memory, ids = _object(entry, "min_gpu_memory", file, name), _object(entry, "ids", file, name)
+        memory = _object(entry, "min_gpu_memory", file, name)
+        ids = _object(entry, "ids", file, name)
         if not isinstance(versions := entry.get("versions"), list | dict | None):
             raise BadInput(f"{file}: versions of {name} must be a list")
         for version in dict.fromkeys([*map(str, versions or ()), *memory, *ids]):

@@ -30,8 +30,10 @@ class LazyWeights:
         # On the CPU, because PEFT moves an adapter to the device of its base layer.
         model.load_state_dict({name: make_placeholder(one) for name, one in model.state_dict().items()}, assign=True)
         model.tie_weights()
-        self._model, self._stored = model, stored
-        state, rules = model.state_dict(keep_vars=True), get_model_conversion_mapping(model)
+        self._model = model
+        self._stored = stored
+        state = model.state_dict(keep_vars=True)
+        rules = get_model_conversion_mapping(model)
         self._unloaded: dict[int, list[str]] = defaultdict(list)
         """The parameter names of each placeholder, by its id; tied weights have several."""
         self._placeholders = list(state.values())  # keeps the ids from being reused
@@ -46,7 +48,8 @@ class LazyWeights:
         for key in sorted(stored, key=dot_natural_key):
             name, pattern = rename_source_key(key, renamings, converters, model.base_model_prefix, state)
             if name not in state and key in state:
-                name, pattern = key, None
+                name = key
+                pattern = None
             self._sources[name][key] = pattern
 
     def list_stored_names(self, name: str) -> list[str]:

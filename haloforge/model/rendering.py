@@ -141,8 +141,10 @@ def _tokenizer_class(folder: Path) -> Any:
     """Return the class that AutoTokenizer would choose, if the folder and our table agree; else AutoTokenizer."""
     import transformers
 
-    model, own = read_config(folder), read_json_object(folder / "tokenizer_config.json")
-    kind, own_class = str(model.get("model_type")), str(own.get("tokenizer_class")).removesuffix("Fast")
+    model = read_config(folder)
+    own = read_json_object(folder / "tokenizer_config.json")
+    kind = str(model.get("model_type"))
+    own_class = str(own.get("tokenizer_class")).removesuffix("Fast")
     name = own_class if (kind, own_class) == ("llama", "GPT2Tokenizer") else TOKENIZER_CLASSES.get(kind)  # SmolLM2
     brings_code = "auto_map" in model or "auto_map" in own
     if name is None or brings_code or name not in (own_class, "TokenizersBackend"):
@@ -321,7 +323,8 @@ def render_example(
         return asked_ids, _encode(tokenizer, answer + "\n")  # an end token here would teach it to stop in mid-code
     prompt = render_prompt(tokenizer, text, system_prompt, before)
     if form is not None and form.prefill:
-        opened, rest = render_prompt(tokenizer, text, system_prompt, before, form), answer.removeprefix(form.prefill)
+        opened = render_prompt(tokenizer, text, system_prompt, before, form)
+        rest = answer.removeprefix(form.prefill)
         if form.fills_gap and find_infill_format(tokenizer) and (gap := find_gap(text)):
             middle = rest.removesuffix("\n```")
             middle = middle if middle.startswith(gap.margin) else indent(middle, gap.margin)

@@ -112,7 +112,8 @@ class ModelShape:
         if step != "any" and self.model_type in _TRACED_TYPES:
             attention = (self.heads + self.kv_heads) * self.head_dim * _TRACED_TYPES[self.model_type]
             dropout = 18 * self.hidden + 2 * self.mlp_width if step == "LoRA with dropout" else 0
-            layer, more = int(TRACED_MARGIN * (12 * self.hidden + attention + 8 * self.mlp_width + dropout)), more // 2
+            layer = int(TRACED_MARGIN * (12 * self.hidden + attention + 8 * self.mlp_width + dropout))
+            more = more // 2
         kept = layer + 2 * self.hidden * self.layers if checkpointing else layer * self.layers
         return tokens * (kept + more)
 
@@ -129,7 +130,8 @@ def parse_model_shape(config: Mapping[str, Any]) -> ModelShape:
     heads = _read_size(config, "num_attention_heads", "n_head", "n_heads")
     experts = next((config[key] for key in EXPERT_COUNT_KEYS if config.get(key)), 1)
     inner = config.get("intermediate_size") or 4 * hidden
-    kinds, state_bytes = _count_layer_types(config, layers), _measure_state(config)
+    kinds = _count_layer_types(config, layers)
+    state_bytes = _measure_state(config)
     state_layers = kinds["linear_attention"] + kinds["mamba"] if state_bytes else 0
     window = config.get("sliding_window") or 0
     return ModelShape(
@@ -182,11 +184,13 @@ def _count_layer_types(config: Mapping[str, Any], layers: int) -> Counter[str]:
 def _measure_state(config: Mapping[str, Any]) -> int:
     """Return the bytes of one layer's state (convolution inputs in 16 bits, the rest in 32), or 0 if unknown."""
     if heads := config.get("linear_num_value_heads"):
-        key, value = config.get("linear_key_head_dim", 128), config.get("linear_value_head_dim", 128)
+        key = config.get("linear_key_head_dim", 128)
+        value = config.get("linear_value_head_dim", 128)
         width = 2 * config.get("linear_num_key_heads", heads) * key + heads * value
         return int(2 * width * (config.get("linear_conv_kernel_dim", 4) - 1) + 4 * heads * key * value)
     if all(isinstance(config.get(f"mamba_{key}"), int) for key in ("n_heads", "d_head", "d_state")):
-        inner, state = config["mamba_n_heads"] * config["mamba_d_head"], config["mamba_d_state"]
+        inner = config["mamba_n_heads"] * config["mamba_d_head"]
+        state = config["mamba_d_state"]
         width = inner + 2 * config.get("mamba_n_groups", 1) * state
         return int(2 * width * (config.get("mamba_d_conv", 4) - 1) + 4 * inner * state)
     return 0

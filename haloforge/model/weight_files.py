@@ -113,7 +113,8 @@ def _write_file(file: Path, layout: Mapping[str, Tensor], get: Callable[[str], T
     header: dict[str, object] = {"__metadata__": {"format": "pt"}}
     end = 0
     for name in names:
-        start, end = end, end + layout[name].nbytes
+        start = end
+        end = end + layout[name].nbytes
         header[name] = {"dtype": codes[layout[name].dtype], "shape": layout[name].shape, "data_offsets": (start, end)}
     text = json.dumps(header, separators=(",", ":")).encode()
     text += b" " * (-len(text) % 8)

@@ -23,7 +23,8 @@ from typing import Any
 from haloforge.core.errors import HaloforgeError, ProcessLost
 from haloforge.processes import sockets
 
-ADDRESS_VARIABLE, KEY_VARIABLE = "HALOFORGE_KEEPER", "HALOFORGE_KEEPER_KEY"
+ADDRESS_VARIABLE = "HALOFORGE_KEEPER"
+KEY_VARIABLE = "HALOFORGE_KEEPER_KEY"
 SOCKET_NAME = "/socket"
 DONE = "done"
 ANSWER_TIMEOUT_S = 1800.0

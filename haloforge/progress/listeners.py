@@ -135,7 +135,8 @@ class LogLines(ProgressListener):
 
     def __init__(self, level: int = logging.INFO, clock: Callable[[], float] = time.monotonic) -> None:
         """Use the level DEBUG next to a live line, so that only the log file gets these lines."""
-        self._level, self._clock = level, clock
+        self._level = level
+        self._clock = clock
         self._stage: Stage | None = None
         self._said = 0.0
         self._position: object = None
@@ -178,7 +179,8 @@ class ProgressFile(ProgressListener):
     """
 
     def __init__(self, folder: Path, clock: Callable[[], float] = time.time) -> None:
-        self._file, self._clock = folder / PROGRESS_FILE, clock
+        self._file = folder / PROGRESS_FILE
+        self._clock = clock
         self._stage: Stage | None = None
         self._written = 0.0
         now = clock()

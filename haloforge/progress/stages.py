@@ -80,7 +80,8 @@ class Stage:
     @property
     def rate(self) -> float | None:
         """Units per second since the stage began; None before the first."""
-        fresh, seconds = self.reached - self.cached, self.seconds
+        fresh = self.reached - self.cached
+        seconds = self.seconds
         return fresh / seconds if fresh > 0 and seconds > 0 else None
 
     @property
@@ -92,7 +93,8 @@ class Stage:
         """
         since, before = self._first_row or (0.0, self.cached)
         counted = self.seconds if self._last_row_s is None else self._last_row_s  # steps go on between two rows
-        fresh, seconds = self.reached - before, counted - since
+        fresh = self.reached - before
+        seconds = counted - since
         if self.total is None or fresh < max(1, self.in_flight + self.waiting) or seconds <= 0:
             return None
         left_s = (self.total - self.reached) * seconds / fresh - (self.seconds - counted)

@@ -96,7 +96,8 @@ def cancel_on_sigterm() -> Iterator[None]:
     if _handles_sigterm.get():
         yield
         return
-    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    loop = asyncio.get_running_loop()
+    task = asyncio.current_task()
     assert task is not None
     received = False
 
@@ -202,7 +203,8 @@ def render(*lines: Any, terminal_width: int | None = None) -> str:
     """Join texts line by line as they are, and tables as wide as they need where it is no terminal."""
     from rich.console import Console
 
-    text, width = io.StringIO(), terminal_width or 200
+    text = io.StringIO()
+    width = terminal_width or 200
     console = Console(file=text, force_terminal=bool(terminal_width), highlight=False, emoji=False, width=width)
     for line in lines:
         text_only = isinstance(line, str)  # a path or a command in it stays in one piece

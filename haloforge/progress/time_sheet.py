@@ -53,6 +53,7 @@ class TimeSheet:
         return {**{part: self._seconds[part] for part in PARTS if part in self._seconds}, WALL_CLOCK: whole}
 
     def _book(self) -> None:
-        since, self._booked_until = self._booked_until, self._clock()
+        since = self._booked_until
+        self._booked_until = self._clock()
         if part := next((part for part in PARTS if self._going[part]), self._rest):
             self._seconds[part] = self._seconds.get(part, 0.0) + self._booked_until - since

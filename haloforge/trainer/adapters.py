@@ -74,7 +74,8 @@ def randomise_adapter(model: Any) -> None:
 
 def _build_exclusion_pattern(base: Any, targets: Collection[str]) -> str | None:
     """Return a regex for modules outside the decoder, such as a vision tower's, that have a target's name."""
-    decoder, head = base.get_decoder(), base.get_output_embeddings()
+    decoder = base.get_decoder()
+    head = base.get_output_embeddings()
     if decoder is base:
         return None
     inside = next(name for name, module in base.named_modules() if module is decoder).split(".")

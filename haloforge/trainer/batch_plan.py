@@ -64,8 +64,10 @@ def plan_batches(
     from haloforge.trainer.ranks import count_ranks
 
     lengths = [len(e.prompt_token_ids) + len(e.token_ids) for e in examples]
-    order, longest = order_batches(lengths, steps, plan.seed), max(lengths)
-    groups, per_pass = group_by_prompt(examples), _count_pass_samples(settings, steps, longest)
+    order = order_batches(lengths, steps, plan.seed)
+    longest = max(lengths)
+    groups = group_by_prompt(examples)
+    per_pass = _count_pass_samples(settings, steps, longest)
     tree_order = order_groups(groups, steps, plan.seed) if groups else order
     if any(example.logprobs for example in examples):
         order = tree_order = order_whole_groups(examples, steps, plan.seed)

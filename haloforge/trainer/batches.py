@@ -91,7 +91,9 @@ def split_batch(batch: Batch, size: int | None, tokens: int | None = None) -> It
         size: the most samples in a piece, or None for no limit.
         tokens: the most tokens in a piece, or None for no limit. Padding counts, and a tree's shared tokens count once.
     """
-    packed, is_tree, lengths = "position_ids" in batch, "tree" in batch, list_lengths(batch)
+    packed = "position_ids" in batch
+    is_tree = "tree" in batch
+    lengths = list_lengths(batch)
     starts = [0, *accumulate(lengths)]
     shared = count_shared_tokens(batch["input_ids"], [n - 1 for n in lengths]) if is_tree else [0] * len(lengths)
 

@@ -26,7 +26,8 @@ class LogCallback(TrainerCallback):
     def __init__(
         self, on_row: Callable[[dict[str, float]], None] | None, steps: StepPlan, with_total: bool = False
     ) -> None:
-        self.steps, self._on_row = steps, on_row
+        self.steps = steps
+        self._on_row = on_row
         self._total = {"steps": steps.steps} if with_total else {}
 
     def emit(self, step: int, progress: float | None, **values: float) -> None:
@@ -82,7 +83,9 @@ class CheckpointCallback(TrainerCallback):
     """
 
     def __init__(self, checkpoints: CheckpointState, evaluate: Callable[[], float] | None, log: LogCallback) -> None:
-        self._checkpoints, self._evaluate, self._log = checkpoints, evaluate, log
+        self._checkpoints = checkpoints
+        self._evaluate = evaluate
+        self._log = log
         self._is_stopping = False
 
     def evaluate_start(self) -> None:

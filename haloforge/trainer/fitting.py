@@ -93,7 +93,8 @@ def _open_trainer(setup: TrainingSetup, callbacks: Sequence[TrainerCallback], ou
             processing_class=setup.tokenizer,
             callbacks=list(callbacks),
         )
-        trainer.image_encoder, trainer.passes = setup.image_encoder, setup.batches.passes
+        trainer.image_encoder = setup.image_encoder
+        trainer.passes = setup.batches.passes
         trainer.always_tiles = setup.plan.always_tiles
         trainer.loss = setup.plan.loss
         yield trainer

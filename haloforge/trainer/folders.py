@@ -38,7 +38,8 @@ def write_model(model: Any, folder: Path, base_dir: str, dtype: str) -> None:
     The rest includes the licence, and tensors that the trainer has not loaded, such as those of a vision tower.
     """
     base = WeightFiles(Path(base_dir))
-    weights, state = _map_names(model, base.tensors), model.state_dict(keep_vars=True)
+    weights = _map_names(model, base.tensors)
+    state = model.state_dict(keep_vars=True)
     names = {key: name for name in state for key in weights.list_stored_names(name)}
     known = {id(state[name]) for name in names.values()}  # a tied weight is stored under one of its names
     new = {name: weight for name, weight in model.named_parameters() if id(weight) not in known}

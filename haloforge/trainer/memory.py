@@ -35,7 +35,8 @@ def plan_passes(
         tree: whether the tokens are the nodes of a prefix tree.
     """
     room = free_bytes - LOGIT_BYTES * min(MAX_DENSE_LOGITS_ON_GPU, MAX_PASS_TOKENS * shape.vocabulary)
-    bytes_each, checkpointing = 2 if settings.dtype == "bfloat16" else 4, settings.gradient_checkpointing
+    bytes_each = 2 if settings.dtype == "bfloat16" else 4
+    checkpointing = settings.gradient_checkpointing
     step = classify_gpu_step(settings.method, bytes_each, has_dropout)
     stored, recomputed = (room // (bytes_each // 2 * shape.activations(1, way, step)) for way in (False, True))
     recomputes = stored < max(longest, MIN_PASS_TOKENS) if checkpointing == "auto" else checkpointing
@@ -85,7 +86,9 @@ class PassRunner:
         self, tokens: int | None = None, save_memory: Callable[[], None] | None = None, in_lockstep: bool = False
     ) -> None:
         self.size: int | None = None
-        self.tokens, self.in_lockstep, self._save_memory = tokens, in_lockstep, save_memory
+        self.tokens = tokens
+        self.in_lockstep = in_lockstep
+        self._save_memory = save_memory
         self._step = -1
         self._done: list[Batch] = []
 
@@ -101,7 +104,8 @@ class PassRunner:
         import torch
 
         if step != self._step:
-            self._step, self._done = step, []
+            self._step = step
+            self._done = []
         self._done.append(batch)
         waiting = [batch]
         while True:

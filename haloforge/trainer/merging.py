@@ -61,7 +61,8 @@ def merge_adapter(base_dir: str, adapter_dir: Path, out: Path, dtype: str, trust
     """
     import torch
 
-    base, loss = WeightFiles(Path(base_dir)), _RoundingLoss(dtype)
+    base = WeightFiles(Path(base_dir))
+    loss = _RoundingLoss(dtype)
     stored = base.tensors
     try:
         with torch.no_grad(), make_folder(out) as folder:
@@ -99,11 +100,13 @@ class _Merge:
         self.config_changes: dict[str, Any] = {}
 
         names = {module: name for name, module in model.named_modules()}
-        embedding, head = names[model.get_input_embeddings()], names[model.get_output_embeddings()]
+        embedding = names[model.get_input_embeddings()]
+        head = names[model.get_output_embeddings()]
         layers = {*TOKEN_LAYERS, embedding.rpartition(".")[2], head.rpartition(".")[2]}
         changes_tokens = any(layers & {*key.split(".")} for key in keys)
         is_tied = model.get_output_embeddings().weight is model.get_input_embeddings().weight
-        loaded, parameters = self._load_overwritten(adapter), list(model.state_dict())
+        loaded = self._load_overwritten(adapter)
+        parameters = list(model.state_dict())
         if changes_tokens:
             self._weights.load([model.get_input_embeddings().weight, *model.get_output_embeddings().parameters()])
         if rows := count_token_rows(adapter):
@@ -174,7 +177,8 @@ class _Merge:
                 plain = module.get_base_layer()
             self._model.set_submodule(path, plain)
         parameter = attrgetter(name)(self._model)
-        values, parameter.data = parameter.data, make_placeholder(parameter)
+        values = parameter.data
+        parameter.data = make_placeholder(parameter)
         return values
 
 
@@ -212,7 +216,8 @@ def _take_tokenizer(adapter: Path, folder: Path, trust_remote_code: bool) -> Non
 
 def write_stop_tokens(folder: Path, trust_remote_code: bool) -> None:
     """Make other runtimes stop where haloforge does. A base model's files often lack its template's end of a turn."""
-    file, own = folder / "generation_config.json", read_config(folder)
+    file = folder / "generation_config.json"
+    own = read_config(folder)
     if not file.exists():  # transformers reads these from config.json only while there is no such file
         change_config(file, {name: value for name, value in own.items() if name.endswith("_token_id")})
     change_config(file, {"eos_token_id": find_stop_token_ids(load_tokenizer(folder, trust_remote_code), folder)})
@@ -248,7 +253,8 @@ class _RoundingLoss:
 
 def measure_rounding_loss(before: Path, after: Path, dtype: str) -> float:
     """Return the share, from 0 to 1, of the update between two full models that rounding to `dtype` loses."""
-    loss, new = _RoundingLoss(dtype), WeightFiles(after).tensors
+    loss = _RoundingLoss(dtype)
+    new = WeightFiles(after).tensors
     for name, old in WeightFiles(before).tensors.items():
         if name in new:
             loss.add(old, new[name])

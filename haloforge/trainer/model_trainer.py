@@ -85,7 +85,8 @@ class _Training:
     after: TokenScores | None = None
 
     def report(self, steps_taken: int, weight_change: float, held_out_loss: float | None = None) -> UpdateReport:
-        steps, batches = self.setup.steps, self.setup.batches
+        steps = self.setup.steps
+        batches = self.setup.batches
         examples = batches.collator.examples
         assert self.after is not None, "the training has not ended"
         return UpdateReport(
@@ -307,7 +308,9 @@ class ModelTrainer:
 
         assert examples, "nothing to train on"
         assert all(e.prompt_token_ids and e.token_ids for e in examples), "an example lacks its prompt or its tokens"
-        s, started, steps = self.settings, time.monotonic(), plan_steps(len(examples), plan)
+        s = self.settings
+        started = time.monotonic()
+        steps = plan_steps(len(examples), plan)
         measured = examples[select_measured([len(e.prompt_token_ids) + len(e.token_ids) for e in examples], plan)]
         scores = self.score(measured)
         _require_finite(scores.mean_loss, "before training")

@@ -110,7 +110,9 @@ def plan_steps(n_samples: int, plan: UpdatePlan) -> StepPlan:
     def steps(batch: int, accumulation: int, epochs: int) -> int:
         return ceil(epochs * ceil(n_samples / batch) / accumulation)
 
-    batch, accumulation, epochs = plan.batch_size, plan.gradient_accumulation_steps, plan.epochs
+    batch = plan.batch_size
+    accumulation = plan.gradient_accumulation_steps
+    epochs = plan.epochs
     notices = []
     while accumulation > 1 and steps(batch, accumulation, epochs) < plan.min_steps:
         accumulation -= 1
@@ -142,7 +144,8 @@ def order_batches(lengths: Sequence[int], steps: StepPlan, seed: int) -> list[li
     saves most of the padding.
     """
     rng = random.Random(seed)
-    batch, order = steps.batch_size, []
+    batch = steps.batch_size
+    order = []
     for _ in range(steps.epochs):
         indices = rng.sample(range(len(lengths)), len(lengths))
         epoch = []
@@ -188,7 +191,8 @@ def order_whole_groups(examples: Sequence[TrainingExample], steps: StepPlan, see
 
 def order_groups(groups: Sequence[Sequence[int]], steps: StepPlan, seed: int) -> list[list[int]]:
     """Return micro-batches like `order_batches`, but keep the samples of each group next to each other."""
-    rng, order = random.Random(seed), []
+    rng = random.Random(seed)
+    order = []
     for _ in range(steps.epochs):
         indices = [index for group in rng.sample(groups, len(groups)) for index in group]
         order += [indices[at : at + steps.batch_size] for at in range(0, len(indices), steps.batch_size)]

@@ -26,7 +26,9 @@ class RowProbes:
     """Probes a transformers model when an answer is first needed. Ranks with a sharded model must ask together."""
 
     def __init__(self, model: Any, settings: TrainerSettings) -> None:
-        self.model, self._autocast, self._has_images = model, settings.autocast, settings.images
+        self.model = model
+        self._autocast = settings.autocast
+        self._has_images = settings.images
         self._is_float32 = settings.dtype == "float32" and settings.method != "qlora"
 
     @cached_property

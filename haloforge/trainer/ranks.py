@@ -60,7 +60,8 @@ class BatchDealer:
     """Assigns batches to ranks in turn, and splits them only if a step's batches do not divide evenly."""
 
     def __init__(self, rank: int, ranks: int, accumulation: int) -> None:
-        self._rank, self._ranks = rank, ranks
+        self._rank = rank
+        self._ranks = ranks
         self._cuts = ranks // math.gcd(ranks, accumulation)
         self._dealt = 0
 

@@ -42,7 +42,9 @@ def compute_in_q4_0(model: Any) -> None:
 
 def _forward(layer: Any, x: torch.Tensor) -> torch.Tensor:
     (name,) = layer.active_adapters
-    down, up, base = layer.lora_A[name], layer.lora_B[name], layer.base_layer
+    down = layer.lora_A[name]
+    up = layer.lora_B[name]
+    base = layer.base_layer
     with torch.no_grad(), torch.autocast(x.device.type, enabled=False):
         weight = base.weight.T if layer.fan_in_fan_out else base.weight
         rounded = round_to_q4_0(weight.float() + layer.scaling[name] * (up.weight @ down.weight)).to(weight.dtype)

@@ -60,10 +60,12 @@ class EvalHistory:
         """Tell whether the last `patience` evaluations all failed to improve."""
         if schedule.patience is None:
             return False
-        reference, waited = float("inf"), 0
+        reference = float("inf")
+        waited = 0
         for loss in (loss for step, loss in self.rows if step > 0):
             if loss <= reference - schedule.min_delta:
-                reference, waited = loss, 0
+                reference = loss
+                waited = 0
             else:
                 waited += 1
         return waited >= schedule.patience

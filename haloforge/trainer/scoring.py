@@ -73,10 +73,12 @@ def score_sequences(
                 raise
             waiting += [indices[::2], indices[1::2]]
             continue
-        entropy, rounding = entropy + sums[0], rounding + sums[1]
+        entropy = entropy + sums[0]
+        rounding = rounding + sums[1]
         for i in indices:
             n = len(sequences[i].token_ids)
-            logprobs[i], flat = tuple(flat[:n]), flat[n:]
+            logprobs[i] = tuple(flat[:n])
+            flat = flat[n:]
     tokens = max(sum(map(len, logprobs)), 1)
     return TokenScores(tuple(logprobs), entropy / tokens, (rounding / tokens) ** 0.5)
 
@@ -90,11 +92,13 @@ def _score_batch(
     device = next(model.parameters()).device
     batch = {name: value.to(device) if torch.is_tensor(value) else value for name, value in batch.items()}
     predictions = plan_predictions(model, batch, image_encoder)
-    count, blocks = len(predictions.targets), []
+    count = len(predictions.targets)
+    blocks = []
     with _decode_once(model) as rows:
         for start in range(0, count, rows or count):
             part = slice(start, start + (rows or count))
-            logits, targets = compute_logits(model, predictions, part), predictions.targets[part]
+            logits = compute_logits(model, predictions, part)
+            targets = predictions.targets[part]
             table = logits.log_softmax(dim=-1)
             logprobs = table.gather(-1, targets[:, None])[:, 0]
             entropies = -(table.exp() * table).nan_to_num(0.0).sum(dim=-1)
@@ -118,7 +122,8 @@ def _decode_once(model: Any) -> Iterator[int | None]:
     if decoder is whole:
         yield None
         return
-    forward, outputs = decoder.forward, list[Any]()
+    forward = decoder.forward
+    outputs = list[Any]()
 
     def once(*args: Any, **kwargs: Any) -> Any:
         if not outputs:

@@ -78,7 +78,8 @@ def build_sft_job(
     config: SftConfig, start: StartPoint, rows: Sequence[SftRow], threads: int | None, seconds: float | None = None
 ) -> SftJob:
     """Build an SFT job from its config. `seconds` limits the training time."""
-    training, stopping = config.training, config.early_stopping
+    training = config.training
+    stopping = config.early_stopping
     return SftJob(
         settings=build_sft_settings(config, start.base_dir, threads),
         rows=rows,
@@ -210,7 +211,8 @@ def count_long_rows(
         return len(some) - sum(1 for _ in make_examples(tokenizer, some, system_prompt, limit))
 
     doubtful = sorted((row for row in rows if count_bytes(row) > limit), key=count_bytes)
-    others, largest = doubtful[:-TOKENISED_ROWS], doubtful[-TOKENISED_ROWS:]
+    others = doubtful[:-TOKENISED_ROWS]
+    largest = doubtful[-TOKENISED_ROWS:]
     sample = others[:: 1 + len(others) // TOKENISED_ROWS]
     return count_long(largest) + count_long(sample) * len(others) // max(1, len(sample)), len(sample) < len(others)
 
@@ -228,7 +230,8 @@ def make_examples(
         if row.prompt is None:
             whole = render_text(tokenizer, row.completion)
             # The first token has no context to be predicted from, so it serves as the prompt.
-            prompt, completion = whole[:1], whole[1:]
+            prompt = whole[:1]
+            completion = whole[1:]
         else:
             prompt, completion = render_example(
                 tokenizer, row.prompt, row.completion, system_prompt, row.before, row.form

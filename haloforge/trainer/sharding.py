@@ -22,7 +22,8 @@ from haloforge.trainer.ranks import count_ranks
 
 def shard_base(model: Any, device: torch.device) -> None:
     """Move a model from RAM to the device layer by layer, and keep this rank's share of each."""
-    decoder, mesh = model.get_decoder(), init_device_mesh(device.type, (count_ranks(),))
+    decoder = model.get_decoder()
+    mesh = init_device_mesh(device.type, (count_ranks(),))
     lists = [module for module in decoder.modules() if isinstance(module, torch.nn.ModuleList)]
     if not lists:
         raise BadInput(f"training.shard finds no list of layers in {type(model).__name__}: leave it out")

@@ -26,7 +26,8 @@ class WeightMasks(TrainerCallback):
 
     def __init__(self, model: Any, settings: SparseBlock, resume: Path | None = None) -> None:
         self.settings = settings
-        self.weights, self.initial = get_trainable(model), copy_weights(model)
+        self.weights = get_trainable(model)
+        self.initial = copy_weights(model)
         self.masks: dict[str, torch.Tensor] = {}
         if resume:
             saved = load_file(resume / MASKS_FILE)
@@ -61,7 +62,8 @@ class WeightMasks(TrainerCallback):
 
     def _revise(self, optimizer: Any) -> None:
         for name, p in self.weights.items():
-            mask, moved = self.masks[name], (p - self.initial[name]).abs()
+            mask = self.masks[name]
+            moved = (p - self.initial[name]).abs()
             count = round(self.settings.mask_update_fraction * int(mask.sum()))
             back = mask_largest(torch.where(mask, -moved, -torch.inf), count)
             others = mask_largest(torch.where(mask, -torch.inf, self._gradients[name]), count)

@@ -92,7 +92,8 @@ def _check_targets(wanted: tuple[str, ...], model_dir: str) -> None:
     if not (there := select_linear_layers(shapes).names):
         if read_text_config(model_dir).get("model_type") not in USUAL_MODEL_TYPES:
             return
-        there, modules = PROJECTIONS, {f".{name}" for name in (*PROJECTIONS, *TOKEN_LAYERS)}
+        there = PROJECTIONS
+        modules = {f".{name}" for name in (*PROJECTIONS, *TOKEN_LAYERS)}
         wanted = tuple(name.rpartition(".")[2] for name in wanted)
     modules.add(".lm_head")  # one that is tied to the embedding is not stored
     absent = [name for name in wanted if not any(module.endswith(f".{name}") for module in modules)]

@@ -78,7 +78,8 @@ def install_dense_wrapper(manager: Any) -> int:
 
 def _fuse(module: Any, wrapper: DenseLoraWrapper) -> None:
     """Make the module's stacked buffers views into one A and one block-diagonal B, and register these."""
-    old_a, old_b = module.lora_a_stacked, module.lora_b_stacked
+    old_a = module.lora_a_stacked
+    old_b = module.lora_b_stacked
     slots, _, rank, width = old_a[0].shape
     heights = [b.shape[2] for b in old_b]
     a = old_a[0].new_zeros(slots, len(old_a) * rank, width)

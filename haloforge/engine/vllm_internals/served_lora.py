@@ -46,9 +46,11 @@ class ServedLora:
                 expected |= _cut_shards(module, parts, expected)
             for part, a, b in zip(parts, module.lora_a_stacked, module.lora_b_stacked, strict=True):
                 if slot is not None:
-                    served[f"{part}.lora_A"], served[f"{part}.lora_B"] = a[slot, 0], b[slot, 0]
+                    served[f"{part}.lora_A"] = a[slot, 0]
+                    served[f"{part}.lora_B"] = b[slot, 0]
 
-        matched, missing = 0, set()
+        matched = 0
+        missing = set()
         for name, tensor in expected.items():
             have = served.get(name)
             if have is None or not have.any():

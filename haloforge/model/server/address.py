@@ -78,7 +78,8 @@ def parse_address(url: str) -> Address:
     url = url.strip()
     try:
         parts = urlsplit(url if "://" in url else f"//{url}")
-        host, port = parts.hostname or "", parts.port
+        host = parts.hostname or ""
+        port = parts.port
         if not re.fullmatch(r"[\w.:-]+", host) or parts.scheme not in ("", "http", "https") or not url.isprintable():
             raise ValueError
     except ValueError:

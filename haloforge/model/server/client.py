@@ -35,7 +35,10 @@ log = logging.getLogger("haloforge")
 
 TIMEOUT_S = 1800.0
 """For one reply: a large model on a slow machine thinks for many minutes."""
-CHAT, COMPLETIONS, INFILL, GENERATE = "/chat/completions", "/completions", "/infill", "/api/generate"
+CHAT = "/chat/completions"
+COMPLETIONS = "/completions"
+INFILL = "/infill"
+GENERATE = "/api/generate"
 MESSAGES = "/messages"
 _OWN_ROUTES = {INFILL: parse_infill, GENERATE: parse_generated, MESSAGES: parse_message}
 """The routes of llama.cpp, Ollama and Anthropic, with the readers of their replies."""
@@ -67,8 +70,11 @@ class Client:
     def __init__(
         self, address: Address, model: str, key: str | None, quirks: Quirks | None = None, fields: Request | None = None
     ) -> None:
-        self.address, self.model, self.quirks = address, model, quirks or Quirks()
-        self._key, self.fields = key, fields or {}
+        self.address = address
+        self.model = model
+        self.quirks = quirks or Quirks()
+        self._key = key
+        self.fields = fields or {}
         self._is_ollama = False
         self._context_tokens: int | None = None
         self._bases = address.list_bases()
@@ -90,7 +96,8 @@ class Client:
             names = (self.model.lower(), f"{self.model.lower()}:latest")
             for one in loaded if isinstance(loaded, list) else ():
                 if isinstance(one, dict) and str(one.get("name")).lower() in names:
-                    self._is_ollama, self._context_tokens = True, one.get("context_length")
+                    self._is_ollama = True
+                    self._context_tokens = one.get("context_length")
 
     async def chat(self, messages: Sequence[Mapping[str, Any]], **sampling: Any) -> Reply:
         """The assistant's next message. Raises RunStopped."""
@@ -178,7 +185,8 @@ class Client:
 
     async def _send_fitted(self, route: str, request: Request, is_probe: bool = False) -> Reply:
         """Send the request, changed as the server's refusals suggest. What helps all requests is kept for them."""
-        quirks, lacked_room = self.quirks, False
+        quirks = self.quirks
+        lacked_room = False
         while True:
             body = self._make_body(route, quirks.apply(request))
             try:
@@ -192,7 +200,8 @@ class Client:
                 adapted = quirks.adapt(body, str(e)) if e.status in (400, 402, 413, 422, 500) else None
                 if adapted is None or self._make_body(route, adapted.apply(request)) == body:
                     raise
-                quirks, lacked_room = adapted, lacked_room or bool(NO_ROOM.search(str(e)))
+                quirks = adapted
+                lacked_room = lacked_room or bool(NO_ROOM.search(str(e)))
         for name in sorted(quirks.dropped - self.quirks.dropped - {"system"}):
             log.warning("%s takes no %s, so the server's default counts", self.model, name)
         most_tokens = self.quirks.most_tokens if lacked_room else quirks.most_tokens  # a shorter task has more room

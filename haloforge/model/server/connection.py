@@ -58,7 +58,8 @@ class RequestFailed(Exception):
 
     def __init__(self, status: int, message: str, wait_s: float | None = None) -> None:
         super().__init__(message)
-        self.status, self.wait_s = status, wait_s
+        self.status = status
+        self.wait_s = wait_s
         self.models_fault: str | None = None
         """What the reply lacked, if the server says that the model's output is the cause."""
         self.seconds = 0.0
@@ -68,7 +69,9 @@ class Connection:
     """Must be closed."""
 
     def __init__(self, address: Address, key: str | None, timeout_s: float, is_anthropic: bool = False) -> None:
-        self._address, self._key, self._has_answered = address, key, False
+        self._address = address
+        self._key = key
+        self._has_answered = False
         bearer = {"Authorization": f"Bearer {key}"} if key else {}
         self._http = httpx2.AsyncClient(
             headers={"x-api-key": key or "none", "anthropic-version": "2023-06-01"} if is_anthropic else bearer,
@@ -137,7 +140,8 @@ class Connection:
             reply = None
         if response.is_success and isinstance(reply, dict) and not reply.get("error"):
             return reply
-        status, message = response.status_code, _find_message(reply) or response.text
+        status = response.status_code
+        message = _find_message(reply) or response.text
         wait_s = _parse_wait(response.headers, response.text)
         if response.is_success:
             is_page = "html" in response.headers.get("Content-Type", "")
@@ -145,7 +149,8 @@ class Connection:
         elif status == 429 and "too large" in message:  # it exceeds a minute's tokens by itself, so no wait helps
             status = 413
         elif status == 429 and (_NO_QUOTA.search(response.text) or ("current quota" in message and wait_s is None)):
-            status, wait_s = 402, None
+            status = 402
+            wait_s = None
         elif response.is_redirect:
             message = f"it redirects to {response.headers.get('Location', '').partition('?')[0]}"
         failure = self._fail(status, f"HTTP {response.status_code}, {message}", wait_s)

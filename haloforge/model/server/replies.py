@@ -9,10 +9,15 @@ from typing import Any
 from haloforge.judge.answers.turns import shows_thought
 from haloforge.judge.tasks.messages import THOUGHT_FIELDS
 
-CUT_OFF, REFUSED, EMPTY = "the reply was cut off", "the service refused to answer", "the reply was empty"
-TOO_LONG, FAILED = "the task is too long for the server's context", "the server failed on the task"
-UNPARSED, DECLINED = "the server could not parse the reply", "the model declined to answer"
-TOO_SLOW, SHORTENED = "the reply did not end in time", "the server shortened the prompt to fit its context"
+CUT_OFF = "the reply was cut off"
+REFUSED = "the service refused to answer"
+EMPTY = "the reply was empty"
+TOO_LONG = "the task is too long for the server's context"
+FAILED = "the server failed on the task"
+UNPARSED = "the server could not parse the reply"
+DECLINED = "the model declined to answer"
+TOO_SLOW = "the reply did not end in time"
+SHORTENED = "the server shortened the prompt to fit its context"
 MODELS_FAULTS = (CUT_OFF, EMPTY, UNPARSED, DECLINED, TOO_SLOW)
 """What the model causes, so that asking again would be a second try. All else is the server's fault."""
 _LACKS_BY_REASON = {
@@ -94,7 +99,8 @@ def parse_generated(body: Mapping[str, Any]) -> Reply:
 
 def parse_infill(body: Mapping[str, Any]) -> Reply:
     """Read the reply of llama.cpp's `/infill`."""
-    text, tokens = body["content"], (int(body.get(name) or 0) for name in ("tokens_evaluated", "tokens_predicted"))
+    text = body["content"]
+    tokens = (int(body.get(name) or 0) for name in ("tokens_evaluated", "tokens_predicted"))
     return Reply(text, next(tokens), next(tokens), find_lack(text, body.get("stop_type")))
 
 

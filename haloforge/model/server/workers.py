@@ -17,7 +17,8 @@ async def run_workers(items: Iterable[Item], work: Callable[[Item], Awaitable[No
     After an error no further item is begun. Those under way are finished, because their replies are paid for, and then
     the first error is raised.
     """
-    waiting, errors = iter(items), list[HaloforgeError]()
+    waiting = iter(items)
+    errors = list[HaloforgeError]()
 
     async def take_items() -> None:
         for item in waiting:

@@ -39,19 +39,25 @@ class GeneratorActor(BatchedSampling):
     def __init__(self, settings: EngineSettings, leash_name: str, name: str) -> None:
         super().__init__(self._generate)
         self.name = name
-        parents = [*filter(os.path.isdir, ["/dev/shm"]), tempfile.gettempdir()]  # the fastest first
+
+        parents = ["/dev/shm"] if os.path.isdir("/dev/shm") else []  # the fastest comes first
+        parents.append(tempfile.gettempdir())
         self._folders = [Path(tempfile.mkdtemp(prefix="haloforge-adapters-", dir=parent)) for parent in parents]
-        self._sockets = Path(
-            sockets.make_socket_folder("haloforge-generator-", len("/vllm-12345678") + SOCKET_NAME_LENGTH)
-        )
+        socket_path_length = len("/vllm-12345678") + SOCKET_NAME_LENGTH
+        self._sockets = Path(sockets.make_socket_folder("haloforge-generator-", socket_path_length))
+
         # The engine's processes stay behind when this one is killed, so something must end them.
         leash.kill_at_exit(leash_name, folders=(*map(str, self._folders), str(self._sockets)))
         os.register_at_fork(after_in_child=lambda: ray_internals.set_process_title("VLLM::EngineCore"))
+
         self._notices: list[str] = []
-        self._engine = VllmEngine(replace(settings, scratch_dir=str(self._sockets)), self._notices.append)
+        self._engine = VllmEngine(replace(settings, scratch_dir=str(self._sockets)), warn=self._notices.append)
         self._settings = settings
         self._merged: MergedModel | None = None
-        self._generated = self._tokens = self._running = 0
+
+        self._generated = 0
+        self._tokens = 0
+        self._running = 0
         self._clock = BusyClock()
         self._activity = "start engine"
 
@@ -76,7 +82,8 @@ class GeneratorActor(BatchedSampling):
     async def reset(self) -> None:
         """Serve the base model again and count from zero, for the next step of a longer command."""
         await self.unload_adapter()
-        self._generated = self._tokens = 0
+        self._generated = 0
+        self._tokens = 0
         self._clock = BusyClock()
 
     async def _generate(self, request: SampleRequest) -> Sample:
@@ -89,7 +96,10 @@ class GeneratorActor(BatchedSampling):
             self._running -= 1
             if not self._running:
                 self._activity = "idle"
-        self._generated += sample.finish_reason != PAUSED
+
+        # A partial rollout comes back in further requests, and neither it nor its tokens may count twice.
+        if sample.finish_reason != PAUSED:
+            self._generated += 1
         self._tokens += len(sample.token_ids) - len(request.begun)
         return sample
 
@@ -121,11 +131,12 @@ class GeneratorActor(BatchedSampling):
 
         base = self._settings.model_dir
         dtype = self._settings.dtype
-        model = folder
-        if (folder / "adapter_config.json").is_file():
+        is_adapter = (folder / "adapter_config.json").is_file()
+        if is_adapter:
             model = folder.with_name(f"{folder.name}-merged")
             lost = merging.merge_adapter(base, folder, model, dtype, self._settings.trust_remote_code)
         else:
+            model = folder
             lost = merging.measure_rounding_loss(Path(base), folder, dtype)
         self._merged = MergedModel(folder.name, dtype, lost)
         return model
@@ -144,9 +155,10 @@ class GeneratorActor(BatchedSampling):
         self._remove_unserved()
 
     def _remove_unserved(self) -> None:
-        for folder in (folder for parent in self._folders for folder in parent.iterdir()):
-            if folder.resolve() not in self._engine.folders:
-                shutil.rmtree(folder, ignore_errors=True)
+        for parent in self._folders:
+            for folder in parent.iterdir():
+                if folder.resolve() not in self._engine.folders:
+                    shutil.rmtree(folder, ignore_errors=True)
 
     async def sleep(self) -> None:
         self._activity = "sleep while the trainer works"
@@ -178,7 +190,10 @@ class GeneratorActor(BatchedSampling):
 
 def choose_folder_with_room(folders: Sequence[Path], size: int) -> Path:
     """Return the first folder with room for twice `size` bytes, or else the last one."""
-    return next((folder for folder in folders if shutil.disk_usage(folder).free > 2 * size), folders[-1])
+    for folder in folders:
+        if shutil.disk_usage(folder).free > 2 * size:
+            return folder
+    return folders[-1]
 
 
 class RayGenerator:
@@ -201,23 +216,27 @@ class RayGenerator:
         self.name = f"generator-{number}"
         self._sleep_mode = settings.sleep_mode
         self._is_kept = is_kept
-        name = leash.make_token()
+        self._cycle = 0
+        self._adapter_id = 0  # the base model
+
+        leash_name = leash.make_token()
+        variables = {"OMP_NUM_THREADS": str(settings.threads), **KEPT_MEMORY, **env, leash_name: "1"}
         options = {
             **place,
             "name": self.name,
             "max_concurrency": 10_000,  # one call per prompt in flight; the driver limits their number
-            "runtime_env": {"env_vars": {"OMP_NUM_THREADS": str(settings.threads), **KEPT_MEMORY, **env, name: "1"}},
+            "runtime_env": {"env_vars": variables},
         }
         if is_kept:
             self._actor: Any = ray.get_actor(self.name)
         else:
-            self._actor = ray.remote(GeneratorActor).options(**options).remote(settings, name, self.name)
+            self._actor = ray.remote(GeneratorActor).options(**options).remote(settings, leash_name, self.name)
         self._batcher = RequestBatcher(self._actor, self.name)
-        self._cycle = self._adapter_id = 0
 
     async def _call(self, method: str, call: str, *arguments: Any) -> Any:
         """Call a method of the actor. `call` is the name in Ray's dashboard."""
-        result, notices = await await_result(self._actor.call.options(name=call).remote(method, *arguments), self.name)
+        pending = self._actor.call.options(name=call).remote(method, *arguments)
+        result, notices = await await_result(pending, self.name)
         for notice in notices:
             log.warning("%s", notice)
         return result
@@ -245,12 +264,16 @@ class RayGenerator:
         return await self._call("score", f"score · cycle {self._cycle}", sequences, adapter)
 
     async def load_adapter(self, folder: Path, cycle: int) -> None:
+        """Send the weights in `folder` to the actor, whose node may not see that folder, and have them served."""
         self._cycle = cycle
-        call = f"send adapter · cycle {cycle}"
         files = [name for name in list_files(folder) if Path(name).parts[0] not in TRAINING_STATE]
-        await self._call("expect_adapter", call, folder.name, sum((folder / name).stat().st_size for name in files))
+        size = sum((folder / name).stat().st_size for name in files)
+
+        call = f"send adapter · cycle {cycle}"
+        await self._call("expect_adapter", call, folder.name, size)
         for chunk in read_folder(folder, files):
             await self._call("receive", call, chunk)
+
         self._adapter_id = await self._call("load_adapter", f"weight sync · cycle {cycle}", cycle)
 
     async def inspect_adapter(self) -> Any:

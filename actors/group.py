@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from haloforge.actors.base_models import ensure_base_model
-from haloforge.actors.cluster import Cluster, pin_to_node
+from haloforge.actors.cluster import Cluster, Node, pin_to_node
 from haloforge.actors.engine_group import EngineGroup
 from haloforge.actors.engine_server import EngineOrder
 from haloforge.actors.generator import RayGenerator
@@ -50,24 +50,24 @@ async def start_actors(cluster: Cluster, start: StartPoint, plan: ClusterPlan) -
     """Start all actors on their planned nodes, yield them once they are ready, and close them afterwards."""
     nodes = {plan.trainer, *dict(plan.engines)}
     bases = {node: await ensure_base_model(cluster, node, start.base_dir) for node in nodes}
-    first_order, *orders = (order_engine(start, plan, bases[node], n) for n, (node, _) in enumerate(plan.engines))
-    # Beside a trainer, an engine on a GPU has less memory than one that only measures.
-    can_stay = plan.gpus.mode == "cpu" and not sync_restarts_engine(start, plan)
-    first = obtain_generator(cluster, start, plan, first_order, can_stay)
-    others = [order.create_generator(number) for number, order in enumerate(orders, 1)]
     actors = ActorGroup(
-        EngineGroup([first, *others]),
-        create_verifier_pool(plan),
-        create_trainer(start, plan, bases[plan.trainer]),
+        generator=_create_generators(cluster, start, plan, bases),
+        verifier=create_verifier_pool(plan),
+        trainer=create_trainer(start, plan, bases[plan.trainer]),
     )
+
     trainer_start = asyncio.ensure_future(actors.trainer.start())
     if plan.gpus.sleep_mode != "no":  # the trainer must be asleep before the engine takes the GPU's memory
         await trainer_start
     _, _, verifiers = await asyncio.gather(actors.generator.start(), trainer_start, actors.verifier.start())
-    sandbox = f" (in a weaker sandbox, {level})" if (level := verifiers[0]["level"]) not in (None, "", "ns") else ""
+
+    level = verifiers[0]["level"]
+    sandbox = "" if level in (None, "", "ns") else f" (in a weaker sandbox, {level})"
     log.info("ready: engine, trainer, %d verifiers%s", len(verifiers), sandbox)
+
     async with _admit_joining_nodes(cluster, plan, actors.verifier):
         yield actors
+
     if plan.extra_engines:
         generated = sorted(actors.generator.generated.items())
         log.info("samples generated: %s", ", ".join(f"{count} by {name}" for name, count in generated))
@@ -79,16 +79,30 @@ async def start_sampling_actors(
     cluster: Cluster, start: StartPoint, plan: ClusterPlan
 ) -> AsyncIterator[tuple[RayGenerator, VerifierPool]]:
     """Start a generator that serves the start point, and the verifiers, but no trainer."""
-    order = order_engine(start, plan, await ensure_base_model(cluster, plan.generator, start.base_dir))
+    base = await ensure_base_model(cluster, plan.generator, start.base_dir)
+    order = order_engine(start, plan, base)
     generator = obtain_generator(cluster, start, plan, order, can_stay=order.settings.lora or not start.adapter_dir)
     verifiers = create_verifier_pool(plan)
+
     await asyncio.gather(generator.start(), verifiers.start())
     if start.adapter_dir:
-        await generator.load_adapter(Path(start.adapter_dir), 0)
+        await generator.load_adapter(Path(start.adapter_dir), cycle=0)
         check_tensors(await generator.inspect_adapter())
+
     async with _admit_joining_nodes(cluster, plan, verifiers):
         yield generator, verifiers
     await generator.close()
+
+
+def _create_generators(cluster: Cluster, start: StartPoint, plan: ClusterPlan, bases: dict[Node, str]) -> EngineGroup:
+    """Create a generator for each planned engine. `bases` has the path of the base model on each node."""
+    orders = [order_engine(start, plan, bases[node], number) for number, (node, _) in enumerate(plan.engines)]
+
+    # Beside a trainer, an engine on a GPU has less memory than one that only measures.
+    can_stay = plan.gpus.mode == "cpu" and not sync_restarts_engine(start, plan)
+    first = obtain_generator(cluster, start, plan, orders[0], can_stay)
+    others = [order.create_generator(number) for number, order in enumerate(orders[1:], start=1)]
+    return EngineGroup([first, *others])
 
 
 def _admit_joining_nodes(cluster: Cluster, plan: ClusterPlan, pool: VerifierPool) -> AbstractAsyncContextManager[None]:
@@ -98,9 +112,11 @@ def _admit_joining_nodes(cluster: Cluster, plan: ClusterPlan, pool: VerifierPool
 def order_engine(start: StartPoint, plan: ClusterPlan, base: str, number: int = 0) -> EngineOrder:
     """Describe engine `number`. `base` is the path of the base model on that engine's node."""
     node, gpus = plan.engines[number]
-    threads = [plan.cpus.generator_threads, *plan.cpus.extra_threads]
-    cpus = 0 if number else threads[0] * plan.cpus.share
-    settings = replace(build_engine_settings(start, replace(plan, gpus=gpus)), model_dir=base, threads=threads[number])
+    threads = [plan.cpus.generator_threads, *plan.cpus.extra_threads][number]
+    cpus = threads * plan.cpus.share if number == 0 else 0
+
+    settings = build_engine_settings(start, replace(plan, gpus=gpus))
+    settings = replace(settings, model_dir=base, threads=threads)
     return EngineOrder(settings, node, cpus, gpus.engine_gpus, build_actor_environment(plan, gpus))
 
 
@@ -113,8 +129,11 @@ def obtain_generator(
     if not can_stay:
         cluster.engine_server.call("release_engine")
         return order.create_generator()
+
     roomy = allow_longer_sequences(order.settings, plan, checkpoint.read_context_length(start.base_dir))
-    if cluster.engine_server.call("provide_engine", replace(order, weights=fingerprint(start.base_dir)), roomy):
+    order_with_weights = replace(order, weights=fingerprint(start.base_dir))
+    was_running = cluster.engine_server.call("provide_engine", order_with_weights, roomy)
+    if was_running:
         log.info("the engine is running already")
     return order.create_generator(is_kept=True)
 
@@ -122,12 +141,15 @@ def obtain_generator(
 def allow_longer_sequences(settings: EngineSettings, plan: ClusterPlan, context: int | None) -> EngineSettings:
     """Return settings with room for the longer prompts of later steps, as far as the KV cache has it anyway."""
     generation = plan.config.generation
-    length = settings.max_model_len
-    if generation.max_model_len or generation.kv_cache_gib or generation.max_num_batched_tokens:
+    is_sized_by_user = generation.max_model_len or generation.kv_cache_gib or generation.max_num_batched_tokens
+    if is_sized_by_user:
         return settings
-    cached = length * ((plan.gpus.samples or settings.max_num_seqs) // 2)
-    roomy = min(KEPT_ENGINE_TOKENS, cached, context or length)
-    return replace(settings, max_model_len=max(length, roomy), usual_model_len=length)
+
+    usual_length = settings.max_model_len
+    samples = plan.gpus.samples or settings.max_num_seqs
+    cached_tokens = usual_length * (samples // 2)
+    roomy_length = min(KEPT_ENGINE_TOKENS, cached_tokens, context or usual_length)
+    return replace(settings, max_model_len=max(usual_length, roomy_length), usual_model_len=usual_length)
 
 
 def takes_adapters(start: StartPoint, plan: ClusterPlan) -> bool:
@@ -142,25 +164,31 @@ def sync_restarts_engine(start: StartPoint, plan: ClusterPlan) -> bool:
 
 def create_trainer(start: StartPoint, plan: ClusterPlan, base: str) -> RayTrainer:
     """Create the trainer's actors. `base` is the path of the base model on their node."""
-    served = takes_adapters(start, plan)
-    if plan.config.training.shard and (plan.images or not served):
+    config = plan.config
+    sends_adapters = takes_adapters(start, plan)
+    if config.training.shard and (plan.images or not sends_adapters):
         why = "the prompts have images" if plan.images else "vLLM serves no adapters on this model here"
         raise BadInput(f"training.shard is not possible, because {why}: leave it out, or use method qlora")
+
+    threads_per_rank = max(1, plan.cpus.trainer_threads // config.training.ranks)
     settings = build_trainer_settings(
-        plan.config,
+        config,
         start.base_dir,
-        max(1, plan.cpus.trainer_threads // plan.config.training.ranks),
+        threads_per_rank,
         plan.gpus.trainer_bytes,
-        merged=not served,
+        merged=not sends_adapters,
         images=bool(plan.images),
     )
+    update_plan = build_raft_update(config)
+    loss = find_objective(config.raft).make_loss(config.raft)
+
     return RayTrainer(
         replace(settings, model_dir=base),
-        replace(build_raft_update(plan.config), loss=find_objective(plan.config.raft).make_loss(plan.config.raft)),
-        {**pin_to_node(plan.trainer), "num_gpus": plan.gpus.trainer_gpus},
-        build_actor_environment(plan, plan.gpus),
-        plan.gpus.sleep_mode != "no",
-        plan.config.training.ranks,
+        replace(update_plan, loss=loss),
+        place={**pin_to_node(plan.trainer), "num_gpus": plan.gpus.trainer_gpus},
+        env=build_actor_environment(plan, plan.gpus),
+        sleeps=plan.gpus.sleep_mode != "no",
+        ranks=config.training.ranks,
         keeps_base=plan.gpus.sleep_mode == "sleep" and not plan.gpus.unified,
     )
 
@@ -174,18 +202,15 @@ def create_verifier_pool(plan: ClusterPlan) -> VerifierPool:
 
 def build_actor_environment(plan: ClusterPlan, gpus: GpuPlan) -> dict[str, str]:
     """Return the environment variables for generator and trainer. CUDA numbers GPUs as nvidia-smi does."""
-    return {
-        **(NO_GPU_ENVIRONMENT if gpus.mode == "cpu" else {"CUDA_DEVICE_ORDER": "PCI_BUS_ID"}),
-        **plan.variables,
-        **plan.config.hardware.env,
-    }
+    devices = NO_GPU_ENVIRONMENT if gpus.mode == "cpu" else {"CUDA_DEVICE_ORDER": "PCI_BUS_ID"}
+    return {**devices, **plan.variables, **plan.config.hardware.env}
 
 
 def build_engine_settings(start: StartPoint, plan: ClusterPlan) -> EngineSettings:
     """Return the engine's settings. If the run starts from an adapter, its rank and modules override `lora:`."""
     config = plan.config
     generation = config.generation
-    kv_cache = config.generation.kv_cache_gib
+
     rank = config.lora.r
     modules = config.lora.target_modules
     lora = takes_adapters(start, plan)
@@ -193,8 +218,12 @@ def build_engine_settings(start: StartPoint, plan: ClusterPlan) -> EngineSetting
         rank, modules = checkpoint.read_adapter_shape(start.adapter_dir)
     assert generation.dtype != "auto"
     assert modules != "auto"
-    on_gpu = plan.gpus.mode != "cpu"
-    step = compute_step_tokens(config, plan.max_model_len, on_gpu) if on_gpu else generation.max_num_batched_tokens
+
+    step_tokens = generation.max_num_batched_tokens
+    if plan.gpus.mode != "cpu":
+        step_tokens = compute_step_tokens(config, plan.max_model_len, on_gpu=True)
+    configured_cache_bytes = int(generation.kv_cache_gib * GIB) if generation.kv_cache_gib else None
+
     return EngineSettings(
         model_dir=start.base_dir,
         dtype=generation.dtype,
@@ -206,8 +235,8 @@ def build_engine_settings(start: StartPoint, plan: ClusterPlan) -> EngineSetting
         lora_modules=modules,
         lora=lora,
         gpu_memory_utilization=plan.gpus.engine_share or MAX_ENGINE_GPU_SHARE,
-        kv_cache_memory_bytes=plan.gpus.kv_cache_bytes or (int(kv_cache * GIB) if kv_cache else None),
-        max_num_batched_tokens=step,
+        kv_cache_memory_bytes=plan.gpus.kv_cache_bytes or configured_cache_bytes,
+        max_num_batched_tokens=step_tokens,
         attention_backend=generation.attention_backend,
         enforce_eager=generation.enforce_eager,
         safetensors_load_strategy=generation.safetensors_load_strategy,

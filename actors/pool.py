@@ -11,7 +11,7 @@ import logging
 import math
 import time
 from collections import deque
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -35,9 +35,10 @@ MAX_ATTEMPTS = 3
 BATCH_S = 0.02
 """A call carries as many answers as its verifier usually finishes in this many seconds."""
 MAX_BATCH = 256
-OVERDUE_FACTOR, OVERDUE_S = 10, 2.0
-"""An idle verifier repeats work that another node has held for this multiple of its own usual time, and for at least
-this many seconds."""
+OVERDUE_FACTOR = 10
+"""An idle verifier repeats work that another node has held for this multiple of its own usual time."""
+OVERDUE_S = 2.0
+"""No work is overdue before this many seconds."""
 
 
 @dataclass(eq=False)
@@ -57,6 +58,8 @@ class _Request:
 
 @dataclass(eq=False)
 class _Worker:
+    """A verifier with the calls that it has not answered yet."""
+
     verifier: RayVerifier
     calls: list[list[_Request]] = field(default_factory=list)
     mean_s: float = BATCH_S
@@ -64,7 +67,8 @@ class _Worker:
 
     @property
     def batch_size(self) -> int:
-        return max(1, int(BATCH_S / max(self.mean_s, BATCH_S / MAX_BATCH)))
+        seconds_each = max(self.mean_s, BATCH_S / MAX_BATCH)
+        return max(1, int(BATCH_S / seconds_each))
 
 
 class VerifierPool:
@@ -83,17 +87,20 @@ class VerifierPool:
         self.code = collect_code(kind, arguments)
         self.fingerprints: dict[str, Mapping[str, Any] | None] = {}
         """Each node's tool fingerprint by address, for the verdict cache. The caller that surveys a node adds it."""
+
         self._numbers = itertools.count()
         shares = cpus or [1.0] * len(places)
         self._workers = [_Worker(self._create(node, share)) for node, share in zip(places, shares, strict=True)]
         self._starting = 0
+        self._last_loss = ""
+
         self._waiting: deque[_Request] = deque()
         self._data_errors: dict[tuple[str, str], str | None] = {}
         """Per node and project or database: why the node cannot use it, "" if it can, None while unknown."""
         self._busy: dict[str, float] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._dispatch_scheduled = self._retry_scheduled = False
-        self._last_loss = ""
+        self._dispatch_scheduled = False
+        self._retry_scheduled = False
 
     @property
     def size(self) -> int:
@@ -195,20 +202,30 @@ class VerifierPool:
         if not self.size:
             _fail(list(self._waiting), ProcessLost(f"{self._last_loss} and no verifier is left"))
             self._waiting.clear()
-        share = math.ceil(len(self._waiting) / max(1, len(self._workers)))
-        available = list(self._workers)
-        while self._waiting and available:
-            worker = min(available, key=lambda one: (len(one.calls), one.mean_s))
-            if len(worker.calls) >= PIPELINE_DEPTH:
-                break
-            if not (requests := self._take_batch(worker, min(worker.batch_size, share))):
-                available.remove(worker)
-            self._send(worker, [request for request in requests if not request.verdict.done()])
+
+        self._deal_waiting()
+
+        # A verifier that is still starting may be on a node that can use the data.
         if any(self._data_errors.values()) and not self._starting:
             self._fail_unverifiable()
+
         if self._tasks and not self._retry_scheduled:
             self._retry_scheduled = True
             asyncio.get_running_loop().call_later(OVERDUE_S / 2, self._retry_overdue)
+
+    def _deal_waiting(self) -> None:
+        """Send waiting requests to the least busy verifiers, the quickest first, until their pipelines are full."""
+        fair_share = math.ceil(len(self._waiting) / max(1, len(self._workers)))
+        available = list(self._workers)
+        while self._waiting and available:
+            worker = min(available, key=lambda worker: (len(worker.calls), worker.mean_s))
+            if len(worker.calls) >= PIPELINE_DEPTH:
+                break
+
+            requests = self._take_batch(worker, limit=min(worker.batch_size, fair_share))
+            if not requests:  # its node lacks the data of all that wait
+                available.remove(worker)
+            self._send(worker, [request for request in requests if not request.verdict.done()])
 
     def _take_batch(self, worker: _Worker, limit: int) -> list[_Request]:
         """Take the next requests that the worker can verify. One that met a fault may be its cause, and goes alone."""
@@ -220,21 +237,35 @@ class VerifierPool:
             return taken
 
         skipped: list[_Request] = []
-        while self._waiting and len(taken) < limit and not (taken and (taken[0].faults or self._waiting[0].faults)):
+        while self._waiting and len(taken) < limit:
+            if taken and (taken[0].faults or self._waiting[0].faults):
+                break
             request = self._waiting.popleft()
-            (taken if self._get_data_error(worker, request) == "" else skipped).append(request)
+            if self._can_verify(worker, request):
+                taken.append(request)
+            else:
+                skipped.append(request)
         self._waiting.extendleft(reversed(skipped))
         return taken
 
-    def _get_data_error(self, worker: _Worker, request: _Request) -> str | None:
-        """Return why the worker's node cannot use the task's project or database, "" if it can, None while unknown."""
+    def _can_verify(self, worker: _Worker, request: _Request) -> bool:
+        return self._check_data(worker, request) == ""
+
+    def _check_data(self, worker: _Worker, request: _Request) -> str | None:
+        """Return why the worker's node cannot use the task's project or database, "" if it can, None while unknown.
+
+        The first check starts to send the data to the node.
+        """
         node = worker.verifier.node
         task = request.answer.task
-        needed = task.place.project if task.place else task.database.digest if task.database else ""
-        if needed and (node.id, needed) not in self._data_errors:
+        needed = _identify_data(task)
+        if not needed:
+            return ""
+
+        if (node.id, needed) not in self._data_errors:
             self._data_errors[node.id, needed] = None
             self._run(self._send_data(node, needed, task.database))
-        return self._data_errors[node.id, needed] if needed else ""
+        return self._data_errors[node.id, needed]
 
     async def _send_data(self, node: Node, needed: str, database: Database | None) -> None:
         problem = ""
@@ -245,6 +276,7 @@ class VerifierPool:
                 problem = await send_project(node, needed)
         except (HaloforgeError, RayError, OSError) as e:
             problem = str(e)
+
         self._data_errors[node.id, needed] = problem
         if problem:
             log.warning("%s gets no task of this %s: %s", node, "database" if database else "project", problem)
@@ -252,11 +284,11 @@ class VerifierPool:
     def _fail_unverifiable(self) -> None:
         """Fail the requests that no node can verify, which would otherwise wait forever."""
         for request in list(self._waiting):
-            if all(problems := [self._get_data_error(worker, request) for worker in self._workers]):
+            problems = [self._check_data(worker, request) for worker in self._workers]
+            if all(problems):
                 self._waiting.remove(request)
-                _fail(
-                    [request], MissingTool(f"no node with verifiers can verify {request.answer.task.id}: {problems[0]}")
-                )
+                error = MissingTool(f"no node with verifiers can verify {request.answer.task.id}: {problems[0]}")
+                _fail([request], error)
 
     def _retry_overdue(self) -> None:
         self._retry_scheduled = False
@@ -268,24 +300,33 @@ class VerifierPool:
         """If the worker is idle, give it a copy of the requests that are overdue on other nodes."""
         if worker.calls or self._waiting:
             return
-        node = worker.verifier.node.id
-        since = time.monotonic() - max(OVERDUE_S, OVERDUE_FACTOR * worker.mean_s)
-        elsewhere = (other for other in self._workers if other.verifier.node.id != node)
-        held = (
-            request for other in elsewhere for call in other.calls for request in call if not request.verdict.done()
-        )
-        overdue = (request for request in held if request.sent_at < since and node not in request.nodes)
-        overdue = (request for request in overdue if self._get_data_error(worker, request) == "")
-        overdue = (request for request in overdue if not request.batch)  # a part of a batch would get other rewards
-        self._send(worker, list(dict.fromkeys(itertools.islice(overdue, worker.batch_size))))
+        overdue = itertools.islice(self._find_overdue(worker), worker.batch_size)
+        self._send(worker, list(dict.fromkeys(overdue)))  # two other nodes may hold the same request
+
+    def _find_overdue(self, worker: _Worker) -> Iterator[_Request]:
+        """Yield the requests that other nodes have held for too long, and that this worker could verify."""
+        node_id = worker.verifier.node.id
+        sent_before = time.monotonic() - max(OVERDUE_S, OVERDUE_FACTOR * worker.mean_s)
+
+        for other in self._workers:
+            if other.verifier.node.id == node_id:
+                continue
+            for request in itertools.chain.from_iterable(other.calls):
+                is_overdue = not request.verdict.done() and request.sent_at < sent_before
+                if not is_overdue or node_id in request.nodes:
+                    continue
+                # A part of a batch would get other rewards.
+                if self._can_verify(worker, request) and not request.batch:
+                    yield request
 
     def _send(self, worker: _Worker, requests: list[_Request]) -> None:
-        if requests:
-            for request in requests:
-                request.sent_at = time.monotonic()
-                request.nodes.append(worker.verifier.node.id)
-            worker.calls.append(requests)
-            self._run(self._await_verdicts(worker, requests))
+        if not requests:
+            return
+        for request in requests:
+            request.sent_at = time.monotonic()
+            request.nodes.append(worker.verifier.node.id)
+        worker.calls.append(requests)
+        self._run(self._await_verdicts(worker, requests))
 
     async def _await_verdicts(self, worker: _Worker, requests: list[_Request]) -> None:
         verifier = worker.verifier
@@ -299,22 +340,35 @@ class VerifierPool:
             if isinstance(e, ProcessLost):
                 self._replace(worker)
             for request in requests:
-                _resolve(request, VerifyResult(False, None, error=str(e), status=INFRA_ERROR))
+                _resolve(request, VerifyResult(success=False, reward=None, error=str(e), status=INFRA_ERROR))
         except Exception as e:  # Ray's own errors, such as a full object store, must reach the callers
             _fail(requests, e)
+
+        # What has no verdict, and is not running elsewhere, returns to the front of the queue in its old order.
         worker.calls.remove(requests)
         for request in reversed(requests):
             request.nodes.remove(verifier.node.id)
             if not request.verdict.done() and not request.nodes:
                 self._waiting.appendleft(request)
+
         if worker in self._workers:
             self._duplicate_overdue(worker)
+
+
+def _identify_data(task: Task) -> str:
+    """Return the key of the project or database that a node needs to verify the task, or "" if it needs none."""
+    if task.place:
+        return task.place.project
+    if task.database:
+        return task.database.digest
+    return ""
 
 
 def _resolve(request: _Request, result: VerifyResult) -> None:
     """Resolve the request with its verdict, unless that is an infrastructure fault with attempts left."""
     if request.verdict.done():
         return
+
     if result.status == INFRA_ERROR:
         request.faults += 1
         fault = result.error or result.details
@@ -322,7 +376,7 @@ def _resolve(request: _Request, result: VerifyResult) -> None:
             log.warning("verifying %s: %s; trying again", request.answer.id, fault)
             return
         details = result.details if result.trust == "custom" else "lost to a fault of the verifiers"
-        result = VerifyResult(False, None, details, fault, status=INFRA_ERROR)
+        result = VerifyResult(success=False, reward=None, details=details, error=fault, status=INFRA_ERROR)
     request.verdict.set_result(result)
 
 

@@ -67,18 +67,21 @@ class TrainerActor:
         self._scratch = Path(tempfile.mkdtemp(prefix="haloforge-trainer-"))
         leash.kill_at_exit(leash.make_token(), folders=(str(self._scratch),))  # deletes it however this process ends
         tempfile.tempdir = str(self._scratch)
-        self._settings = settings
-        self._rank = rank
         if settings.on_gpu:  # torch reads this when it is loaded, which has not happened yet
             os.environ.update(limit_pinned_cache())
+
+        self._settings = settings
+        self._rank = rank
         self._updates = 0
         self._activity = "idle"
         self._log: list[LogRow] = []
+        self._module_calls = 0
+
+        # An SFT's checkpoints wait on this node until the driver has fetched them.
         self._waiting: list[Path] = []
         self._sent: list[Path] = []
         self._room_for_checkpoint = threading.Semaphore()
         self._checkpoints: CheckpointState | None = None
-        self._module_calls = 0
 
     def __repr__(self) -> str:
         return f"trainer-{self._rank}"
@@ -116,14 +119,18 @@ class TrainerActor:
         out = self._scratch / "update"
         self._log = []
         report: dict[str, Any] = {"trained": bool(examples), "optimizer_steps": 0}
+
         with self._report_activity(f"train · cycle {cycle}"):
             if examples:
                 try:
-                    report |= asdict(self._trainer.update(examples, plan, out, self._log.append))
+                    result = self._trainer.update(examples, plan, out, self._log.append)
                 except TrainingOutOfMemory as e:
-                    raise self._add_advice(e, max(len(example.prompt_token_ids) for example in examples)) from None
+                    longest_prompt = max(len(example.prompt_token_ids) for example in examples)
+                    raise self._add_advice(e, longest_prompt) from None
+                report |= asdict(result)
             else:
                 self._trainer.save(out, sync=False)
+
         report["log"] = self._log
         (out / UPDATE_REPORT_FILE).write_text(json.dumps(report), encoding="utf-8")
         self._updates += 1
@@ -140,8 +147,8 @@ class TrainerActor:
     def wake(self) -> None:
         offload.wake(self._trainer)
 
-    def _add_advice(self, error: TrainingOutOfMemory, prompt: int) -> RunStopped:
-        room = error.fits - prompt
+    def _add_advice(self, error: TrainingOutOfMemory, prompt_tokens: int) -> RunStopped:
+        room = error.fits - prompt_tokens
         return error.with_advice(
             f"generation.max_new_tokens: {room}" if room > 0 else "shorter prompts",
             None if self._settings.gradient_checkpointing else "hardware.gradient_checkpointing",
@@ -156,7 +163,7 @@ class TrainerActor:
         """Run a whole SFT. All ranks write to `folder`, the first rank's scratch folder."""
         from torch.nn.modules.module import register_module_forward_pre_hook
 
-        offer = None if self._rank else self._offer_checkpoint
+        offer = self._offer_checkpoint if self._rank == 0 else None
         with self._report_activity("sft"), register_module_forward_pre_hook(self._count_module_call):
             return run_sft(
                 job, folder, self._log.append, resume=resume, best=best, on_checkpoint=offer, on_start=self._on_start
@@ -179,6 +186,7 @@ class TrainerActor:
         self._waiting.remove(Path(checkpoint))
         self._room_for_checkpoint.release()
         self._sent.append(Path(checkpoint))
+
         for folder in [path for path in self._sent if path != best]:
             self._sent.remove(folder)
             shutil.rmtree(folder, ignore_errors=True)
@@ -234,8 +242,12 @@ class TrainerActor:
 
 def build_variables(settings: TrainerSettings) -> dict[str, str]:
     """Return the default environment of a trainer's actor."""
-    threads = {"OMP_NUM_THREADS": str(settings.threads)} if settings.threads else {}
-    return THREAD_WAITING | KEPT_MEMORY | threads | ({} if settings.on_gpu else preload_jemalloc())
+    variables = THREAD_WAITING | KEPT_MEMORY
+    if settings.threads:
+        variables["OMP_NUM_THREADS"] = str(settings.threads)
+    if not settings.on_gpu:
+        variables |= preload_jemalloc()
+    return variables
 
 
 class TrainerRanks:
@@ -249,9 +261,12 @@ class TrainerRanks:
     """
 
     def __init__(self, settings: TrainerSettings, place: dict[str, Any], env: Mapping[str, str], ranks: int) -> None:
-        options = {**place, "num_cpus": 0, "runtime_env": {"env_vars": {**build_variables(settings), **env}}}
+        variables = {**build_variables(settings), **env}
+        options = {**place, "num_cpus": 0, "runtime_env": {"env_vars": variables}}
         actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(TrainerActor)
-        self.actors = [actor_class.options(**options, name=f"trainer-{n}").remote(settings, n) for n in range(ranks)]
+        self.actors = [
+            actor_class.options(**options, name=f"trainer-{rank}").remote(settings, rank) for rank in range(ranks)
+        ]
 
     async def call(self, method: str, call: str, *arguments: Any, rank: int = 0) -> Any:
         """Call a method of one rank. `call` is the name in Ray's dashboard. Errors are those of `await_result`."""
@@ -262,23 +277,29 @@ class TrainerRanks:
         """Call every rank and return the first rank's result."""
         ranks = range(len(self.actors))
         try:
-            return (await asyncio.gather(*(self.call(method, call, *arguments, rank=rank) for rank in ranks)))[0]
+            results = await asyncio.gather(*(self.call(method, call, *arguments, rank=rank) for rank in ranks))
         except RunStopped:
             for rank in ranks:  # if one rank died, report that and not the others' errors
-                await self.call("read_progress", "read log", 0, rank=rank)
+                await self._read_progress(first_row=0, rank=rank)
             raise
+        return results[0]
+
+    async def _read_progress(self, first_row: int, rank: int = 0) -> TrainerProgress:
+        return await self.call("read_progress", "read log", first_row, rank=rank)
 
     async def follow(self, call: Awaitable[Any], on_progress: Callable[[TrainerProgress], Awaitable[None]]) -> Any:
         """Return the result of a call that trains. Pass on the first rank's progress meanwhile, and after its end."""
         training = asyncio.ensure_future(call)
-        seen = 0
-        has_ended = False
         training.add_done_callback(lambda done: done.cancelled() or done.exception())  # mark the error as retrieved
+
+        rows_seen = 0
+        has_ended = False
         try:
             while not has_ended:
-                has_ended = bool((await asyncio.wait([training], timeout=LOG_INTERVAL_S))[0])
-                progress = await self.call("read_progress", "read log", seen)
-                seen += len(progress.rows)
+                await asyncio.wait([training], timeout=LOG_INTERVAL_S)
+                has_ended = training.done()  # asked before the progress is read, so that the last rows are not missed
+                progress = await self._read_progress(first_row=rows_seen)
+                rows_seen += len(progress.rows)
                 await on_progress(progress)
         finally:
             training.cancel()
@@ -288,8 +309,11 @@ class TrainerRanks:
         """Join the ranks, and return the first one's description."""
         description = await self.call_all("describe", "start trainer")
         check_code(NAME, description)
+
         if len(self.actors) > 1:
-            await self.call_all("join", "join ranks", len(self.actors), f"{description['scratch']}/ranks")
+            rendezvous_file = f"{description['scratch']}/ranks"
+            await self.call_all("join", "join ranks", len(self.actors), rendezvous_file)
+
         for notice in await self.call_all("import_libraries", "import libraries"):
             log.warning("%s", notice)
         return description
@@ -302,6 +326,7 @@ class TrainerRanks:
         return await self.call("finish_folder", f"send {name}")
 
     async def fetch(self, folder: str, into: Path, call: str) -> Path:
+        """Copy a folder of the first rank's node to `into`."""
         chunks = self.actors[0].read_folder.options(num_returns="streaming", name=call).remote(folder)
         with stop_on_write_error(into):
             incoming = IncomingFolder(into)
@@ -362,9 +387,9 @@ class RayTrainer:
         await self._ranks.fetch(folder, into, "fetch the random adapter")
 
     async def restore(self, current: Path | None, previous: Path | None) -> None:
-        named = ((current, "current adapter"), (previous, "previous adapter"))
-        sent = [await self._ranks.send(folder, name) if folder else None for folder, name in named]
-        await self._ranks.call_all("restore", "restore adapters", *sent)
+        sent_current = await self._ranks.send(current, "current adapter") if current else None
+        sent_previous = await self._ranks.send(previous, "previous adapter") if previous else None
+        await self._ranks.call_all("restore", "restore adapters", sent_current, sent_previous)
 
     async def update(
         self,
@@ -378,7 +403,9 @@ class RayTrainer:
     ) -> None:
         """Train, and copy the result to `into`. Each row passed to `on_log` also has `steps`, the planned total."""
         plan = replace(self._plan, learning_rate=learning_rate, seed=seed)
-        plan = fit_groups(examples, plan_part(plan, part) if part else plan)
+        if part:
+            plan = plan_part(plan, part)
+        plan = fit_groups(examples, plan)
         steps = plan_steps(len(examples), plan).steps if examples else 0
         self._cycle = cycle
 
@@ -387,7 +414,8 @@ class RayTrainer:
                 on_log({**row, "steps": steps})
 
         training = self._ranks.call_all("update", f"train · cycle {cycle}", examples, plan, cycle)
-        await self._ranks.fetch(await self._ranks.follow(training, pass_on), into, f"fetch adapter · cycle {cycle}")
+        folder = await self._ranks.follow(training, pass_on)
+        await self._ranks.fetch(folder, into, f"fetch adapter · cycle {cycle}")
 
     async def score(self, sequences: Sequence[TrainingExample], adapter: AdapterChoice) -> TokenScores:
         call = self._ranks.call_all if self._is_sharded else self._ranks.call

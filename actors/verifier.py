@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Any
+from typing import Any, NamedTuple
 
 import ray
 
@@ -23,7 +23,14 @@ MAX_CALL_S = 0.2
 """A call starts no further answer after this many seconds, so that none waits long behind a slow one."""
 
 
+class _CurrentAnswer(NamedTuple):
+    id: str
+    started: float
+
+
 class VerifierActor:
+    """Verifies one call's answers at a time, and reports its status from another thread."""
+
     def __init__(
         self, kind: str, arguments: dict[str, Any], name: str, code: Mapping[str, CustomCode] | None = None
     ) -> None:
@@ -34,9 +41,10 @@ class VerifierActor:
         self._arguments = {"max_workers": 1, **arguments}
         self._name = name
         self._node = ray.util.get_node_ip_address()
+
         self._verified = 0
         self._busy_s = 0.0
-        self._current: tuple[str, float] | None = None
+        self._current: _CurrentAnswer | None = None
 
     def __repr__(self) -> str:
         return self._name
@@ -56,13 +64,17 @@ class VerifierActor:
         Answers for a reward function are one batch, and all get their verdict.
         """
         start = time.monotonic()
-        results: list[VerifyResult] = []
         is_scored = answers[0].task.is_scored
         batches = [answers] if is_scored else [[answer] for answer in answers]
+
+        results: list[VerifyResult] = []
         for batch in batches:
-            self._current = (batch[0].id, time.monotonic())
+            self._current = _CurrentAnswer(batch[0].id, started=time.monotonic())
             try:
-                results += self._judge.score(batch) if is_scored else map(self._judge.verify, batch)
+                if is_scored:
+                    results += self._judge.score(batch)
+                else:
+                    results += [self._judge.verify(answer) for answer in batch]
             finally:
                 self._current = None
             if time.monotonic() - start > MAX_CALL_S:
@@ -76,10 +88,10 @@ class VerifierActor:
 
     @ray.method(concurrency_group=STATUS_GROUP)
     def status(self) -> dict[str, Any]:
-        current = self._current
+        current = self._current  # read once, because `verify` changes it meanwhile
         return {
-            "doing": f"verify {current[0]}" if current else "idle",
-            "since_s": time.monotonic() - current[1] if current else None,
+            "doing": f"verify {current.id}" if current else "idle",
+            "since_s": time.monotonic() - current.started if current else None,
             "verified": self._verified,
             "busy_s": self._busy_s,
         }
@@ -94,6 +106,7 @@ class RayVerifier:
         self.name = name
         self.node = node
         self.cpus = cpus
+
         options = {**pin_to_node(node), "name": name, "num_cpus": cpus, "max_concurrency": 1}
         actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(VerifierActor)
         self._actor = actor_class.options(**options).remote(kind, arguments, name, code)
@@ -105,7 +118,8 @@ class RayVerifier:
         return description
 
     async def verify(self, answers: Sequence[Answer], call: str) -> tuple[list[VerifyResult], float]:
-        return await await_result(self._actor.verify.options(name=call).remote(answers), self.name, CALL_TIMEOUT_S)
+        pending = self._actor.verify.options(name=call).remote(answers)
+        return await await_result(pending, self.name, CALL_TIMEOUT_S)
 
     def kill(self) -> None:
         ray.kill(self._actor)

@@ -75,26 +75,32 @@ class VllmEngine:
         self.settings = settings
         self._warn = warn
         self._graph_failure = GraphFailure(settings.model_dir)
+        self._open_image = lru_cache(maxsize=256)(lambda image: open_image(image, settings.max_pixels))
+
         self._engine: Any = None
         self._scratch: str | None = None
         self._processes: list[Any] = []
+        self._pinging: asyncio.Task[None] | None = None
+        self._restarting = asyncio.Lock()
+        self.sleeping = False
+
         self.served: ServedAdapter | None = None
         """The adapter that new requests use, or None for the base model."""
         self._previous: ServedAdapter | None = None
         self._loads = 0
+
         self._scores = 0
         self._in_flight: Counter[int] = Counter()  # running requests by adapter id; 0 is the base model
         self._changed = asyncio.Condition()
-        self._restarting = asyncio.Lock()
-        self._pinging: asyncio.Task[None] | None = None
-        self._open_image = lru_cache(maxsize=256)(lambda image: open_image(image, settings.max_pixels))
-        self.sleeping = False
 
     @property
     def folders(self) -> set[Path]:
         """The folders of the model and of the loaded adapters, which a restart reads again."""
-        adapters = (Path(one.folder) for one in (self._previous, self.served) if one)
+        adapters = [Path(adapter.folder) for adapter in self._list_loaded()]
         return {Path(self.settings.model_dir).resolve(), *adapters}
+
+    def _list_loaded(self) -> list[ServedAdapter]:
+        return [adapter for adapter in (self._previous, self.served) if adapter]
 
     async def start(self) -> None:
         """Start vLLM's processes and load the model. This blocks the event loop for tens of seconds.
@@ -105,38 +111,46 @@ class VllmEngine:
         """
         if self._engine is not None:
             raise RuntimeError("this engine has been started already")
-        s = self.settings
-        if not (Path(s.model_dir) / "config.json").is_file():
-            raise BadInput(f"{s.model_dir} is not a model folder: it has no config.json")
+        settings = self.settings
+        if not (Path(settings.model_dir) / "config.json").is_file():
+            raise BadInput(f"{settings.model_dir} is not a model folder: it has no config.json")
+
         # Sockets and rendezvous files go into this folder, which close() removes.
-        self._scratch = (
-            tempfile.mkdtemp(prefix="vllm-", dir=s.scratch_dir)
-            if s.scratch_dir
-            else sockets.make_socket_folder("haloforge-engine-", SOCKET_NAME_LENGTH)
-        )
-        before = set(active_children())
-        is_first = "torch" not in sys.modules
+        if settings.scratch_dir:
+            self._scratch = tempfile.mkdtemp(prefix="vllm-", dir=settings.scratch_dir)
+        else:
+            self._scratch = sockets.make_socket_folder("haloforge-engine-", SOCKET_NAME_LENGTH)
+
+        earlier_children = set(active_children())
+        is_first_import = "torch" not in sys.modules
         try:
-            with set_environment(self._scratch, s):
-                with pause_collector() if is_first else contextlib.nullcontext():
-                    self.codec = RequestCodec(s)
-                    chosen, on_cpu = build_engine_arguments(s)
+            with set_environment(self._scratch, settings):
+                with pause_collector() if is_first_import else contextlib.nullcontext():
+                    self.codec = RequestCodec(settings)
+                    arguments, on_cpu = build_engine_arguments(settings)
                     vllm_internals.import_engine()
+
+                forks = is_first_import and on_cpu and settings.workers == 1
                 try:
-                    self._engine = self._launch(chosen, forks=is_first and on_cpu and s.workers == 1)
+                    self._engine = self._launch(arguments, forks=forks)
                 except ValueError as e:
-                    raise BadInput(f"vLLM does not accept {s.model_dir} with these settings: {e}") from e
+                    raise BadInput(f"vLLM does not accept {settings.model_dir} with these settings: {e}") from e
                 except RuntimeError as e:
-                    raise RunStopped(f"vLLM did not start on {s.model_dir}: {self._explain(e)}") from e
-                self._processes = [p for p in active_children() if p not in before]
+                    raise RunStopped(f"vLLM did not start on {settings.model_dir}: {self._explain(e)}") from e
+
+                self._processes = [child for child in active_children() if child not in earlier_children]
                 self._pinging = asyncio.create_task(self._kill_if_hung())
-                if s.lora:
-                    await self._await_alive(self._engine.collective_rpc("haloforge_take_text_names"))
-                    if on_cpu:
-                        await self._await_alive(self._engine.collective_rpc("haloforge_use_dense_lora"))
+                if settings.lora:
+                    await self._prepare_workers_for_lora(on_cpu)
         except BaseException:
             self._shut_down()
             raise
+
+    async def _prepare_workers_for_lora(self, on_cpu: bool) -> None:
+        """Call the methods that vllm_internals/served_lora.py adds to vLLM's workers."""
+        await self._await_alive(self._engine.collective_rpc("haloforge_take_text_names"))
+        if on_cpu:
+            await self._await_alive(self._engine.collective_rpc("haloforge_use_dense_lora"))
 
     def _launch(self, arguments: dict[str, Any], forks: bool = False) -> Any:
         """Start vLLM with graphs, if they are wanted, and without them if that hangs or crashes, or did so lately."""
@@ -225,9 +239,11 @@ class VllmEngine:
             self._pinging.cancel()
         if engine is not None:
             engine.shutdown(timeout=5)
+
         for process in self._processes:  # the GPU's memory is free only once they have exited
             process.join(KILL_TIMEOUT_S)
         self._processes = []
+
         if self._scratch is not None:
             shutil.rmtree(self._scratch, ignore_errors=True)
             self._scratch = None
@@ -274,20 +290,25 @@ class VllmEngine:
         async with self._restarting:
             if self._engine is not dead:  # another request has restarted it
                 return
-            s = self.settings
+
+            settings = self.settings
             cause = output.find_last_error(self._output) or str(error)
             if not output.is_out_of_memory(cause):
                 raise ProcessLost(f"the vLLM engine died: {cause}") from error
-            if s.max_num_seqs == 1:
-                remedy = output.suggest_setting(cause, s.kv_cache_memory_bytes)
+            if settings.max_num_seqs == 1:
+                remedy = output.suggest_setting(cause, settings.kv_cache_memory_bytes)
                 raise RunStopped(f"the vLLM engine died with a single request: {cause}; {remedy}") from error
-            fewer = s.max_num_seqs // 2
+
+            fewer = settings.max_num_seqs // 2
             self._warn(
-                f"the engine ran out of memory with {s.max_num_seqs} requests at once, and starts again with {fewer}; "
-                f"with half the generation.batch_size it begins that way ({cause})"
+                f"the engine ran out of memory with {settings.max_num_seqs} requests at once, and starts again with "
+                f"{fewer}; with half the generation.batch_size it begins that way ({cause})"
             )
-            tokens = s.max_num_batched_tokens and max(s.max_num_batched_tokens // 2, fewer)
-            self.settings = replace(s, max_num_seqs=fewer, max_num_batched_tokens=tokens)
+            step_tokens = settings.max_num_batched_tokens
+            if step_tokens:
+                step_tokens = max(step_tokens // 2, fewer)  # a step has at least a token for each request
+            self.settings = replace(settings, max_num_seqs=fewer, max_num_batched_tokens=step_tokens)
+
             self._shut_down()
             await self._restart()
 
@@ -303,11 +324,18 @@ class VllmEngine:
         """
         encoded = self.codec.encode(request)
         params = self.codec.build_params(encoded)
-        loaded = {None: self.served, 0: None} | {one.id: one for one in (self._previous, self.served) if one}
-        output = await self._run(
-            request.id, encoded.context_ids, params, loaded[request.adapter_id], request.prompt.images
-        )
-        return self.codec.decode(encoded, params, output)
+        adapter = self._get_adapter(request.adapter_id)
+        result = await self._run(request.id, encoded.context_ids, params, adapter, request.prompt.images)
+        return self.codec.decode(encoded, params, result)
+
+    def _get_adapter(self, adapter_id: int | None) -> ServedAdapter | None:
+        """Return the loaded adapter that a request names. None names the served one, and 0 the base model."""
+        if adapter_id is None:
+            return self.served
+        if adapter_id == 0:
+            return None
+        loaded = {adapter.id: adapter for adapter in self._list_loaded()}
+        return loaded[adapter_id]
 
     async def score(
         self, sequences: Sequence[TrainingExample], adapter: Literal["current", "none"] = "current"
@@ -320,26 +348,31 @@ class VllmEngine:
         """
         from vllm import SamplingParams
 
+        # vLLM scores only a prompt's tokens. So the whole sequence is the prompt, and one new token is thrown away.
         params = SamplingParams(temperature=0, max_tokens=1, prompt_logprobs=0, detokenize=False)
         served = self.served if adapter == "current" else None
+        return list(await asyncio.gather(*(self._score_sequence(sequence, params, served) for sequence in sequences)))
 
-        async def one(sequence: TrainingExample) -> tuple[float, ...]:
-            ids = sequence.prompt_token_ids + sequence.token_ids
-            if len(ids) >= self.settings.max_model_len:
-                raise BadInput(
-                    f"sample {sequence.id} has {len(ids)} tokens, but with max_model_len {self.settings.max_model_len} "
-                    f"only {self.settings.max_model_len - 1} can be scored: raise it"
-                )
-            self._scores += 1
-            seen = sequence.seen or Seen((), sequence.prompt_token_ids)
-            asked = seen.token_ids + sequence.token_ids
-            output = await self._run(f"score-{self._scores}", asked, params, served, seen.images)
-            if tuple(output.prompt_token_ids) != ids:
-                raise RunStopped(f"the engine tokenises the images of sample {sequence.id} differently now")
-            start = len(sequence.prompt_token_ids)
-            return tuple(output.prompt_logprobs[i][ids[i]].logprob for i in range(start, len(ids)))
+    async def _score_sequence(
+        self, sequence: TrainingExample, params: Any, adapter: ServedAdapter | None
+    ) -> tuple[float, ...]:
+        ids = sequence.prompt_token_ids + sequence.token_ids
+        if len(ids) >= self.settings.max_model_len:
+            raise BadInput(
+                f"sample {sequence.id} has {len(ids)} tokens, but with max_model_len {self.settings.max_model_len} "
+                f"only {self.settings.max_model_len - 1} can be scored: raise it"
+            )
 
-        return list(await asyncio.gather(*map(one, sequences)))
+        # vLLM takes one placeholder for each image, and must expand them as it did when it sampled.
+        self._scores += 1
+        seen = sequence.seen or Seen(images=(), token_ids=sequence.prompt_token_ids)
+        unexpanded_ids = seen.token_ids + sequence.token_ids
+        result = await self._run(f"score-{self._scores}", unexpanded_ids, params, adapter, seen.images)
+        if tuple(result.prompt_token_ids) != ids:
+            raise RunStopped(f"the engine tokenises the images of sample {sequence.id} differently now")
+
+        answer_positions = range(len(sequence.prompt_token_ids), len(ids))
+        return tuple(result.prompt_logprobs[position][ids[position]].logprob for position in answer_positions)
 
     async def load_model(self, make: Callable[[], Path]) -> None:
         """Serve the full model in the folder that `make` returns, once the running requests have finished.
@@ -349,8 +382,11 @@ class VllmEngine:
         """
         await self._refuse_requests()
         self._shut_down()
-        self.served = self._previous = None
-        self.settings = replace(self.settings, model_dir=str(await asyncio.to_thread(make)))
+        self.served = None
+        self._previous = None
+
+        folder = await asyncio.to_thread(make)
+        self.settings = replace(self.settings, model_dir=str(folder))
         await self.start()
         self.sleeping = False
 
@@ -364,12 +400,15 @@ class VllmEngine:
             RunStopped: the engine refuses the folder, and keeps serving the adapter that it had.
         """
         await self.drop_previous()
+
         self._loads += 1
-        new = ServedAdapter(f"cycle-{cycle}-load-{self._loads}", self._loads, cycle, str(Path(folder).resolve()))
+        name = f"cycle-{cycle}-load-{self._loads}"
+        new = ServedAdapter(name, id=self._loads, cycle=cycle, folder=str(Path(folder).resolve()))
         try:
             await self._await_alive(self._get_running().add_lora(new.request()))
         except Exception as e:  # vLLM's utility calls pass on any exception as a bare Exception
             raise self._make_error(f"the engine cannot load adapter {folder}: {e}") from e
+
         self._previous = self.served
         self.served = new
         return new
@@ -383,11 +422,13 @@ class VllmEngine:
 
     async def drop_previous(self) -> None:
         """Wait until no request uses the previous adapter any more, then remove it from the engine."""
-        if (previous := self._previous) is None:
+        previous = self._previous
+        if previous is None:
             return
+
         async with self._changed:
             await self._changed.wait_for(lambda: self._in_flight[previous.id] == 0)
-        if self._previous is previous:
+        if self._previous is previous:  # another call may have dropped it meanwhile
             self._previous = None
             await self._await_alive(self._get_running().remove_lora(previous.id))
 
@@ -397,17 +438,29 @@ class VllmEngine:
         Raises:
             RunStopped: no adapter is served, or the comparison itself failed.
         """
-        if (served := self.served) is None:
+        served = self.served
+        if served is None:
             raise RunStopped("no adapter is served, so there is nothing to compare")
-        arguments = (served.id, str(Path(folder or served.folder).resolve()))
+
+        path = str(Path(folder or served.folder).resolve())
         try:
-            reports = await self._await_alive(
-                self._get_running().collective_rpc("haloforge_compare_lora", args=arguments)
-            )
+            comparison = self._get_running().collective_rpc("haloforge_compare_lora", args=(served.id, path))
+            reports = await self._await_alive(comparison)  # one from each worker
         except Exception as e:  # see load_adapter
-            raise self._make_error(f"cannot compare adapter {served.name} with {arguments[1]}: {e}") from e
-        found = {key: tuple(sorted({n for r in reports for n in r[key]})) for key in ("missing", "differing", "extra")}
-        return ExactReport(served.name, min(r["matched"] for r in reports), **found, workers=len(reports))
+            raise self._make_error(f"cannot compare adapter {served.name} with {path}: {e}") from e
+
+        def collect_names(fault: str) -> tuple[str, ...]:
+            names = {name for report in reports for name in report[fault]}
+            return tuple(sorted(names))
+
+        return ExactReport(
+            adapter=served.name,
+            matched=min(report["matched"] for report in reports),
+            missing=collect_names("missing"),
+            differing=collect_names("differing"),
+            extra=collect_names("extra"),
+            workers=len(reports),
+        )
 
     async def healthy(self, timeout_s: float = 30.0) -> bool:
         """Tell whether the engine's workers answer within the timeout. A sleeping engine counts as healthy."""
@@ -427,7 +480,8 @@ class VllmEngine:
             raise ProcessLost(f"the vLLM engine died: {output.find_last_error(self._output) or e}") from e
 
     def _make_error(self, message: str) -> RunStopped:
-        return (ProcessLost if self._engine is not None and self._engine.errored else RunStopped)(message)
+        has_died = self._engine is not None and self._engine.errored
+        return ProcessLost(message) if has_died else RunStopped(message)
 
     def _get_running(self) -> Any:
         if self.sleeping:
@@ -450,8 +504,9 @@ class VllmEngine:
         if images:
             prompt["multi_modal_data"] = {"image": [self._open_image(image) for image in images]}
             prompt["multi_modal_uuids"] = {"image": [image.digest for image in images]}
+
         async with self._count_in_flight(adapter.id if adapter else 0):
-            while True:
+            while True:  # a request that is lost with the engine is repeated in the next one
                 async with self._restarting:  # waits for a restart in progress
                     engine = self._get_running()
                 try:
@@ -467,7 +522,8 @@ class VllmEngine:
             yield
         finally:
             self._in_flight[adapter_id] -= 1
-            if not self._in_flight[adapter_id] and (self._previous is not None or self.sleeping):
+            may_be_awaited = self._previous is not None or self.sleeping  # by drop_previous or _refuse_requests
+            if may_be_awaited and not self._in_flight[adapter_id]:
                 async with self._changed:
                     self._changed.notify_all()
 
@@ -477,8 +533,9 @@ def _kill_with_workers(processes: Iterable[Any]) -> None:
 
     for process in processes:
         with contextlib.suppress(psutil.Error):
-            for worker in psutil.Process(process.pid).children(recursive=True) if process.is_alive() else ():
-                worker.kill()
+            if process.is_alive():
+                for worker in psutil.Process(process.pid).children(recursive=True):
+                    worker.kill()
         process.kill()
 
 
@@ -505,7 +562,7 @@ def _kill_new_processes_after(seconds: float) -> Iterator[None]:
 
 
 async def _read_final(outputs: AsyncIterator[Any]) -> Any:
-    (final,) = [output async for output in outputs if output.finished]
+    (final,) = [result async for result in outputs if result.finished]
     return final
 
 

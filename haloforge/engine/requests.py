@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any
 
 from haloforge.core.errors import BadInput
@@ -46,20 +46,28 @@ class TokenRequest:
 
     @property
     def tokens_left(self) -> int:
-        return self.request.form.limit_tokens(self.request.max_new_tokens - len(self.prefill_ids)) - len(self.begun_ids)
+        allowed = self.request.form.limit_tokens(self.request.max_new_tokens - len(self.prefill_ids))
+        return allowed - len(self.begun_ids)
 
 
 class RequestCodec:
     """Holds the model's tokenizer, and the tokens and strings that end its answers."""
 
     def __init__(self, settings: EngineSettings) -> None:
-        self._settings = s = settings
-        self.tokenizer: Any = rendering.load_tokenizer(s.model_dir, s.trust_remote_code, s.template)
-        self.stop_token_ids = rendering.find_stop_token_ids(self.tokenizer, s.model_dir)
+        self._settings = settings
+        self.tokenizer: Any = rendering.load_tokenizer(
+            settings.model_dir, settings.trust_remote_code, settings.template
+        )
+        self._render = lru_cache(maxsize=4096)(self._render_anew)
+
+        self.stop_token_ids = rendering.find_stop_token_ids(self.tokenizer, settings.model_dir)
         self.stop_strings = rendering.find_stop_strings(self.tokenizer)
         self._end_id = rendering.find_end_token_id(self.tokenizer)
-        self._banned_tokens = {id: -100.0 for id in find_image_token_ids(s.model_dir)} if s.images else None
-        self._render = lru_cache(maxsize=4096)(self._render_anew)
+
+        # An image token in an answer would have no image.
+        self._banned_tokens: dict[int, float] | None = None
+        if settings.images:
+            self._banned_tokens = dict.fromkeys(find_image_token_ids(settings.model_dir), -100.0)
 
     def _render_anew(self, text: str, before: tuple[Turn, ...], form: Form, images: int) -> tuple[int, ...]:
         return tuple(rendering.render_prompt(self.tokenizer, text, self._settings.system_prompt, before, form, images))
@@ -67,16 +75,21 @@ class RequestCodec:
     def encode(self, request: SampleRequest) -> TokenRequest:
         """Render the prompt. Raises BadInput if it and `max_new_tokens` do not fit `max_model_len`."""
         task = request.prompt
-        images = len(request.prompt.images)
-        bare_ids = None
+        image_count = len(task.images)
+        # In training, a prefill counts among the answer's tokens, so that the model learns to write it.
         prompt_form = replace(request.form, prefill="") if request.for_training else request.form
+
+        bare_ids = None
         if request.for_training and task.few_shot:
-            bare_ids = self._render(task.text, task.before, prompt_form, 0)
+            bare_ids = self._render(task.text, task.before, prompt_form, images=0)
             task = task.with_few_shot
-        prompt_ids = self._render(task.text, task.before, prompt_form, images)
-        prefill_ids = self._render(task.text, task.before, request.form, images)[len(prompt_ids) :]
+
+        prompt_ids = self._render(task.text, task.before, prompt_form, images=image_count)
+        prefilled_ids = self._render(task.text, task.before, request.form, images=image_count)
+        prefill_ids = prefilled_ids[len(prompt_ids) :]
         if len(prefill_ids) >= request.max_new_tokens:  # the prefill leaves no room to generate
             return self.encode(replace(request, form=prompt_form))
+
         room = self._settings.max_model_len - 1
         if len(prompt_ids) + request.max_new_tokens > room:
             raise BadInput(
@@ -91,22 +104,28 @@ class RequestCodec:
         from vllm.sampling_params import RepetitionDetectionParams, RequestOutputKind, SamplingParams
 
         request = encoded.request
-        form = encoded.request.form
-        left = encoded.tokens_left
+        form = request.form
         is_greedy = request.temperature == 0
         stop = self._list_stop_strings(request)
+
+        max_tokens = encoded.tokens_left
+        if request.budget and not form.gap:
+            max_tokens = min(max_tokens, request.budget)
+
+        # With its first seed, a continued answer would draw the same random numbers again.
         seed = derive_seed(request.seed, len(encoded.begun_ids)) if encoded.begun_ids else request.seed
+
         return SamplingParams(
             temperature=request.temperature,
             top_p=1.0 if is_greedy else request.top_p,
             seed=None if is_greedy else seed,
-            max_tokens=min(left, request.budget) if request.budget and not form.gap else left,
+            max_tokens=max_tokens,
             logprobs=0 if request.wants_logprobs else None,
             stop_token_ids=self._list_end_ids(form),
             stop=stop,
             repetition_detection=RepetitionDetectionParams(**REPETITION) if self._settings.stop_repetition else None,
             include_stop_str_in_output=form.keeps_stop,
-            logit_bias=self._banned_tokens,  # an image token in an answer would have no image
+            logit_bias=self._banned_tokens,
             # Only a stop string needs the text token by token; otherwise it is decoded once, at the end.
             detokenize=bool(stop),
             skip_special_tokens=not self._keeps_marks(form),
@@ -116,34 +135,33 @@ class RequestCodec:
     def decode(self, encoded: TokenRequest, params: Any, output: Any) -> Sample:
         """Make the sample of vLLM's final output, or a paused one if the request's budget has ended it."""
         request = encoded.request
-        form = encoded.request.form
+        form = request.form
         completion = output.outputs[0]
-        prompt_ids = encoded.prompt_ids
         prefill_ids = encoded.prefill_ids
-        begun_ids = encoded.begun_ids
-        token_ids = begun_ids + tuple(completion.token_ids)
+        token_ids = encoded.begun_ids + tuple(completion.token_ids)
+
         finish_reason = completion.finish_reason
-        stop = self._list_stop_strings(request)
-        repetition = params.repetition_detection
-
-        def to_text(ids: Sequence[int]) -> str:
-            return rendering.decode_answer(self.tokenizer, ids, continues=bool(form.prefill) or form.continues)
-
-        if finish_reason == "length" and params.max_tokens < encoded.tokens_left:
+        is_out_of_budget = finish_reason == "length" and params.max_tokens < encoded.tokens_left
+        if is_out_of_budget:
+            # vLLM has looked for repetition in this request's tokens only, not in the whole answer.
+            repetition = params.repetition_detection
             if not (repetition and vllm_internals.is_repetitive(token_ids, repetition)):
-                kept = prefill_ids + token_ids[: max(len(begun_ids) + 1, find_pause(token_ids, stop, to_text))]
-                return Sample(request.id, request.prompt.id, request.cycle, request.index, "", (), kept, PAUSED)
+                return self._pause(encoded, token_ids)
             finish_reason = "repetition"
-        if stop:
-            text = to_text(begun_ids) + completion.text if begun_ids else completion.text
-            text = rendering.normalise_thought_marks(text) if self._keeps_marks(form) else text
-        else:
-            text = to_text(token_ids[:-1] if token_ids and token_ids[-1] in self.stop_token_ids else token_ids)
+
+        text = self._read_text(encoded, completion, token_ids)
         if completion.stop_reason in (*self._settings.stop, *request.stop):
-            text += "" if form.keeps_stop else completion.stop_reason
-            token_ids += (self._end_id,) if len(prefill_ids + token_ids) < request.max_new_tokens else ()
-        if images := request.prompt.images:  # vLLM has replaced each image's placeholder with many tokens
-            prompt_ids = tuple(output.prompt_token_ids[: len(output.prompt_token_ids) - len(begun_ids)])
+            if not form.keeps_stop:
+                text += completion.stop_reason
+            if len(prefill_ids + token_ids) < request.max_new_tokens:
+                token_ids += (self._end_id,)
+
+        prompt_ids = encoded.prompt_ids
+        images = request.prompt.images
+        if images:  # vLLM has replaced each image's placeholder with many tokens
+            prompt_length = len(output.prompt_token_ids) - len(encoded.begun_ids)
+            prompt_ids = tuple(output.prompt_token_ids[:prompt_length])
+
         sample = Sample(
             id=request.id,
             prompt_id=request.prompt.id,
@@ -158,14 +176,53 @@ class RequestCodec:
             seen=Seen(images, encoded.prompt_ids) if images else None,
             bare_prompt_token_ids=encoded.bare_prompt_ids,
         )
-        sample = cut_sample(sample, form, self.tokenizer, self._list_end_ids(form)) if form.gap else sample
-        return _add_logprobs(sample, completion, len(prefill_ids + begun_ids)) if request.wants_logprobs else sample
+        if form.gap:
+            sample = cut_sample(sample, form, self.tokenizer, self._list_end_ids(form))
+        if request.wants_logprobs:
+            sample = _add_logprobs(sample, completion, given=len(prefill_ids + encoded.begun_ids))
+        return sample
+
+    def _pause(self, encoded: TokenRequest, token_ids: tuple[int, ...]) -> Sample:
+        """Return the partial rollout that a later request continues."""
+        request = encoded.request
+        kept = find_pause(token_ids, self._list_stop_strings(request), partial(self._detokenize, request.form))
+        kept = max(kept, len(encoded.begun_ids) + 1)  # every request must make progress
+        return Sample(
+            id=request.id,
+            prompt_id=request.prompt.id,
+            cycle=request.cycle,
+            index=request.index,
+            text="",
+            prompt_token_ids=(),
+            token_ids=encoded.prefill_ids + token_ids[:kept],
+            finish_reason=PAUSED,
+        )
+
+    def _read_text(self, encoded: TokenRequest, completion: Any, token_ids: tuple[int, ...]) -> str:
+        """Return the text of the answer after its prefill. vLLM has decoded it only if there are stop strings."""
+        form = encoded.request.form
+        if not self._list_stop_strings(encoded.request):
+            has_end_token = token_ids and token_ids[-1] in self.stop_token_ids
+            return self._detokenize(form, token_ids[:-1] if has_end_token else token_ids)
+
+        text = completion.text
+        if encoded.begun_ids:
+            text = self._detokenize(form, encoded.begun_ids) + text
+        if self._keeps_marks(form):
+            text = rendering.normalise_thought_marks(text)
+        return text
+
+    def _detokenize(self, form: Form, token_ids: Sequence[int]) -> str:
+        return rendering.decode_answer(self.tokenizer, token_ids, continues=bool(form.prefill) or form.continues)
 
     def _list_stop_strings(self, request: SampleRequest) -> list[str]:
         return [*self.stop_strings, *self._settings.stop, *request.stop, *request.form.stop]
 
     def _list_end_ids(self, form: Form) -> list[int]:
-        return [*self.stop_token_ids, *(list_middle_ends(self.tokenizer) if form.infills else ())]
+        end_ids = list(self.stop_token_ids)
+        if form.infills:
+            end_ids += list_middle_ends(self.tokenizer)
+        return end_ids
 
     def _keeps_marks(self, form: Form) -> bool:
         return rendering.has_own_marks(self.tokenizer) and not form.continues
@@ -173,9 +230,12 @@ class RequestCodec:
 
 def _add_logprobs(sample: Sample, completion: Any, given: int) -> Sample:
     """The first `given` tokens were not sampled, nor was an end token that took the place of others."""
-    drawn = dict(enumerate(completion.logprobs, given))
-    found = (drawn.get(place, {}).get(token) for place, token in enumerate(sample.token_ids))
-    return replace(sample, logprobs=tuple(None if one is None else one.logprob for one in found))
+    logprobs_by_position = dict(enumerate(completion.logprobs, start=given))
+    logprobs = []
+    for position, token in enumerate(sample.token_ids):
+        entry = logprobs_by_position.get(position, {}).get(token)
+        logprobs.append(None if entry is None else entry.logprob)
+    return replace(sample, logprobs=tuple(logprobs))
 
 
 def find_pause(token_ids: Sequence[int], stop: Sequence[str], decode: Callable[[Sequence[int]], str]) -> int:
@@ -183,9 +243,15 @@ def find_pause(token_ids: Sequence[int], stop: Sequence[str], decode: Callable[[
 
     The engine looks for stop strings only in what one request generates.
     """
-    beginnings = ("\ufffd", *(text[:length] for text in stop for length in range(1, len(text))))
-    counts = range(len(token_ids), max(0, len(token_ids) - MAX_WITHHELD_TOKENS), -1)
-    return next((count for count in counts if not decode(token_ids[:count]).endswith(beginnings)), len(token_ids))
+    beginnings = ["\ufffd"]  # what a part of a character decodes to
+    for text in stop:
+        beginnings += [text[:length] for length in range(1, len(text))]
+
+    for withheld in range(min(len(token_ids), MAX_WITHHELD_TOKENS)):
+        count = len(token_ids) - withheld
+        if not decode(token_ids[:count]).endswith(tuple(beginnings)):
+            return count
+    return len(token_ids)
 
 
 def cut_sample(sample: Sample, form: Form, tokenizer: Any, end_ids: list[int]) -> Sample:
@@ -195,7 +261,8 @@ def cut_sample(sample: Sample, form: Form, tokenizer: Any, end_ids: list[int]) -
     """
     assert form.gap is not None
     ids = sample.token_ids
-    ids = ids[:-1] if ids and ids[-1] in end_ids else ids
+    if ids and ids[-1] in end_ids:
+        ids = ids[:-1]
 
     def decode(count: int) -> str:
         text = tokenizer.decode([*sample.prompt_token_ids[-1:], *ids[:count]], clean_up_tokenization_spaces=False)
@@ -204,6 +271,8 @@ def cut_sample(sample: Sample, form: Form, tokenizer: Any, end_ids: list[int]) -
     start = len(decode(0))  # without a token before them, some tokenizers drop the first space
     middle = cut_middle(decode(len(ids))[start:], form.gap)
     is_whole = middle.is_whole or sample.finish_reason == "stop"
+
+    # Keep the fewest tokens whose text has all of the middle.
     count = bisect_left(range(len(ids)), True, key=lambda count: decode(count).startswith(middle.code, start))
     end = list_middle_ends(tokenizer)[:1] if is_whole and form.infills else ()
     return replace(

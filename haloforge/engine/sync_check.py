@@ -135,7 +135,10 @@ def rms_difference(a: TokenLogprobs, b: TokenLogprobs) -> float:
     Raises:
         ValueError: the two do not cover the same tokens.
     """
-    squares = [(x - y) ** 2 for left, right in zip(a, b, strict=True) for x, y in zip(left, right, strict=True)]
+    squares = []
+    for sample_a, sample_b in zip(a, b, strict=True):
+        squares += [(x - y) ** 2 for x, y in zip(sample_a, sample_b, strict=True)]
+
     if not squares or not all(map(math.isfinite, squares)):
         return math.nan
     return math.sqrt(math.fsum(squares) / len(squares))
@@ -159,6 +162,7 @@ def check_tensors(exact: ExactReport | MergedModel) -> dict[str, Any]:
                 "it: use method lora, a higher training.learning_rate, or generation.dtype float16 (float32 on a CPU)"
             )
         return {"merged": asdict(exact), "decided_by": "merged model alone, start point", "tensors": 0}
+
     if not exact.ok:
         raise WeightSyncFailed(
             f"the sync check of {exact.adapter} failed, part (a) exact: {_describe_differences(exact)}"
@@ -186,6 +190,7 @@ def check_first_sync(
         WeightSyncFailed: a part of the check failed.
     """
     record = check_tensors(exact)
+
     noise = margin * rms_difference(engine_base, trainer_base)
     rms_new = rms_difference(engine, trainer)
     rms_update = rms_difference(trainer, trainer_base)
@@ -193,15 +198,17 @@ def check_first_sync(
         f"over {sum(map(len, engine))} tokens rms(engine − trainer) = {rms_new:.3g} with the adapter and {noise:.3g} "
         f"without, rms(with − without) = {rms_update:.3g}"
     )
+
     if not all(map(math.isfinite, (noise, rms_new, rms_update))):
         raise WeightSyncFailed(
             f"the engine does not serve {exact.adapter} as trained: a score is not finite; {figures}"
         )
     is_decisive = rms_update >= SIGNAL_FACTOR * max(noise, NOISE_FLOOR)
-    if is_decisive and rms_new > max(rms_update / 2, NOISE_FACTOR * noise):
+    tolerance = max(rms_update / 2, NOISE_FACTOR * noise)
+    if is_decisive and rms_new > tolerance:
         raise WeightSyncFailed(f"the engine does not serve {exact.adapter} as the trainer holds it: {figures}")
-    served = record["decided_by"].partition(" alone")[0]
-    decided_by = f"{served} and behaviour, start point" if is_decisive else record["decided_by"]
+
+    decided_by = f"{_name_part_a(exact)} and behaviour, start point" if is_decisive else record["decided_by"]
     return record | {"decided_by": decided_by, "rms_new": rms_new, "rms_update": rms_update, "noise": noise}
 
 
@@ -228,6 +235,7 @@ def check_sync(
         ValueError: the scores do not cover the same tokens.
     """
     check_tensors(exact)
+
     noise = max(math.hypot(noise, rounding), NOISE_FLOOR)
     tokens = sum(map(len, engine))
     rms_new = rms_difference(engine, trainer_new)
@@ -237,22 +245,28 @@ def check_sync(
         f"over {tokens} tokens rms(engine − trainer new) = {rms_new:.3g}, rms(engine − trainer old) = {rms_old:.3g}, "
         f"rms(trainer new − old) = {rms_update:.3g}, noise = {noise:.3g} (of it rounding {rounding:.3g})"
     )
+
     failed = f"the sync check of {exact.adapter} failed, part (b) behaviour"
     if not all(map(math.isfinite, (rms_new, rms_old, rms_update, noise))):
         raise WeightSyncFailed(f"{failed}: no tokens were scored or a score is not finite; {figures}")
-    served = "merged model" if isinstance(exact, MergedModel) else "exact"
-    if rms_update < SIGNAL_FACTOR * noise:
-        decided_by = f"{served} alone, update below noise"
-    else:
-        decided_by = f"{served} and behaviour"
-        if not rms_new < rms_old:
+
+    is_decisive = rms_update >= SIGNAL_FACTOR * noise
+    if is_decisive:
+        if rms_new >= rms_old:
             raise WeightSyncFailed(f"{failed}: the engine's scores are closer to the previous adapter's; {figures}")
         if rms_new > max(NOISE_FACTOR * noise, UPDATE_SHARE * rms_update):
             raise WeightSyncFailed(
                 f"{failed}: the engine's scores differ from the trainer's by more than {NOISE_FACTOR:g} × the noise "
                 f"and {UPDATE_SHARE:.0%} of the update; {figures}"
             )
+
+    part_a = _name_part_a(exact)
+    decided_by = f"{part_a} and behaviour" if is_decisive else f"{part_a} alone, update below noise"
     return SyncCheck(exact, tokens, rms_new, rms_old, rms_update, noise, rounding, decided_by)
+
+
+def _name_part_a(exact: ExactReport | MergedModel) -> str:
+    return "merged model" if isinstance(exact, MergedModel) else "exact"
 
 
 def check_decoding(adapter: str, tokens: Sequence[DecodedToken]) -> float:
@@ -298,9 +312,9 @@ def _exceeds_chance(count: int, total: int) -> bool:
 
 
 def _describe_differences(exact: ExactReport) -> str:
-    parts = [
-        f"{len(names)} {kind} ({', '.join(names[:3])}{', …' if len(names) > 3 else ''})"
-        for kind, names in (("missing", exact.missing), ("differing", exact.differing), ("extra", exact.extra))
-        if names
-    ]
-    return f"{exact.matched} tensors equal, " + (", ".join(parts) if parts else "and nothing to compare")
+    faults = []
+    for kind, names in (("missing", exact.missing), ("differing", exact.differing), ("extra", exact.extra)):
+        if names:
+            more = ", …" if len(names) > 3 else ""
+            faults.append(f"{len(names)} {kind} ({', '.join(names[:3])}{more})")
+    return f"{exact.matched} tensors equal, {', '.join(faults) or 'and nothing to compare'}"

@@ -10,7 +10,7 @@ import json
 import math
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
     import torch
@@ -31,44 +31,28 @@ class ServedLora:
         Raises:
             ValueError: the folder uses something beyond plain LoRA weights.
         """
-        import torch
-
         manager = self.model_runner.lora_manager._adapter_manager
         slot = manager.lora_index_to_id.index(adapter_id) if adapter_id in manager.lora_index_to_id else None
-        expected = _read_expected_tensors(
-            Path(folder), manager.lora_config.lora_dtype, getattr(manager.model, "hf_to_vllm_mapper", None)
-        )
+        mapper = getattr(manager.model, "hf_to_vllm_mapper", None)
+        expected = _read_expected_tensors(Path(folder), manager.lora_config.lora_dtype, mapper)
+
         served: dict[str, torch.Tensor] = {}
-        differing: set[str] = set()
         for name, module in manager.modules.items():
-            parts = manager.packed_modules.get(name, [name])
+            parts = manager.packed_modules.get(name, [name])  # vLLM fuses, say, q_proj, k_proj and v_proj
             if getattr(module, "tp_size", 1) > 1:
                 expected |= _cut_shards(module, parts, expected)
             for part, a, b in zip(parts, module.lora_a_stacked, module.lora_b_stacked, strict=True):
                 if slot is not None:
-                    served[f"{part}.lora_A"] = a[slot, 0]
-                    served[f"{part}.lora_B"] = b[slot, 0]
+                    served[f"{part}.lora_A"] = a[slot, 0]  # (served rank, in)
+                    served[f"{part}.lora_B"] = b[slot, 0]  # (out, served rank)
 
-        matched = 0
-        missing = set()
-        for name, tensor in expected.items():
-            have = served.get(name)
-            if have is None or not have.any():
-                if have is not None and not tensor.any():
-                    matched += 1
-                else:
-                    missing.add(name)
-            elif tensor.ndim != have.ndim or any(t > h for t, h in zip(tensor.shape, have.shape, strict=True)):
-                differing.add(name)
-            else:
-                padded = torch.zeros_like(have)
-                padded[tuple(slice(n) for n in tensor.shape)] = tensor
-                if torch.equal(padded, have):
-                    matched += 1
-                else:
-                    differing.add(name)
-        extra = {name for name, tensor in served.items() if name not in expected and bool(tensor.any())}
-        return {"matched": matched, "missing": sorted(missing), "differing": sorted(differing), "extra": sorted(extra)}
+        outcomes = {name: _compare_tensor(tensor, served.get(name)) for name, tensor in expected.items()}
+        return {
+            "matched": sum(outcome == "matched" for outcome in outcomes.values()),
+            "missing": sorted(name for name, outcome in outcomes.items() if outcome == "missing"),
+            "differing": sorted(name for name, outcome in outcomes.items() if outcome == "differing"),
+            "extra": sorted(name for name, tensor in served.items() if name not in expected and tensor.any()),
+        }
 
     def haloforge_take_text_names(self) -> None:
         """Make vLLM accept adapters that name a multimodal model's modules as its text-only variant does.
@@ -77,9 +61,8 @@ class ServedLora:
         `language_model.model.layers…` and would silently ignore the adapter.
         """
         manager = self.model_runner.lora_manager._adapter_manager
-        manager.model.hf_to_vllm_mapper = add_text_names(
-            getattr(manager.model, "hf_to_vllm_mapper", None), manager.modules
-        )
+        mapper = getattr(manager.model, "hf_to_vllm_mapper", None)
+        manager.model.hf_to_vllm_mapper = add_text_names(mapper, manager.modules)
 
     def haloforge_use_dense_lora(self) -> int:
         """Serve LoRA through cpu_lora.py; returns the number of modules that it took over."""
@@ -106,16 +89,42 @@ def get_renames(mapper: Any) -> Any:
     """
     if mapper is None:
         return None
-    return (mapper.get_rename_mapper if hasattr(mapper, "get_rename_mapper") else mapper.get_unstacked_mapper)()
+    if hasattr(mapper, "get_rename_mapper"):
+        return mapper.get_rename_mapper()
+    return mapper.get_unstacked_mapper()
+
+
+def _compare_tensor(expected: torch.Tensor, served: torch.Tensor | None) -> Literal["matched", "missing", "differing"]:
+    """Compare a tensor of the file with the engine's buffer, which may be larger and must then be padded with zeros."""
+    import torch
+
+    if served is None:
+        return "missing"
+    if not served.any():  # a buffer that nothing was loaded into holds zeros
+        return "missing" if expected.any() else "matched"
+
+    if expected.ndim != served.ndim:
+        return "differing"
+    if any(size > room for size, room in zip(expected.shape, served.shape, strict=True)):
+        return "differing"
+
+    padded = torch.zeros_like(served)
+    padded[tuple(slice(size) for size in expected.shape)] = expected
+    return "matched" if torch.equal(padded, served) else "differing"
 
 
 def _cut_shards(module: Any, parts: list[str], whole: dict[str, torch.Tensor]) -> dict[str, torch.Tensor]:
     """Cut this worker's shard from the module's tensors as vLLM does. Part (b) of the sync check verifies the cut."""
     shards = {}
     for side, cut in (("lora_A", module.slice_lora_a), ("lora_B", module.slice_lora_b)):
-        for n, name in enumerate(f"{part}.{side}" for part in parts):
-            if name in whole:
-                shards[name] = cut(whole[name]) if len(parts) == 1 else cut([whole[name]] * len(parts))[n]
+        for index, part in enumerate(parts):
+            name = f"{part}.{side}"
+            if name not in whole:
+                continue
+            if len(parts) == 1:
+                shards[name] = cut(whole[name])
+            else:  # a fused module cuts a list with a tensor for each of its parts
+                shards[name] = cut([whole[name]] * len(parts))[index]
     return shards
 
 
@@ -134,12 +143,15 @@ def _read_expected_tensors(folder: Path, dtype: torch.dtype, mapper: Any) -> dic
             raise ValueError(f"{folder}: {key} is set; only plain LoRA is compared")
     rank = config["r"]
     scaling = config["lora_alpha"] / (math.sqrt(rank) if config.get("use_rslora") else rank)
+
     expected = {}
     for key, tensor in load_file(folder / "adapter_model.safetensors").items():
         if not key.endswith((".lora_A.weight", ".lora_B.weight")):
             raise ValueError(f"{folder}: tensor {key} is not a plain LoRA weight")
         module, is_a = parse_fine_tuned_lora_name(key, renames)
         tensor = tensor.to(dtype)
-        # vLLM scales B in the engine's dtype: the same rounding, in the same order.
-        expected[f"{module}.lora_{'A' if is_a else 'B'}"] = tensor if is_a else tensor * scaling
+        if is_a:
+            expected[f"{module}.lora_A"] = tensor
+        else:  # vLLM scales B in the engine's dtype: the same rounding, in the same order
+            expected[f"{module}.lora_B"] = tensor * scaling
     return expected

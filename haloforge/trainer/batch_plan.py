@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -18,6 +17,8 @@ from haloforge.trainer.memory import TREE_MEMORY_FACTOR, PassRunner, measure_fre
 from haloforge.trainer.plan import (
     StepPlan,
     UpdatePlan,
+    count_tokens,
+    cut_into_pieces,
     group_by_prompt,
     order_batches,
     order_groups,
@@ -63,76 +64,105 @@ def plan_batches(
     """
     from haloforge.trainer.ranks import count_ranks
 
-    lengths = [len(e.prompt_token_ids) + len(e.token_ids) for e in examples]
-    order = order_batches(lengths, steps, plan.seed)
+    lengths = [count_tokens(example) for example in examples]
     longest = max(lengths)
     groups = group_by_prompt(examples)
-    per_pass = _count_pass_samples(settings, steps, longest)
-    tree_order = order_groups(groups, steps, plan.seed) if groups else order
-    if any(example.logprobs for example in examples):
-        order = tree_order = order_whole_groups(examples, steps, plan.seed)
-    tree_steps = _join_steps(tree_order, steps)
-    sampled = ([join_tokens(examples[i]) for i in step] for step in tree_steps[:SAMPLED_STEPS])
+    samples_per_pass = _count_pass_samples(settings, steps, longest)
+
+    has_advantages = any(example.logprobs for example in examples)
+    if has_advantages:  # they balance only within a prompt
+        order = order_whole_groups(examples, steps, plan.seed)
+        tree_order = order
+    else:
+        order = order_batches(lengths, steps, plan.seed)
+        tree_order = order_groups(groups, steps, plan.seed) if groups else order
+
+    def get_tokens(index: int) -> tuple[int, ...]:
+        return join_tokens(examples[index])
+
     # A tree also packs, and each long sample keeps flash attention, which the mask over a packed row rules out.
     packs_on_gpu = plan.packing and _is_on_gpu(probes.model)
-    if (packs_on_gpu or is_worthwhile(sampled)) and probes.can_use_tree(longest):
+    tree_steps = _join_steps(tree_order, steps)
+    sampled_steps = ([get_tokens(index) for index in step] for step in tree_steps[:SAMPLED_STEPS])
+    wants_tree = packs_on_gpu or is_worthwhile(sampled_steps)
+    if wants_tree and probes.can_use_tree(longest):
         passes = _size_passes(probes.model, settings, longest, tree=True)
-        samples = max(per_pass / TREE_MEMORY_FACTOR, MIN_GROUPED_PASS if groups else 1)
-        passes.tokens = passes.tokens or int(samples * longest)
-        tree_steps = [sorted(step, key=lambda i: join_tokens(examples[i])) for step in tree_steps]
-        return BatchPlan(tree_steps, 1, Collator(examples, pad_id, packed=False, tree=True), passes)
+        if not passes.tokens:
+            samples = max(samples_per_pass / TREE_MEMORY_FACTOR, MIN_GROUPED_PASS if groups else 1)
+            passes.tokens = int(samples * longest)
+        tree_steps = [sorted(step, key=get_tokens) for step in tree_steps]  # neighbours share the longest prefixes
+        collator = Collator(examples, pad_id, packed=False, tree=True)
+        return BatchPlan(tree_steps, accumulation=1, collator=collator, passes=passes)
+
     passes = _size_passes(probes.model, settings, longest, tree=False)
     packed, notices = _choose_packing(probes, settings, plan)
     collator = Collator(examples, pad_id, packed)
-    if settings.shard or per_pass < steps.batch_size:
-        passes.tokens = passes.tokens or int(per_pass * longest)
-    if not passes.tokens:
+    needs_limit = settings.shard or samples_per_pass < steps.batch_size
+    if needs_limit and not passes.tokens:
+        passes.tokens = int(samples_per_pass * longest)
+    if not passes.tokens:  # each micro-batch is one pass
         return BatchPlan(order, steps.accumulation, collator, passes, notices)
+
     order = _join_steps(order, steps)
     if count_ranks() == 1:  # sorting saves padding, but would give the last rank all long samples
-        order = [sorted(step, key=lengths.__getitem__) for step in order]
-    return BatchPlan(order, 1, collator, passes, notices)
+        order = [sorted(step, key=lambda index: lengths[index]) for step in order]
+    return BatchPlan(order, accumulation=1, collator=collator, passes=passes, notices=notices)
 
 
 def _join_steps(order: list[list[int]], steps: StepPlan) -> list[list[int]]:
     """Join each optimizer step's micro-batches into one batch, which is later split into passes by its tokens."""
-    return [list(chain(*order[at : at + steps.accumulation])) for at in range(0, len(order), steps.accumulation)]
+    return [list(chain.from_iterable(batches)) for batches in cut_into_pieces(order, steps.accumulation)]
 
 
 def _count_pass_samples(settings: TrainerSettings, steps: StepPlan, longest: int) -> float:
     """Return how many of the longest samples a pass may hold where no GPU's free memory decides that."""
-    with suppress(UnknownModelSize):
-        if not settings.images:
-            each = read_model_shape(settings.model_dir).activations(longest, settings.gradient_checkpointing is True)
-            return max(1, min(steps.batch_size, CPU_PASS_BYTES / each))
-    return steps.batch_size
+    if settings.images:
+        return steps.batch_size
+    try:
+        shape = read_model_shape(settings.model_dir)
+    except UnknownModelSize:
+        return steps.batch_size
+
+    sample_bytes = shape.activations(longest, checkpointing=settings.gradient_checkpointing is True)
+    return max(1, min(steps.batch_size, CPU_PASS_BYTES / sample_bytes))
 
 
 def _size_passes(base: Any, settings: TrainerSettings, longest: int, tree: bool) -> PassRunner:
     """Limit the tokens of a pass by the free memory on a GPU. Elsewhere the limit is left unset."""
     from haloforge.trainer.ranks import gather_from_ranks
 
-    s = settings
-    if _is_on_gpu(base) and not s.images:
-        with suppress(UnknownModelSize):
-            reserved = OPTIMIZER_BYTES * sum(weight.numel() for weight in get_trainable(base).values())
-            free = min(gather_from_ranks(measure_free_gpu_bytes(s.gpu_memory_bytes))) - reserved
-            has_dropout = any(getattr(module, "p", 0) for module in base.modules())  # a continued adapter has its own
-            tokens, recomputes = plan_passes(read_model_shape(s.model_dir), free, s, longest, tree, has_dropout)
-            set_checkpointing(base, recomputes)
-            may_recompute = s.gradient_checkpointing == "auto" and not recomputes
-            return PassRunner(tokens, partial(set_checkpointing, base, True) if may_recompute else None, s.shard)
-    return PassRunner(in_lockstep=s.shard)
+    if not _is_on_gpu(base) or settings.images:
+        return PassRunner(in_lockstep=settings.shard)
+
+    optimizer_bytes = OPTIMIZER_BYTES * sum(weight.numel() for weight in get_trainable(base).values())
+    free_bytes = min(gather_from_ranks(measure_free_gpu_bytes(settings.gpu_memory_bytes))) - optimizer_bytes
+    has_dropout = any(getattr(module, "p", 0) for module in base.modules())  # a continued adapter has its own
+    try:
+        shape = read_model_shape(settings.model_dir)
+    except UnknownModelSize:
+        return PassRunner(in_lockstep=settings.shard)
+
+    tokens, recomputes = plan_passes(shape, free_bytes, settings, longest, tree, has_dropout)
+    set_checkpointing(base, recomputes)
+
+    # If memory runs out all the same, checkpointing is still left to turn on.
+    may_recompute = settings.gradient_checkpointing == "auto" and not recomputes
+    save_memory = partial(set_checkpointing, base, True) if may_recompute else None
+    return PassRunner(tokens, save_memory, in_lockstep=settings.shard)
 
 
 def _choose_packing(probes: RowProbes, settings: TrainerSettings, plan: UpdatePlan) -> tuple[bool, tuple[str, ...]]:
     """Return whether samples are packed, with a notice if packing was asked for but would be wrong."""
-    if not plan.packing or (plan.packing == "auto" and (probes.model.device.type == "cpu" or settings.images)):
+    if not plan.packing:
+        return False, ()
+    if plan.packing == "auto" and (probes.model.device.type == "cpu" or settings.images):
         return False, ()
     if not settings.images and probes.can_pack:
         return True, ()
+
     why = "samples have images" if settings.images else "samples in one row would see each other in this model"
-    return False, (f"packing is off: {why}",) if plan.packing is True else ()
+    notices = (f"packing is off: {why}",) if plan.packing is True else ()
+    return False, notices
 
 
 def _is_on_gpu(base: Any) -> bool:

@@ -34,26 +34,35 @@ def collate(examples: Sequence[TrainingExample], pad_id: int, packed: bool) -> B
         if packed:
             return torch.tensor([[value for row in rows for value in row]])
         width = max(map(len, rows))
-        return torch.tensor([[*row, *[padding] * (width - len(row))] for row in rows])
+        return torch.tensor([list(row) + [padding] * (width - len(row)) for row in rows])
 
-    rows = [join_tokens(e) for e in examples]
-    labels = [[IGNORED_LABEL] * len(e.prompt_token_ids) + list(e.token_ids) for e in examples]
-    batch = {"input_ids": lay_out(rows, pad_id), "labels": lay_out(labels, IGNORED_LABEL)}
+    rows = [join_tokens(example) for example in examples]
+    labels = [[IGNORED_LABEL] * len(example.prompt_token_ids) + list(example.token_ids) for example in examples]
+    batch = {"input_ids": lay_out(rows, padding=pad_id), "labels": lay_out(labels, padding=IGNORED_LABEL)}
     if packed:
-        batch["position_ids"] = lay_out([range(len(row)) for row in rows], 0)
-    if any(e.seen for e in examples):
+        batch["position_ids"] = lay_out([range(len(row)) for row in rows], padding=0)
+
+    if any(example.seen for example in examples):
         assert not packed, "samples with images cannot be packed"
-        batch["images"] = [e.seen for e in examples]
-    if any(e.weight != 1 or e.logprobs for e in examples):
-        batch["weights"] = lay_out([[float(e.weight)] * len(join_tokens(e)) for e in examples], 0.0)
-    if any(e.logprobs for e in examples):
-        known = [[math.nan if one is None else one for one in e.logprobs] for e in examples]
-        filled = [[math.nan] * (len(row) - len(end)) + end for row, end in zip(rows, known, strict=True)]
-        batch["sampled_logprobs"] = lay_out(filled, math.nan)
-    sampled = sum(len(e.token_ids) for e in examples)
-    counted = int((batch["labels"] != IGNORED_LABEL).sum())
-    assert counted == sampled, f"{counted} labels for {sampled} completion tokens"
+        batch["images"] = [example.seen for example in examples]
+
+    has_logprobs = any(example.logprobs for example in examples)
+    if has_logprobs or any(example.weight != 1 for example in examples):
+        weights = [[float(example.weight)] * len(join_tokens(example)) for example in examples]
+        batch["weights"] = lay_out(weights, padding=0.0)
+    if has_logprobs:
+        batch["sampled_logprobs"] = lay_out([_align_logprobs(example) for example in examples], padding=math.nan)
+
+    completion_tokens = sum(len(example.token_ids) for example in examples)
+    label_count = int((batch["labels"] != IGNORED_LABEL).sum())
+    assert label_count == completion_tokens, f"{label_count} labels for {completion_tokens} completion tokens"
     return batch
+
+
+def _align_logprobs(example: TrainingExample) -> list[float]:
+    """Return the sampler's log-probability for each token of prompt and completion, or NaN if it was not sampled."""
+    logprobs = [math.nan if logprob is None else logprob for logprob in example.logprobs]
+    return [math.nan] * (len(join_tokens(example)) - len(logprobs)) + logprobs
 
 
 @dataclass(frozen=True)
@@ -66,22 +75,31 @@ class Collator:
     tree: bool = False
 
     def __call__(self, rows: Sequence[Mapping[str, Sequence[int]]]) -> Batch:
-        indices = [i for row in rows for i in row["batch"]]
-        batch = collate([self.examples[i] for i in indices], self.pad_id, self.packed)
-        return batch | {"tree": True} if self.tree else batch
+        examples = [self.examples[index] for row in rows for index in row["batch"]]
+        batch = collate(examples, self.pad_id, self.packed)
+        if self.tree:
+            batch["tree"] = True
+        return batch
 
 
 def count_samples(batch: Batch) -> int:
-    return int((batch["position_ids"] == 0).sum()) if "position_ids" in batch else len(batch["labels"])
+    if "position_ids" in batch:  # each packed sample begins at position 0
+        return int((batch["position_ids"] == 0).sum())
+    return len(batch["labels"])
 
 
 def list_lengths(batch: Batch) -> list[int]:
     """Return the number of tokens in each of a batch's samples."""
+    width = batch["labels"].shape[1]
     if "position_ids" in batch:
-        starts = [*(batch["position_ids"][0] == 0).nonzero()[:, 0].tolist(), batch["labels"].shape[1]]
-        return [end - start for start, end in pairwise(starts)]
-    padding = (batch["labels"] == IGNORED_LABEL).flip(1).cumprod(dim=1).sum(dim=1)  # each sample ends in a label
-    return (batch["labels"].shape[1] - padding).tolist()
+        is_start = batch["position_ids"][0] == 0  # (T,)
+        starts = is_start.nonzero()[:, 0].tolist()
+        return [end - start for start, end in pairwise([*starts, width])]
+
+    # Each sample ends in a label, so its padding is the run of ignored labels at the end of its row.
+    is_ignored = batch["labels"] == IGNORED_LABEL  # (B, T)
+    padding = is_ignored.flip(1).cumprod(dim=1).sum(dim=1)  # (B,)
+    return (width - padding).tolist()
 
 
 def split_batch(batch: Batch, size: int | None, tokens: int | None = None) -> Iterator[Batch]:
@@ -95,14 +113,19 @@ def split_batch(batch: Batch, size: int | None, tokens: int | None = None) -> It
     is_tree = "tree" in batch
     lengths = list_lengths(batch)
     starts = [0, *accumulate(lengths)]
-    shared = count_shared_tokens(batch["input_ids"], [n - 1 for n in lengths]) if is_tree else [0] * len(lengths)
+
+    shared = [0] * len(lengths)  # the tokens that each sample has in common with the one before it
+    if is_tree:
+        shared = count_shared_tokens(batch["input_ids"], [length - 1 for length in lengths])
 
     def fits(first: int, end: int) -> bool:
+        if size is not None and end - first > size:
+            return False
         if packed or is_tree:
             held = starts[end] - starts[first] - sum(shared[first + 1 : end])
         else:
             held = (end - first) * max(lengths[first:end])
-        return (size is None or end - first <= size) and (tokens is None or held <= tokens)
+        return tokens is None or held <= tokens
 
     def cut(name: str, first: int, end: int) -> Any:
         if name == "tree":

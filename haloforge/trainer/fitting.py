@@ -67,23 +67,30 @@ def fit_with_checkpoints(
     resume = checkpoints.resume
     taken = parse_step(resume) if resume else 0
     assert taken is not None
+
     with _open_trainer(setup, callbacks, str(checkpoints.folder)) as trainer:
         trainer.write_weights = write_weights
-        if taken < setup.steps.steps and not checkpoints.is_out_of_patience:
+        has_steps_left = taken < setup.steps.steps and not checkpoints.is_out_of_patience
+        if has_steps_left:
             trainer.train(resume_from_checkpoint=str(resume) if resume else None)
             taken = int(trainer.state.global_step)
         elif resume is not None:
             trainer.load_weights(resume)
-        best = checkpoints.history.best
-        if best and best[0] != taken:
-            assert checkpoints.best is not None
-            trainer.load_weights(checkpoints.best)
+
+        if checkpoints.history.best:
+            best_step, _ = checkpoints.history.best
+            if best_step != taken:
+                assert checkpoints.best is not None
+                trainer.load_weights(checkpoints.best)
     return taken
 
 
 @contextmanager
 def _open_trainer(setup: TrainingSetup, callbacks: Sequence[TrainerCallback], output_dir: str) -> Iterator[LeanTrainer]:
-    rows = [batch for batch in setup.batches.order for _ in range(count_ranks())]  # every rank gets every batch
+    rows = []
+    for batch in setup.batches.order:
+        rows += [batch] * count_ranks()  # every rank gets every batch, and takes its share of it
+
     with restore_model_after(setup.model):
         trainer = LeanTrainer(
             model=setup.model,
@@ -104,6 +111,7 @@ def _build_arguments(setup: TrainingSetup, output_dir: str) -> SFTConfig:
     plan = setup.plan
     return SFTConfig(
         output_dir=output_dir,
+        # Optimizer steps
         max_steps=setup.steps.steps,
         per_device_train_batch_size=1,  # a row of the dataset is a whole batch of samples
         gradient_accumulation_steps=setup.batches.accumulation,
@@ -112,19 +120,22 @@ def _build_arguments(setup: TrainingSetup, output_dir: str) -> SFTConfig:
         warmup_steps=setup.steps.warmup_steps,
         weight_decay=plan.weight_decay,
         max_grad_norm=plan.max_grad_norm,
-        dataloader_num_workers=plan.dataloader_num_workers,
-        dataloader_pin_memory=plan.dataloader_pin_memory and torch.cuda.is_available(),
-        seed=plan.seed,
-        data_seed=plan.seed,
+        # Loss and precision
         average_tokens_across_devices=False,  # every rank already counts the tokens of the whole step
+        router_aux_loss_coef=0.0,  # otherwise the tiled loss of a mixture of experts would differ from the dense one
         bf16=setup.autocast,
         gradient_checkpointing=False,  # it is set on the model itself, which outlives this trainer
         use_cpu=not torch.cuda.is_available(),
+        seed=plan.seed,
+        # Data, which is tokenised and in its final order already
         train_sampling_strategy="sequential",
         remove_unused_columns=False,
         max_length=None,
         dataset_kwargs={"skip_prepare_dataset": True},
-        router_aux_loss_coef=0.0,  # otherwise the tiled loss of a mixture of experts would differ from the dense one
+        dataloader_num_workers=plan.dataloader_num_workers,
+        dataloader_pin_memory=plan.dataloader_pin_memory and torch.cuda.is_available(),
+        data_seed=plan.seed,
+        # Logs and checkpoints, which our callbacks take care of
         logging_steps=plan.logging_steps,
         logging_nan_inf_filter=False,
         save_strategy="no",

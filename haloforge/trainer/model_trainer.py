@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -30,7 +31,7 @@ from haloforge.trainer.folders import write_adapter, write_model
 from haloforge.trainer.loading import find_device, load_base
 from haloforge.trainer.memory import TrainingOutOfMemory
 from haloforge.trainer.merging import merge_temporarily
-from haloforge.trainer.plan import UpdatePlan, plan_steps, select_measured
+from haloforge.trainer.plan import UpdatePlan, count_tokens, plan_steps, select_measured
 from haloforge.trainer.prefix_tree import is_worthwhile
 from haloforge.trainer.probes import RowProbes
 from haloforge.trainer.scoring import TokenScores, score_sequences
@@ -99,7 +100,7 @@ class _Training:
             held_out_loss=held_out_loss,
             weight_change=weight_change,
             samples=len(examples),
-            tokens=sum(len(e.token_ids) for e in examples),
+            tokens=sum(len(example.token_ids) for example in examples),
             seconds=time.monotonic() - self.started,
             learning_rate=self.setup.plan.learning_rate,
             notices=(*steps.notices, *batches.notices, *batches.passes.describe_shrinking(steps)),
@@ -123,19 +124,24 @@ class ModelTrainer:
         self.notices: list[str] = []
         self._set_threads()
         self.device = find_device(settings)
+
         self.tokenizer: Any = load_tokenizer(settings.model_dir, settings.trust_remote_code)
         self._base: Any = load_base(settings, self.device, self.notices)
         self._model: Any = self._base
         self._probes = RowProbes(self._base, settings)
-        self._image_encoder = (
-            ImageEncoder(self._base, settings.model_dir, settings.max_pixels, settings.trust_remote_code)
-            if settings.images
-            else None
-        )
+        self._image_encoder: ImageEncoder | None = None
+        if settings.images:
+            self._image_encoder = ImageEncoder(
+                self._base, settings.model_dir, settings.max_pixels, settings.trust_remote_code
+            )
+
         self._previous: Weights | None = None
+        """The weights from before the cycle's first update."""
         self.optimizer_state: dict[int, Any] | None = None
         """The optimizer's state after the latest update."""
         self._average: Weights | None = None
+        """The running mean of the weights over the recent steps."""
+
         if settings.has_adapter:
             self.start_adapter(None)
 
@@ -149,40 +155,45 @@ class ModelTrainer:
         """
         from haloforge.trainer.rounding import compute_in_q4_0
 
-        s = self.settings
-        assert s.has_adapter, f"method {s.method} has no adapter"
+        settings = self.settings
+        assert settings.has_adapter, f"method {settings.method} has no adapter"
         if folder is not None and not is_complete_adapter(folder):
             raise BadInput(f"{folder} is not a complete adapter: copy or train it again")
+
         if self._model is not self._base:
             self._base = self._model.unload()
-        self._model = add_adapter(self._base, s) if folder is None else load_adapter(self._base, s, folder)
-        if s.method != "qlora":  # a quantised base was loaded onto the device, and should not be moved
+        if folder is None:
+            self._model = add_adapter(self._base, settings)
+        else:
+            self._model = load_adapter(self._base, settings, folder)
+
+        if settings.method != "qlora":  # a quantised base was loaded onto the device, and should not be moved
             self._model.to(self.device)
-        if s.rounds_to_q4_0:
+        if settings.rounds_to_q4_0:
             compute_in_q4_0(self._model)
         self._previous = None
 
     def restore(self, current: str | Path | None, previous: str | Path | None) -> None:
         """Load the weights to continue from, and those to score as "previous". None means the untrained model."""
-        import torch
-
+        # Each set of weights is loaded into the one model and copied from there, so the current ones come last.
         self._load(previous)
-        before = copy_weights(self._model)
+        previous_weights = copy_weights(self._model)
+
         self._average = None
-        if current and (average := Path(current) / AVERAGE_FOLDER).is_dir():
-            self._load(average)
+        average_folder = Path(current) / AVERAGE_FOLDER if current else None
+        if average_folder and average_folder.is_dir():
+            self._load(average_folder)
             self._average = {name: weight.cpu() for name, weight in copy_weights(self._model).items()}
+
         self._load(current)
-        self._previous = before
-        optimizer = Path(current) / OPTIMIZER_FILE if current else None
-        is_saved = optimizer is not None and optimizer.is_file()
-        # The file may come from a GPU that this machine lacks. The optimizer moves its state to the weights' device.
-        state = torch.load(optimizer, map_location="cpu", weights_only=True) if is_saved else None
-        self.optimizer_state = None if state and "param_groups" in state else state  # that is an SFT checkpoint's
+        self._previous = previous_weights
+        self.optimizer_state = _read_optimizer_state(Path(current)) if current else None
 
     def _load(self, folder: str | Path | None) -> None:
         if self.settings.has_adapter:
-            return self.start_adapter(folder)
+            self.start_adapter(folder)
+            return
+
         self._model = self._base = self._probes.model = None  # frees the memory for the next model
         settings = replace(self.settings, model_dir=str(folder or self.settings.model_dir))
         self._model = self._base = load_base(settings, self.device, [])
@@ -200,7 +211,9 @@ class ModelTrainer:
             self._write(folder, self.settings.written_dtype)
             if self.optimizer_state:
                 torch.save(self.optimizer_state, folder / OPTIMIZER_FILE)
-            if average := self._average:
+
+            average = self._average
+            if average:
                 with use_weights(self._model, lambda: set_weights(self._model, average)):
                     self._write(folder / AVERAGE_FOLDER, self.settings.written_dtype)
 
@@ -211,11 +224,11 @@ class ModelTrainer:
 
     def _write(self, folder: Path, dtype: str) -> None:
         """Write a full model in `dtype`, or an adapter, which is always float32."""
-        s = self.settings
-        if s.has_adapter:
-            write_adapter(self._model, folder, s.base_name or s.model_dir)
+        settings = self.settings
+        if settings.has_adapter:
+            write_adapter(self._model, folder, settings.base_name or settings.model_dir)
         else:
-            write_model(self._model, folder, s.model_dir, dtype)
+            write_model(self._model, folder, settings.model_dir, dtype)
 
     # ── training ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -241,12 +254,15 @@ class ModelTrainer:
         from haloforge.trainer.callbacks import ContinuedSteps, LogCallback
         from haloforge.trainer.fitting import fit
 
+        is_part_of_cycle = bool(plan.number)
         begins_cycle = plan.number in (None, 1)
-        state = self.optimizer_state if plan.number and (plan.keeps_optimizer or not begins_cycle) else None
-        earlier_steps = max((int(one["step"]) for one in (state or {}).values()), default=0)
+        continues_optimizer = is_part_of_cycle and (plan.keeps_optimizer or not begins_cycle)
+        optimizer_state = self.optimizer_state if continues_optimizer else None
+
         # A GPU has room for one more copy of an adapter, but not of a whole model.
         average_device = self.device if self.settings.has_adapter else "cpu"
-        continued = ContinuedSteps(plan, earlier_steps, self._average, average_device)
+        continued = ContinuedSteps(plan, _count_steps_taken(optimizer_state), self._average, average_device)
+
         with self._training(examples, plan) as training:
 
             def log(row: LogRow) -> None:
@@ -254,11 +270,15 @@ class ModelTrainer:
                     on_log(row | {"entropy": training.before.entropy})
 
             callbacks = [*self._make_sparse_masks(), LogCallback(log, training.setup.steps)]
-            state = fit(training.setup, [*callbacks, continued] if plan.number else callbacks, state)
+            if is_part_of_cycle:
+                callbacks.append(continued)
+            optimizer_state = fit(training.setup, callbacks, optimizer_state)
+
         if begins_cycle or self._previous is None:
             self._previous = training.weights_before
-        self.optimizer_state = state if plan.number else None
-        self._average = continued.take_average() if plan.number else None
+        self.optimizer_state = optimizer_state if is_part_of_cycle else None
+        self._average = continued.take_average() if is_part_of_cycle else None
+
         self.save(out_dir, sync=False)
         return training.report(training.setup.steps.steps, measure_change(self._model, self._previous))
 
@@ -288,16 +308,24 @@ class ModelTrainer:
 
         with self._training(examples, plan) as training:
             log = LogCallback(on_log, training.setup.steps, with_total=True)
-            callback = CheckpointCallback(checkpoints, (lambda: self._evaluate(held_out)) if held_out else None, log)
-            callback.evaluate_start()
-            taken = fit_with_checkpoints(training.setup, [*masks, log, callback], checkpoints, write_weights)
+            evaluate = partial(self._evaluate, held_out) if held_out else None
+            checkpointing = CheckpointCallback(checkpoints, evaluate, log)
+            checkpointing.evaluate_start()
+            steps_taken = fit_with_checkpoints(training.setup, [*masks, log, checkpointing], checkpoints, write_weights)
+
         held_out_loss = None
-        if held_out:  # unless they were rounded, the final weights are exactly those of the best evaluation
-            best = None if self.settings.has_master_weights else checkpoints.history.best
-            held_out_loss = best[1] if best else self._evaluate(held_out)
+        if held_out:
+            # Unless they were rounded, the final weights are exactly those of the best evaluation.
+            best = checkpoints.history.best
+            if best and not self.settings.has_master_weights:
+                _, held_out_loss = best
+            else:
+                held_out_loss = self._evaluate(held_out)
+
         self.save(out_dir)
-        report = training.report(taken, measure_change(self._model, training.weights_before), held_out_loss)
-        return replace(report, notices=(*report.notices, *checkpoints.describe_timeout(taken, training.setup.steps)))
+        report = training.report(steps_taken, measure_change(self._model, training.weights_before), held_out_loss)
+        timeout_notices = checkpoints.describe_timeout(steps_taken, training.setup.steps)
+        return replace(report, notices=(*report.notices, *timeout_notices))
 
     @contextmanager
     def _training(self, examples: Sequence[TrainingExample], plan: UpdatePlan) -> Iterator[_Training]:
@@ -307,27 +335,33 @@ class ModelTrainer:
         from haloforge.trainer.fitting import TrainingSetup
 
         assert examples, "nothing to train on"
-        assert all(e.prompt_token_ids and e.token_ids for e in examples), "an example lacks its prompt or its tokens"
-        s = self.settings
+        are_whole = all(example.prompt_token_ids and example.token_ids for example in examples)
+        assert are_whole, "an example lacks its prompt or its tokens"
+
+        settings = self.settings
         started = time.monotonic()
         steps = plan_steps(len(examples), plan)
-        measured = examples[select_measured([len(e.prompt_token_ids) + len(e.token_ids) for e in examples], plan)]
-        scores = self.score(measured)
-        _require_finite(scores.mean_loss, "before training")
-        before = copy_weights(self._model)
-        batches = plan_batches(self._probes, s, examples, plan, steps, self.tokenizer.pad_token_id)
-        setup = TrainingSetup(self._model, self.tokenizer, plan, steps, batches, s.autocast, self._image_encoder)
-        training = _Training(setup, started, before, scores)
+
+        lengths = [count_tokens(example) for example in examples]
+        measured = examples[select_measured(lengths, plan)]
+        scores_before = self.score(measured)
+        _require_finite(scores_before.mean_loss, "before training")
+        weights_before = copy_weights(self._model)
+
+        batches = plan_batches(self._probes, settings, examples, plan, steps, self.tokenizer.pad_token_id)
+        setup = TrainingSetup(self._model, self.tokenizer, plan, steps, batches, settings.autocast, self._image_encoder)
+        training = _Training(setup, started, weights_before, scores_before)
         try:
             with self._skip_input_casts():
                 yield training
-            if s.has_master_weights and s.written_dtype == "bfloat16":
+
+            if settings.has_master_weights and settings.written_dtype == "bfloat16":
                 # Continue from exactly what is saved, or a resumed run would differ from an uninterrupted one.
                 round_weights(self._model, "bfloat16")
             training.after = self.score(measured)
             _require_finite(training.after.mean_loss, "after training")
         except (LossNotFinite, TrainingOutOfMemory, torch.OutOfMemoryError):
-            set_weights(self._model, before)
+            set_weights(self._model, weights_before)
             raise
 
     def _make_sparse_masks(self, resume: Path | None = None) -> list[WeightMasks]:
@@ -340,7 +374,8 @@ class ModelTrainer:
         """Return the first rank's loss on the examples, so that all ranks take the same decisions from it."""
         from haloforge.trainer.ranks import gather_from_ranks
 
-        return _require_finite(gather_from_ranks(self.score(held_out).mean_loss)[0], "on the held-out rows")
+        losses_by_rank = gather_from_ranks(self.score(held_out).mean_loss)
+        return _require_finite(losses_by_rank[0], "on the held-out rows")
 
     # ── scoring ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -358,31 +393,43 @@ class ModelTrainer:
         """
         import torch
 
-        s = self.settings
-        assert adapter != "none" or s.has_adapter, f"method {s.method} does not keep the base"
+        settings = self.settings
+        assert adapter != "none" or settings.has_adapter, f"method {settings.method} does not keep the base"
         self._set_threads()
+
         rows = [join_tokens(sequence) for sequence in sequences]
-        tree = is_worthwhile([rows]) and self._probes.can_use_tree(max(map(len, rows)))
-        autocast = torch.autocast(self.device.type, torch.bfloat16, enabled=s.autocast)
+        uses_tree = is_worthwhile([rows]) and self._probes.can_use_tree(max(map(len, rows)))
+        autocast = torch.autocast(self.device.type, torch.bfloat16, enabled=settings.autocast)
+
         was_training = self._model.training
         self._model.eval()
         try:
             with torch.no_grad(), self._select_weights(adapter), autocast, self._skip_input_casts():
-                rounded_to = s.coarsest_dtype if adapter == "served" else None
-                pad_id = self.tokenizer.pad_token_id
-                return score_sequences(self._model, sequences, pad_id, rounded_to, self._image_encoder, s.shard, tree)
+                return score_sequences(
+                    self._model,
+                    sequences,
+                    self.tokenizer.pad_token_id,
+                    rounded_to=settings.coarsest_dtype if adapter == "served" else None,
+                    image_encoder=self._image_encoder,
+                    in_lockstep=settings.shard,
+                    tree=uses_tree,
+                )
         finally:
             self._model.train(was_training)
 
     def _select_weights(self, adapter: str) -> AbstractContextManager[Any]:
-        s = self.settings
+        """Return a context in which the model has the weights that `score` calls `adapter`."""
+        settings = self.settings
         if adapter == "none":
             return self._model.disable_adapter()
-        if adapter == "served" and s.merged and s.has_adapter:
-            return merge_temporarily(self._model, s.served_dtype)
+
         if adapter == "served":
-            return use_weights(self._model, lambda: round_weights(self._model, s.served_dtype))
-        if adapter == "previous" and (previous := self._previous) is not None:
+            if settings.merged and settings.has_adapter:
+                return merge_temporarily(self._model, settings.served_dtype)
+            return use_weights(self._model, lambda: round_weights(self._model, settings.served_dtype))
+
+        previous = self._previous
+        if adapter == "previous" and previous is not None:
             return use_weights(self._model, lambda: set_weights(self._model, previous))
         return nullcontext()
 
@@ -391,8 +438,10 @@ class ModelTrainer:
     def _set_threads(self) -> None:
         import torch
 
-        threads = self.settings.threads and min(self.settings.threads, count_cpus())
-        if threads and torch.get_num_threads() != threads:
+        if not self.settings.threads:
+            return
+        threads = min(self.settings.threads, count_cpus())
+        if torch.get_num_threads() != threads:
             torch.set_num_threads(threads)
 
     def _skip_input_casts(self) -> AbstractContextManager[Any]:
@@ -400,6 +449,27 @@ class ModelTrainer:
         from peft.helpers import disable_input_dtype_casting
 
         return disable_input_dtype_casting(self._model) if self.settings.autocast else nullcontext()
+
+
+def _read_optimizer_state(folder: Path) -> dict[int, Any] | None:
+    """Return the optimizer's state that a RAFT update has saved in the folder, if one has."""
+    import torch
+
+    file = folder / OPTIMIZER_FILE
+    if not file.is_file():
+        return None
+
+    # The file may come from a GPU that this machine lacks. The optimizer moves its state to the weights' device.
+    state = torch.load(file, map_location="cpu", weights_only=True)
+    is_from_sft = state and "param_groups" in state  # an SFT's checkpoint has a file of the same name
+    return None if is_from_sft else state
+
+
+def _count_steps_taken(optimizer_state: dict[int, Any] | None) -> int:
+    """Return how many steps an optimizer has taken. AdamW counts them for each weight."""
+    if not optimizer_state:
+        return 0
+    return max(int(weight_state["step"]) for weight_state in optimizer_state.values())
 
 
 def _require_finite(loss: float, when: str) -> float:

@@ -8,8 +8,9 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from math import ceil
-from typing import Literal
+from typing import Literal, TypeVar
 
 from haloforge.core.records import TrainingExample
 from haloforge.trainer.loss import CrossEntropy, Loss
@@ -19,6 +20,7 @@ MIN_REPEATED_SHARE = 0.5
 """A prompt's samples train in the same step if that saves this share of the tokens. The price is less varied steps."""
 LENGTH_WINDOW = 4
 """How many batches are sorted by length together. More would save little padding and make batches too uniform."""
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,15 +77,28 @@ class CyclePart:
 def plan_part(plan: UpdatePlan, part: CyclePart) -> UpdatePlan:
     """Turn a whole cycle's plan into that of one update, with its share of the steps and a constant learning rate."""
     min_steps = ceil(max(plan.min_steps, part.min_steps) / part.count)
-    measured = plan.measured_tokens and plan.measured_tokens // part.count
-    even = replace(plan, scheduler="constant", warmup_ratio=0.0)
-    return replace(even, number=part.number, min_steps=min_steps, measured_tokens=measured)
+    measured_tokens = None if plan.measured_tokens is None else plan.measured_tokens // part.count
+    return replace(
+        plan,
+        number=part.number,
+        min_steps=min_steps,
+        measured_tokens=measured_tokens,
+        scheduler="constant",
+        warmup_ratio=0.0,
+    )
+
+
+def count_tokens(example: TrainingExample) -> int:
+    return len(example.prompt_token_ids) + len(example.token_ids)
 
 
 def select_measured(lengths: Sequence[int], plan: UpdatePlan) -> slice:
     """Select at least one example, evenly spaced, on which to measure the loss before and after training."""
-    by_tokens = 1 if plan.measured_tokens is None else ceil(sum(lengths) / max(1, plan.measured_tokens))
-    return slice(None, None, max(ceil(len(lengths) / MAX_MEASURED), by_tokens))
+    stride_for_examples = ceil(len(lengths) / MAX_MEASURED)
+    stride_for_tokens = 1
+    if plan.measured_tokens is not None:
+        stride_for_tokens = ceil(sum(lengths) / max(1, plan.measured_tokens))
+    return slice(None, None, max(stride_for_examples, stride_for_tokens))
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,34 +122,35 @@ def plan_steps(n_samples: int, plan: UpdatePlan) -> StepPlan:
     """
     assert n_samples > 0, "an update needs at least one sample"
 
-    def steps(batch: int, accumulation: int, epochs: int) -> int:
+    def count_steps(batch: int, accumulation: int, epochs: int) -> int:
         return ceil(epochs * ceil(n_samples / batch) / accumulation)
 
     batch = plan.batch_size
     accumulation = plan.gradient_accumulation_steps
     epochs = plan.epochs
-    notices = []
-    while accumulation > 1 and steps(batch, accumulation, epochs) < plan.min_steps:
+    while accumulation > 1 and count_steps(batch, accumulation, epochs) < plan.min_steps:
         accumulation -= 1
-    if accumulation != plan.gradient_accumulation_steps:
-        notices.append(f"gradient_accumulation_steps {plan.gradient_accumulation_steps} → {accumulation}")
-    while batch > 1 and steps(batch, accumulation, epochs) < plan.min_steps:
+    while batch > 1 and count_steps(batch, accumulation, epochs) < plan.min_steps:
         batch -= 1
-    if batch != plan.batch_size:
-        notices.append(f"batch_size {plan.batch_size} → {batch}")
-    while epochs < plan.max_epochs and steps(batch, accumulation, epochs) < plan.min_steps:
+    while epochs < plan.max_epochs and count_steps(batch, accumulation, epochs) < plan.min_steps:
         epochs += 1
-    if epochs != plan.epochs:
-        notices.append(f"epochs {plan.epochs} → {epochs}")
-    total = steps(batch, accumulation, epochs)
-    goal = f"to reach min_steps {plan.min_steps} with {n_samples} samples"
-    notices = [f"{notice}, {goal}" for notice in notices]
+    total = count_steps(batch, accumulation, epochs)
+
+    notices = []
+    for setting, asked, used in (
+        ("gradient_accumulation_steps", plan.gradient_accumulation_steps, accumulation),
+        ("batch_size", plan.batch_size, batch),
+        ("epochs", plan.epochs, epochs),
+    ):
+        if used != asked:
+            notices.append(f"{setting} {asked} → {used}, to reach min_steps {plan.min_steps} with {n_samples} samples")
     if total < plan.min_steps:
         notices.append(
             f"only {total} steps: {n_samples} samples in {epochs} epochs are too few for min_steps {plan.min_steps}"
         )
-    warmup = min(round(plan.warmup_ratio * total), total // 10)
-    return StepPlan(batch, accumulation, epochs, total, warmup, tuple(notices))
+
+    warmup_steps = min(round(plan.warmup_ratio * total), total // 10)
+    return StepPlan(batch, accumulation, epochs, total, warmup_steps, tuple(notices))
 
 
 def order_batches(lengths: Sequence[int], steps: StepPlan, seed: int) -> list[list[int]]:
@@ -144,20 +160,23 @@ def order_batches(lengths: Sequence[int], steps: StepPlan, seed: int) -> list[li
     saves most of the padding.
     """
     rng = random.Random(seed)
-    batch = steps.batch_size
     order = []
     for _ in range(steps.epochs):
         indices = rng.sample(range(len(lengths)), len(lengths))
-        epoch = []
-        for start in range(0, len(indices), LENGTH_WINDOW * batch):
-            window = sorted(indices[start : start + LENGTH_WINDOW * batch], key=lambda i: lengths[i])
-            cut = [window[i : i + batch] for i in range(0, len(window), batch)]
-            epoch += rng.sample(cut, len(cut))
-        order += epoch
+        for window in cut_into_pieces(indices, LENGTH_WINDOW * steps.batch_size):
+            window.sort(key=lambda index: lengths[index])
+            batches = cut_into_pieces(window, steps.batch_size)
+            order += rng.sample(batches, len(batches))
     return order
 
 
+def cut_into_pieces(values: list[_T], size: int) -> list[list[_T]]:
+    """Cut a list into consecutive pieces of `size`. The last may be shorter."""
+    return [values[start : start + size] for start in range(0, len(values), size)]
+
+
 def _list_groups(examples: Sequence[TrainingExample]) -> dict[tuple[int, ...], list[int]]:
+    """Map each prompt's tokens to the indices of its examples."""
     groups: dict[tuple[int, ...], list[int]] = {}
     for index, example in enumerate(examples):
         groups.setdefault(tuple(example.prompt_token_ids), []).append(index)
@@ -168,7 +187,7 @@ def group_by_prompt(examples: Sequence[TrainingExample]) -> list[list[int]] | No
     """Group the examples' indices by prompt, or return None if repeated prompts are too few of the tokens."""
     groups = _list_groups(examples)
     repeated = sum((len(prompt) - 1) * (len(members) - 1) for prompt, members in groups.items())
-    total = sum(len(e.prompt_token_ids) + len(e.token_ids) for e in examples)
+    total = sum(map(count_tokens, examples))
     return list(groups.values()) if repeated >= MIN_REPEATED_SHARE * total else None
 
 
@@ -183,10 +202,15 @@ def fit_groups(examples: Sequence[TrainingExample], plan: UpdatePlan) -> UpdateP
 def order_whole_groups(examples: Sequence[TrainingExample], steps: StepPlan, seed: int) -> list[list[int]]:
     """Return micro-batches that divide no prompt's samples."""
     rng = random.Random(seed)
-    groups = _list_groups(examples)
-    count = ceil(len(examples) / steps.batch_size)
-    epochs = (rng.sample([*groups.values()], len(groups)) for _ in range(steps.epochs))
-    return [[index for group in shuffled[at::count] for index in group] for shuffled in epochs for at in range(count)]
+    groups = list(_list_groups(examples).values())
+    batch_count = ceil(len(examples) / steps.batch_size)
+
+    order = []
+    for _ in range(steps.epochs):
+        shuffled = rng.sample(groups, len(groups))
+        for number in range(batch_count):  # the groups are dealt to the batches like cards
+            order.append(list(chain.from_iterable(shuffled[number::batch_count])))
+    return order
 
 
 def order_groups(groups: Sequence[Sequence[int]], steps: StepPlan, seed: int) -> list[list[int]]:
@@ -194,6 +218,6 @@ def order_groups(groups: Sequence[Sequence[int]], steps: StepPlan, seed: int) ->
     rng = random.Random(seed)
     order = []
     for _ in range(steps.epochs):
-        indices = [index for group in rng.sample(groups, len(groups)) for index in group]
-        order += [indices[at : at + steps.batch_size] for at in range(0, len(indices), steps.batch_size)]
+        shuffled = rng.sample(groups, len(groups))
+        order += cut_into_pieces(list(chain.from_iterable(shuffled)), steps.batch_size)
     return order

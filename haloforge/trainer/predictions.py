@@ -31,13 +31,15 @@ class Predictions:
 
 def plan_predictions(model: Any, batch: Batch, image_encoder: ImageEncoder | None = None) -> Predictions:
     """Build the model's inputs for a padded, packed or tree batch, and find where its labels are predicted."""
-    labels = batch["labels"][:, 1:]
+    labels = batch["labels"][:, 1:]  # (B, T - 1): the output at each token predicts the next
     places = (labels != IGNORED_LABEL).nonzero(as_tuple=True)
-    targets = labels[places]
+    targets = labels[places]  # (K,)
+
     if batch.get("tree") and len(labels) > 1:
         # Nothing is predicted at a sample's last token, so it needs no node.
         tree = PrefixTree(batch["input_ids"], [length - 1 for length in list_lengths(batch)])
         return _merge_equal(tree.build_inputs(), tree.nodes[places], targets)
+
     inputs: dict[str, Any] = {name: batch[name] for name in ("input_ids", "position_ids") if name in batch}
     if "images" in batch:
         assert image_encoder is not None, "the trainer was not told that samples have images"
@@ -49,9 +51,13 @@ def _merge_equal(inputs: dict[str, Any], nodes: Any, targets: Any) -> Prediction
     """Make one prediction of all labels that have the same node and token."""
     import torch
 
-    base = int(targets.max()) + 1
-    pairs, by_label = torch.unique(nodes * base + targets, return_inverse=True)
-    return Predictions(inputs, (torch.zeros_like(pairs), pairs // base), pairs % base, by_label)
+    # Each pair of node and token is written as one number, so that `unique` finds the equal ones.
+    radix = int(targets.max()) + 1
+    pairs, by_label = torch.unique(nodes * radix + targets, return_inverse=True)  # (P,), (K,)
+
+    rows = torch.zeros_like(pairs)  # a tree is a single row
+    columns = pairs // radix
+    return Predictions(inputs, places=(rows, columns), targets=pairs % radix, by_label=by_label)
 
 
 def compute_logits(model: Any, predictions: Predictions, part: slice = slice(None)) -> torch.Tensor:
@@ -61,8 +67,10 @@ def compute_logits(model: Any, predictions: Predictions, part: slice = slice(Non
     """
     rows, columns = (index[part] for index in predictions.places)
 
-    def pick(_module: Any, args: tuple[Any, ...]) -> tuple[Any, ...]:
-        return (args[0][rows, columns].unsqueeze(0), *args[1:])
+    def keep_predicting_positions(_module: Any, args: tuple[Any, ...]) -> tuple[Any, ...]:
+        hidden, *others = args  # (B, T, hidden)
+        return (hidden[rows, columns].unsqueeze(0), *others)  # (1, P, hidden)
 
-    with model.get_output_embeddings().register_forward_pre_hook(pick):
-        return model(**predictions.inputs, use_cache=False).logits[0].float()
+    with model.get_output_embeddings().register_forward_pre_hook(keep_predicting_positions):
+        output = model(**predictions.inputs, use_cache=False)
+    return output.logits[0].float()

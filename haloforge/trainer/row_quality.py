@@ -35,7 +35,11 @@ _BAD = {
 def list_marks(row: Row) -> Iterator[tuple[str, bool | None]]:
     """Yield each quality column of the row or its `metadata`, with True (good), False (bad) or None (unclear)."""
     about = row.get("metadata")
-    for name, value in (*row.items(), *(about.items() if isinstance(about, Mapping) else ())):
+    columns = list(row.items())
+    if isinstance(about, Mapping):
+        columns += about.items()
+
+    for name, value in columns:
         key = name.lower()
         if value in (None, "", []) or key in _NOT_OF_THE_ANSWER:
             continue
@@ -61,8 +65,12 @@ def list_marks(row: Row) -> Iterator[tuple[str, bool | None]]:
 def _read_words(value: Any) -> bool | None:
     """Interpret a label as good, bad or unclear. A list, such as one result per test, is good only if all items are."""
     value = parse_structure(value) if isinstance(value, str) else value
-    words = {str(one).strip().lower().replace(" ", "_") for one in (value if isinstance(value, list) else [value])}
-    return False if words & _BAD else True if words <= _GOOD else None
+    labels = value if isinstance(value, list) else [value]
+    words = {str(label).strip().lower().replace(" ", "_") for label in labels}
+
+    if words & _BAD:
+        return False
+    return True if words <= _GOOD else None
 
 
 def _read_number(value: Any) -> float | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from haloforge.core.records import TrainingExample
 from haloforge.trainer.batches import Batch, collate, join_tokens
@@ -42,6 +42,13 @@ class TokenScores:
         return -sum(map(sum, self.logprobs)) / sum(map(len, self.logprobs))
 
 
+class _BatchScores(NamedTuple):
+    logprobs: list[float]
+    """Those of all completion tokens, one sequence after the other."""
+    entropy_sum: float
+    rounding_variance_sum: float
+
+
 def score_sequences(
     model: Any,
     sequences: Sequence[TrainingExample],
@@ -61,54 +68,65 @@ def score_sequences(
     import torch
 
     logprobs: list[tuple[float, ...]] = [()] * len(sequences)
-    entropy = rounding = 0.0
+    entropy_sum = 0.0
+    variance_sum = 0.0
+
     waiting = list(_group_into_batches(sequences, tree))
     while waiting:
         indices = waiting.pop()
         try:
-            batch = collate([sequences[i] for i in indices], pad_id, packed=False) | ({"tree": True} if tree else {})
-            flat, *sums = _score_batch(model, batch, image_encoder, rounded_to)
+            batch = collate([sequences[index] for index in indices], pad_id, packed=False)
+            if tree:
+                batch["tree"] = True
+            scores = _score_batch(model, batch, image_encoder, rounded_to)
         except torch.OutOfMemoryError:
             if len(indices) == 1 or in_lockstep:
                 raise
             waiting += [indices[::2], indices[1::2]]
             continue
-        entropy = entropy + sums[0]
-        rounding = rounding + sums[1]
-        for i in indices:
-            n = len(sequences[i].token_ids)
-            logprobs[i] = tuple(flat[:n])
-            flat = flat[n:]
+
+        entropy_sum += scores.entropy_sum
+        variance_sum += scores.rounding_variance_sum
+        start = 0
+        for index in indices:
+            end = start + len(sequences[index].token_ids)
+            logprobs[index] = tuple(scores.logprobs[start:end])
+            start = end
+
     tokens = max(sum(map(len, logprobs)), 1)
-    return TokenScores(tuple(logprobs), entropy / tokens, (rounding / tokens) ** 0.5)
+    return TokenScores(tuple(logprobs), entropy=entropy_sum / tokens, rounding=(variance_sum / tokens) ** 0.5)
 
 
-def _score_batch(
-    model: Any, batch: Batch, image_encoder: ImageEncoder | None, rounded_to: str | None
-) -> tuple[list[float], float, float]:
-    """Return a batch's log-probabilities in row order, and the sums of their entropies and rounding variances."""
+def _score_batch(model: Any, batch: Batch, image_encoder: ImageEncoder | None, rounded_to: str | None) -> _BatchScores:
+    """Score a batch's K labels through its P predictions, a block of N predictions at a time."""
     import torch
 
     device = next(model.parameters()).device
     batch = {name: value.to(device) if torch.is_tensor(value) else value for name, value in batch.items()}
     predictions = plan_predictions(model, batch, image_encoder)
     count = len(predictions.targets)
+
     blocks = []
-    with _decode_once(model) as rows:
-        for start in range(0, count, rows or count):
-            part = slice(start, start + (rows or count))
-            logits = compute_logits(model, predictions, part)
-            targets = predictions.targets[part]
-            table = logits.log_softmax(dim=-1)
-            logprobs = table.gather(-1, targets[:, None])[:, 0]
-            entropies = -(table.exp() * table).nan_to_num(0.0).sum(dim=-1)
+    with _decode_once(model) as most_per_block:
+        block_size = most_per_block or count
+        for start in range(0, count, block_size):
+            part = slice(start, start + block_size)
+            logits = compute_logits(model, predictions, part)  # (N, V)
+            targets = predictions.targets[part]  # (N,)
+
+            table = logits.log_softmax(dim=-1)  # (N, V)
+            logprobs = table.gather(-1, targets[:, None])[:, 0]  # (N,)
+            entropies = -(table.exp() * table).nan_to_num(0.0).sum(dim=-1)  # an impossible token gives 0 × -inf
             variances = torch.zeros_like(logprobs)
             if rounded_to is not None:
                 variances = compute_rounding_variance(logits, table, targets, rounded_to)
             blocks.append(torch.stack([logprobs, entropies, variances]))
-    found = torch.cat(blocks, dim=1)
-    logprobs, entropies, variances = found if predictions.by_label is None else found[:, predictions.by_label]
-    return logprobs.tolist(), float(entropies.sum()), float(variances.sum())
+
+    scores = torch.cat(blocks, dim=1)  # (3, P)
+    if predictions.by_label is not None:
+        scores = scores[:, predictions.by_label]  # (3, K)
+    logprobs, entropies, variances = scores
+    return _BatchScores(logprobs.tolist(), float(entropies.sum()), float(variances.sum()))
 
 
 @contextmanager
@@ -122,16 +140,17 @@ def _decode_once(model: Any) -> Iterator[int | None]:
     if decoder is whole:
         yield None
         return
-    forward = decoder.forward
-    outputs = list[Any]()
 
-    def once(*args: Any, **kwargs: Any) -> Any:
+    forward = decoder.forward
+    outputs: list[Any] = []
+
+    def forward_once(*args: Any, **kwargs: Any) -> Any:
         if not outputs:
             outputs.append(forward(*args, **kwargs))
         return outputs[0]
 
     with restore_attributes(decoder, "forward"):
-        decoder.forward = once
+        decoder.forward = forward_once
         yield max(1, BLOCK_LOGITS // whole.config.get_text_config().vocab_size)
 
 
@@ -147,28 +166,36 @@ def compute_rounding_variance(logits: Any, table: Any, targets: Any, dtype: str)
     """
     import torch
 
-    bits = {"bfloat16": 8, "float16": 11, "float32": 24}[dtype]
-    unit = torch.ldexp(torch.ones_like(logits), torch.frexp(logits).exponent - bits)
-    slope = table.exp()
+    significand_bits = {"bfloat16": 8, "float16": 11, "float32": 24}[dtype]
+    last_place = torch.ldexp(torch.ones_like(logits), torch.frexp(logits).exponent - significand_bits)  # (K, V)
+
+    slope = table.exp()  # (K, V), without its sign
     rows = torch.arange(len(targets), device=targets.device)
     slope[rows, targets] = 1 - slope[rows, targets]
-    return 2 * ((slope * unit / 2) ** 2).sum(dim=-1)
+
+    variance_of_one_program = ((slope * last_place / 2) ** 2).sum(dim=-1)
+    return 2 * variance_of_one_program
 
 
 def _group_into_batches(sequences: Sequence[TrainingExample], tree: bool) -> Iterator[list[int]]:
     """Group the sequences' indices into batches of at most BATCH_TOKENS: by their tokens for trees, else by length."""
     rows = [join_tokens(sequence) for sequence in sequences]
+    order = sorted(range(len(rows)), key=lambda index: rows[index] if tree else (len(rows[index]),))
+
     batch: list[int] = []
-    held = 0
-    for i in sorted(range(len(rows)), key=lambda i: rows[i] if tree else (len(rows[i]),)):
+    held = 0  # the batch's tokens once this row is in it
+    for index in order:
+        row = rows[index]
         if tree:
-            held += len(rows[i]) - (count_common_tokens(rows[batch[-1]], rows[i]) if batch else 0)
+            shared = count_common_tokens(rows[batch[-1]], row) if batch else 0
+            held += len(row) - shared
         else:
-            held = (len(batch) + 1) * len(rows[i])
+            held = (len(batch) + 1) * len(row)  # the others are padded to this one, the longest so far
+
         if batch and held > BATCH_TOKENS:
             yield batch
             batch = []
-            held = len(rows[i])
-        batch.append(i)
+            held = len(row)
+        batch.append(index)
     if batch:
         yield batch

@@ -154,5 +154,5 @@ def build_sft_update(config: SftConfig) -> UpdatePlan:
 
 def _build_common_plan(config: RaftConfig | SftConfig) -> UpdatePlan:
     """Take over the settings that have the same name in the block `training` and in UpdatePlan."""
-    alike = config.training.model_dump(include={one.name for one in fields(UpdatePlan)})
+    alike = config.training.model_dump(include={plan_field.name for plan_field in fields(UpdatePlan)})
     return UpdatePlan(**alike, measured_tokens=MEASURED_TOKENS, seed=config.seed)

@@ -97,9 +97,15 @@ class SftRow:
         form = self.form.convert(name, self.prompt or "", self.before)
         if form.gap is None:
             return self
-        code = self.completion.removeprefix(self.form.prefill).partition("\n```")[0].strip("\n")
-        depth = min(measure_statements(code, form.gap.language).values(), default=0) if form.gap.is_body else 0
-        margin = form.gap.margin + ("\t" if code.startswith("\t") else " ") * depth
+
+        after_prefill = self.completion.removeprefix(self.form.prefill)
+        code = after_prefill.partition("\n```")[0].strip("\n")
+
+        depth = 0
+        if form.gap.is_body:
+            depth = min(measure_statements(code, form.gap.language).values(), default=0)
+        indent = "\t" if code.startswith("\t") else " "
+        margin = form.gap.margin + indent * depth
         return replace(self, completion=shift_code(code, margin, form.gap.language), form=form)
 
 
@@ -110,6 +116,39 @@ class _Message(NamedTuple):
     text: str
     weight: float | None = 1.0
     """0 excludes the message from training. None marks it as part of the row's prompt."""
+
+
+@dataclass
+class _Findings:
+    """What the user is told about a file, once all of its rows have been read."""
+
+    rows: int = 0
+    marked: int = 0
+    """The rows that are marked for evaluation only."""
+    measured: int = 0
+    """The rows that were left out because a public benchmark measures with them."""
+    left_out: Counter[str] = field(default_factory=Counter)
+    sets: Counter[str] = field(default_factory=Counter)
+    """The rows of each public dataset, and under "" the others."""
+    unclear_marks: dict[str, str] = field(default_factory=dict)
+    """The first place of each quality column whose value is not understood."""
+    thought_fields: set[str] = field(default_factory=set)
+
+    def report(self, path: Path) -> None:
+        report_sets(path, self.sets)
+        if self.thought_fields:
+            names = " and ".join(sorted(self.thought_fields))
+            _log.info("%s: the thoughts in %s are learnt with their answers", path, names)
+        for name, place in self.unclear_marks.items():
+            _log.warning(
+                '%s, %s: "%s" may say how good an answer is, but haloforge does not understand its value and trains on '
+                'such rows. Remove the bad ones, or mark them with "label": false',
+                path,
+                place,
+                name,
+            )
+        for what, times in self.left_out.items():
+            _log.warning("%s: %s is not trained on (in %d of the rows)", path, what, times)
 
 
 def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: bool = True) -> list[SftRow]:
@@ -124,48 +163,54 @@ def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: 
     """
     path = Path(path)
     rows: list[SftRow] = []
-    left_out: Counter[str] = Counter()
-    sets: Counter[str] = Counter()
-    unclear: dict[str, str] = {}
-    thoughts: set[str] = set()
-    marked = measured = count = 0
+    findings = _Findings()
     for place, row in read_rows(path, "training data"):
-        about = row.get("metadata")
-        marked += bool(row.get(EVALUATION_KEY) or (isinstance(about, dict) and about.get(EVALUATION_KEY)))
-        count += 1
+        findings.rows += 1
+        if _is_marked_for_evaluation(row):
+            findings.marked += 1
+
         try:
-            if is_sql_row(row) and not read_first_field(row, (*CONVERSATION_FIELDS, *_PAIRS.keys() - {"reference"})):
-                row = format_prompt_row(parse_task(row, path.parent))  # with the schema, as RAFT asks it
-                row.pop("query", None)
-            shape = find_set_format(row)
-            if shape and not evaluation_data and shape.is_measured(row):
-                left_out[f"a task that {shape.name} measures with"] += 1
-                measured += 1
+            row = _add_sql_schema(row, path.parent)
+            set_format = find_set_format(row)
+            if set_format and not evaluation_data and set_format.is_measured(row):
+                findings.left_out[f"a task that {set_format.name} measures with"] += 1
+                findings.measured += 1
                 continue
-            sets[shape.name if shape and _is_task(row) else ""] += 1
-            rows += parse_sft_row(row, train_on, left_out)
-            unclear |= {name: place for name, good in list_marks(row) if good is None and name not in unclear}
-            thoughts |= _list_thought_fields(row)
+
+            findings.sets[set_format.name if set_format and _is_task(row) else ""] += 1
+            rows += parse_sft_row(row, train_on, findings.left_out)
+            for name, is_good in list_marks(row):
+                if is_good is None:
+                    findings.unclear_marks.setdefault(name, place)
+            findings.thought_fields |= _list_thought_fields(row)
         except BadInput as e:
             raise BadInput(f"{path}, {place}: {e}") from e
-    report_sets(path, sets)
-    if thoughts:
-        _log.info("%s: the thoughts in %s are learnt with their answers", path, " and ".join(sorted(thoughts)))
-    for name, place in unclear.items():
-        _log.warning(
-            '%s, %s: "%s" may say how good an answer is, but haloforge does not understand its value and trains on '
-            'such rows. Remove the bad ones, or mark them with "label": false',
-            *(path, place, name),
-        )
-    for what, times in left_out.items():
-        _log.warning("%s: %s is not trained on (in %d of the rows)", path, what, times)
+    findings.report(path)
+
     if not evaluation_data:
-        refuse_evaluation_data(marked if rows else max(marked, measured), count, path, "train_on_evaluation_data")
-    if not rows and count:
-        raise BadInput(f"training data {path} has no rows to learn from; left out: {'; '.join(left_out)}")
+        refused = findings.marked if rows else max(findings.marked, findings.measured)
+        refuse_evaluation_data(refused, findings.rows, path, "train_on_evaluation_data")
+    if not rows and findings.rows:
+        raise BadInput(f"training data {path} has no rows to learn from; left out: {'; '.join(findings.left_out)}")
     if not rows:
         raise BadInput(f"training data {path} has no rows; {EXPECTED_FORMS}")
     return rows
+
+
+def _is_marked_for_evaluation(row: Row) -> bool:
+    metadata = row.get("metadata")
+    return bool(row.get(EVALUATION_KEY) or (isinstance(metadata, dict) and metadata.get(EVALUATION_KEY)))
+
+
+def _add_sql_schema(row: Row, folder: Path) -> Row:
+    """Return a SQL task with the schema in its prompt, as RAFT asks it. Any other row stays as it is."""
+    written_answer_fields = (*CONVERSATION_FIELDS, *_PAIRS.keys() - {"reference"})
+    if not is_sql_row(row) or read_first_field(row, written_answer_fields):
+        return row
+
+    row = format_prompt_row(parse_task(row, folder))
+    row.pop("query", None)
+    return row
 
 
 def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | None = None) -> Iterator[SftRow]:
@@ -175,31 +220,45 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
         BadInput: the row has none of the known formats.
     """
     left_out = Counter() if left_out is None else left_out
-    if bad := next((name for name, good in list_marks(row) if good is False), None):
-        left_out[f'an answer that "{bad}" marks as bad'] += 1
-        return
-    if not any(name in row for name in _CONTENT_FIELDS):  # tries capitalised names, such as Question and Response
-        row = {key.lower(): value for key, value in row.items()} if any(key.lower() in _PAIRS for key in row) else row
+    for name, is_good in list_marks(row):
+        if is_good is False:
+            left_out[f'an answer that "{name}" marks as bad'] += 1
+            return
+
+    has_known_field = any(name in row for name in _CONTENT_FIELDS)
+    if not has_known_field and any(key.lower() in _PAIRS for key in row):  # such as Question and Response
+        row = {key.lower(): value for key, value in row.items()}
+
     if row.get("tests_kind") == "project" and row.get("reference"):
         task = parse_task(row)
         yield SftRow(task.text, write_reference_answer(task), task.before, task.form)
         return
-    row = _read_task(row) if _is_task(row) else row
+    if _is_task(row):
+        row = _read_task(row)
+
     used, messages = _parse_conversation(row)
-    thought = next((name for name in THOUGHT_FIELDS if str(row.get(name)).lower() not in _SWITCHES), None)
-    if thought and messages[-1].role == "assistant" and not _repeats(row[thought], messages):
-        messages = (*messages[:-1], messages[-1]._replace(text=add_thought(messages[-1].text, row[thought])))
-    left_out.update(
-        f'"{name}"'
-        for name in _CONTENT_FIELDS
-        if row.get(name) and name not in used and not _repeats(row[name], messages)
-    )
+    messages = _add_thought_field(row, messages)
+    for name in _CONTENT_FIELDS:
+        if row.get(name) and name not in used and not _repeats(row[name], messages):
+            left_out[f'"{name}"'] += 1
+
     if row.get("weight") in (0, "0"):
         left_out["a row with weight 0"] += 1
     elif used == ["text"]:
-        yield SftRow(None, messages[0].text)
+        yield SftRow(prompt=None, completion=messages[0].text)
     else:
-        yield from (_add_prefill(one, row) for one in _list_answers(messages, " and ".join(used), train_on, left_out))
+        for answer in _list_answers(messages, " and ".join(used), train_on, left_out):
+            yield _add_prefill(answer, row)
+
+
+def _add_thought_field(row: Row, messages: tuple[_Message, ...]) -> tuple[_Message, ...]:
+    """Add the reasoning trace that the row has in a field of its own to the last answer, unless it is there already."""
+    name = next((name for name in THOUGHT_FIELDS if str(row.get(name)).lower() not in _SWITCHES), None)
+    if not name or messages[-1].role != "assistant" or _repeats(row[name], messages):
+        return messages
+
+    *earlier, answer = messages
+    return (*earlier, answer._replace(text=add_thought(answer.text, row[name])))
 
 
 def _add_prefill(answer: SftRow, row: Row) -> SftRow:
@@ -212,52 +271,67 @@ def _add_prefill(answer: SftRow, row: Row) -> SftRow:
 
 def _list_thought_fields(row: Row) -> set[str]:
     """Return the fields in which the row's messages have reasoning traces."""
-    messages = [one for value in row.values() if is_conversation(value) for one in value]
-    return {name for message in messages for name in THOUGHT_FIELDS if message.get(name)}
+    names = set()
+    for conversation in filter(is_conversation, row.values()):
+        for message in conversation:
+            names |= {name for name in THOUGHT_FIELDS if message.get(name)}
+    return names
 
 
 def _list_answers(
     whole: tuple[_Message, ...], name: str, train_on: TrainOn, left_out: Counter[str]
 ) -> Iterator[SftRow]:
+    """Yield a row for each answer of a conversation that is trained on. `name` names its fields in an error."""
     first = next((number for number, turn in enumerate(whole) if turn.role == "user"), 0)
     preamble = [turn for turn in whole[:first] if turn.role != "assistant"]  # a greeting has no question
     messages = _join_answers((*preamble, *whole[first:]))
+
+    def has_question(number: int) -> bool:
+        is_follow_up = number > first + 1
+        return is_follow_up or not _NO_QUESTION.fullmatch(messages[number - 1].text)
+
+    # Each list narrows the one before it, and the user is told of every step that loses something.
     replies = [number for number, turn in enumerate(messages) if turn.role == "assistant"]
-    answers = [number for number in replies if number and messages[number - 1].role == "user"]
-    meant = [number for number in answers if messages[number].weight]
-    written = [number for number in meant if messages[number].text.strip()]
-    full = [number for number in written if number > first + 1 or not _NO_QUESTION.fullmatch(messages[number - 1].text)]
+    answers = [number for number in replies if number > 0 and messages[number - 1].role == "user"]
+    weighted = [number for number in answers if messages[number].weight]
+    written = [number for number in weighted if messages[number].text.strip()]
+    usable = [number for number in written if has_question(number)]
     if not answers:
         raise BadInput(f"{name}: there is no answer of the assistant to learn")
+
     weights = {turn.weight for turn in whole if turn.role == "assistant"}
     lost = {
-        "an empty answer": len(meant) > len(written),
-        "an answer to a question without a word": len(written) > len(full),
+        "an empty answer": len(weighted) > len(written),
+        "an answer to a question without a word": len(written) > len(usable),
         "an answer marked with weight 0 or train false": 0 in weights,
         "a weight other than 0 and 1 (its answer counts as 1)": bool(weights - {0, 1, None}),
         "an answer that follows no question": len(preamble) < first or len(replies) > len(answers),
         "a question without an answer": messages[-1].role == "user",
     }
     left_out.update(what for what, is_so in lost.items() if is_so)
-    for number in full if train_on == "all" else full[-1:]:
+
+    trained = usable if train_on == "all" else usable[-1:]
+    for number in trained:
         before = tuple(Turn(turn.role, turn.text) for turn in messages[: number - 1])
         yield SftRow(messages[number - 1].text, messages[number].text, before)
 
 
 def _is_task(row: Row) -> bool:
     """Tell whether the row needs its dataset's own reader. LeetCodeDataset's `prompt`, for one, is test code."""
-    shape = find_set_format(row)
-    if shape is None or read_first_field(row, CONVERSATION_FIELDS):
+    set_format = find_set_format(row)
+    if set_format is None or read_first_field(row, CONVERSATION_FIELDS):
         return False
-    return shape.name == "LeetCodeDataset" or _find_pair(row) is None
+    return set_format.name == "LeetCodeDataset" or _find_pair(row) is None
 
 
 def _read_task(row: Row) -> Row:
     """Convert a task of a public dataset to a question with its reference answer."""
     task = name_function(parse_task(row))
     asked = {"prompt": [*format_messages(task.before), {"role": "user", "content": task.text}]}
-    if name := read_first_field(row, ("response", "completion")):
-        return {**asked, "completion": row[name]}
+    answer_field = read_first_field(row, ("response", "completion"))
+    if answer_field:
+        return {**asked, "completion": row[answer_field]}
+
     task = add_solution(task)
     if task.reference is None and not row.keys() & {"solutions", "canonical_solution"}:
         raise BadInput(f'the row is a task of {task.origin.set_name} without an answer to learn; add "reference"')
@@ -268,8 +342,13 @@ def _read_task(row: Row) -> Row:
 
 def _find_pair(row: Row) -> tuple[str, str] | None:
     """Return the names of the row's question and answer fields."""
-    pairs = ((read_first_field(row, names), answer) for answer, names in _PAIRS.items() if row.get(answer) is not None)
-    return next(((question, answer) for question, answer in pairs if question), None)
+    for answer, question_names in _PAIRS.items():
+        if row.get(answer) is None:
+            continue
+        question = read_first_field(row, question_names)
+        if question:
+            return question, answer
+    return None
 
 
 def _choose_question(row: Row, first: str, answer: str) -> str:
@@ -279,6 +358,7 @@ def _choose_question(row: Row, first: str, answer: str) -> str:
         return first
     if answer == "response" and all(row.get(name) for name in ("instruction", "seed")):
         return "instruction"  # in self-oss-instruct, `prompt` is the text from which the row was generated
+
     for name in _QUESTIONS:
         other = row[name].strip() if isinstance(row.get(name), str) else ""
         if other not in asked and asked.strip() not in other:
@@ -293,32 +373,29 @@ def _repeats(value: object, messages: tuple[_Message, ...]) -> bool:
     """Tell whether a field merely repeats a part of the conversation, or all of it as one text."""
     if not isinstance(value, str):
         return False
-    return any(value.strip() in turn.text for turn in messages) or all(turn.text.strip() in value for turn in messages)
+    is_part = any(value.strip() in turn.text for turn in messages)
+    return is_part or all(turn.text.strip() in value for turn in messages)
 
 
 def _parse_conversation(row: Row) -> tuple[list[str], tuple[_Message, ...]]:
     """Return the fields that were used, and their messages. A plain text becomes one message."""
     system = next((name for name in _SYSTEM if row.get(name)), None)
     preamble = (_Message("system", read_text_field(row, system) or ""),) if system else ()
-    if name := read_first_field(row, CONVERSATION_FIELDS):
-        messages = _parse_messages(_list(row[name]), name)
-        return [name], messages if messages[0].role == "system" else (*preamble, *messages)
-    if pair := _find_pair(row):
-        question, answer = used = [_choose_question(row, *pair), pair[1]]
-        asked = tuple(turn._replace(weight=None) for turn in _parse_side(row, question, "user"))
-        messages = _parse_side(row, answer, "assistant")
-        if asked[-1].role == "assistant":  # the prompt ends with a prefill
-            asked, messages = asked[:-1], (messages[0]._replace(text=asked[-1].text + messages[0].text), *messages[1:])
-        if answer == "reference" and "```" not in messages[0].text:  # a task's reference answer is bare code
-            messages = (_Message("assistant", f"```{row.get('language') or ''}\n{messages[0].text.rstrip()}\n```"),)
-        if question in ("instruction", "prompt") and row.get("input") and asked:  # Alpaca
-            asked = (*asked[:-1], _Message("user", f"{asked[-1].text}\n\n{read_text_field(row, 'input')}"))
-            used.append("input")
-        history = tuple(_parse_history(row.get("history") or []))
-        systems = [turn for turn in (*history[:1], *asked[:1]) if turn.role == "system"]
-        others = [turn for turn in (*history, *asked) if turn not in systems]
-        return [*used, "history"], (*(systems or preamble), *others, *messages)
-    if plain := read_text_field(row, "text"):
+
+    name = read_first_field(row, CONVERSATION_FIELDS)
+    if name:
+        messages = _parse_messages(_decode_conversation(row[name]), name)
+        if messages[0].role != "system":
+            messages = (*preamble, *messages)
+        return [name], messages
+
+    pair = _find_pair(row)
+    if pair:
+        question, answer = pair
+        return _parse_pair(row, _choose_question(row, question, answer), answer, preamble)
+
+    plain = read_text_field(row, "text")
+    if plain:
         name = read_first_field(row, ("prompt", "instruction", "question"))
         if name and str(row[name]).strip() not in plain:
             raise BadInput(
@@ -326,7 +403,35 @@ def _parse_conversation(row: Row) -> tuple[list[str], tuple[_Message, ...]]:
                 f'answer, call it "completion"; if it is all there is to learn, remove "{name}"'
             )
         return ["text"], (_Message("user", plain),)
+
     raise BadInput(f"the row has {', '.join(map(shorten, row)) or 'nothing'}; {EXPECTED_FORMS}")
+
+
+def _parse_pair(
+    row: Row, question: str, answer: str, preamble: tuple[_Message, ...]
+) -> tuple[list[str], tuple[_Message, ...]]:
+    """Parse a row with the fields `question` and `answer`. `preamble` is used if it has no other system message."""
+    used = [question, answer]
+    asked = [turn._replace(weight=None) for turn in _parse_side(row, question, "user")]
+    answered = list(_parse_side(row, answer, "assistant"))
+
+    if asked[-1].role == "assistant":  # the prompt ends with a prefill
+        prefill = asked.pop()
+        answered[0] = answered[0]._replace(text=prefill.text + answered[0].text)
+    if answer == "reference" and "```" not in answered[0].text:  # a task's reference answer is bare code
+        language = row.get("language") or ""
+        answered = [_Message("assistant", f"```{language}\n{answered[0].text.rstrip()}\n```")]
+    if question in ("instruction", "prompt") and row.get("input") and asked:  # Alpaca
+        asked[-1] = _Message("user", f"{asked[-1].text}\n\n{read_text_field(row, 'input')}")
+        used.append("input")
+
+    history = list(_parse_history(row.get("history") or []))
+    used.append("history")
+
+    # A system message at the head of the history or of the question moves to the front.
+    systems = [turn for turn in history[:1] + asked[:1] if turn.role == "system"]
+    others = [turn for turn in history + asked if turn not in systems]
+    return used, (*(systems or preamble), *others, *answered)
 
 
 def _parse_history(value: object) -> Iterator[_Message]:
@@ -335,17 +440,21 @@ def _parse_history(value: object) -> Iterator[_Message]:
     if is_conversation(pairs):
         yield from _parse_messages(pairs, "history")
         return
-    if not isinstance(pairs, list) or not all(
-        isinstance(pair, list) and len(pair) == 2 and all(isinstance(text, str) for text in pair) for pair in pairs
-    ):
+
+    if not isinstance(pairs, list) or not all(map(_is_text_pair, pairs)):
         raise BadInput(f"history is {shorten(value)}; expected a list of [question, answer]")
     for question, answer in pairs:
-        yield from (_Message("user", question), _Message("assistant", answer))
+        yield _Message("user", question)
+        yield _Message("assistant", answer)
+
+
+def _is_text_pair(value: object) -> bool:
+    return isinstance(value, list) and len(value) == 2 and all(isinstance(text, str) for text in value)
 
 
 def _parse_side(row: Row, name: str, role: str) -> tuple[_Message, ...]:
     """Parse a question or an answer, which is a text or a list of messages in TRL's format."""
-    value = _list(row[name])
+    value = _decode_conversation(row[name])
     if is_conversation(value):
         return _parse_messages(value, name)
     if not isinstance(value, str):
@@ -358,18 +467,20 @@ def _unwrap(message: _Message) -> tuple[_Message, ...]:
     if message.role == "assistant":
         return (message._replace(text=remove_end_mark(message.text)),)
     turns = unwrap_prompt(message.text) if message.role == "user" else ()
-    return tuple(_Message(turn.role, turn.text, None) for turn in turns) or (message,)
+    return tuple(_Message(turn.role, turn.text, weight=None) for turn in turns) or (message,)
 
 
-def _list(value: object) -> object:
+def _decode_conversation(value: object) -> object:
+    """Return the list of messages that a text spells out, or else the value as it is."""
     found = parse_structure(value) if isinstance(value, str) else value
     return found if is_conversation(found) else value
 
 
 def _parse_messages(value: Any, name: str) -> tuple[_Message, ...]:
-    turns = parse_turns(value, name)
-    messages = (_Message(turn.role, turn.text, read_weight(one)) for turn, one in zip(turns, value, strict=True))
-    return tuple(part for one in messages for part in _unwrap(one))
+    messages: list[_Message] = []
+    for turn, written in zip(parse_turns(value, name), value, strict=True):
+        messages += _unwrap(_Message(turn.role, turn.text, read_weight(written)))
+    return tuple(messages)
 
 
 def _join_answers(messages: tuple[_Message, ...]) -> tuple[_Message, ...]:
@@ -378,7 +489,8 @@ def _join_answers(messages: tuple[_Message, ...]) -> tuple[_Message, ...]:
     for turn in messages:
         if joined and turn.role == joined[-1].role == "assistant":
             both = (joined.pop(), turn)
-            kept = [one for one in both if one.weight] or both
-            turn = kept[0]._replace(text="\n\n".join(one.text for one in kept if one.text.strip()))
+            kept = [message for message in both if message.weight] or both
+            text = "\n\n".join(message.text for message in kept if message.text.strip())
+            turn = kept[0]._replace(text=text)
         joined.append(turn)
     return tuple(joined)

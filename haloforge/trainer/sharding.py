@@ -27,9 +27,12 @@ def shard_base(model: Any, device: torch.device) -> None:
     lists = [module for module in decoder.modules() if isinstance(module, torch.nn.ModuleList)]
     if not lists:
         raise BadInput(f"training.shard finds no list of layers in {type(model).__name__}: leave it out")
-    for layer in max(lists, key=lambda one: sum(weight.numel() for weight in one.parameters())):
+
+    layers = max(lists, key=lambda modules: sum(weight.numel() for weight in modules.parameters()))
+    for layer in layers:
         fully_shard(layer, mesh=mesh)
     model.to(device)
+
     whole = {weight for weight in decoder.parameters() if not isinstance(weight, DTensor)}
     fully_shard(decoder, mesh=mesh, ignored_params=whole)  # as FSDP's root, the decoder prefetches the next layer
 
@@ -68,4 +71,6 @@ def count_held_bytes(model: Any) -> tuple[int, int]:
     """Return the bytes of the frozen weights that this rank holds, and the bytes of all frozen weights."""
     frozen = [weight for weight in model.parameters() if not weight.requires_grad]
     held = (weight.to_local() if isinstance(weight, DTensor) else weight for weight in frozen)
-    return sum(one.nbytes for one in held), sum(one.numel() * one.element_size() for one in frozen)
+    held_bytes = sum(shard.nbytes for shard in held)
+    all_bytes = sum(weight.numel() * weight.element_size() for weight in frozen)
+    return held_bytes, all_bytes

@@ -49,14 +49,17 @@ class LeanTrainer(SFTTrainer):
     def __init__(self, model: Any, **arguments: Any) -> None:
         trained = [(weight, weight.data) for weight in model.parameters() if weight.requires_grad]
         super().__init__(model=model, **arguments)
+
         # TRL casts a quantised model's adapter to bfloat16, in which most steps are too small to change a weight.
         for weight, before in trained:
             if weight.dtype != before.dtype:
                 weight.data = before
+
         self.model_accepts_loss_kwargs = True  # makes the Trainer count each step's tokens for any model
         self.remove_callback(PrinterCallback)
         self._clipped_tokens: Any = 0  # it becomes a tensor, so that no pass waits for a GPU
         self._counted_tokens = 0
+
         self.ranks = self.accelerator.num_processes
         self.dealer = BatchDealer(self.accelerator.process_index, self.ranks, self.args.gradient_accumulation_steps)
         if self.ranks > 1:
@@ -66,18 +69,25 @@ class LeanTrainer(SFTTrainer):
         """Send nothing. TRL would report every trainer that is built."""
 
     def training_step(self, model: Any, inputs: Any, num_items_in_batch: Any = None) -> Any:
+        """Accumulate the gradients of this rank's share of a batch, in passes that fit in memory, and return its loss.
+
+        `num_items_in_batch` is the number of labels in the whole optimizer step.
+        """
+        # The ranks' gradients are averaged, not summed, so each divides by its part of the tokens only.
         tokens = num_items_in_batch / self.ranks if self.ranks > 1 else num_items_in_batch
 
-        def one_pass(batch: Any) -> Any:
+        def run_pass(batch: Any) -> Any:
             return super(LeanTrainer, self).training_step(model, batch, tokens)
 
-        loss = torch.zeros((), device=self.args.device)
         if self.passes.in_lockstep:
             shares = self.dealer.take_equal_share(inputs, self.passes.tokens)
         else:
             shares = self.dealer.take_share(inputs)
+
+        loss = torch.zeros((), device=self.args.device)
         for share in shares:
-            loss += self.passes.run(one_pass, share, self.state.global_step, model.zero_grad)
+            loss += self.passes.run(run_pass, share, self.state.global_step, model.zero_grad)
+
         if self.ranks > 1 and self.accelerator.sync_gradients:
             average_gradients(self.accelerator, model)
         return loss
@@ -103,7 +113,8 @@ class LeanTrainer(SFTTrainer):
 
     def _has_many_logits(self, predictions: Predictions) -> bool:
         limit = DENSE_LOGITS_LIMIT if predictions.targets.device.type == "cpu" else MAX_DENSE_LOGITS_ON_GPU
-        return len(predictions.targets) * int(self.model.config.get_text_config().vocab_size) > limit
+        vocabulary_size = int(self.model.config.get_text_config().vocab_size)
+        return len(predictions.targets) * vocabulary_size > limit
 
     def _save(self, output_dir: str | None = None, state_dict: Any = None) -> None:
         assert output_dir is not None
@@ -125,21 +136,29 @@ class LeanTrainer(SFTTrainer):
     def compute_loss(
         self, model: Any, inputs: Any, return_outputs: bool = False, num_items_in_batch: Any = None
     ) -> Any:
+        """Return a pass's part of the step's loss, which is a mean over all completion tokens of the step.
+
+        In the shapes, K counts the pass's labels, P the predictions that they need, and V the vocabulary.
+        """
         predictions = plan_predictions(model, inputs, self.image_encoder)
-        if "images" not in inputs and (self.always_tiles or self._has_many_logits(predictions)):
-            logprobs = _compute_tiled_logprobs(model, predictions)
+        uses_tiles = "images" not in inputs and (self.always_tiles or self._has_many_logits(predictions))
+        if uses_tiles:
+            logprobs = _compute_tiled_logprobs(model, predictions)  # (P,)
         else:
-            logits = compute_logits(model, predictions)
-            logprobs = -torch.nn.functional.cross_entropy(logits, predictions.targets, reduction="none")
-        logprobs = logprobs if predictions.by_label is None else logprobs[predictions.by_label]
-        has_label = inputs["labels"] != IGNORED_LABEL
-        of_labels = {name: inputs[name][has_label] for name in ("weights", "sampled_logprobs") if name in inputs}
-        losses = self.loss(logprobs, **of_labels)
+            logits = compute_logits(model, predictions)  # (P, V)
+            logprobs = -torch.nn.functional.cross_entropy(logits, predictions.targets, reduction="none")  # (P,)
+        if predictions.by_label is not None:
+            logprobs = logprobs[predictions.by_label]  # (K,)
+
+        has_label = inputs["labels"] != IGNORED_LABEL  # (rows, tokens)
+        per_label = {name: inputs[name][has_label] for name in ("weights", "sampled_logprobs") if name in inputs}
+        losses = self.loss(logprobs, **per_label)
         if losses.clipped is not None:
             self._clipped_tokens += losses.clipped
             self._counted_tokens += len(logprobs)
 
-        loss = losses.total / (has_label.sum() if num_items_in_batch is None else num_items_in_batch)
+        step_tokens = has_label.sum() if num_items_in_batch is None else num_items_in_batch
+        loss = losses.total / step_tokens
         if not torch.isfinite(loss):
             raise LossNotFinite(
                 f"loss is {loss.item()} at optimizer step {self.state.global_step + 1}: lower training.learning_rate, "
@@ -151,11 +170,13 @@ class LeanTrainer(SFTTrainer):
 def _compute_tiled_logprobs(model: Any, predictions: Predictions) -> Any:
     """Return the targets' log-probabilities (P,) from TRL's fused output head, which never holds all logits."""
 
-    def pick(_module: Any, _args: Any, output: Any) -> None:
-        output.last_hidden_state = output.last_hidden_state[predictions.places][None]
+    def keep_predicting_positions(_module: Any, _args: Any, output: Any) -> None:
+        hidden = output.last_hidden_state  # (rows, tokens, hidden)
+        output.last_hidden_state = hidden[predictions.places][None]  # (1, P, hidden)
 
-    with unwrap_adapter(model).base_model.register_forward_hook(pick):
-        return model(**predictions.inputs, shift_labels=predictions.targets[None], fused_lm_head=True).log_probs[0]
+    with unwrap_adapter(model).base_model.register_forward_hook(keep_predicting_positions):
+        output = model(**predictions.inputs, shift_labels=predictions.targets[None], fused_lm_head=True)
+    return output.log_probs[0]
 
 
 @contextlib.contextmanager

@@ -25,8 +25,13 @@ from haloforge.progress.terminal import summarise_error
 log = logging.getLogger("haloforge")
 
 LOST_WORKER_ERRORS = (
-    *(exceptions.RayActorError, exceptions.ActorUnschedulableError, exceptions.TaskUnschedulableError),
-    *(exceptions.WorkerCrashedError, exceptions.NodeDiedError, exceptions.ObjectLostError, exceptions.OutOfMemoryError),
+    exceptions.RayActorError,
+    exceptions.ActorUnschedulableError,
+    exceptions.TaskUnschedulableError,
+    exceptions.WorkerCrashedError,
+    exceptions.NodeDiedError,
+    exceptions.ObjectLostError,
+    exceptions.OutOfMemoryError,
     exceptions.GetTimeoutError,
 )
 """Ray raises these when a process or a node is gone, or does not answer."""

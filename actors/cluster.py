@@ -124,11 +124,14 @@ class Cluster:
         deadline = time.monotonic() + GPU_TIMEOUT_S
         told = None
         while (free := sum(node.gpus for node in self.nodes)) < count:
-            lack = f"{key} asks for {count} GPU{'s' * (count > 1)}, but Ray counts {free} free"
+            unit = "GPUs" if count > 1 else "GPU"
+            lack = f"{key} asks for {count} {unit}, but Ray counts {free} free"
             if not self.can_grow or time.monotonic() >= deadline:
                 raise BadInput(f"{lack}: run `haloforge doctor` on the machine with the GPU, or change that setting")
             if lack != told:
-                log.warning("%s: waiting for a worker, at most %.0f minutes", told := lack, GPU_TIMEOUT_S / 60)
+                log.warning("%s: waiting for a worker, at most %.0f minutes", lack, GPU_TIMEOUT_S / 60)
+                told = lack
+
             await asyncio.sleep(1)
             self.nodes = tuple(map(self.adopt, await asyncio.to_thread(list_settled_nodes)))
 
@@ -159,6 +162,7 @@ def connect(
         "log_to_driver": debug,  # the actors' own output, such as vLLM's log
         "logging_level": "INFO" if debug else "ERROR",
     }
+
     if joined:
         if address:
             check_answers(address, "cluster.address" if settings.address else "RAY_ADDRESS")
@@ -169,17 +173,24 @@ def connect(
         if not paths.is_in_job():
             options["runtime_env"] = _build_code_environment()
     elif kept:
-        options["address"] = address = kept.address
+        address = kept.address
+        options["address"] = address
     else:
         _warn_of_running_head()
         if settings.dashboard_port:
             check_port_free(settings.dashboard_port)
             options["dashboard_port"] = settings.dashboard_port
-    context = _init(options, address or "the job's own cluster") if joined or kept else _start_local(options)
+
+    if joined or kept:
+        context = _init(options, address or "the job's own cluster")
+        how = "using the running cluster" if joined else "shared by the steps"
+    else:
+        context = _start_local(options)
+        how = "started here"
     gc.set_threshold(GC_THRESHOLD)
+
     try:
         dashboard = f"http://{context.dashboard_url}" if context.dashboard_url else None
-        how = "using the running cluster" if joined else "shared by the steps" if kept else "started here"
         log.info("Ray: %s; dashboard: %s", how, dashboard or "none")
         with translate_ray_errors():
             if kept:
@@ -202,7 +213,8 @@ def _warn_of_running_head() -> None:
             log.warning(
                 "a Ray cluster runs at %s, but this command starts a second Ray, without that one's other machines: "
                 "to use the cluster, put RAY_ADDRESS=%s before the command",
-                *(head, head),
+                head,
+                head,
             )
 
 

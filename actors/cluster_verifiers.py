@@ -53,18 +53,22 @@ async def start_verifiers(
     arguments = {name: value for name, value in settings.items() if name != "max_workers"}
     with connect(f"verify-{secrets.token_hex(4)}", ClusterBlock(address=resolve_address(address))) as cluster:
         surveyed = await survey_cluster(cluster, kind, arguments, languages)
-        if all(one.lacks for one in surveyed):
-            raise MissingTool("no node can verify: " + "; ".join(f"{one.node}: {one.lacks}" for one in surveyed))
-        free = [0 if one.lacks else one.node.free_cpus for one in surveyed]
+        if all(survey.lacks for survey in surveyed):
+            reasons = "; ".join(f"{survey.node}: {survey.lacks}" for survey in surveyed)
+            raise MissingTool(f"no node can verify: {reasons}")
+
+        free = [0 if survey.lacks else survey.node.free_cpus for survey in surveyed]
         count = min(settings.get("max_workers", sum(free)), sum(free))
         if count < 1:
             raise BadInput("no node that can verify has a free CPU; wait until one has, or leave --cluster out")
+
         places = spread_verifiers(count, free)
         pool = VerifierPool([cluster.nodes[i] for i in places], kind, arguments)
         await pool.start()
         for i, node in enumerate(cluster.nodes):
             log.info("verifiers on %s: %d", node, places.count(i))
         pool.fingerprints |= {cluster.nodes[i].ip: surveyed[i].fingerprint for i in sorted(places)}
+
         async with admit_joining_nodes(cluster, pool, languages, settings.get("max_workers")):
             yield pool
 
@@ -73,7 +77,10 @@ async def run_self_tests(address: str) -> list[tuple[str, str, list[SelfTestResu
     """Run the verifiers' self-test on each node, and return its name, sandbox level (or error) and results."""
     with connect(f"verifiers-{secrets.token_hex(4)}", ClusterBlock(address=resolve_address(address))) as cluster:
         asked = (ask_node(node, run_self_test, timeout_s=SELF_TEST_TIMEOUT_S) for node in cluster.nodes)
-        return [
-            (str(node), *(answer if isinstance(answer, tuple) else (answer, [])))
-            for node, answer in zip(cluster.nodes, await asyncio.gather(*asked), strict=True)
-        ]
+        answers = await asyncio.gather(*asked)
+
+        outcomes = []
+        for node, answer in zip(cluster.nodes, answers, strict=True):
+            level, results = answer if isinstance(answer, tuple) else (answer, [])
+            outcomes.append((str(node), level, results))
+        return outcomes

@@ -44,7 +44,8 @@ class EngineOrder:
         return RayGenerator(self.settings, place, self.env, number, is_kept)
 
     def serves(self, other: EngineOrder) -> bool:
-        ours, theirs = ((one.node.id, one.cpus, one.gpus, one.env, one.weights) for one in (self, other))
+        ours = (self.node.id, self.cpus, self.gpus, self.env, self.weights)
+        theirs = (other.node.id, other.cpus, other.gpus, other.env, other.weights)
         return ours == theirs and can_stand_in(self.settings, other.settings)
 
 

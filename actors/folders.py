@@ -20,7 +20,9 @@ def list_files(folder: Path) -> list[str]:
 
 def read_folder(folder: Path, names: Iterable[str] | None = None) -> Iterator[FileChunk]:
     """Yield the named files of a folder, or all, in chunks of at most CHUNK_BYTES. An empty file gives one chunk."""
-    for name in list_files(folder) if names is None else names:
+    if names is None:
+        names = list_files(folder)
+    for name in names:
         with (folder / name).open("rb") as stream:
             chunk = stream.read(CHUNK_BYTES)
             yield name, chunk

@@ -91,84 +91,136 @@ async def plan_cluster(
     placement = config.placement
     if cluster.can_grow and placement.mode in ("shared", "sleep", "split"):
         await cluster.wait_for_gpus(2 if placement.mode == "split" and trains else 1, f"placement {placement.mode}")
-    usual = next((node for node in cluster.nodes if node.gpus and placement.mode != "cpu"), cluster.here)
-    generator = cluster.node(placement.generator_node, "placement.generator_node", usual)
-    trainer = cluster.node(placement.trainer_node, "placement.trainer_node", generator) if trains else generator
+    generator, trainer = _choose_nodes(cluster, config, trains)
+
     languages = languages_of(task for task in prompts if not task.place)  # a mined project has its own tools
     surveyed = await survey_cluster(cluster, config.verifier.type, build_verifier_arguments(config), languages)
-    by_node = {one.node: one for one in surveyed}
-    for role, node in (("generator", generator), *([("trainer", trainer)] if trains else [])):
-        check_packages(role, by_node[node])
+    by_node = {survey.node: survey for survey in surveyed}
+    check_packages("generator", by_node[generator])
+    if trains:
+        check_packages("trainer", by_node[trainer])
+
+    # The GPUs of the first engine and of the trainer.
     builds = by_node[generator].description["builds"]
     gpus = GpuPlan("cpu")
-    engine_gpus = tuple[Gpu, ...]()
+    engine_gpus: tuple[Gpu, ...] = ()
     if placement.mode != "cpu":
         engine_gpus = _usable_gpus(placement.mode, generator, builds)
         torch = {"torch": by_node[trainer].description["builds"]["torch"]}
         trainer_gpus = None if trainer is generator else _usable_gpus(placement.mode, trainer, torch)
-        engine_device = detect_node_device(cluster, generator, bool(engine_gpus))
         trains_on_gpu = bool(engine_gpus if trainer_gpus is None else trainer_gpus)
-        sized = apply_device_formats(config, engine_device, detect_node_device(cluster, trainer, trains_on_gpu))
+        sized = apply_device_formats(
+            config,
+            detect_node_device(cluster, generator, bool(engine_gpus)),
+            detect_node_device(cluster, trainer, trains_on_gpu),
+        )
         ram = read_memory_bytes(Path("/"), "MemTotal") if generator is trainer is cluster.here else None
         gpus = Sizing(sized, model_dir, prompt_tokens, engine_gpus, trainer_gpus, trains, ram, sizes).plan_and_warn()
-    if gpus.mode == "cpu":
-        if config.cluster.gpus:
-            raise BadInput(
-                f"cluster.gpus is {config.cluster.gpus}, but the run would use the CPUs of {generator}: check "
-                "`placement`, and `haloforge doctor` there, or set cluster.gpus: 0"
-            )
-        require_cpu_engine(placement.mode, str(generator), builds)
-        warn_of_idle_settings(config, ON_A_CPU)
-    devices = [detect_node_device(cluster, node, gpus.mode != "cpu") for node in (generator, trainer)]
-    engines = [(cluster.nodes.index(generator), gpus)]
-    if trains and (config.generation.engines or len(cluster.nodes) > 1 or generator.gpus > 1):
-        sizing = Sizing(apply_device_formats(config, *devices), model_dir, prompt_tokens, engine_gpus, prompts=sizes)
-        rooms = [_measure_room(cluster, one, devices[0]) for one in surveyed]
-        engines = place_engines(config, sizing.need, gpus, rooms, engines[0][0], cluster.nodes.index(trainer))
-    extra = tuple((cluster.nodes[n], share) for n, share in engines[1:])
-    one_thread = 1 if gpus.mode == "cpu" and _is_narrow(model_dir) else None
+
+    on_gpu = gpus.mode != "cpu"
+    if not on_gpu:
+        _check_cpu_run(config, generator, builds)
+    engine_device = detect_node_device(cluster, generator, on_gpu)
+    trainer_device = detect_node_device(cluster, trainer, on_gpu)
+
+    # Further engines. `place_engines` and `plan_cpus` name a node by its index in the cluster.
+    generator_index = cluster.nodes.index(generator)
+    extra_places: Sequence[tuple[int, GpuPlan]] = []
+    may_have_more_engines = config.generation.engines or len(cluster.nodes) > 1 or generator.gpus > 1
+    if trains and may_have_more_engines:
+        sized = apply_device_formats(config, engine_device, trainer_device)
+        sizing = Sizing(sized, model_dir, prompt_tokens, engine_gpus, prompts=sizes)
+        rooms = [_measure_room(cluster, survey, engine_device) for survey in surveyed]
+        places = place_engines(config, sizing.need, gpus, rooms, generator_index, cluster.nodes.index(trainer))
+        extra_places = places[1:]
+    extra_engines = tuple((cluster.nodes[index], share) for index, share in extra_places)
+
+    # The CPUs, of which verifiers get those that the engines leave.
+    one_thread = 1 if not on_gpu and _is_narrow(model_dir) else None
     cpus = plan_cpus(
         [node.free_cpus for node in cluster.nodes],
-        [not one.lacks for one in surveyed],
-        cluster.nodes.index(generator),
+        [not survey.lacks for survey in surveyed],
+        generator_index,
         one_thread or trainer.cpus,
         config.generation.threads or one_thread,
         config.verifiers.count,
-        on_gpu=gpus.mode != "cpu",
-        extra_engines=[n for n, _ in engines[1:]],
+        on_gpu=on_gpu,
+        extra_engines=[index for index, _ in extra_places],
     )
-    places = tuple(cluster.nodes[i] for i in cpus.verifier_nodes)
+    verifiers = tuple(cluster.nodes[index] for index in cpus.verifier_nodes)
+
     log.info("placement: %s", gpus.describe())
     ranks = f" in {config.training.ranks} ranks" if config.training.ranks > 1 else ""
     also = f", trainer on {trainer}{ranks}" if trains else ""
     log.info("generator on %s with %d CPUs%s", generator, cpus.generator_threads, also)
-    for number, (node, share) in enumerate(extra, 1):
+    for number, (node, share) in enumerate(extra_engines, start=1):
         log.info("generator-%d on %s: %s", number, node, share.describe())
     for node in cluster.nodes:
-        log.info("verifiers on %s: %d", node, places.count(node))
-    descriptions = {
-        one.node.ip: {k: one.description[k] for k in ("host", "cpus", "tools", "versions")}
-        for one in surveyed
-        if one.description
-    }
-    fingerprints = {one.node.ip: one.fingerprint for one in surveyed if one.node in places}
-    for notice in formats.list_emulated_formats({"generation.dtype": config.generation.dtype}, devices[0]):
-        log.warning("%s", notice)
-    if trains:
-        emulated = formats.list_emulated_formats({"hardware.bf16": config.hardware.bf16}, devices[1])
-        for notice in (*emulated, *formats.list_slow_quantisation(config, devices[1])):
-            log.warning("%s", notice)
-    config = resolve_targets(apply_gpu_plan(apply_device_formats(config, *devices), gpus), model_dir)
-    trains_in = f", trainer {'bfloat16' if config.hardware.bf16 else 'float32'}" if trains else ""
-    log.info("number formats: engine %s%s", config.generation.dtype, trains_in)
-    length = compute_sequence_limit(config, model_dir, prompt_tokens)
-    images = count_most_images(prompts)
-    await send_images(cluster, {generator, trainer, *places, *dict(extra)}, prompts)
-    return ClusterPlan(
-        *(config, generator, trainer, places, cpus, gpus, length, images, descriptions, fingerprints, extra, prompts),
-        languages,
-        {**devices[0].variables, **devices[1].variables},
+        log.info("verifiers on %s: %d", node, verifiers.count(node))
+    _warn_of_slow_formats(config, engine_device, trainer_device if trains else None)
+
+    config = apply_device_formats(config, engine_device, trainer_device)
+    config = resolve_targets(apply_gpu_plan(config, gpus), model_dir)
+    trainer_dtype = "bfloat16" if config.hardware.bf16 else "float32"
+    log.info("number formats: engine %s%s", config.generation.dtype, f", trainer {trainer_dtype}" if trains else "")
+
+    plan = ClusterPlan(
+        config=config,
+        generator=generator,
+        trainer=trainer,
+        verifiers=verifiers,
+        cpus=cpus,
+        gpus=gpus,
+        max_model_len=compute_sequence_limit(config, model_dir, prompt_tokens),
+        images=count_most_images(prompts),
+        nodes=_describe_nodes(surveyed),
+        verifier_fingerprints={survey.node.ip: survey.fingerprint for survey in surveyed if survey.node in verifiers},
+        extra_engines=extra_engines,
+        prompts=prompts,
+        languages=languages,
+        variables={**engine_device.variables, **trainer_device.variables},
     )
+    await send_images(cluster, {generator, trainer, *verifiers, *dict(extra_engines)}, prompts)
+    return plan
+
+
+def _choose_nodes(cluster: Cluster, config: RaftConfig, trains: bool) -> tuple[Node, Node]:
+    """Return the generator's node and the trainer's. Unless the config names them, both are the first with a GPU."""
+    placement = config.placement
+    usual = next((node for node in cluster.nodes if node.gpus and placement.mode != "cpu"), cluster.here)
+    generator = cluster.node(placement.generator_node, "placement.generator_node", usual)
+    trainer = cluster.node(placement.trainer_node, "placement.trainer_node", generator) if trains else generator
+    return generator, trainer
+
+
+def _check_cpu_run(config: RaftConfig, generator: Node, builds: Mapping[str, str]) -> None:
+    """Raise BadInput if the run must not or cannot use CPUs, and warn of the settings that have no effect there."""
+    if config.cluster.gpus:
+        raise BadInput(
+            f"cluster.gpus is {config.cluster.gpus}, but the run would use the CPUs of {generator}: check "
+            "`placement`, and `haloforge doctor` there, or set cluster.gpus: 0"
+        )
+    require_cpu_engine(config.placement.mode, str(generator), builds)
+    warn_of_idle_settings(config, ON_A_CPU)
+
+
+def _warn_of_slow_formats(config: RaftConfig, engine: Device, trainer: Device | None) -> None:
+    notices = list(formats.list_emulated_formats({"generation.dtype": config.generation.dtype}, engine))
+    if trainer is not None:
+        notices += formats.list_emulated_formats({"hardware.bf16": config.hardware.bf16}, trainer)
+        notices += formats.list_slow_quantisation(config, trainer)
+    for notice in notices:
+        log.warning("%s", notice)
+
+
+def _describe_nodes(surveyed: Sequence[SurveyedNode]) -> dict[str, dict[str, Any]]:
+    descriptions = {}
+    for survey in surveyed:
+        if survey.description:
+            descriptions[survey.node.ip] = {
+                key: survey.description[key] for key in ("host", "cpus", "tools", "versions")
+            }
+    return descriptions
 
 
 def _is_narrow(model_dir: str) -> bool:
@@ -182,16 +234,16 @@ def _measure_room(cluster: Cluster, surveyed: SurveyedNode, first: Device) -> Ma
     """Return the node's resources for extra engines, or none if it cannot compute like the first engine's device."""
     node = surveyed.node
     description = surveyed.description
-    if (
-        not description
-        or description["absent"]
-        or (description["builds"]["vllm"] == "gpu") != first.gpu
-        or (first.gpu and not node.gpus)
-    ):
+    if not description or description["absent"]:
+        return MachineRoom()
+
+    has_gpu_build = description["builds"]["vllm"] == "gpu"
+    if has_gpu_build != first.gpu or (first.gpu and not node.gpus):
         return MachineRoom()
     if first.bf16 and not detect_node_device(cluster, node, first.gpu).bf16:
         log.info("no engine on %s: it does not compute in bfloat16", node)
         return MachineRoom()
+
     try:
         return MachineRoom(get_node_gpus(node) if first.gpu else (), node.free_cpus, description["ram"])
     except BadInput as e:

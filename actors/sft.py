@@ -86,11 +86,11 @@ async def train_in_actor(
     base = job.settings.model_dir
     here = await ensure_base_model(cluster, place.node, base)
     job = replace(job, settings=replace(job.settings, model_dir=here, base_name=base, on_gpu=bool(place.gpus)))
+
     # One thread trains, and others send checkpoints.
     options = {**pin_to_node(place.node), "num_gpus": place.gpus, "max_concurrency": 4}
-    ranks = TrainerRanks(
-        job.settings, options, {**({} if place.gpus else NO_GPU_ENVIRONMENT), **place.env}, place.ranks
-    )
+    env = place.env if place.gpus else {**NO_GPU_ENVIRONMENT, **place.env}
+    ranks = TrainerRanks(job.settings, options, env, place.ranks)
     description = await ranks.start()
 
     async def ensure_on_node(folder: Path, name: str) -> str:
@@ -110,8 +110,10 @@ async def train_in_actor(
 
     adapter = await ensure_on_node(Path(job.adapter_dir), "adapter") if job.adapter_dir else None
     job = replace(job, adapter_dir=adapter)
-    starts = [await ensure_on_node(folder, f"from/{folder.name}") if folder else None for folder in (resume, best)]
-    training = ranks.call_all("train", "sft", job, description["scratch"], *starts)
+    resume_there = await ensure_on_node(resume, f"from/{resume.name}") if resume else None
+    best_there = await ensure_on_node(best, f"from/{best.name}") if best else None
+
+    training = ranks.call_all("train", "sft", job, description["scratch"], resume_there, best_there)
     following = asyncio.create_task(ranks.follow(training, pass_on))
     try:
         report: SftReport = await asyncio.shield(following)
@@ -124,8 +126,8 @@ async def train_in_actor(
 
     await ranks.fetch(report.model_dir, into, f"fetch {into.name}")
     await ranks.call_all("close", "close")
-    for one in ranks.actors:
-        ray.kill(one)
+    for actor in ranks.actors:
+        ray.kill(actor)
     return report
 
 

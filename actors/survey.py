@@ -85,9 +85,10 @@ async def survey_cluster(
     surveyed = await asyncio.gather(
         *(survey_node(node, kind, arguments, languages, code, node is not cluster.here) for node in cluster.nodes)
     )
-    usable = [one for one in surveyed if not one.lacks]
-    for one in usable[1:]:
-        warn_of_other_tools(one, usable[0].fingerprint, languages)
+
+    usable = [survey for survey in surveyed if not survey.lacks]
+    for survey in usable[1:]:
+        warn_of_other_tools(survey, usable[0].fingerprint, languages)
     return surveyed
 
 
@@ -111,8 +112,13 @@ async def survey_node(
 
 def warn_of_other_tools(surveyed: SurveyedNode, usual: Mapping[str, Any] | None, languages: Sequence[str]) -> None:
     """Warn if the node's tools differ from `usual`, the fingerprint of the first node that can verify."""
-    if usual and surveyed.fingerprint and (differences := list_differences(usual, surveyed.fingerprint)):
-        tell = log.warning if any(_concerns_run(one, languages) for one in differences) else log.debug
+    if not usual or not surveyed.fingerprint:
+        return
+
+    differences = list_differences(usual, surveyed.fingerprint)
+    if differences:
+        matters = any(_concerns_run(difference, languages) for difference in differences)
+        tell = log.warning if matters else log.debug
         tell("%s has other tools, so its verdicts are cached apart: %s", surveyed.node, "; ".join(differences))
 
 

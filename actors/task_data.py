@@ -63,7 +63,8 @@ def _find_failing(path: str, asked: list[list[int]] | None = None) -> list[list[
 
 def _check_node(path: str, needs: list[str]) -> tuple[str, bool]:
     """Return the first path of `needs` that this node lacks (or ""), and whether it has the project."""
-    return next((one for one in needs if not os.path.exists(one)), ""), locate_project(path) is not None
+    lacking = next((needed for needed in needs if not os.path.exists(needed)), "")
+    return lacking, locate_project(path) is not None
 
 
 def _store(path: str, content: bytes) -> None:

@@ -56,7 +56,8 @@ def _is_full(folder: Path | None) -> bool:
 
 def measure_free_disk(folder: Path) -> int:
     """Return the free bytes of the disk on which a folder is, or will be made."""
-    return shutil.disk_usage(next(one for one in (folder, *folder.absolute().parents) if one.exists())).free
+    nearest_existing = next(path for path in (folder, *folder.absolute().parents) if path.exists())
+    return shutil.disk_usage(nearest_existing).free
 
 
 def _explain_write_error(path: Path | str, error: OSError) -> RunStopped:

@@ -20,8 +20,10 @@ from haloforge.core.files import write_text
 
 log = logging.getLogger("haloforge")
 
-REMEMBERED_BYTES, ANNOUNCED_BYTES = 2**24, 2**30
-"""From these sizes on, a file's digest is remembered, and the log says that the file is being read."""
+REMEMBERED_BYTES = 2**24
+"""From this size on, a file's digest is remembered."""
+ANNOUNCED_BYTES = 2**30
+"""From this size on, the log says that the file is being read."""
 CLOCK_TICK_S = 2.0
 """The coarsest clock of a file system. A file that is younger could change again and keep its status."""
 

@@ -26,7 +26,8 @@ def accept_former_names(**current: str | None) -> Callable[[_Target], _Target]:
         @wraps(target)
         def call(*positional: Any, **named: Any) -> Any:
             renamed = {now: named.pop(former) for former, now in current.items() if former in named}
-            return target(*positional, **named | {now: one for now, one in renamed.items() if now})
+            named |= {now: value for now, value in renamed.items() if now}
+            return target(*positional, **named)
 
         vars(call)["former_names"] = current
         return call

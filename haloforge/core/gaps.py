@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-GAP_KIND, GAP_MARK = "gap", "MISSING"
-"""The category of a project's tasks in which some code is left out, and the comment that stands there."""
+GAP_KIND = "gap"
+"""The category of a project's tasks in which some code is left out."""
+GAP_MARK = "MISSING"
+"""The comment that stands where the code is left out."""
 
 _BLOCK = re.compile(r"^(`{3,})(\w*)\n(.*?)\n\1$", re.S | re.M)
 _GAP = re.compile(rf"^([ \t]*)(?:#|//) {GAP_MARK}$", re.M)
@@ -40,9 +42,11 @@ def find_body(text: str, prefill: str) -> Gap | None:
     rest = "".join(rf"\n[ \t]*{re.escape(row.strip())}[ \t]*" for row in head[1:])
     pattern = re.compile(rf"^([ \t]*){re.escape(head[0].strip())}[ \t]*{rest}$", re.M)
     for _, language, code in _BLOCK.findall(text):
-        if found := [*pattern.finditer(code)][-1:]:
-            margin = found[0][1]
-            end = found[0].end()
+        matches = list(pattern.finditer(code))
+        if matches:
+            last = matches[-1]
+            margin = last[1]
+            end = last.end()
             close = "" if language == "python" else f"\n{margin}}}"
             return Gap(code[:end] + "\n", close + code[end:] + "\n", margin, language, is_body=True)
     return None

@@ -84,7 +84,7 @@ def to_json(value: Any, **options: Any) -> str:
         return json.dumps(value, **options)
     except ValueError:
         mark = secrets.token_hex(16)
-        found = list[str]()
+        found: list[str] = []
 
         def marked(number: int) -> str:
             found.append(repr(LongNumber(number)))
@@ -97,9 +97,9 @@ def to_json(value: Any, **options: Any) -> str:
 def _with_long(value: Any, changed: Callable[[int], Any]) -> Any:
     """Return a copy of lists and objects with `changed(number)` in place of each long number."""
     if isinstance(value, dict):
-        return {key: _with_long(one, changed) for key, one in value.items()}
+        return {key: _with_long(member, changed) for key, member in value.items()}
     if type(value) in (list, tuple):
-        return type(value)(_with_long(one, changed) for one in value)
+        return type(value)(_with_long(element, changed) for element in value)
     return changed(value) if isinstance(value, int) and value.bit_length() > _SHORT_BITS else value
 
 

@@ -37,7 +37,10 @@ def is_temporary(path: Path) -> bool:
 def resolve_output(path: str) -> Path:
     """Resolve an output folder against the working directory, or in a Ray job against HALOFORGE_HOME."""
     given = Path(path).expanduser()
-    return given if given.is_absolute() else (home() if is_in_job() else Path.cwd()) / given
+    if given.is_absolute():
+        return given
+    base = home() if is_in_job() else Path.cwd()
+    return base / given
 
 
 def format_path(path: Path) -> str:

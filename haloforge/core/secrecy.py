@@ -14,8 +14,10 @@ from typing import Any
 HIDDEN = "[hidden]"
 FREE_SETTINGS = ("hardware.env", "verifier.args", "verifier.stages")
 """Settings that hold whatever their user likes, so that no rule is sure to find the secrets in them."""
-SHORTEST_KEY, SHORTEST_KNOWN = 8, 6
+SHORTEST_KEY = 8
 """Shorter values, such as the `x` that people give as a key, would match ordinary words."""
+SHORTEST_KNOWN = 6
+"""The same limit for values that the caller knows to be secrets."""
 
 _NAME_END = r"(?i:[_.](?:pass|secret|token|key)|(?:api|access|auth)[ -]?(?:key|token))|[a-z](?:Key|Token|Secret)"
 _SURE_NAME = re.compile(rf"(?i:passw|pwd|^(?:secret|token)$)|(?:{_NAME_END})$")
@@ -61,18 +63,24 @@ def hide_secrets(data: Any, name: str | None = None, known: Iterable[str] = (), 
         known: further secrets, which are found however they are escaped.
         wary: also hides words that look random. Digests do too.
     """
-    sought = {one for one in known if len(one) >= SHORTEST_KNOWN}
+    sought = {secret for secret in known if len(secret) >= SHORTEST_KNOWN}
     if name is None:
         sought |= _noted | _list_secrets({"env": os.environ})
     spellings = re.compile("|".join(map(_spell, sorted(sought, key=len, reverse=True))) or "(?!)")
 
     def hide(value: Any, path: str) -> Any:
+        goes_by_name = name is not None
         if not isinstance(value, str):
-            return HIDDEN if name is not None and type(value) is int and names_secret(path) else value
-        if name is not None and value and _is_named_secret(value, path):
+            return HIDDEN if goes_by_name and type(value) is int and names_secret(path) else value
+        if goes_by_name and value and _is_named_secret(value, path):
             return HIDDEN
-        text = _ASSIGNED.sub(_hide_assigned, _FORMS.sub(HIDDEN, spellings.sub(HIDDEN, value)))
-        return _RANDOM.sub(HIDDEN, text) if wary or (name is not None and path.startswith(FREE_SETTINGS)) else text
+
+        text = spellings.sub(HIDDEN, value)
+        text = _FORMS.sub(HIDDEN, text)
+        text = _ASSIGNED.sub(_hide_assigned, text)
+        if wary or (goes_by_name and path.startswith(FREE_SETTINGS)):
+            text = _RANDOM.sub(HIDDEN, text)
+        return text
 
     return map_values(hide, data, name or "")
 
@@ -96,7 +104,9 @@ def map_values(change: Callable[[Any, str], Any], data: Any, path: str = "") -> 
     """Return the data with `change(value, its dotted key)` for each value inside its lists and mappings."""
     if isinstance(data, Mapping):
         return {key: map_values(change, value, f"{path}.{key}".lstrip(".")) for key, value in data.items()}
-    return [map_values(change, one, path) for one in data] if isinstance(data, list | tuple) else change(data, path)
+    if isinstance(data, list | tuple):
+        return [map_values(change, element, path) for element in data]
+    return change(data, path)
 
 
 def _list_secrets(settings: Mapping[str, Any], wary: bool = False) -> set[str]:

@@ -23,8 +23,10 @@ from haloforge.core.errors import BadInput, MissingTool
 
 _log = logging.getLogger(__name__)
 
-MAX_PACKING_RATIO, HARMLESS_BYTES = 200, 256 << 20
-"""A file may unpack to so many times its size, or to so many bytes. Texts reach a ratio of about 10."""
+MAX_PACKING_RATIO = 200
+"""A file may unpack to so many times its size. Texts reach a ratio of about 10."""
+HARMLESS_BYTES = 256 << 20
+"""Any file may unpack to so many bytes."""
 _PACKED: dict[bytes, Any] = {b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ\0": lzma.open}
 _ZSTD = b"\x28\xb5\x2f\xfd"
 _NO_TEXT = {
@@ -152,8 +154,13 @@ def detect_encoding(head: bytes) -> str:
     for mark, name in _MARKS:
         if head.startswith(mark):
             return name
-    first, second = (*head[:2], 1, 1)[:2]
-    return "utf-16-be" if second and not first else "utf-16-le" if first and not second else "utf-8"
+
+    # In UTF-16, one of the two bytes of an ASCII character is zero.
+    is_first_zero = head[0:1] == b"\0"
+    is_second_zero = head[1:2] == b"\0"
+    if is_first_zero == is_second_zero:
+        return "utf-8"
+    return "utf-16-be" if is_first_zero else "utf-16-le"
 
 
 def make_encoding_error(data: bytes, line: int, what: str, path: Path) -> BadInput:

@@ -115,4 +115,7 @@ def can_stand_in(running: EngineSettings, needed: EngineSettings) -> bool:
 
 def _read_template(settings: EngineSettings) -> dict[str, Any]:
     """Return the template's variables, with the date in place of the function that formats it."""
-    return {name: one("%F") if name == "strftime_now" else one for name, one in (settings.template or {}).items()}
+    variables = dict(settings.template or {})
+    if "strftime_now" in variables:
+        variables["strftime_now"] = variables["strftime_now"]("%F")
+    return variables

@@ -20,8 +20,9 @@ from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES
 
 MAX_ENGINE_GPU_SHARE = 0.9
 """The largest share of a GPU that an engine takes, even if it has the GPU to itself."""
-SPARE_SHARE, MIN_SPARE_BYTES = 0.05, int(0.75 * GIB)
-"""The free memory that is left over, because vLLM wants its share to be free after its runtime has taken some."""
+SPARE_SHARE = 0.05
+"""The share of free memory that is left over, because vLLM wants its share to be free after its runtime took some."""
+MIN_SPARE_BYTES = int(0.75 * GIB)
 WANTED_SAMPLES = 64
 """How many samples the KV cache should hold at once. With fewer, a GPU spends its time reading the weights."""
 SLEEPING_RAM_SHARE = 0.8
@@ -72,14 +73,18 @@ class GpuPlan:
         resting = _RESTING.get(self.sleep_mode)
         if self.mode == "cpu":
             return f"cpu, the engine {resting}" if resting else "cpu"
+
         gpus = f"{self.engine_gpus:g} GPUs" if self.engine_gpus > 1 else "a GPU"
         size = f" {self.kv_cache_bytes / GIB:.1f} GiB," if self.kv_cache_bytes else ""
         engine = f"engine {self.engine_share or 0:.0%} of {gpus} (KV cache{size} for {self.samples} whole samples)"
         if self.mode == "alone":
             return engine
+
+        if resting:
+            engine += f", {resting}"
         trainer = f"trainer {self.trainer_bytes / GIB:.1f} GiB" if self.trainer_bytes else "trainer has its own GPU"
-        engine += f", {resting}" if resting else ""
-        return f"{self.name}: {engine}; {trainer}" + (f" ({self.reason})" if self.reason else "")
+        reason = f" ({self.reason})" if self.reason else ""
+        return f"{self.name}: {engine}; {trainer}{reason}"
 
 
 def plan_gpus(
@@ -109,10 +114,12 @@ def plan_gpus(
     other_gpus = engine_gpus[workers:] if trainer_gpus is None else trainer_gpus
     can_split = bool(engine_gpus and other_gpus)
     both_have_a_gpu = can_split or (is_one_node and bool(engine_gpus))
+
     if block.mode == "cpu" or (is_auto and not both_have_a_gpu):
         return GpuPlan("cpu")
     if block.mode == "restart" and not engine_gpus and not other_gpus:
         return GpuPlan("cpu", sleep_mode="restart")
+
     splits = block.mode == "split" or (is_auto and can_split)
     is_spread = workers * ranks > 1
     can_spread = splits and len(engine_gpus) >= workers and len(other_gpus) >= ranks
@@ -122,6 +129,7 @@ def plan_gpus(
             f"generation.tensor_parallel {workers} and training.ranks {ranks} need {workers} + {ranks} GPUs of their "
             f"own, with placement auto or split; it is {block.mode}, and the GPUs are {counts}"
         )
+
     if splits:
         _require_two_gpus(len(engine_gpus), len(other_gpus), is_one_node)
         try:
@@ -131,6 +139,8 @@ def plan_gpus(
             may_use_first_alone = is_auto and is_one_node and first_is_larger and not is_spread
             if not may_use_first_alone:
                 raise
+
+    # From here on, engine and trainer have one GPU between them.
     if not is_one_node:
         raise BadInput(
             f"placement {block.mode} uses one GPU, so generator and trainer run on one node: name only one node"
@@ -164,10 +174,11 @@ def _choose_for_one_gpu(
     block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu, need: MemoryNeeds, ram: int | None, no_restart: bool
 ) -> GpuPlan:
     """Share the GPU if the cache then holds enough samples, or else take turns. `no_restart` prefers sleep."""
-    plans: dict[SleepMode, GpuPlan] = {}
     sleeping_ram = (need.weights + need.base) / SLEEPING_RAM_SHARE
     may_sleep = ram is None or gpu.unified or sleeping_ram <= ram
     modes: tuple[SleepMode, ...] = ("no", "sleep", "restart") if may_sleep else ("no", "restart")
+
+    plans: dict[SleepMode, GpuPlan] = {}
     for sleep_mode in modes:
         with suppress(NotEnoughMemory):
             plans[sleep_mode] = _plan_one_gpu(sleep_mode, block, kv_cache_gib, gpu, need)
@@ -186,6 +197,7 @@ def _choose_for_one_gpu(
         return best
     if "no" in plans:
         return replace(best, reason=f"by turns, because side by side the cache holds {plans['no'].samples} samples")
+
     wanted = (need.engine + need.trainer) / GIB
     free = count_usable_bytes(gpu) / GIB
     reason = f"by turns, because together they need {wanted:.1f} GiB, and {free:.1f} can be had"
@@ -230,8 +242,10 @@ def _plan_one_gpu(
     typed_engine = _to_bytes(block.engine_memory_gib)
     typed_trainer = _to_bytes(block.trainer_memory_gib)
     typed_cache = _to_bytes(kv_cache_gib)
+
     # Weights that wait in RAM are still in the way where that is the GPU's memory too.
-    engine_weights, trainer_weights = (need.weights, need.base + need.adapter) if gpu.unified else (0, 0)
+    engine_weights = need.weights if gpu.unified else 0
+    trainer_weights = need.base + need.adapter if gpu.unified else 0
     held_by_engine = ENGINE_RUNTIME_BYTES + engine_weights if sleep_mode == "sleep" else 0
     if by_turns:
         trainer_bytes = typed_trainer or usable_bytes - held_by_engine
@@ -239,13 +253,16 @@ def _plan_one_gpu(
     else:
         full_engine = typed_engine or max(need.max_engine_bytes, without_cache + typed_cache)
         spare_bytes = max(0, usable_bytes - full_engine - need.trainer)
-        held_by_trainer = trainer_bytes = typed_trainer or need.trainer + min(need.welcome, spare_bytes)
+        trainer_bytes = typed_trainer or need.trainer + min(need.welcome, spare_bytes)
+        held_by_trainer = trainer_bytes
+
     engine_room = usable_bytes - held_by_trainer
     trainer_room = usable_bytes - held_by_engine
     least_engine = without_cache + max(typed_cache, need.cache)
     least_trainer = typed_trainer or need.trainer
     engine_bytes = typed_engine or min(engine_room, max(_limit_engine_bytes(gpu, need), least_engine))
-    if not (least_engine <= engine_bytes <= engine_room and least_trainer <= trainer_room):
+    both_fit = least_engine <= engine_bytes <= engine_room and least_trainer <= trainer_room
+    if not both_fit:
         with_trainer = f", beside {held_by_trainer / GIB:.1f} of the sleeping trainer" if by_turns else ""
         with_engine = f", beside {held_by_engine / GIB:.1f} of the sleeping engine" if held_by_engine else ""
         your_cache = f", of yours {kv_cache_gib:g}" if kv_cache_gib else ""
@@ -258,10 +275,18 @@ def _plan_one_gpu(
             f"{with_engine}, but only {usable_bytes / GIB:.1f} of {gpu.total_bytes / GIB:.1f} GiB can be had"
             + (f", and {typed}" if typed else "")
         )
+
     cache_bytes = typed_cache or engine_bytes - without_cache
-    share = _round_share(engine_bytes, gpu)
-    plan = GpuPlan("shared", engine_gpus=0.5, trainer_gpus=0.5, engine_share=share, sleep_mode=sleep_mode)
-    return _count_cache(replace(plan, kv_cache_bytes=cache_bytes, trainer_bytes=trainer_bytes), cache_bytes, gpu, need)
+    plan = GpuPlan(
+        "shared",
+        engine_gpus=0.5,
+        trainer_gpus=0.5,
+        engine_share=_round_share(engine_bytes, gpu),
+        kv_cache_bytes=cache_bytes,
+        trainer_bytes=trainer_bytes,
+        sleep_mode=sleep_mode,
+    )
+    return _count_cache(plan, cache_bytes, gpu, need)
 
 
 def _require_two_gpus(for_engine: int, for_trainer: int, is_one_node: bool) -> None:

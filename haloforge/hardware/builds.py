@@ -32,7 +32,8 @@ def read_torch_target(packages: Sequence[str] | None = None) -> str | None:
 
     Args: packages: folders in which Python looks for packages; None: this Python's.
     """
-    for folder in sys.path if packages is None else packages:
+    folders = sys.path if packages is None else packages
+    for folder in folders:
         file = Path(folder) / "torch/version.py"
         if file.is_file():
             return parse_torch_backend(file.read_text(encoding="utf-8"))
@@ -42,7 +43,9 @@ def read_torch_target(packages: Sequence[str] | None = None) -> str | None:
 def parse_torch_backend(version_file: str) -> str:
     """Return cpu, cuda or rocm from the text of torch/version.py, which names the build's CUDA or HIP version."""
     named = re.findall(r"^(cuda|hip)\b[^=\n]*= *['\"]", version_file, re.M)
-    return "rocm" if "hip" in named else "cuda" if named else "cpu"
+    if "hip" in named:
+        return "rocm"
+    return "cuda" if named else "cpu"
 
 
 def can_use_gpus(mode: str, where: str, found: Mapping[str, str]) -> bool:

@@ -93,7 +93,10 @@ def choose_engine_dtype(wanted: Literal["auto"] | Dtype, device: Device) -> Dtyp
     Raises BadInput where vLLM refuses what is typed.
     """
     if wanted == "auto":
-        return "bfloat16" if device.bf16 else "float16" if device.gpu else "float32"
+        if device.bf16:
+            return "bfloat16"
+        return "float16" if device.gpu else "float32"
+
     if device.gpu and wanted == "float32":
         raise BadInput(
             "generation.dtype is float32, in which vLLM serves no LoRA on a GPU: set generation.dtype: auto; a run "
@@ -126,8 +129,9 @@ def list_emulated_formats(choices: dict[str, Any], device: Device) -> list[str]:
 
 def list_slow_quantisation(config: RaftConfig | SftConfig, device: Device) -> list[str]:
     """Return a notice if the trainer's base has a format that is slow on this device."""
-    is_slow = device.is_strix_halo and config.method == "qlora" and config.qlora.bits == 8
-    return ["a base in 8 bits is slow on Strix Halo; where the model fits, method: lora is quicker"] * is_slow
+    if device.is_strix_halo and config.method == "qlora" and config.qlora.bits == 8:
+        return ["a base in 8 bits is slow on Strix Halo; where the model fits, method: lora is quicker"]
+    return []
 
 
 def apply_device_formats(config: RaftConfig, engine: Device, trainer: Device) -> RaftConfig:

@@ -237,8 +237,12 @@ class Sizing:
             words = "It fits with " + " and ".join(_format_setting(key, value) for key, value in values.items())
         else:
             words = f"No setting makes it fit: use a smaller model, or a GPU with {math.ceil(self.least_gpu / GIB)} GiB"
+
+        sentences = [words]
         is_large = values is None or values.get("method") == "qlora" or "training.shard" in values
-        return ". ".join([words, *(self._offer_ways_for_large_models() if is_large else ())])
+        if is_large:
+            sentences += self._offer_ways_for_large_models()
+        return ". ".join(sentences)
 
     def _change(self, values: Mapping[str, Any]) -> Sizing:
         return replace(self, config=self.config.with_values(values))

@@ -63,7 +63,7 @@ def _find_gpus(
 ) -> list[EnginePlace]:
     """Return places on spare GPUs. Ray chooses among a machine's GPUs, so an engine must fit the smallest."""
     workers = config.generation.tensor_parallel
-    places = list[EnginePlace]()
+    places: list[EnginePlace] = []
     for n, machine in enumerate(machines):
         taken = first.engine_gpus * (n == generator) + first.trainer_gpus * config.training.ranks * (n == trainer)
         may_displace = n == generator and first.mode == "shared" and len({gpu.total_bytes for gpu in machine.gpus}) > 1

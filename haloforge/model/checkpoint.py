@@ -12,6 +12,7 @@ import logging
 import math
 import re
 import shutil
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -44,9 +45,11 @@ def find_model(name: str, revision: str | None = None) -> Path:
         return found / "final_model" if (found / "final_model").is_dir() else found
     except BadInput as missing:
         if hub_id := hub.find_hub_id(Path(name)):
-            name, revision = hub_id, Path(name).name
+            revision = Path(name).name
+            name = hub_id
         if not hub.is_hub_id(name):
             raise
+
         kept = hub.find_cached_model(name, revision)
         if kept is not None and is_whole(kept):
             return kept
@@ -238,26 +241,19 @@ def require_fit(adapter: Path, base: Path) -> None:
         )
     if "quantization_config" in read_config(base):  # packed weights have shapes of their own
         return
+
     shapes = {_TEXT_PART.sub("model.", name): shape for name, shape in read_weight_shapes(base).items()}
     shapes |= {f"transformer.{name}": shape for name, shape in shapes.items() if name.startswith("h.")}  # GPT-2's files
+
     for name, shape in sorted(read_tensor_shapes(adapter / "adapter_model.safetensors").items()):
         module, _, side = name.removeprefix("base_model.model.").partition(".lora_")
         if not shapes or side not in ("A.weight", "B.weight") or module.endswith(TOKEN_LAYERS):
             continue
+
         weight = shapes.get(_TEXT_PART.sub("model.", f"{module}.weight"))
         width = shape[-1] if side == "A.weight" else shape[0]  # A: (r, inputs), B: (outputs, r)
-        if weight is None and (wrapper := next((one for one in _WRAPPERS if one in module.split(".")), "")):
-            raise BadInput(
-                f"the keys of adapter {adapter} have {wrapper!r} in them ({name}). It was saved from a wrapped model: "
-                "save it from the PEFT model inside, or take that part out of the keys"
-            )
-        if weight is None and (whole := next((one for one in shapes if one.endswith(f".{module}.weight")), "")):
-            prefix = whole.removesuffix(f"{module}.weight")
-            raise BadInput(
-                f"adapter {adapter} was trained on the model without its head, as AutoModel loads it: its keys lack "
-                f"{prefix!r} ({name}). Train it on AutoModelForCausalLM, or put that behind 'base_model.model.' in them"
-            )
         if weight is None:
+            _refuse_misnamed_key(adapter, name, module, shapes)
             what = f"the base has no {module}"
         elif width not in weight:
             what = f"{module} is {' × '.join(map(str, weight))} in the base, but the adapter needs a side of {width}"
@@ -266,6 +262,24 @@ def require_fit(adapter: Path, base: Path) -> None:
         raise BadInput(
             f"adapter {adapter} was made for another base than {base}: {what}; use the base that it was trained on"
         )
+
+
+def _refuse_misnamed_key(adapter: Path, name: str, module: str, base_names: Iterable[str]) -> None:
+    """Raise BadInput if the base lacks the module only because of how the adapter was saved. `name` is its key."""
+    for wrapper in _WRAPPERS:
+        if wrapper in module.split("."):
+            raise BadInput(
+                f"the keys of adapter {adapter} have {wrapper!r} in them ({name}). It was saved from a wrapped model: "
+                "save it from the PEFT model inside, or take that part out of the keys"
+            )
+
+    for base_name in base_names:
+        if base_name.endswith(f".{module}.weight"):
+            prefix = base_name.removesuffix(f"{module}.weight")
+            raise BadInput(
+                f"adapter {adapter} was trained on the model without its head, as AutoModel loads it: its keys lack "
+                f"{prefix!r} ({name}). Train it on AutoModelForCausalLM, or put that behind 'base_model.model.' in them"
+            )
 
 
 def count_parameters(folder: str | Path) -> int:

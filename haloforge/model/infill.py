@@ -35,7 +35,10 @@ _DOCUMENT_END = "<|endoftext|>"
 def find_infill_tokens(tokenizer: PreTrainedTokenizerBase) -> InfillFormat | None:
     """Return the format whose tokens the model has, be it a base model or a chat model."""
     known = tokenizer.get_added_vocab()
-    return next((one for one in INFILL_FORMATS if all(mark in known for mark in one)), None)
+    for infill_format in INFILL_FORMATS:
+        if all(mark in known for mark in infill_format):
+            return infill_format
+    return None
 
 
 def find_infill_format(tokenizer: PreTrainedTokenizerBase) -> InfillFormat | None:

@@ -28,20 +28,24 @@ class LazyWeights:
         from transformers.core_model_loading import WeightConverter, WeightRenaming, dot_natural_key, rename_source_key
 
         # On the CPU, because PEFT moves an adapter to the device of its base layer.
-        model.load_state_dict({name: make_placeholder(one) for name, one in model.state_dict().items()}, assign=True)
+        placeholders = {name: make_placeholder(tensor) for name, tensor in model.state_dict().items()}
+        model.load_state_dict(placeholders, assign=True)
         model.tie_weights()
         self._model = model
         self._stored = stored
+
         state = model.state_dict(keep_vars=True)
-        rules = get_model_conversion_mapping(model)
         self._unloaded: dict[int, list[str]] = defaultdict(list)
         """The parameter names of each placeholder, by its id; tied weights have several."""
         self._placeholders = list(state.values())  # keeps the ids from being reused
         for name, tensor in state.items():
             self._unloaded[id(tensor)].append(name)
+
+        rules = get_model_conversion_mapping(model)
         renamings = [rule for rule in rules if isinstance(rule, WeightRenaming)]
         converters = [rule for rule in rules if isinstance(rule, WeightConverter)]
         self._converters = {pattern: rule for rule in converters for pattern in rule.source_patterns}
+
         self._sources: dict[str, dict[str, str | None]] = defaultdict(dict)
         """For each parameter, its stored tensors and the pattern of the converter that each goes through."""
         self._renamed = {rename_source_key(key, renamings, [])[0]: key for key in stored}
@@ -100,7 +104,7 @@ class LazyWeights:
 
     def _convert(self, converter: Any, name: str) -> dict[str, Tensor]:
         made = converter.convert(name, model=self._model, config=self._model.config)
-        return {key: one[0] if isinstance(one, list) else one for key, one in made.items()}
+        return {key: tensors[0] if isinstance(tensors, list) else tensors for key, tensors in made.items()}
 
 
 def build_on_meta_device(folder: str | Path, trust_remote_code: bool, multimodal: bool = False) -> Any:

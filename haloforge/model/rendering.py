@@ -403,13 +403,17 @@ def find_stop_token_ids(tokenizer: PreTrainedTokenizerBase, model_dir: str | Pat
     end_of_turn = _find_ending(tokenizer)[1][-1:] if tokenizer.chat_template else []
     middle_ends = list_middle_ends(tokenizer)[1:] if find_infill_format(tokenizer) else ()  # of a base model
     ids = {int(tokenizer.eos_token_id), *end_of_turn, *middle_ends}
+
     file = Path(model_dir) / "generation_config.json" if model_dir is not None else None
     if file is not None and file.is_file():
         try:
             eos = json.loads(file.read_text(encoding="utf-8")).get("eos_token_id")
         except (ValueError, AttributeError) as e:
             raise BadInput(f"{file} is not a JSON object: {e}; repair or remove it") from e
-        ids.update(eos if isinstance(eos, list) else [] if eos is None else [eos])
+        if isinstance(eos, list):
+            ids.update(eos)
+        elif eos is not None:
+            ids.add(eos)
     return sorted(ids)
 
 

@@ -87,7 +87,7 @@ class ImageEncoder:
         """
         import torch
 
-        rows = [one.images if one else () for one in seen]
+        rows = [row.images if row else () for row in seen]
         if not any(rows):
             return {}
         inputs = self._encode_images(model, [image_file for row in rows for image_file in row])

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
 INDEX_FILE = "model.safetensors.index.json"
 WEIGHT_ENDINGS = (
-    *(".safetensors", ".bin", ".pt", ".pth", ".ckpt", ".h5", ".msgpack", ".ot", ".tflite", ".gguf", ".onnx"),
+    ".safetensors", ".bin", ".pt", ".pth", ".ckpt", ".h5", ".msgpack", ".ot", ".tflite", ".gguf", ".onnx",
     ".index.json",
-)
+)  # fmt: skip
 """Endings of the files that hold or list weights, in any format."""
 
 

@@ -112,7 +112,7 @@ class Stage:
 
     def record(self) -> dict[str, Any]:
         """The stage as JSON: its counts, rates in units per second, and times in seconds."""
-        return {
+        record: dict[str, Any] = {
             "name": self.name,
             "cycle": self.cycle,
             "cycles": self.cycles,
@@ -122,9 +122,15 @@ class Stage:
             "cached": self.cached,
             "drawn": self.generated,
             "solved": self.solved,
-            **({"mean_reward": self.reward_sum / self.statuses[SCORED]} if self.statuses[SCORED] else {}),
-            **({} if self.found is None else {"found": self.found}),
-            **({} if self.trained is None else {"trained": self.trained}),
+        }
+        if self.statuses[SCORED]:
+            record["mean_reward"] = self.reward_sum / self.statuses[SCORED]
+        if self.found is not None:
+            record["found"] = self.found
+        if self.trained is not None:
+            record["trained"] = self.trained
+
+        return record | {
             "statuses": dict(sorted(self.statuses.items())),
             "in_flight": self.in_flight,
             "waiting": self.waiting,

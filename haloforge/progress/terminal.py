@@ -72,12 +72,20 @@ def exit_on_error(debug: bool = False, quiet: bool = False) -> Iterator[None]:
     """
     interrupts.restore_interrupts()
     sys.excepthook = lambda _, e, __: print_to_stderr(hide_secrets("".join(traceback.format_exception(e))).rstrip())
-    handler = _ToStderr(logging.DEBUG if debug else logging.WARNING if quiet else logging.INFO)
+
+    if debug:
+        level = logging.DEBUG
+    elif quiet:
+        level = logging.WARNING
+    else:
+        level = logging.INFO
+    handler = _ToStderr(level)
     handler.setFormatter(PlainFormatter("%(asctime)s %(message)s", "%H:%M:%S"))
     logging.basicConfig(handlers=[handler])
     log.setLevel(logging.DEBUG)
     if not debug:  # peft imports it for any adapter; on a processor with BF16 it then asks for an optional kernel
         logging.getLogger("bitsandbytes.backends.cpu.ops").setLevel(logging.ERROR)
+
     try:
         with stop_on_disk_error():
             yield

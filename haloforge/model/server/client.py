@@ -91,13 +91,18 @@ class Client:
     async def load_model(self, chat: bool) -> None:
         """Ask something trivial, because many servers load a model on its first request. Raises RunStopped."""
         await self._answers_anything(CHAT if chat else COMPLETIONS, {"messages" if chat else "prompt": ""})
-        if self.address.host not in PROVIDER_KEYS:
-            loaded = (await self._probe(f"{self.address.root}/api/ps")).get("models")
-            names = (self.model.lower(), f"{self.model.lower()}:latest")
-            for one in loaded if isinstance(loaded, list) else ():
-                if isinstance(one, dict) and str(one.get("name")).lower() in names:
-                    self._is_ollama = True
-                    self._context_tokens = one.get("context_length")
+        if self.address.host in PROVIDER_KEYS:
+            return
+
+        # Ollama lists its loaded models here, with the context that it has given each.
+        loaded = (await self._probe(f"{self.address.root}/api/ps")).get("models")
+        if not isinstance(loaded, list):
+            return
+        names = (self.model.lower(), f"{self.model.lower()}:latest")
+        for model in loaded:
+            if isinstance(model, dict) and str(model.get("name")).lower() in names:
+                self._is_ollama = True
+                self._context_tokens = model.get("context_length")
 
     async def chat(self, messages: Sequence[Mapping[str, Any]], **sampling: Any) -> Reply:
         """The assistant's next message. Raises RunStopped."""
@@ -119,8 +124,10 @@ class Client:
     async def list_models(self) -> list[dict[str, Any]]:
         """What the server says of its models; nothing where it does not tell. Raises RunStopped."""
         for base in self._bases:
-            if isinstance(models := (await self._probe(f"{base}/models")).get("data"), list):
-                return [one for one in models if isinstance(one, dict) and "id" in one]
+            listing = await self._probe(f"{base}/models")
+            models = listing.get("data")
+            if isinstance(models, list):
+                return [model for model in models if isinstance(model, dict) and "id" in model]
         return []
 
     async def find_infill_route(self) -> str | None:
@@ -155,22 +162,32 @@ class Client:
             return reply
         except RequestFailed as e:
             failure = e
-        if failure.status == 413 or (failure.status in (400, 422, 500) and NO_ROOM.search(str(failure))):
-            return Reply("", 0, 0, TOO_LONG, str(failure))
+
+        says_no_room = failure.status in (400, 422, 500) and NO_ROOM.search(str(failure))
+        if failure.status == 413 or says_no_room:
+            return Reply("", tokens_in=0, tokens_out=0, lacks=TOO_LONG, details=str(failure))
+
         is_refusal = failure.status in (400, 403, 422)
         may_be_the_task = is_refusal or failure.status in (BROKEN, TIMED_OUT) or failure.status >= 500
         if may_be_the_task and await self._answers_anything(route, request):
-            lacks = REFUSED if is_refusal else TOO_SLOW if failure.status == TIMED_OUT else FAILED
-            return Reply("", 0, 0, lacks, str(failure), seconds=failure.seconds)
+            if is_refusal:
+                lacks = REFUSED
+            elif failure.status == TIMED_OUT:
+                lacks = TOO_SLOW
+            else:
+                lacks = FAILED
+            return Reply("", tokens_in=0, tokens_out=0, lacks=lacks, details=str(failure), seconds=failure.seconds)
         raise await self._explain(failure)
 
     def _was_shortened(self, request: Request, read: int) -> bool:
         """Whether the server has read a full context, or clearly fewer tokens than the request has."""
-        texts = [*map(request.get, _TEXT_FIELDS), *(one["content"] for one in request.get("messages", ()))]
+        texts = [request.get(name) for name in _TEXT_FIELDS]
+        texts += [message["content"] for message in request.get("messages", ())]
         words = sum(len(_WORD.findall(text)) for text in texts if isinstance(text, str))
-        return _MIN_CONTEXT_TOKENS <= read < 0.8 * words or bool(
-            self._context_tokens and read + 1 >= self._context_tokens
-        )
+
+        if _MIN_CONTEXT_TOKENS <= read < 0.8 * words:
+            return True
+        return bool(self._context_tokens and read + 1 >= self._context_tokens)
 
     async def _answers_anything(self, route: str, request: Request) -> bool:
         """Whether the same request with a trivial text gets a reply, so that a failure was due to its task."""
@@ -225,7 +242,13 @@ class Client:
     async def _send(self, route: str, body: Request, is_probe: bool) -> Reply:
         """Send to the first of the route's possible places that exists."""
         is_standard = route in (CHAT, COMPLETIONS, MESSAGES)
-        bases = self._bases if is_standard else [self.address.root if route in _OWN_ROUTES else self.address.origin]
+        if is_standard:
+            bases = self._bases
+        elif route in _OWN_ROUTES:
+            bases = [self.address.root]
+        else:
+            bases = [self.address.origin]
+
         missing = []
         for base in bases:
             try:
@@ -235,8 +258,10 @@ class Client:
                     raise
                 missing.append(e)
                 continue
-            self._bases = [base] if is_standard else self._bases
+            if is_standard:
+                self._bases = [base]
             return replace(reply, seconds=seconds)
+
         if of_model := [e for e in missing if "model" in str(e).lower()]:
             raise of_model[0]
         raise RequestFailed(404, f"there is no {' and no '.join(base + route for base in bases)}")
@@ -248,8 +273,8 @@ class Client:
         elif failure.status in (401, 403):
             advice = f"; {'correct the key, or ' if self._key else ''}export {KEY_VARIABLE}=… with this server's key"
         elif failure.status in (400, 404) and "model" in str(failure).lower():
-            names = [str(one["id"]) for one in await self.list_models()]
-            more = ", …" * (len(names) > NAMED_MODELS)
+            names = [str(model["id"]) for model in await self.list_models()]
+            more = ", …" if len(names) > NAMED_MODELS else ""
             advice = f"; its models are {', '.join(names[:NAMED_MODELS])}{more}" if names else ""
         elif failure.status == 404 or 300 <= failure.status < 400:
             advice = "; correct --url"

@@ -34,8 +34,15 @@ LONGEST_WAIT_S = 600.0
 """A server that asks for more patience ends the command, which can be resumed."""
 CONNECT_TIMEOUT_S = 10.0
 MESSAGE_CHARACTERS = 400
-UNREACHABLE, BROKEN, TIMED_OUT = 0, 1, 2
-"""In place of an HTTP status: no connection, one that broke or gave no JSON object, and one that stayed silent."""
+
+# These take the place of an HTTP status.
+UNREACHABLE = 0
+"""There was no connection."""
+BROKEN = 1
+"""The connection broke, or gave no JSON object."""
+TIMED_OUT = 2
+"""The connection stayed silent."""
+
 _JSON = {"Content-Type": "application/json"}
 _NO_QUOTA = re.compile(r"insufficient_quota|PerDay|limit: 0\b")
 _RETRY_DELAY = re.compile(r"""(?:retryDelay\W+|(?:retry|try again) in )(\d+(?:\.\d+)?)(m?s)\b""", re.I)

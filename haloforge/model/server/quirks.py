@@ -47,15 +47,20 @@ class Quirks:
         """The quirks with which the request may pass that was refused so; None if nothing suggests itself."""
         if "max_tokens" in sent and "max_completion_tokens" in message and _NOT_TAKEN.search(message):
             return replace(self, limit_name="max_completion_tokens") if "messages" in sent else None
+
         tokens = sent.get("max_tokens") or sent.get("max_completion_tokens") or 0
         if NO_ROOM.search(message) or TOO_MANY_TOKENS.search(message):
             named = () if NO_ROOM.search(message) else map(int, re.findall(r"\d+", message.partition(",")[2]))
             lower = max(number for number in (tokens // 2, *named) if number < max(1, tokens))
             return replace(self, most_tokens=lower) if lower >= FEWEST_TOKENS else None
+
         names = [name for name in _OPTIONAL if name in sent]
-        names += ["system"] * any(one["role"] == "system" for one in sent.get("messages", ())[:1])
+        turns = sent.get("messages", ())
+        if turns and turns[0]["role"] == "system":
+            names.append("system")
         refused = {name for name in names if re.search(rf"\b{name}\b", message, re.I)}
         if {"temperature", "top_p"} <= refused:  # it may take either, and the temperature matters more
             return replace(self, dropped=self.dropped | {"top_p"})
-        refused = refused if _NOT_TAKEN.search(message) else refused - _EVERYDAY_WORDS
+        if not _NOT_TAKEN.search(message):
+            refused -= _EVERYDAY_WORDS
         return replace(self, dropped=self.dropped | refused) if refused else None

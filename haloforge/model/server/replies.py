@@ -100,8 +100,9 @@ def parse_generated(body: Mapping[str, Any]) -> Reply:
 def parse_infill(body: Mapping[str, Any]) -> Reply:
     """Read the reply of llama.cpp's `/infill`."""
     text = body["content"]
-    tokens = (int(body.get(name) or 0) for name in ("tokens_evaluated", "tokens_predicted"))
-    return Reply(text, next(tokens), next(tokens), find_lack(text, body.get("stop_type")))
+    tokens_in = int(body.get("tokens_evaluated") or 0)
+    tokens_out = int(body.get("tokens_predicted") or 0)
+    return Reply(text, tokens_in, tokens_out, find_lack(text, body.get("stop_type")))
 
 
 def _split_content(content: Any) -> tuple[str, str]:

@@ -18,7 +18,7 @@ async def run_workers(items: Iterable[Item], work: Callable[[Item], Awaitable[No
     the first error is raised.
     """
     waiting = iter(items)
-    errors = list[HaloforgeError]()
+    errors: list[HaloforgeError] = []
 
     async def take_items() -> None:
         for item in waiting:

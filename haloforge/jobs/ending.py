@@ -20,7 +20,8 @@ from haloforge.run.reports.status import format_continuation
 
 def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> list[str]:
     """List at most twelve lines. `state` is running, finished or stopped, and decides which commands are suggested."""
-    statistics, samples = run.statistics, SampleIndex(run.path)
+    statistics = run.statistics
+    samples = SampleIndex(run.path)
     samples.all_have_checks = list_criteria(statistics) == {"passed"}
     samples.tasks.read_excerpts(run.path)
     samples.look_for_changes()
@@ -68,14 +69,16 @@ def _explain(run: RunFolder, config: dict[str, Any], finding: findings.Finding, 
 def _count_verdicts(run: RunFolder) -> Counter[str]:
     """Count the verdicts on training samples by node. The statistics lack those of a cycle that is not complete."""
     counted = {entry["cycle"]: entry["verified_by"] for entry in run.statistics["cycles"] if "verified_by" in entry}
-    rows = run.rows(max(counted, default=0) + 1, TRAINING_FILES[1]).read()
+    rows = run.rows(max(counted, default=0) + 1, TRAINING_FILES.verdicts).read()
     latest = Counter(row["metadata"]["node"] for row in rows if "node" in row["metadata"] and not row.get("cached"))
     return sum(map(Counter, counted.values()), latest)
 
 
 def _describe_model(run: RunFolder) -> Iterator[str]:
-    statistics, model = run.statistics, run.path / "final_model"
-    tried, best = report.list_trained(statistics), statistics["best_cycle"]
+    statistics = run.statistics
+    model = run.path / "final_model"
+    tried = report.list_trained(statistics)
+    best = statistics["best_cycle"]
     if best is not None and any(tried):
         is_adapter = (model / "adapter_config.json").exists()
         adapter = f", a LoRA adapter of {name_model(Path(statistics['run']['base']))}" if is_adapter else ""

@@ -10,6 +10,7 @@ import math
 from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from haloforge import config as schema
@@ -43,13 +44,23 @@ def resolve_config(
     """
     resolved = output_folder.resolve_config(RaftConfig, config_name, typed, fresh)
     config = resolved.config
-    if config.raft.control_of and (fresh or not RunFolder(paths.resolve_output(config.output_dir)).read_config()):
-        stored = RunFolder(paths.resolve_output(config.raft.control_of)).read_config()
-        theirs, ours = EARLIER_VALUES | schema.flatten(stored) if stored else {}, schema.flatten(config.model_dump())
-        unset = (key for key in recipe.KEYS if key not in resolved.sources)
-        if other := {key: theirs[key] for key in unset if theirs.get(key, ours[key]) != ours[key]}:
-            return output_folder.resolve_config(RaftConfig, config_name, {**other, **typed}, fresh)
-    return resolved
+    if not config.raft.control_of:
+        return resolved
+    if not fresh and RunFolder(paths.resolve_output(config.output_dir)).read_config():
+        return resolved  # a control that has begun keeps its own recipe
+
+    control_settings = schema.flatten(config.model_dump())
+    stored = RunFolder(paths.resolve_output(config.raft.control_of)).read_config()
+    run_settings = EARLIER_VALUES | schema.flatten(stored) if stored else {}
+
+    inherited = {}
+    for key in recipe.KEYS:
+        is_unset = key not in resolved.sources
+        if is_unset and key in run_settings and run_settings[key] != control_settings[key]:
+            inherited[key] = run_settings[key]
+    if not inherited:
+        return resolved
+    return output_folder.resolve_config(RaftConfig, config_name, {**inherited, **typed}, fresh)
 
 
 def run_job(
@@ -66,6 +77,8 @@ def run_job(
         forecast_s: instead of training, sample for this many seconds and print how the run will go.
     """
     pinned = PinnedLine()
+
+    # These imports take seconds, which `--help` and a bad flag should not wait for.
     from haloforge.jobs.raft_setup import set_up_run
     from haloforge.run.loop.forecast import forecast
     from haloforge.run.loop.raft import run_raft
@@ -93,19 +106,25 @@ def run_job(
         log.info("run folder: %s", folder.path)
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
         _require_same_run(folder, config, prepared)
+
         num_cycles = count_cycles(folder, config, deadline, prepared.control_of)
         if forecast_s is not None or not is_finished(folder, config, num_cycles):
             sheet.carry_over(folder.statistics["run"].get("seconds", {}))
             run_with_restarts(attempt, folder.path)
             folder.save_seconds(sheet)
             log.debug("the run's figures:\n%s", render(*report.format_details(folder.statistics)))
-    if forecast_s is None:
-        from haloforge.jobs.ending import format_ending
 
-        if prepared.control_of:
-            show(*report.compare_with_control(RunFolder.read(prepared.control_of).statistics, folder.statistics))
-        show(*format_ending(folder, read_launch(), "stopped" if folder.is_unfinished else "finished"))
+    if forecast_s is None:
+        _show_result(folder, prepared.control_of)
     return folder
+
+
+def _show_result(folder: RunFolder, control_of: Path | None) -> None:
+    from haloforge.jobs.ending import format_ending
+
+    if control_of:
+        show(*report.compare_with_control(RunFolder.read(control_of).statistics, folder.statistics))
+    show(*format_ending(folder, read_launch(), "stopped" if folder.is_unfinished else "finished"))
 
 
 def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
@@ -114,11 +133,13 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
     folder.require_place()
     if not fresh and prepared.start.has_weights:
         _require_same_run(folder, config, prepared)
+
     done = sum(1 for entry in folder.statistics["cycles"] if entry["cycle"] and entry.get("complete"))
     cycles = config.raft.num_cycles or f"{config.cycles_without_deadline}, or until a deadline"
     resumes = f", continues after cycle {done} of {cycles}" if folder.statistics["cycles"] else ""
     samples = len(prepared.training) * config.raft.samples_per_prompt
     held_out = ", ".join(f"{name} {len(prompts)}" for name, prompts in prepared.test_sets.items()) or "none"
+
     show(
         "dry run: nothing was started, and everything but the cluster was checked",
         f"start point: {prepared.start.adapter_dir or prepared.start.base_name}",
@@ -129,22 +150,28 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
         f"run folder: {prepared.output}{resumes}",
         "settings that are not defaults:",
         *(f"  {line}" for line in schema.format_config(replace(resolved, config=config), defaults=False)),
-        *(prepared.first_prompt.lines() if prepared.first_prompt else ()),
     )
+    if prepared.first_prompt:
+        show(*prepared.first_prompt.lines())
 
 
 def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
-    training, raft = config.training, config.raft
+    training = config.training
+    raft = config.raft
     step = training.batch_size * training.gradient_accumulation_steps
     steps = max(training.min_steps, math.ceil(raft.count_cycle_prompts(prompts) * training.epochs / step))
-    refines = raft.refines_adapters
-    return [
+
+    lines = [
         f"recipe: {step} samples a step at a learning rate of {training.learning_rate:g} ({config.method}), dropout "
         f"{config.lora.dropout:g}, temperature {config.generation.temperature_at(1, 1):g}, "
         f"{raft.keep_top_percent:.0%} of the distinct right answers kept",
         f"optimizer steps per cycle: about {steps}, if one answer per prompt is kept on average",
-        *(["raft.refine lowers the default rate for a run that starts from an adapter"] if refines else []),
     ]
+    if raft.objective_name != "raft":
+        lines = [f"objective: {raft.objective_name}, on the samples of {step} prompts a step"]
+    elif raft.refines_adapters:
+        lines.append("raft.refine lowers the default rate for a run that starts from an adapter")
+    return lines
 
 
 def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[RaftConfig, PreparedRun, RunFolder]:
@@ -170,6 +197,7 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
 
 def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedRun) -> None:
     """Raise BadInput, with the differing settings, if the folder holds another run."""
-    if (before := folder.statistics["run"].get("identity")) is not None:
+    before = folder.statistics["run"].get("identity")
+    if before is not None:
         prepared.start.renew_digest(before)
         folder.require_same(schema.fill_defaults(before), prepared.identity(config))

@@ -72,7 +72,8 @@ async def set_up_run(
         metrics = RayMetrics(folder.path.name)
         progress.add(metrics)
         assert prepared.first_prompt is not None
-        longest, sizes = prepared.first_prompt.longest_tokens, prepared.first_prompt.sizes
+        longest = prepared.first_prompt.longest_tokens
+        sizes = prepared.first_prompt.sizes
         plan = await plan_cluster(cluster, config, prepared.start.base_dir, prepared.every_prompt, longest, sizes)
         place = TrainingPlacement(plan.trainer, 1 if plan.gpus.trainer_gpus else 0)
         with sheet.spend("base_model"):

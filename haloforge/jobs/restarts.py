@@ -27,8 +27,11 @@ log = logging.getLogger("haloforge")
 _T = TypeVar("_T")
 
 FINAL_EXITS = (
-    *(errors.EXIT_DONE, errors.EXIT_BAD_INPUT, errors.EXIT_STOPPED),
-    *(errors.EXIT_INTERRUPTED, errors.EXIT_TERMINATED),
+    errors.EXIT_DONE,
+    errors.EXIT_BAD_INPUT,
+    errors.EXIT_STOPPED,
+    errors.EXIT_INTERRUPTED,
+    errors.EXIT_TERMINATED,
 )
 MAX_FAILURES = 3
 """A run is given up after this many failures in a row without new results in between."""
@@ -52,7 +55,8 @@ CLEANUP_S = 3.0
 
 def run_with_restarts(attempt: Callable[[RunWatch], Coroutine[Any, Any, _T]], folder: Path) -> _T:
     """Run `attempt`, and again whenever it raises ProcessLost. Raises RunStopped after too many failures."""
-    watch, failures = RunWatch(folder), FailureCount(folder)
+    watch = RunWatch(folder)
+    failures = FailureCount(folder)
     while True:
         try:
             return asyncio.run(attempt(watch))
@@ -71,7 +75,8 @@ def keep_going(build_command: Callable[[bool], Sequence[str]], folder: Path) -> 
     Raises:
         RunStopped: it has failed MAX_FAILURES times without progress.
     """
-    watch, failures = RunWatch(folder, patience=PARENT_PATIENCE), FailureCount(folder)
+    watch = RunWatch(folder, patience=PARENT_PATIENCE)
+    failures = FailureCount(folder)
     while (code := run_child(build_command(watch.has_begun()), watch.hangs)) not in FINAL_EXITS:
         # The child creates the log once it has found that it may write into the folder.
         with log_to_file(folder / LOG_FILE) if (folder / LOG_FILE).exists() else nullcontext():
@@ -81,12 +86,14 @@ def keep_going(build_command: Callable[[bool], Sequence[str]], folder: Path) -> 
 
 class FailureCount:
     def __init__(self, folder: Path) -> None:
-        self._folder, self._count = folder, 0
+        self._folder = folder
+        self._count = 0
         self._work: dict[str, int] | None = None
 
     def add(self, cause: str) -> None:
         """Count a failure and wait until the run may restart. Raises RunStopped after too many without progress."""
-        before, self._work = self._work, measure_results(self._folder)
+        before = self._work
+        self._work = measure_results(self._folder)
         self._count = self._count + 1 if self._work == before else 1
         if self._count == MAX_FAILURES:
             raise errors.RunStopped(f"the run ended {self._count} times at the same work, and is given up: {cause}")
@@ -108,7 +115,8 @@ class RunWatch(ProgressListener):
 
     def __init__(self, folder: Path, clock: Callable[[], float] = time.monotonic, patience: int = 1) -> None:
         self._patience = self._usual_patience = patience
-        self._file, self._clock = folder / PROGRESS_FILE, clock
+        self._file = folder / PROGRESS_FILE
+        self._clock = clock
         self._earlier_start = read_json_object(self._file).get("started_at")
         self._longest_pause_s = 0.0
         self._first_pause_s = FIRST_PAUSE_S
@@ -171,13 +179,16 @@ class RunWatch(ProgressListener):
         return self._stands_still(progress.get("stage") or {})
 
     def _stands_still(self, stage: Mapping[str, Any]) -> bool:
-        name, now = stage.get("name", "start Ray"), self._clock()
+        name = stage.get("name", "start Ray")
+        now = self._clock()
         position = [name, self._work, *(stage.get(key) for key in ("cycle", "done", "drawn", "loss"))]
         pause = now - self._moved_at
         if position != self._position:
             if not self._is_starting:  # a start says nothing about the pauses of the work
                 self._longest_pause_s = max(self._longest_pause_s, pause)
-            self._position, self._moved_at, self._is_starting = position, now, name.startswith("start ")
+            self._position = position
+            self._moved_at = now
+            self._is_starting = name.startswith("start ")
             if self._is_starting:
                 self._cycles.clear()
             elif stage.get("cycle") is not None:
@@ -196,7 +207,8 @@ class RunWatch(ProgressListener):
 
     def take_stall(self) -> str | None:
         """Return and forget the description of the hang that ended the last attempt, if one did."""
-        stall, self._stall = self._stall, None
+        stall = self._stall
+        self._stall = None
         self._begin_attempt()
         self._patience *= PATIENCE_GROWTH if stall else 1
         return stall

@@ -142,9 +142,11 @@ async def _train_on_ray(
 
     trackers = start_trackers(config, folder.path)
     async with start_job(folder.path.name, config.cluster, quiet, watch, *trackers) as (cluster, progress):
-        place, ranks = place_training(cluster, config), config.training.ranks
+        place = place_training(cluster, config)
+        ranks = config.training.ranks
         device = detect_node_device(cluster, place.node, bool(place.gpus))
-        config, place = apply_device_format(config, device), replace(place, env={**device.variables, **place.env})
+        config = apply_device_format(config, device)
+        place = replace(place, env={**device.variables, **place.env})
         config = resolve_targets(config, prepared.start.base_dir)
         ram = devices.read_memory_bytes(Path("/"), "MemTotal") if place.node is cluster.here else None
         gpu = get_node_gpus(place.node)[0] if place.gpus else None
@@ -210,7 +212,8 @@ async def _train_on_ray(
 def place_training(cluster: Cluster, config: SftConfig) -> TrainingPlacement:
     from haloforge.actors.sft import choose_placement
 
-    asked, ranks = config.placement, config.training.ranks
+    asked = config.placement
+    ranks = config.training.ranks
     place = choose_placement(cluster, asked.mode != "cpu", asked.trainer_node, config.hardware.env, ranks)
     if not place.gpus:
         warn_of_idle_settings(config, ON_A_CPU)
@@ -232,7 +235,14 @@ def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint
     folder.require_place()
     if not fresh and prepared.start.has_weights:
         _require_same_training(folder, config, prepared)
-    from_ = None if fresh else require_complete(checkpoint) if checkpoint else folder.find_newest_checkpoint()
+
+    resumed_from = None
+    if not fresh:
+        resumed_from = require_complete(checkpoint) if checkpoint else folder.find_newest_checkpoint()
+    state = f", from {resumed_from.name}" if resumed_from else ""
+    if folder.complete:
+        state = ", complete"
+
     train_rows, eval_rows = split_rows(prepared.rows, config.data.validation_split, config.seed)
     start = prepared.start
     steps = plan_steps(len(train_rows), build_sft_update(config)).steps if train_rows else 0
@@ -241,12 +251,12 @@ def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint
         f"model: {start.base_name}" + (f", with adapter {start.adapter_dir}" if start.adapter_dir else ""),
         f"rows: {len(train_rows)} to train on, {len(eval_rows)} held out (rows that are too long are still counted)",
         f"optimizer steps: {steps}, method {config.method}",
-        f"output folder: {folder.path}"
-        + (", complete" if folder.complete else f", from {from_.name}" if from_ else ""),
+        f"output folder: {folder.path}{state}",
         "settings that are not defaults:",
         *(f"  {line}" for line in schema.format_config(resolved, defaults=False)),
-        *(prepared.first_prompt.lines() if prepared.first_prompt else ()),
     )
+    if prepared.first_prompt:
+        show(*prepared.first_prompt.lines())
 
 
 def _show_result(folder: SftFolder) -> None:

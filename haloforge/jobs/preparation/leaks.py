@@ -26,7 +26,9 @@ def drop_benchmark_tasks(prompts: Mapping[str, Task], file: str) -> dict[str, Ta
             raise BadInput(f"all {words}, for evaluation only. Take other rows, or set train_on_evaluation_data: true")
         log.warning(
             "%d of %d %s, and are not trained on; train_on_evaluation_data: true trains on them",
-            *(len(measured), len(prompts), words),
+            len(measured),
+            len(prompts),
+            words,
         )
     return {id_: prompt for id_, prompt in prompts.items() if not prompt.origin.is_measured}
 
@@ -51,7 +53,9 @@ def drop_leaks(
         log.warning(
             "%d of %d prompts are not trained on, because they are like held-out ones: %s; train_on_evaluation_data: "
             "true trains on them",
-            *(len(found), len(ids), first),
+            len(found),
+            len(ids),
+            first,
         )
     gone = {leak.text_index for leak in found}
     return {id_: prompts[id_] for at, id_ in enumerate(ids) if at not in gone}

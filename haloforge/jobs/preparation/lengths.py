@@ -52,7 +52,8 @@ def check_lengths(
     """
     from haloforge.model.rendering import count_prompt_tokens, load_tokenizer, render_prompt, warn_of_unused_variables
 
-    generation, known = config.generation, read_context_length(base_dir)
+    generation = config.generation
+    known = read_context_length(base_dir)
     limit = generation.max_model_len or known
     if known and limit and limit > known:
         raise BadInput(f"generation.max_model_len is {limit}, but {base_dir} has a context of {known} tokens: lower it")
@@ -82,8 +83,8 @@ def check_lengths(
             f"generation.max_new_tokens {generation.max_new_tokens}): {first}{', …' if len(long) > 3 else ''}; "
             "shorten or remove them, lower generation.max_new_tokens or raise generation.max_model_len"
         )
-    one = prompts[0]
-    ids = render_prompt(tokenizer, one.text, generation.system_prompt, one.before, forms[0], len(one.images))
+    shown = prompts[0]
+    ids = render_prompt(tokenizer, shown.text, generation.system_prompt, shown.before, forms[0], len(shown.images))
     example = tokenizer.decode(ids, clean_up_tokenization_spaces=False)
     sizes = PromptSizes(len(lengths), sum(lengths) // len(lengths), has_images)
     return RenderedPrompt(str(example), lengths[0], max(lengths), sizes)

@@ -7,9 +7,8 @@ to a text unless the config says so, because a model should be prompted in RAFT 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice
 from textwrap import shorten
 
 from haloforge.core.records import Task
@@ -24,9 +23,12 @@ MAX_SHOWN_CHARACTERS = 2000
 
 MAX_CHECKED_PROMPTS = 1000
 """Only this many prompts are checked. More would take seconds, and the prompts of one file are alike."""
+MAX_LISTED = 3
 
 _CODE_NOUN = r"(?:programs?|code|functions?|language|solutions?|source|files?|snippets?|implementation|compiler)"
-_LANGUAGE_PATTERNS = {name: one.named_by.replace("CODE", _CODE_NOUN) for name, one in LANGUAGES.items() if one.named_by}
+_LANGUAGE_PATTERNS = {
+    name: language.named_by.replace("CODE", _CODE_NOUN) for name, language in LANGUAGES.items() if language.named_by
+}
 """For each language, a pattern for the words that name it in a text."""
 
 
@@ -44,7 +46,8 @@ class RenderedPrompt:
     def lines(self) -> list[str]:
         """Format the prompt for a terminal, behind a bar so that it cannot pass for a message of haloforge."""
         text = self.text
-        if (left_out := len(text) - MAX_SHOWN_CHARACTERS) > 0:
+        left_out = len(text) - MAX_SHOWN_CHARACTERS
+        if left_out > 0:
             half = MAX_SHOWN_CHARACTERS // 2
             text = f"{text[:half]}\n[… {left_out} characters are not shown …]\n{text[-half:]}"
         return [
@@ -68,14 +71,18 @@ def describe_missing_hints(
         languages: the languages that the verifier takes.
     """
     looked_at = prompts[:MAX_CHECKED_PROMPTS]
-    of = f"of {'the first ' if len(prompts) > MAX_CHECKED_PROMPTS else ''}{len(looked_at)} prompts"
-    if silent := [(p, found) for p in looked_at if (found := find_unnamed_language(p, languages, system_prompt))]:
+    of = f"of {len(looked_at)} prompts" if len(looked_at) == len(prompts) else f"of the first {len(looked_at)} prompts"
+
+    silent = _find_lacks(looked_at, lambda prompt: find_unnamed_language(prompt, languages, system_prompt))
+    if silent:
         yield (
             f"nothing in {len(silent)} {of} says in which language to answer: {_list_first(silent)}. The model "
             "gets a prompt's text, and not its `language`: say it there, or let haloforge add it with "
             "the setting generation.tell_language=true"
         )
-    if nameless := [(p, found) for p in looked_at if (found := find_unnamed_function(p, system_prompt))]:
+
+    nameless = _find_lacks(looked_at, lambda prompt: find_unnamed_function(prompt, system_prompt))
+    if nameless:
         yield (
             f"nothing in {len(nameless)} {of} names the function that their tests call: {_list_first(nameless)}. "
             "The model does not see the tests, so it can hardly solve these: name the function in the prompt's text, "
@@ -83,14 +90,24 @@ def describe_missing_hints(
         )
 
 
+def _find_lacks(prompts: Sequence[Task], find: Callable[[Task], str | None]) -> list[tuple[Task, str]]:
+    """Pair each prompt that lacks something with what that is."""
+    lacks = [(prompt, find(prompt)) for prompt in prompts]
+    return [(prompt, lack) for prompt, lack in lacks if lack]
+
+
 def find_unnamed_language(prompt: Task, languages: Collection[str], system_prompt: str | None) -> str | None:
     """Return the language of the answer, such as "C or C++", if the model is not told it."""
     declared = parse_language(prompt.language) if prompt.names_language else detect_tests_language(prompt)
-    wanted = (
-        [declared] if declared else sorted(languages) if len(languages) == 1 or set(languages) == {"c", "cpp"} else []
-    )
+    if declared:
+        wanted = [declared]
+    elif len(languages) == 1 or set(languages) == {"c", "cpp"}:
+        wanted = sorted(languages)
+    else:  # the verifier takes whatever language the model chooses
+        return None
+
     text = _join_visible_text(prompt, system_prompt)
-    if not wanted or any(names_language(text, language) for language in wanted):
+    if any(names_language(text, language) for language in wanted):
         return None
     return " or ".join(map(get_title, wanted))
 
@@ -99,7 +116,8 @@ def find_unnamed_function(prompt: Task, system_prompt: str | None) -> str | None
     """Return the function that the tests call, if it is certain and the model is not told its name."""
     names = find_entry_points(prompt) if prompt.entry_point or prompt.tests_kind == "python" else ()
     text = _join_visible_text(prompt, system_prompt)
-    return names[0] if names and not any(re.search(rf"\b{re.escape(name)}\b", text) for name in names) else None
+    is_named = any(re.search(rf"\b{re.escape(name)}\b", text) for name in names)
+    return names[0] if names and not is_named else None
 
 
 def _join_visible_text(prompt: Task, system_prompt: str | None) -> str:
@@ -108,8 +126,15 @@ def _join_visible_text(prompt: Task, system_prompt: str | None) -> str:
 
 def _list_first(found: Sequence[tuple[Task, str]]) -> str:
     """List the first prompts with what each lacks. A prompt without an id of its own is named by its text."""
-    named = (f"{(shorten(p.text, 40) if re.fullmatch('[0-9a-f]{16}', p.id) else p.id)!r} ({lack})" for p, lack in found)
-    return ", ".join([*islice(named, 3), *["…"] * (len(found) > 3)])
+    listed = []
+    for prompt, lack in found[:MAX_LISTED]:
+        is_digest = re.fullmatch("[0-9a-f]{16}", prompt.id)
+        name = shorten(prompt.text, 40) if is_digest else prompt.id
+        listed.append(f"{name!r} ({lack})")
+
+    if len(found) > MAX_LISTED:
+        listed.append("…")
+    return ", ".join(listed)
 
 
 def names_language(text: str, language: str) -> bool:
@@ -117,6 +142,7 @@ def names_language(text: str, language: str) -> bool:
     family = "cpp" if language == "cpp-windows" else language
     if family not in _LANGUAGE_PATTERNS or re.search(_LANGUAGE_PATTERNS[family], text):
         return True
+
     code = extract_code(text)
     shown = code.language or detect_language(code.code)
     return shown == language or {shown, family} == {"c", "cpp"}

@@ -27,6 +27,7 @@ from haloforge.jobs.preparation.split import add_missing_groups, find_unused, se
 from haloforge.jobs.preparation.start import ask_as_trained, find_start, require_method, warn_of_limits
 from haloforge.jobs.preparation.tasks import choose_tasks, make_bad_rows
 from haloforge.judge.languages.sql.verifier import SqlVerifier
+from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
 from haloforge.judge.verifiers import check_ready, kind_of
 from haloforge.judge.verifiers.base import format_reasons
@@ -157,11 +158,15 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
             f"output {config.output_dir}, lr_decay {config.raft.lr_decay}"
         )
     assert config.prompts is not None
+
+    # The tasks and their split.
     bad = make_bad_rows(config)
     output = paths.resolve_output(config.output_dir)
     control_of = paths.find_input(config.raft.control_of, "run") if config.raft.control_of else None
     stored_split = _read_split(output if stored_identity else control_of)
     (demo, prompts, held_out), split = choose_tasks(config, stored_identity, bad, stored_split)
+
+    # The model.
     start = find_start(config, demo).with_permanent_folders()
     check_lora_settings(config, start)
     verifier = kind_of(config.verifier.type)
@@ -169,17 +174,14 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     require_method(config, start)
     warn_of_limits(config, start)
     prepared = PreparedRun(output, prompts, held_out, start, control_of, languages=languages, split=split)
-    drop = config.verifier.drop_untrusted
-    unread = dict(bad.reasons)
-    left_out = check_ready(config.verifier.type, build_verifier_arguments(config), prepared.every_prompt, drop, bad)
-    if untrusted := {id_: reason for id_, reason in left_out.items() if f"task {id_}" not in bad.reasons}:
-        log.warning("left out because of verifier.drop_untrusted: %s", format_reasons(untrusted))
-    if left_out or unread:
-        prepared = prepared.without_prompts(unread | left_out)
+
+    prepared = _drop_unverifiable(prepared, config, bad)
     resumed = output if stored_identity else None
     prepared = replace(prepared, prompts=drop_unusable_queries(prepared.prompts, prepared.held_out, config, resumed))
     if config.generation.tell_language:
-        prepared = prepared.with_each(lambda one: add_language_hint(one, languages, config.generation.system_prompt))
+        prepared = prepared.with_each(lambda task: add_language_hint(task, languages, config.generation.system_prompt))
+
+    # Nothing that is measured may be trained on. A run that has begun keeps its prompts.
     known = demo is not None or config.train_on_evaluation_data
     if not known and not prepared.matches_stored_prompts(stored_identity):
         prepared = _drop_leaks(prepared, stored_identity)
@@ -190,20 +192,37 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     if not (known or stored_split):
         split["unused"] = find_unused(split, prepared.prompts)
     add_missing_groups(split, prepared.validation, prepared.held_out)
+
     if not prepared.training:
         raise BadInput("every prompt is held out, so none is left to train on; lower evaluation.validation_share")
-    most, size = len(prepared.prompts), config.raft.prompts_per_update
+    most = len(prepared.prompts)
+    size = config.raft.prompts_per_update
     if isinstance(size, int) and size > most:
         raise BadInput(f"raft.prompts_per_update is {size}, but there are {most} prompts: lower it, or set it to all")
+
+    # What the model is shown, and whether it fits.
     config = decide_form(config, start, any(prompt.place for prompt in prepared.every_prompt))
     prepared = prepared.with_groups(lambda group: apply_form(group, config))
     forms = [prompt.form if prompt.place else None for prompt in prepared.every_prompt]
     first = check_lengths(config, start.base_dir, prepared.every_prompt, forms)
+
     measured = [task for members in (prepared.validation, *prepared.test_sets.values()) for task in members.values()]
     longest = first.longest_tokens + config.generation.max_new_tokens
     replay = read_replay_examples(config, start.base_dir, longest, measured)
     prepared = replace(prepared, references=collect_references(config, start, prepared.training), replay=replay)
     return replace(prepared, first_prompt=first, project_form=config.generation.project_form)
+
+
+def _drop_unverifiable(prepared: PreparedRun, config: RaftConfig, bad: BadRows) -> PreparedRun:
+    """Check that this machine can judge the tasks. Any others are refused, or left out if the config says so."""
+    unread = dict(bad.reasons)
+    arguments = build_verifier_arguments(config)
+    left_out = check_ready(config.verifier.type, arguments, prepared.every_prompt, config.verifier.drop_untrusted, bad)
+
+    untrusted = {id_: reason for id_, reason in left_out.items() if f"task {id_}" not in bad.reasons}
+    if untrusted:
+        log.warning("left out because of verifier.drop_untrusted: %s", format_reasons(untrusted))
+    return prepared.without_prompts(unread | left_out) if left_out or unread else prepared
 
 
 def _read_split(folder: Path | None) -> Split | None:

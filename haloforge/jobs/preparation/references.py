@@ -46,13 +46,15 @@ class ReferenceAnswers:
 
     def render(self, task: Task) -> tuple[list[int], list[int]]:
         """Return the tokens of prompt and answer. Raises BadInput if the chat template has no place for a thought."""
-        text, system_prompt = self.texts[task.id], self.config.generation.system_prompt
+        text = self.texts[task.id]
+        system_prompt = self.config.generation.system_prompt
         row = SftRow(task.text, text, task.before, replace(task, asked_as="quoted").form).convert(task.asked_as)
         return render_example(self._tokenizer, task.text, row.completion, system_prompt, task.before, row.form)
 
     def make_sample(self, request: SampleRequest) -> Sample:
         """An answer that the model would have had no room for counts as cut off."""
-        task, text = request.prompt, self.texts[request.prompt.id]
+        task = request.prompt
+        text = self.texts[request.prompt.id]
         asked, answer = self.render(task)
         ending = "stop" if len(answer) <= request.max_new_tokens else "length"
         return Sample(request.id, task.id, request.cycle, request.index, text, tuple(asked), tuple(answer), ending)
@@ -92,11 +94,14 @@ def _write_answer(task: Task, has_fence: bool) -> str:
     code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
     if task.solution or shows_thought(code) or find_fenced_blocks(code, parse_language(task.language)):
         return code  # a worked solution in words, or a whole answer already
+
     head = task.text.rstrip().rpartition("\n")[2]
     is_head = task.entry_point and task.entry_point in head and head.endswith(("{", ":"))
     if is_head and code[:1].isspace() and not head[0].isspace():  # a method would stand outside its class
         code = f"{head}\n{code}"
-    return f"```{task.language if task.names_language else ''}\n{code}\n```" if has_fence else code
+
+    language = task.language if task.names_language else ""
+    return f"```{language}\n{code}\n```" if has_fence else code
 
 
 def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, str]:

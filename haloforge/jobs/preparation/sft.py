@@ -46,7 +46,11 @@ class PreparedSft:
 
     def identity(self, config: SftConfig) -> dict[str, Any]:
         """What must stay the same if this training is resumed."""
-        parts = [(row.prompt, row.completion, *((row.before,) if row.before else ())) for row in self.rows]
+        # A row without earlier turns has the digest that it had before rows could have any.
+        parts = [
+            (row.prompt, row.completion, row.before) if row.before else (row.prompt, row.completion)
+            for row in self.rows
+        ]
         data = hashlib.sha256(repr(parts).encode()).hexdigest()[:16]
         return {**schema.select_sft_identity(config), "start_digest": self.start.digest, "data_digest": data}
 
@@ -94,7 +98,10 @@ def warn_of_long_rows(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig,
     if long:
         log.warning(
             "%s%d of %d rows are longer than %d tokens (data.max_seq_length) and are not trained on",
-            *("about " * is_estimate, long, len(rows), limit),
+            "about " if is_estimate else "",
+            long,
+            len(rows),
+            limit,
         )
 
 

@@ -179,7 +179,9 @@ def add_few_shot(prompts: Mapping[str, Task], few_shot: tuple[Turn, ...]) -> dic
 
     It is for sampling only: training leaves it out, so the model learns to do without it (context distillation).
     """
-    changed = {id_: one if one.few_shot else replace(one, few_shot=few_shot) for id_, one in prompts.items()}
+    changed = {
+        id_: prompt if prompt.few_shot else replace(prompt, few_shot=few_shot) for id_, prompt in prompts.items()
+    }
     if id_ := next((id_ for id_, prompt in changed.items() if prompt.few_shot and prompt.images), None):
         raise BadInput(f"prompt {id_} has images, which do not go with few-shot context: leave out generation.few_shot")
     return changed

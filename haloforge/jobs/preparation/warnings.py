@@ -137,7 +137,8 @@ def _rewards_building(config: RaftConfig) -> bool:
 
 
 def _is_only_parsed(config: RaftConfig, task: Task) -> bool:
-    verifier, arguments = kind_of(config.verifier.type), build_verifier_arguments(config)
+    verifier = kind_of(config.verifier.type)
+    arguments = build_verifier_arguments(config)
     if task.has_checks or arguments.get("test_cases") or is_custom(config.verifier.type):
         return False
     if not issubclass(verifier, ProgramVerifier):

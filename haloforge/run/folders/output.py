@@ -42,11 +42,15 @@ LOGS_FOLDER = "logs"
 ROOM_BYTES = 16 * 2**20
 """Bytes that must fit into the output folder before a run starts."""
 DECIDED_KEYS = (
-    *("generation.dtype", "hardware.bf16", "lora.target_modules"),
-    *("raft.prompts_per_update", "generation.project_form"),
+    "generation.dtype",
+    "hardware.bf16",
+    "lora.target_modules",
+    "raft.prompts_per_update",
+    "generation.project_form",
 )
 """The keys whose `auto` is decided once, by the devices and the model that a run begins with."""
-EARLIER_DEMO = ("demo.yaml", {"raft.samples_per_prompt": 4, "training.learning_rate": 1e-3})
+DEMO_CONFIG = "demo.yaml"
+EARLIER_DEMO_VALUES = {"raft.samples_per_prompt": 4, "training.learning_rate": 1e-3}
 """The demo's config, and those of its values in version 0.1.0 that have changed. Its runs resume with them."""
 ConfigT = TypeVar("ConfigT", bound=RaftConfig | SftConfig)
 
@@ -194,12 +198,14 @@ class OutputFolder:
     def write_text(self, name: str, text: str) -> None:
         """Replace a file atomically. Raises RunStopped if it cannot be written."""
         with files.stop_on_write_error(self.path / name):
-            for copy in (f".{name}.spare", name) if name in self.SPARED_FILES else (name,):
-                files.write_text(self.path / copy, text)
+            if name in self.SPARED_FILES:
+                files.write_text(self.path / f".{name}.spare", text)
+            files.write_text(self.path / name, text)
 
     def read_text(self, name: str) -> str:
         """Read a file, or its spare copy if the file has lost its end."""
-        text, spare = (self.path / name).read_bytes(), self.path / f".{name}.spare"
+        text = (self.path / name).read_bytes()
+        spare = self.path / f".{name}.spare"
         whole = spare.read_bytes() if spare.exists() else text
         return (whole if whole.startswith(text.rstrip(b"\0")) else text).decode()
 
@@ -288,7 +294,7 @@ def resolve_config(
             raise BadInput(f"{folder.path} holds the results of another command; choose another --output")
         begun = _read_earlier_values(kind, before) | schema.find_changed_values(kind, before)
         layers = [ConfigLayer(layer.source, _drop_decided_autos(layer.values, begun)) for layer in layers]
-        if config_name and Path(config_name).name == EARLIER_DEMO[0]:
+        if config_name and Path(config_name).name == DEMO_CONFIG:
             layers[0] = ConfigLayer(layers[0].source, _drop_new_demo_values(layers[0].values, schema.flatten(before)))
         layers.insert(0, ConfigLayer(f"run folder {folder.path}", begun))
         resolved = schema.resolve(kind, layers)
@@ -297,13 +303,16 @@ def resolve_config(
 
 def _read_earlier_values(kind: type[Block], before: Mapping[str, Any]) -> dict[str, Any]:
     """Return the behaviour of a run that was started before some keys existed, if their default differs from it."""
-    known, keys = schema.flatten(before), schema.list_keys(kind)
+    known = schema.flatten(before)
+    keys = schema.list_keys(kind)
     return {key: value for key, value in EARLIER_VALUES.items() if key in keys and key not in known}
 
 
 def _drop_new_demo_values(values: Mapping[str, Any], before: Mapping[str, Any]) -> dict[str, Any]:
     """Drop the demo's current values for a run that was started with the earlier ones."""
-    return {key: value for key, value in values.items() if key not in before or EARLIER_DEMO[1].get(key) != before[key]}
+    return {
+        key: value for key, value in values.items() if key not in before or EARLIER_DEMO_VALUES.get(key) != before[key]
+    }
 
 
 def _drop_decided_autos(values: Mapping[str, Any], begun: Mapping[str, Any]) -> dict[str, Any]:

@@ -16,7 +16,7 @@ import shutil
 import time
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from haloforge.core.files import RowFile
 from haloforge.core.fingerprints import fingerprint
@@ -40,10 +40,19 @@ log = logging.getLogger("haloforge")
 
 STATISTICS_FILE = layouts.RAFT.record
 # Each pair names a cycle's file of samples and its file of verdicts, as `RunFolder.rows` takes them.
-TRAINING_FILES = ("samples", "verified")
-EVALUATION_FILES = ("eval_samples", "eval_verified")
-VALIDATION_FILES = ("validation_samples", "validation_verified")
-FORECAST_FILES = ("forecast_samples", "forecast_verified")
+
+
+class RolloutFiles(NamedTuple):
+    """The names of a stage's two files of rows, without their cycle."""
+
+    samples: str
+    verdicts: str
+
+
+TRAINING_FILES = RolloutFiles("samples", "verified")
+EVALUATION_FILES = RolloutFiles("eval_samples", "eval_verified")
+VALIDATION_FILES = RolloutFiles("validation_samples", "validation_verified")
+FORECAST_FILES = RolloutFiles("forecast_samples", "forecast_verified")
 VALIDATION_SET = "validation"
 """A held-out set of this name validates, so that no training prompt has to."""
 TEST_SET = "heldout"

@@ -27,8 +27,16 @@ class Answering:
     deadline: Deadline | None
 
     def make_greedy_request(self, task: Task, cycle: int) -> SampleRequest:
-        length = self.config.generation.max_new_tokens
-        return SampleRequest(f"{cycle}/eval/{task.id}/0", task, cycle, 0, 0, 0.0, length, form=task.form)
+        return SampleRequest(
+            id=f"{cycle}/eval/{task.id}/0",
+            prompt=task,
+            cycle=cycle,
+            index=0,
+            seed=0,
+            temperature=0.0,
+            max_new_tokens=self.config.generation.max_new_tokens,
+            form=task.form,
+        )
 
     async def answer(
         self,
@@ -44,6 +52,7 @@ class Answering:
         tasks = {request.prompt.id: request.prompt for request in requests}
         stage = self.monitor.make_stage(name, checkpoint.cycle, total=len(requests))
         runner = replace(self.runner, in_flight=self.config.in_flight)  # one engine answers all of them
+
         try:
             async with keep_deadline(self.deadline), self.weights.pin_checkpoint(checkpoint):
                 with self.monitor.sheet.spend("evaluate"):

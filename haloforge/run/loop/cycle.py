@@ -13,27 +13,29 @@ import math
 import os
 import shutil
 import time
-from collections import Counter, defaultdict, deque
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from statistics import fmean
 from typing import Any, cast
 
-from haloforge.core.files import RowFile, make_folder, sync_paths
+from haloforge.core.files import make_folder, sync_paths
 from haloforge.core.records import Sample, TrainingExample
 from haloforge.model.prompt_format import record_prompt_format
+from haloforge.progress.stages import Stage
 from haloforge.run.folders.run import (
     FORECAST_FILES,
     TRAINING_FILES,
+    RolloutFiles,
     RunFolder,
-    make_sample_row,
     make_verdict_row,
     parse_sample_row,
 )
 from haloforge.run.folders.statistics import REWARD, StageSeconds, UpdateEntry
 from haloforge.run.loop.diagnostics import warn_of_empty_updates, warn_of_unfinished_answers
 from haloforge.run.loop.monitor import Monitor
+from haloforge.run.loop.paused_answers import PausedAnswers
 from haloforge.run.loop.policy import DECIDED, SamplingPolicy, observe_answers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
@@ -58,37 +60,53 @@ class Cycle:
     def __init__(
         self, prompts: TrainingPrompts, policy: SamplingPolicy, monitor: Monitor, initial_adapter: Path | None
     ) -> None:
-        config, folder, number, staleness = prompts.config, prompts.folder, policy.cycle, policy.staleness
-        self.policy = policy
-        self.number = number
-        self.plan = policy.updates
-        self.staleness = staleness
-        self.initial_adapter = initial_adapter
-        """The adapter that the cycle began with. None: the base model."""
-        self.is_of_references, self.number_in_stage = policy.is_of_references, policy.number_in_stage
+        folder = prompts.folder
         self._prompts = prompts.by_id
-        self._config = config
+        self._config = prompts.config
         self._folder = folder
         self._monitor = monitor
-        self._updates_file, self._kept_file = folder.rows(number, "updates"), folder.rows(number, "kept")
-        self.done = folder.read_updates([number])
+
+        self.policy = policy
+        self.number = policy.cycle
+        self.plan = policy.updates
+        self.staleness = policy.staleness
+        self.is_of_references = policy.is_of_references
+        self.number_in_stage = policy.number_in_stage
+        self.initial_adapter = initial_adapter
+        """The adapter that the cycle began with. None: the base model."""
+
+        # The updates that an earlier command has finished.
+        self._updates_file = folder.rows(self.number, "updates")
+        self._kept_file = folder.rows(self.number, "kept")
+        self.done = folder.read_updates([self.number])
         self._drop_unfinished_updates()
         for entry in self.done:
             policy.observe(entry, is_new=False)
+
+        # The samples that it has left behind.
         self.waiting = self._read_waiting()
         """The kept samples that have not been trained on yet."""
-        self.paused = PausedAnswers(folder.rows(number, "paused"), since=len(self.done) - staleness)
+        self.paused = PausedAnswers(folder.rows(self.number, "paused"), since=len(self.done) - self.staleness)
         finished = {id_ for entry in self.done for id_ in entry["prompts"]} - self.paused.list_prompts()
-        self.rows = RolloutRows(*(folder.rows(number, name) for name in TRAINING_FILES), released=finished)
+        self.rows = RolloutRows(*(folder.rows(self.number, name) for name in TRAINING_FILES), released=finished)
         self.reuse_first_samples(folder, FORECAST_FILES)
-        name = "generate & verify" if config.raft.update_size is None else "learn"
-        total = sum(sum(update.counts.values()) for update in self.plan)
-        self.stage = monitor.make_stage("learn references" if self.is_of_references else name, number, total=total)
-        self.stage.update, self.stage.updates = min(len(self.done) + 1, len(self.plan)), len(self.plan)
+
+        self.stage = self._make_stage()
         self.show_trained(0.0)
         self._shown = ExitStack()
         self._is_open = False
         self._recorded_at = time.monotonic()
+
+    def _make_stage(self) -> Stage:
+        name = "learn" if self._config.raft.update_size else "generate & verify"
+        if self.is_of_references:
+            name = "learn references"
+
+        samples = sum(sum(update.counts.values()) for update in self.plan)
+        stage = self._monitor.make_stage(name, self.number, total=samples)
+        stage.update = min(len(self.done) + 1, len(self.plan))
+        stage.updates = len(self.plan)
+        return stage
 
     @property
     def is_finished(self) -> bool:
@@ -165,7 +183,8 @@ class Cycle:
     def show_trained(self, share_of_update: float) -> None:
         """References are verified at once, so their progress is that of the training."""
         if self.is_of_references:
-            sizes, finished = [*(len(update.counts) for update in self.plan), 0], len(self.done)
+            sizes = [*(len(update.counts) for update in self.plan), 0]  # after the last update, none is under way
+            finished = len(self.done)
             self.stage.trained = sum(sizes[:finished]) + int(share_of_update * sizes[finished])
 
     def show_log_rows(self, rows: Iterable[Mapping[str, float]]) -> None:
@@ -175,37 +194,41 @@ class Cycle:
 
     def keep(self, selection: Selection) -> None:
         """Let the samples wait for training, and append them to cycle_N_kept.jsonl with any `weight`."""
-        for one in selection.kept:
-            row = make_verdict_row(one.sample, self._prompts[one.sample.prompt_id].text, one.result)
-            weight = selection.weights.get(one.sample.id, 1.0)
+        for judged in selection.kept:
+            row = make_verdict_row(judged.sample, self._prompts[judged.sample.prompt_id].text, judged.result)
+            weight = selection.weights.get(judged.sample.id, 1.0)
             self._kept_file.append(row | {"weight": weight} if selection.weights else row)
-            self.waiting.append(make_training_example(one.sample, weight))
+            self.waiting.append(make_training_example(judged.sample, weight))
 
     def _read_waiting(self) -> list[TrainingExample]:
         last_trained = max((entry["update"] for entry in self.trained), default=0)
-        if not (count := sum(entry["kept"] for entry in self.done[last_trained:])):
+        count = sum(entry["kept"] for entry in self.done[last_trained:])
+        if not count:
             return []
+
+        # They are the last rows of the kept file. Their tokens are only in the file of samples.
         weights = {row["id"]: row.get("weight", 1.0) for row in deque(self._kept_file.read(), maxlen=count)}
-        stored = self._folder.rows(self.number, TRAINING_FILES[0]).read()
+        stored = self._folder.rows(self.number, TRAINING_FILES.samples).read()
         samples = {row["id"]: parse_sample_row(row) for row in stored if row["id"] in weights}
         return [make_training_example(samples[id_], weight) for id_, weight in weights.items()]
 
     def describe(self, update: Update, rollout: Rollout, selection: Selection) -> UpdateEntry:
         """Return the update's row, as far as it is known before training."""
         good = find_good(rollout.verified, self._prompts)
-        solved = [scored for scored in rollout.verified if scored.sample.id in good]
-        answers = (*self.paused.of_update(update.number), *(scored.sample for scored in rollout.verified))
+        solved = [judged for judged in rollout.verified if judged.sample.id in good]
+        answers = (*self.paused.of_update(update.number), *(judged.sample for judged in rollout.verified))
         new = [sample for sample in answers if sample.prompt_id in update.counts]
         observes = self._config.raft.adaptive and not self.is_of_references
+
         return {
             "update": update.number,
             "prompts": update.counts,
             "openings": update.prefills,
-            "solved": dict(Counter(one.sample.prompt_id for one in solved)),
+            "solved": dict(Counter(judged.sample.prompt_id for judged in solved)),
             "rewards": metrics.list_prompt_rewards(rollout.verified, self._prompts, update.counts),
             "reward_figures": {} if self.is_of_references else self._summarise_rewards(rollout),
             "kept": len(selection.kept),
-            "kept_distinct": len({(one.sample.prompt_id, one.result.code) for one in selection.kept}),
+            "kept_distinct": len({(judged.sample.prompt_id, judged.result.code) for judged in selection.kept}),
             "left_out": dict(selection.left_out.most_common()),
             "tokens": rollout.tokens,
             "seconds": {**rollout.seconds, "train": 0.0},
@@ -226,24 +249,35 @@ class Cycle:
 
     def record(self, entry: UpdateEntry, rollout: Rollout) -> None:
         """Write the update's row. From here on, a resumed run does not repeat the update."""
-        began, self._recorded_at = self._recorded_at, time.monotonic()
+        began = self._recorded_at
+        self._recorded_at = time.monotonic()
         entry["seconds"]["updates"] = self._recorded_at - began
         if entry["report"]:
             self.waiting = []
+
+        # All that the row speaks of must be on the disk before the row is.
         self.rows.release(rollout.verified)
         self.paused.release(before=entry["update"] - self.staleness)
         sync_paths(self._kept_file.path)
         self._updates_file.append(entry)
         sync_paths(self._updates_file.path, self._folder.path)
         self.done.append(entry)
+
         self.stage.update = min(len(self.done) + 1, len(self.plan))
         log.debug(
             "cycle %d, update %d of %d: %d of %d samples solved, %d kept",
-            *(self.number, entry["update"], len(self.plan), sum(entry["solved"].values()), len(rollout.verified)),
+            self.number,
+            entry["update"],
+            len(self.plan),
+            sum(entry["solved"].values()),
+            len(rollout.verified),
             entry["kept"],
         )
+
+        # The newest adapters stay: one may still be sampled from, and one is the fallback if the last is damaged.
         for old in self.trained[: -2 - self.staleness]:
             shutil.rmtree(self._folder.update_adapter(self.number, old["update"]), ignore_errors=True)
+
         warn_of_empty_updates(self.number, self._config, self.done)
         if self.number_in_stage == 1:
             warn_of_unfinished_answers(self.number, self._config, self.done)
@@ -251,21 +285,27 @@ class Cycle:
 
     def record_statistics(self) -> None:
         """Add up the updates' rows into the cycle's entry of raft_statistics.json, and log the result."""
-        totals, left_out = Counter[str](), Counter[str]()
+        totals = Counter[str]()
+        left_out = Counter[str]()
         for update in self.done:
             totals.update(cast(dict[str, int], {**update["seconds"], "updates": measure_update(update)}))
             left_out.update(update["left_out"])
-        seconds, verified = cast(StageSeconds, dict(totals)), self.rows.select()
+        seconds = cast(StageSeconds, dict(totals))
+        verified = self.rows.select()
+
         entry = self._folder.cycle(self.number)
         entry |= metrics.summarise_samples(verified, self._prompts)
         entry.setdefault("seconds", {}).update(seconds)
         entry["overlap"] = metrics.ratio(seconds["generate_and_verify"], max(seconds["generate"], seconds["verify"]))
         entry["tokens_per_s"] = metrics.ratio(sum(update["tokens"] for update in self.done), seconds["generate"])
+
         entry["kept"] = sum(update["kept"] for update in self.done)
         entry["kept_distinct"] = sum(update["kept_distinct"] for update in self.done)
-        entry["left_out"], entry["selection"] = dict(left_out.most_common()), self._config.raft.selection
+        entry["left_out"] = dict(left_out.most_common())
+        entry["selection"] = self._config.raft.selection
         if self.is_of_references:  # these rates would say nothing of the model
             entry |= {"pass_rate": None, "compile_rate": None, "outcomes": {}, "selection": "references"}
+
         self._folder.save()
         self._log_statistics()
 
@@ -278,12 +318,17 @@ class Cycle:
             seconds = entry["seconds"]["generate_and_verify"]
             log.info("cycle %d: %d samples in %.1f s, %s", self.number, entry["samples"], seconds, rates)
 
-        if (kept := entry["kept"]) < (least := self._config.raft.min_samples):
+        kept = entry["kept"]
+        least = self._config.raft.min_samples
+        if kept < least:
             log.warning(
                 "Cycle %d: only %d samples are good enough to train on, fewer than raft.min_samples %d; training on "
                 "these",
-                *(self.number, kept, least),
+                self.number,
+                kept,
+                least,
             )
+
         reasons = skip_reasons.join_skip_reasons(entry, self._config.model_dump()) or "none"
         if kept:
             what = f"{entry['samples']} {'references' if self.is_of_references else 'samples'}"
@@ -305,6 +350,7 @@ class Cycle:
         reports = [entry["report"] for entry in self.trained if "undone" not in entry]
         if not reports:
             return {"trained": bool(self.trained), "optimizer_steps": 0, "log": []}
+
         report: dict[str, Any] = {
             **reports[-1],
             "updates": len(reports),
@@ -314,23 +360,30 @@ class Cycle:
             "seconds": sum(entry["seconds"]["train"] for entry in self.done),
             "log": [row for report in reports for row in report["log"]],
         }
-        if measured := [one for one in reports if "entropy" in one]:  # updates of earlier releases lack it
+
+        measured = [reported for reported in reports if "entropy" in reported]  # earlier releases did not measure it
+        if measured:
             report["entropy_before"] = measured[0]["entropy_before"]
-            report["entropy"] = fmean(one["entropy"] for one in measured)
+            report["entropy"] = fmean(reported["entropy"] for reported in measured)
         return report
 
     def _drop_unfinished_updates(self) -> None:
         """Go back to the last update whose adapter is whole."""
         while self.newest_adapter and not is_adapter_whole(self.newest_adapter):
             self.done.pop()
+
+        # The rows of any later update are cut off their files.
         self._updates_file.open(keep_while=lambda row: row["update"] <= len(self.done))
-        kept, places = sum(entry["kept"] for entry in self.done), itertools.count()
+        kept = sum(entry["kept"] for entry in self.done)
+        places = itertools.count()
         self._kept_file.open(keep_while=lambda _: next(places) < kept)
 
-    def reuse_first_samples(self, folder: RunFolder, files: tuple[str, str]) -> None:
+    def reuse_first_samples(self, folder: RunFolder, files: RolloutFiles) -> None:
         """Take over the run's first update's samples from files that hold samples of the same start point."""
         if self.number > 1 or self.done or self.is_of_references:
             return
+
+        # An answer beyond the update's budget would have paused there, and gone on under other weights.
         stored = RolloutRows(*(folder.rows(1, name) for name in files))
         budget = self.policy.plan(1).budget or math.inf
         for prompt_id, count in self.plan[0].counts.items():
@@ -352,36 +405,3 @@ def _link_or_copy(file: str, to: str) -> None:
         os.link(file, to)
     except OSError:  # not every file system has hard links
         shutil.copy(file, to)
-
-
-class PausedAnswers:
-    """The answers that used up the token budget of update `since` or a later one, also kept in cycle_N_paused.jsonl.
-
-    No update waits for its longest answers while the engine stands nearly empty. They pause, and go on beside a later
-    update's samples, under its weights. Only counts of tokens decide that, so a resumed run pauses the same answers.
-    """
-
-    def __init__(self, file: RowFile, since: int) -> None:
-        self._file = file
-        self._by_update: dict[int, list[Sample]] = defaultdict(list)
-        for row in file.read():
-            if row["update"] >= since:
-                self._by_update[row["update"]].append(parse_sample_row(row))
-
-    def of_update(self, update: int) -> list[Sample]:
-        return self._by_update.get(update, [])
-
-    def list_prompts(self) -> set[str]:
-        return {sample.prompt_id for samples in self._by_update.values() for sample in samples}
-
-    def add(self, update: int, sample: Sample) -> None:
-        self._by_update[update].append(sample)
-        self._file.append({"update": update, **make_sample_row(sample, "")})
-
-    def release(self, before: int) -> None:
-        """Force the answers to the disk, and forget those of the updates before this one, which have gone on."""
-        sync_paths(self._file.path)
-        self._by_update.pop(before - 1, None)
-
-    def close(self) -> None:
-        self._file.close()

@@ -39,16 +39,25 @@ def warn_of_empty_updates(cycle: int, config: RaftConfig, done: Sequence[UpdateE
     def count(end: int, key: Literal["solved", "prompts"]) -> int:
         return sum(sum(update[key].values()) for update in done[end - EMPTY_UPDATES : end])
 
-    ends = range(EMPTY_UPDATES, len(done) + 1)
-    first = next((end for end in ends if count(end, "solved") < MIN_SOLVED_SHARE * count(end, "prompts")), None)
-    if first == len(done) and config.raft.selection != "uniform":
-        left_out = sum((Counter(update["left_out"]) for update in done[-EMPTY_UPDATES:]), Counter[str]())
-        reasons = skip_reasons.join_skip_reasons({"left_out": dict(left_out)}, config.model_dump())
-        log.warning(
-            "Cycle %d: %d of the %d samples of the last %d updates are right, too few to learn from. Left out: %s. %s",
-            *(cycle, count(first, "solved"), count(first, "prompts"), EMPTY_UPDATES, reasons),
-            skip_reasons.suggest_changes(None),
-        )
+    def is_empty(end: int) -> bool:
+        return count(end, "solved") < MIN_SOLVED_SHARE * count(end, "prompts")
+
+    first_empty = next(filter(is_empty, range(EMPTY_UPDATES, len(done) + 1)), None)
+    if first_empty != len(done) or config.raft.selection == "uniform":
+        return
+
+    left_out = Counter[str]()
+    for update in done[-EMPTY_UPDATES:]:
+        left_out += Counter(update["left_out"])
+    log.warning(
+        "Cycle %d: %d of the %d samples of the last %d updates are right, too few to learn from. Left out: %s. %s",
+        cycle,
+        count(len(done), "solved"),
+        count(len(done), "prompts"),
+        EMPTY_UPDATES,
+        skip_reasons.join_skip_reasons({"left_out": dict(left_out)}, config.model_dump()),
+        skip_reasons.suggest_changes(None),
+    )
 
 
 def warn_of_unfinished_answers(cycle: int, config: RaftConfig, done: Sequence[UpdateEntry]) -> None:
@@ -72,17 +81,12 @@ def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
     They cover many `unknown` verdicts, tests that need shared objects, programs that merely compile, and entropy that
     has halved since the first training.
     """
-    warnings = [*_warn_of_unknown(folder, cycle), *_warn_of_refused(folder.cycle(cycle))]
-    warnings += _warn_of_trivial_programs(folder, cycle)
-    sampled = map(folder.cycle, folder.list_sampled_cycles(cycle + 1))
-    entropy = {entry["cycle"]: entry["entropy"] for entry in sampled if "entropy" in entry}
-    first = min(entropy, default=cycle)
-    if cycle in entropy and entropy[cycle] < 0.5 * entropy[first]:
-        warnings.append(
-            f"entropy fell from {entropy[first]:.3f} nats in cycle {first} to {entropy[cycle]:.3f}: the model's "
-            "answers become more and more alike; try fewer cycles, a lower training.learning_rate or a higher "
-            "generation.temperature"
-        )
+    warnings = [
+        *_warn_of_unknown(folder, cycle),
+        *_warn_of_refused(folder.cycle(cycle)),
+        *_warn_of_trivial_programs(folder, cycle),
+        *_warn_of_low_entropy(folder, cycle),
+    ]
     if warnings:
         folder.cycle(cycle)["warnings"] = warnings
         folder.save()
@@ -90,14 +94,27 @@ def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
         log.warning("Cycle %d: %s", cycle, text)
 
 
+def _warn_of_low_entropy(folder: RunFolder, cycle: int) -> Iterator[str]:
+    sampled = map(folder.cycle, folder.list_sampled_cycles(cycle + 1))
+    entropy = {entry["cycle"]: entry["entropy"] for entry in sampled if "entropy" in entry}
+    first = min(entropy, default=cycle)
+    if cycle in entropy and entropy[cycle] < 0.5 * entropy[first]:
+        yield (
+            f"entropy fell from {entropy[first]:.3f} nats in cycle {first} to {entropy[cycle]:.3f}: the model's "
+            "answers become more and more alike; try fewer cycles, a lower training.learning_rate or a higher "
+            "generation.temperature"
+        )
+
+
 def _warn_of_unknown(folder: RunFolder, cycle: int) -> Iterator[str]:
     statuses = Counter(folder.cycle(cycle).get("statuses"))
-    unknown, total = statuses[UNKNOWN], statuses.total() - statuses[INFRA_ERROR]
+    unknown = statuses[UNKNOWN]
+    total = statuses.total() - statuses[INFRA_ERROR]
     if unknown > MAX_UNKNOWN_SHARE * total:
-        rows = folder.rows(cycle, TRAINING_FILES[1]).read()
+        rows = folder.rows(cycle, TRAINING_FILES.verdicts).read()
         # "case 3 of 9: …" is one reason, whichever case it was.
         reasons = Counter(_CASE.sub("", row.get("details", "")) for row in rows if row["status"] == UNKNOWN)
-        (reason, count), *_ = reasons.most_common(1)
+        reason, count = reasons.most_common(1)[0]
         yield (
             f"{unknown} of {total} samples are unknown: they count in no rate and are not trained on; the most "
             f"frequent reason ({count}): {reason}"
@@ -109,7 +126,8 @@ def _warn_of_trivial_programs(folder: RunFolder, cycle: int) -> Iterator[str]:
     if folder.cycle(cycle).get("criterion", "passed") in ("passed", REWARD):
         return
     rows = _read_compiled(folder, cycle)
-    if signs := [*_find_shared_programs(rows), *_find_shrinking(folder, cycle, rows)]:
+    signs = [*_find_shared_programs(rows), *_find_shrinking(folder, cycle, rows)]
+    if signs:
         yield (
             f"{'; '.join(signs)}: the model learns to compile without solving the task. Give the prompts tests, or "
             "take an earlier cycle"
@@ -130,8 +148,10 @@ def _find_shared_programs(rows: list[Row]) -> Iterator[str]:
     alike: dict[str, list[Row]] = {}
     for row in rows:
         alike.setdefault(_strip(row), []).append(row)
+
     shared = [group for group in alike.values() if len({row["prompt"] for row in group}) > 1]
-    if (count := sum(map(len, shared))) > MAX_SHARED_PROGRAMS * len(rows):
+    count = sum(map(len, shared))
+    if count > MAX_SHARED_PROGRAMS * len(rows):
         yield (
             f"{count} of {len(rows)} kept samples are programs that were also given for other prompts, most often "
             f"that of sample {max(shared, key=len)[0]['id']}"
@@ -139,8 +159,10 @@ def _find_shared_programs(rows: list[Row]) -> Iterator[str]:
 
 
 def _find_shrinking(folder: RunFolder, cycle: int, rows: list[Row]) -> Iterator[str]:
-    if rows and cycle > 1 and (first := _read_compiled(folder, 1)):
-        before, now = (statistics.median(len(_strip(row)) for row in some) for some in (first, rows))
+    first_rows = _read_compiled(folder, 1) if rows and cycle > 1 else []
+    if first_rows:
+        before = statistics.median(len(_strip(row)) for row in first_rows)
+        now = statistics.median(len(_strip(row)) for row in rows)
         if now < MIN_LENGTH_LEFT * before:
             yield f"the median kept program shrank from {before:.0f} characters in cycle 1 to {now:.0f}"
 

@@ -37,7 +37,8 @@ log = logging.getLogger("haloforge")
 
 MAX_TIME_SHARE = 0.15
 """A measurement that the user has not asked for is left out if evaluation would then take more of the run."""
-DEFAULT_SAMPLES, MAX_DEFAULT_ANSWERS = 4, 256
+DEFAULT_SAMPLES = 4
+MAX_DEFAULT_ANSWERS = 256
 """Unless the user says otherwise, pass@1 is measured only where that takes no more answers than this."""
 CHEAP_SHARE = 0.05
 """A measurement is cheap if its answers are at most this share of a cycle's samples."""
@@ -170,7 +171,10 @@ class Evaluator:
         """Yield each prompt's greedy and sampled requests, and for the start point one with the few-shot context."""
         prompts = self.collect_held_out()
         temperatures = self.list_temperatures(cycle)
-        for prompt_id in shuffle_ids(prompts, self.config.seed) if self.answering.deadline else prompts:
+
+        # If a deadline ends the measurement, the finished prompts are then a random part.
+        ids = shuffle_ids(prompts, self.config.seed) if self.answering.deadline else list(prompts)
+        for prompt_id in ids:
             greedy = self.answering.make_greedy_request(prompts[prompt_id], cycle)
             for index, temperature in enumerate(temperatures):
                 seed = derive_seed(self.config.seed, "evaluate", cycle, prompt_id, index)
@@ -190,10 +194,13 @@ def _reuse_samples(source: RowFile, target: RowFile, requests: Sequence[SampleRe
 
 def _summarise(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Evaluation:
     """The figures of one held-out set. Answers that had the few-shot context are counted apart."""
-    of_set = [one for one in verified if one.sample.prompt_id in prompts]
-    figures = metrics.summarise_evaluation([one for one in of_set if not one.sample.bare_prompt_token_ids], prompts)
-    if few_shot := select_decided([one for one in of_set if one.sample.bare_prompt_token_ids]):
-        solved = sum(get_score(one, prompts[one.sample.prompt_id]) for one in few_shot)
+    of_set = [judged for judged in verified if judged.sample.prompt_id in prompts]
+    zero_shot = [judged for judged in of_set if not judged.sample.bare_prompt_token_ids]
+    few_shot = select_decided([judged for judged in of_set if judged.sample.bare_prompt_token_ids])
+
+    figures = metrics.summarise_evaluation(zero_shot, prompts)
+    if few_shot:
+        solved = sum(get_score(judged, prompts[judged.sample.prompt_id]) for judged in few_shot)
         figures["greedy_with_help"] = solved / len(few_shot)
     return figures
 

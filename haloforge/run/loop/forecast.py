@@ -72,7 +72,9 @@ class Forecast:
         if self.has_references:
             yield "this forecast is for RAFT alone; the tasks also have references, which may teach far more"
         outcomes = {"always": self.always, "never": self.never}
-        yield from (obstacles := [*list_obstacles(outcomes, self.tried, self.cut_off, self.no_code)])
+        obstacles = list(list_obstacles(outcomes, self.tried, self.cut_off, self.no_code))
+        yield from obstacles
+
         if not obstacles and not self.sometimes:
             yield "no task was solved only sometimes: more --samples may find some"
         elif not obstacles:
@@ -82,13 +84,18 @@ class Forecast:
 async def forecast(run: RaftRun, seconds: float) -> Forecast:
     """Generate and verify samples of cycle 1 for this long, and estimate from them how the run will go."""
     await run.weights.check_start(run.merged)
-    stage, began = run.monitor.make_stage("forecast", 1), time.monotonic()
+
+    stage = run.monitor.make_stage("forecast", 1)
+    began = time.monotonic()
     requests = _make_requests_until(began + seconds, run.training_prompts)
     files = [run.folder.rows(1, name) for name in FORECAST_FILES]
-    verified = (await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)).verified
+    rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)
+    verified = rollout.verified
+
     per_sample_s = (time.monotonic() - began) / max(1, stage.done - stage.cached)
     per_token_s = await _measure_training_speed(run.trainer, run.weights, verified)
     held_out = sum(map(len, run.held_out.values())) * len(run.evaluator.list_temperatures(1))
+
     result = _summarise(verified, run.training_prompts, held_out, per_sample_s, per_token_s)
     run.folder.write_json(FORECAST_FILE, asdict(result))
     return result
@@ -108,13 +115,15 @@ def _make_requests_until(deadline: float, prompts: TrainingPrompts) -> Iterator[
 
 async def _measure_training_speed(trainer: Trainer, weights: WeightSync, verified: Sequence[VerifiedSample]) -> float:
     """Estimate the seconds of training per token from the time that the trainer takes to score some samples."""
-    examples, tokens = [], 0
-    for one in verified:
-        if tokens < TIMED_TOKENS and one.sample.token_ids:
-            examples.append(make_training_example(one.sample))
-            tokens += len(one.sample.prompt_token_ids) + len(one.sample.token_ids)
+    examples = []
+    tokens = 0
+    for judged in verified:
+        if tokens < TIMED_TOKENS and judged.sample.token_ids:
+            examples.append(make_training_example(judged.sample))
+            tokens += len(judged.sample.prompt_token_ids) + len(judged.sample.token_ids)
     if not tokens:
         return 0.0
+
     async with weights.trainers_turn():
         began = time.monotonic()
         await trainer.score(examples, "current")
@@ -129,17 +138,24 @@ def _summarise(
     per_sample_s: float,
     per_token_s: float,
 ) -> Forecast:
-    config, prompts = training_prompts.config, training_prompts.by_id
+    config = training_prompts.config
+    prompts = training_prompts.by_id
     count = config.raft.samples_per_prompt
-    decided = [one for one in verified if one.result.status not in UNDECIDED]
+    decided = [judged for judged in verified if judged.result.status not in UNDECIDED]
     groups = {id_: group for id_, group in group_by_prompt(decided).items() if len(group) == count}
-    outcomes = count_prompt_outcomes([one for group in groups.values() for one in group], prompts)
+    outcomes = count_prompt_outcomes([judged for group in groups.values() for judged in group], prompts)
+
+    # A cycle trains on the share of good samples that these have shown.
     good = find_good(decided, prompts)
-    passed = [scored for scored in decided if scored.sample.id in good]
-    tokens = sum(len(one.sample.prompt_token_ids) + len(one.sample.token_ids) for one in passed)
+    passed = [judged for judged in decided if judged.sample.id in good]
+    tokens = sum(len(judged.sample.prompt_token_ids) + len(judged.sample.token_ids) for judged in passed)
     per_cycle = len(training_prompts.choose(1))
     share = config.raft.keep_top_percent * per_cycle / max(1, len(group_by_prompt(verified)))
-    all_of, passed_of = (_count_kinds(some, prompts) for some in (decided, passed))
+    sampling_s = per_sample_s * (per_cycle * count + held_out_samples)
+    training_s = per_token_s * tokens * share * config.training.epochs
+
+    all_of = _count_kinds(decided, prompts)
+    passed_of = _count_kinds(passed, prompts)
     return Forecast(
         prompts=len(prompts),
         tried=len(groups),
@@ -147,15 +163,14 @@ def _summarise(
         sometimes=outcomes["sometimes"],
         always=outcomes["always"],
         samples=len(verified),
-        cut_off=sum(one.sample.finish_reason == "length" for one in verified) / max(1, len(verified)),
-        no_code=sum(one.result.status == NO_CODE for one in verified) / max(1, len(verified)),
-        cycle_s=per_sample_s * (per_cycle * count + held_out_samples)
-        + per_token_s * tokens * share * config.training.epochs,
+        cut_off=sum(judged.sample.finish_reason == "length" for judged in verified) / max(1, len(verified)),
+        no_code=sum(judged.result.status == NO_CODE for judged in verified) / max(1, len(verified)),
+        cycle_s=sampling_s + training_s,
         kinds={kind: [passed_of[kind], all_of[kind]] for kind in sorted(all_of)},
         has_references=bool(training_prompts.references),
     )
 
 
 def _count_kinds(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Counter[str]:
-    tasks = (prompts[one.sample.prompt_id] for one in verified)
+    tasks = (prompts[judged.sample.prompt_id] for judged in verified)
     return Counter(str(task.metadata.get("category")) for task in tasks if task.place)

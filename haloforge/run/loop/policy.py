@@ -29,13 +29,16 @@ log = logging.getLogger("haloforge")
 DECIDED = ("stop", "budget", "max_tokens", "exploration_scale")
 """The fields of an `Update` that the policy decides."""
 END_OF_BLOCK = "\n```\n"
-RECENT_PROMPTS, MIN_RIGHT_ANSWERS = 64, 16
+RECENT_PROMPTS = 64
+MIN_RIGHT_ANSWERS = 16
 """Decisions look back over this many prompts, and further until this many right answers are among their samples."""
 MIN_PROSE_SHARE = 0.1
 """Answers are ended with their first block of code once this share of all text comes behind it."""
 MAX_HARMED_SHARE = 0.02
 """Ending them there may change the program of at most this share of the answers, and of no right one."""
-MIN_BUDGET, FIRST_BUDGET_SHARE, BUDGET_UPDATES = 64, 0.25, 2
+MIN_BUDGET = 64
+FIRST_BUDGET_SHARE = 0.25
+BUDGET_UPDATES = 2
 """An update gives each answer the tokens in which nine of ten recent ones ended; at first, a share of the limit."""
 LAST_BUDGETS = 3
 """In a cycle's last update nothing can pause, so an answer gets this many budgets at most."""
@@ -55,23 +58,37 @@ def observe_answers(
     Args:
         new: the answers that began in this update. One that is paused is taken to be half done.
     """
-    lengths = sorted(len(one.token_ids) * (2 if one.finish_reason == PAUSED else 1) for one in new) or [0]
-    seen = Counter(answers=len(verified), long=lengths[len(lengths) * 9 // 10])
-    for one in verified:
-        text, task = one.sample.text, prompts[one.sample.prompt_id]
+    lengths = sorted(map(_estimate_length, new)) or [0]
+    ninth_decile = lengths[len(lengths) * 9 // 10]
+    seen = Counter(answers=len(verified), long=ninth_decile)
+
+    for judged in verified:
+        text = judged.sample.text
+        task = prompts[judged.sample.prompt_id]
+
+        # An answer would be harmed if its program changed when it is ended with its first block of code.
         head, end, prose = text.partition(END_OF_BLOCK)
-        is_harmed = bool(prose.strip()) and not _has_same_program(one, head + end, task)
+        is_harmed = bool(prose.strip()) and not _has_same_program(judged, head + end, task)
+
         seen.update(characters=len(text), prose=len(prose), thinking=int(shows_thought(text)), harmed=int(is_harmed))
-        if is_solved(one, task) and one.sample.finish_reason == "stop":
+        if is_solved(judged, task) and judged.sample.finish_reason == "stop":
             seen.update(right=1, right_harmed=int(is_harmed))
     return dict(+seen)
 
 
-def _has_same_program(one: VerifiedSample, beginning: str, task: Task) -> bool:
-    if task.tests_kind == "answers" or one.result.level == "custom":  # such verifiers may read the prose
+def _estimate_length(sample: Sample) -> int:
+    return len(sample.token_ids) * (2 if sample.finish_reason == PAUSED else 1)
+
+
+def _has_same_program(judged: VerifiedSample, beginning: str, task: Task) -> bool:
+    if task.tests_kind == "answers" or judged.result.level == "custom":  # such verifiers may read the prose
         return False
-    how = task.language, [task.entry_point] if task.entry_point else [], task.text
-    return extract_code(beginning, *how).code == extract_code(one.sample.text, *how).code
+
+    def extract(text: str) -> str:
+        entry_points = [task.entry_point] if task.entry_point else []
+        return extract_code(text, task.language, entry_points, task.text).code
+
+    return extract(beginning) == extract(judged.sample.text)
 
 
 class SamplingPolicy:
@@ -85,10 +102,13 @@ class SamplingPolicy:
     def __init__(
         self, prompts: TrainingPrompts, cycle: int, staleness: int, is_from_adapter: bool, control_of: Path | None
     ) -> None:
-        config, folder = prompts.config, prompts.folder
-        self._config, followed = config, RunFolder(control_of) if control_of else folder
+        config = prompts.config
+        folder = prompts.folder
+        self._config = config
+        followed = RunFolder(control_of) if control_of else folder
         self._followed = {row["update"]: row for row in followed.read_updates([cycle])} if control_of else {}
         """In a control, its run's updates of this cycle, which take the place of its own."""
+
         self.cycle = cycle
         self.staleness = staleness
         self.number_in_stage = prompts.count_in_stage(cycle)
@@ -98,6 +118,7 @@ class SamplingPolicy:
         self._has_advantages = prompts.objective.has_advantages
         self._needs_whole_groups = self._has_advantages or prompts.are_scored
         """Advantages and reward functions both compare a prompt's samples, so none of them may pause."""
+
         self._recent: list[UpdateEntry] = []
         self._decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
         """The n-th holds after the first n updates of `history`."""
@@ -116,11 +137,18 @@ class SamplingPolicy:
         """Return an update with the decisions that follow from the updates whose training its samples come after."""
         if self.is_of_references:
             return self.updates[number - 1]
-        decided = self._decisions[: self._earlier_updates + max(1, number - self.staleness)][-1]
+
+        # Sampling runs ahead, so it has not seen the last `staleness` updates.
+        seen = self._earlier_updates + max(0, number - 1 - self.staleness)
+        decided = self._decisions[min(seen, len(self._decisions) - 1)]
         scale = self._config.raft.exploration_scale if self.number_in_stage > 1 else None
         update = replace(self.updates[number - 1], exploration_scale=scale, stop=decided.stop)
-        if number + self.staleness < len(self.updates):
+
+        can_continue_later = number + self.staleness < len(self.updates)
+        if can_continue_later:
             return replace(update, budget=decided.budget)
+
+        # One endless answer would hold up the cycle's end. A limit that the user chose stays, though.
         is_default_limit = self._config.generation.max_new_tokens == GenerationBlock().max_new_tokens
         if is_default_limit and decided.budget and number > 1 + self.staleness:
             return replace(update, max_tokens=LAST_BUDGETS * decided.budget)
@@ -130,6 +158,7 @@ class SamplingPolicy:
         """Take a finished update into account. The decisions that a new one brings are logged."""
         if self.is_of_references:
             return
+
         update = self._followed.get(update["update"], update)
         self.history.append(update)
         self._decide(update)
@@ -138,11 +167,14 @@ class SamplingPolicy:
 
     def has_refining_rate(self) -> bool:
         """Whether the next update trains at `training.refining_rate`."""
-        config, training = self._config, self._config.training
+        config = self._config
+        training = self._config.training
         if self.is_of_references:
             return False
         if self._follows_references or self._has_advantages:
             return True
+
+        # A learning rate that the user chose stays, unless they also chose the refining rate.
         may_lower = bool(training.refining_rate) or training.learning_rate == recipe.LEARNING_RATES[config.method]
         return self._is_from_adapter and config.raft.refines_adapters and may_lower
 
@@ -157,22 +189,31 @@ class SamplingPolicy:
             log.info("the model writes on behind its code, so training samples now end with their first block of code")
 
     def _decide(self, update: UpdateEntry) -> None:
-        recent, decided, config = self._recent, self._decisions[-1], self._config
-        recent.append(update)
-        while _is_enough(recent[1:]):
-            del recent[0]
-        seen = sum((Counter(one.get("observed")) for one in recent), Counter[str]())
-        lengths = [one.get("observed", {}).get("long", 0) for one in recent[-BUDGET_UPDATES:]]
-        decided = replace(decided, budget=self._limit_budget(fmean(lengths)))
+        self._recent.append(update)
+        while _is_enough(self._recent[1:]):
+            del self._recent[0]
+
+        lengths = [recent.get("observed", {}).get("long", 0) for recent in self._recent[-BUDGET_UPDATES:]]
+        self._decisions.append(Decisions(budget=self._limit_budget(fmean(lengths)), stop=self._decide_stop()))
+
+    def _decide_stop(self) -> tuple[str, ...]:
+        """End answers with their first block of code, once recent ones show that this saves time and loses nothing."""
+        seen = Counter[str]()
+        for recent in self._recent:
+            seen.update(recent.get("observed"))
         if seen["thinking"]:  # a thought has drafts of code
-            decided = replace(decided, stop=())
-        elif config.raft.adaptive and seen["right"] >= MIN_RIGHT_ANSWERS and _is_enough(recent):
-            is_safe = not seen["right_harmed"] and seen["harmed"] <= MAX_HARMED_SHARE * seen["answers"]
-            if is_safe and seen["prose"] > MIN_PROSE_SHARE * seen["characters"] and not config.generation.stop:
-                decided = replace(decided, stop=(END_OF_BLOCK,))
-        self._decisions.append(decided)
+            return ()
+
+        may_decide = self._config.raft.adaptive and not self._config.generation.stop
+        has_evidence = seen["right"] >= MIN_RIGHT_ANSWERS and _is_enough(self._recent)
+        is_safe = not seen["right_harmed"] and seen["harmed"] <= MAX_HARMED_SHARE * seen["answers"]
+        saves_time = seen["prose"] > MIN_PROSE_SHARE * seen["characters"]
+        if may_decide and has_evidence and is_safe and saves_time:
+            return (END_OF_BLOCK,)
+        return self._decisions[-1].stop
 
 
 def _is_enough(updates: Sequence[UpdateEntry]) -> bool:
-    prompts, right = sum(len(one["prompts"]) for one in updates), sum(sum(one["solved"].values()) for one in updates)
+    prompts = sum(len(update["prompts"]) for update in updates)
+    right = sum(sum(update["solved"].values()) for update in updates)
     return prompts >= RECENT_PROMPTS and right >= MIN_RIGHT_ANSWERS

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import zipfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -10,7 +9,7 @@ from pathlib import Path
 from haloforge.core.records import Answer, Task
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.model.checkpoint import is_whole, read_json_object
-from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RunFolder, parse_verdict_row
+from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RolloutFiles, RunFolder, parse_verdict_row
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.training_prompts import parse_prompt_id
 from haloforge.trainer.model_trainer import AVERAGE_FOLDER, OPTIMIZER_FILE
@@ -44,15 +43,24 @@ def is_cycle_complete(folder: RunFolder, cycle: int) -> bool:
 
 
 def count_trained_cycles(folder: RunFolder) -> int:
-    return next(trained for trained in itertools.count() if not is_cycle_trained(folder, trained + 1))
+    count = 0
+    while is_cycle_trained(folder, count + 1):
+        count += 1
+    return count
 
 
 def remember_verdicts(
     folder: RunFolder, cache: VerdictCache, trained: Mapping[str, Task], held_out: Mapping[str, Task]
 ) -> None:
     """Put the run's stored verdicts into the cache, so that no answer is verified a second time."""
-    for cycle in range(count_trained_cycles(folder) + 2):
-        for name, prefix, prompts in ((TRAINING_FILES[1], "", trained), (EVALUATION_FILES[1], "eval/", held_out)):
-            for row in folder.rows(cycle, name).read():
-                if prompt := prompts.get(parse_prompt_id(row["id"]).removeprefix(prefix)):
-                    cache.remember(Answer(row["completion"], prompt), parse_verdict_row(row))
+
+    def remember(cycle: int, files: RolloutFiles, prompts: Mapping[str, Task], id_prefix: str = "") -> None:
+        for row in folder.rows(cycle, files.verdicts).read():
+            prompt = prompts.get(parse_prompt_id(row["id"]).removeprefix(id_prefix))
+            if prompt:
+                cache.remember(Answer(row["completion"], prompt), parse_verdict_row(row))
+
+    open_cycle = count_trained_cycles(folder) + 1
+    for cycle in range(open_cycle + 1):
+        remember(cycle, TRAINING_FILES, trained)
+        remember(cycle, EVALUATION_FILES, held_out, id_prefix="eval/")

@@ -144,8 +144,11 @@ class RaftRun:
         other = self._followed
         if other is None:
             return None
-        ours, theirs = (rename_former_keys(one.statistics["run"].get("identity", {})) for one in (self.folder, other))
-        return other if ours and {**ours, "raft": None} == {**theirs, "raft": None} else None
+
+        ours = rename_former_keys(self.folder.statistics["run"].get("identity", {}))
+        theirs = rename_former_keys(other.statistics["run"].get("identity", {}))
+        differs_only_in_raft = {**ours, "raft": None} == {**theirs, "raft": None}
+        return other if ours and differs_only_in_raft else None
 
     def get_training_deadline(self, margin: float = MEASUREMENT_MARGIN) -> Deadline | None:
         """Return when training must end, so that the last validation and the test of the selected model still fit."""
@@ -160,6 +163,8 @@ class RaftRun:
         if self.training_prompts.are_scored:
             self.folder.statistics["run"]["criterion"] = REWARD
         rename_cycle_files(self.folder)
+
+        # The page shows each task beside its answers.
         is_own_set = self.validation not in self.held_out.values()
         sets = {VALIDATION_SET: self.validation, **self.held_out} if is_own_set else self.held_out
         write_excerpts(self.folder.path, self.prompts, sets)
@@ -169,10 +174,14 @@ class RaftRun:
                 self.progress.cycle(entry)
         resuming.remember_verdicts(self.folder, self.cache, self.prompts, self.evaluator.collect_held_out())
 
-        if last := resuming.count_trained_cycles(self.folder):
-            self.training.record_report(last)
-        if cycle := self.folder.last_trained(last):
-            await self.weights.restore(cycle)
+        # The run may have ended between writing a cycle's adapter and recording its report.
+        finished_cycles = resuming.count_trained_cycles(self.folder)
+        if finished_cycles:
+            self.training.record_report(finished_cycles)
+
+        cycle_with_weights = self.folder.last_trained(finished_cycles)
+        if cycle_with_weights:
+            await self.weights.restore(cycle_with_weights)
         else:
             await self.weights.check_start(self.merged)
 
@@ -195,11 +204,13 @@ class RaftRun:
         await self.checkpoints.validate_update(cycle)
 
         deadline = self.get_training_deadline(margin=1.0)
-        parts = self.training_prompts, self.rollout_runner, self.weights, self.sheet
         with cycle.open(), self.sheet.spend("wait"):
             try:
                 async with asyncio.TaskGroup() as tasks:
-                    yield cycle, CycleRollouts(cycle, *parts, tasks, deadline)
+                    rollouts = CycleRollouts(
+                        cycle, self.training_prompts, self.rollout_runner, self.weights, self.sheet, tasks, deadline
+                    )
+                    yield cycle, rollouts
             except* TimeIsUp:
                 announce_end(cycle)
 

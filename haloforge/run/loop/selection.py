@@ -27,7 +27,7 @@ def select_samples(
         return select_best(verified, prompts, RaftBlock(), seed)
 
     too_easy = find_always_solved(verified, prompts, update) if update.exploration_scale else set()
-    candidates = [scored for scored in verified if scored.sample.prompt_id not in too_easy]
+    candidates = [judged for judged in verified if judged.sample.prompt_id not in too_easy]
     selection = find_objective(raft).select(candidates, prompts, raft, seed)
     if too_easy:
         selection.left_out[skip_reasons.ALWAYS_SOLVED] = len(verified) - len(candidates)
@@ -48,8 +48,8 @@ def find_always_solved(verified: Sequence[VerifiedSample], prompts: Mapping[str,
     always_solved = set()
     for id_, group in group_by_prompt(verified).items():
         is_whole = len(group) == update.counts.get(id_)
-        had_help = id_ in update.prefills or any(scored.sample.bare_prompt_token_ids for scored in group)
-        if is_whole and not had_help and all(is_solved(scored, prompts[id_]) for scored in group):
+        had_help = id_ in update.prefills or any(judged.sample.bare_prompt_token_ids for judged in group)
+        if is_whole and not had_help and all(is_solved(judged, prompts[id_]) for judged in group):
             always_solved.add(id_)
     return always_solved
 
@@ -57,6 +57,6 @@ def find_always_solved(verified: Sequence[VerifiedSample], prompts: Mapping[str,
 def select_uniform(verified: Sequence[VerifiedSample], count: int, seed: int) -> Selection:
     """Keep `count` distinct samples at random, whatever their verdicts. This is the control's rule."""
     distinct = drop_duplicates(sort_by_prompt(verified))
-    distinct.sort(key=lambda scored: hash_sample(seed, scored))
+    distinct.sort(key=lambda judged: hash_sample(seed, judged))
     kept = sort_by_prompt(distinct[:count])
     return Selection(kept, Counter({skip_reasons.NOT_CHOSEN: len(verified) - len(kept)}))

@@ -79,8 +79,9 @@ def schedule_updates(cycle: Cycle, folder: RunFolder, get_deadline: Callable[[],
 
     while not cycle.is_finished:
         # One slow update of an earlier night must not keep all later nights from starting.
-        recent = [*map(measure_update, cycle.done[resumed_at:][-TIMED_UPDATES:])]
-        recent = recent or ([median_low(stored[-TIMED_UPDATES:])] if stored else [])
+        recent = [measure_update(update) for update in cycle.done[resumed_at:][-TIMED_UPDATES:]]
+        if stored and not recent:
+            recent = [median_low(stored[-TIMED_UPDATES:])]
 
         deadline = get_deadline()
         if deadline and recent:
@@ -96,7 +97,9 @@ def schedule_updates(cycle: Cycle, folder: RunFolder, get_deadline: Callable[[],
 def announce_end(cycle: Cycle) -> None:
     log.info(
         "the time is nearly up: the run ends after %d of the %d updates of cycle %d; the same command continues it",
-        *(len(cycle.done), len(cycle.plan), cycle.number),
+        len(cycle.done),
+        len(cycle.plan),
+        cycle.number,
     )
 
 
@@ -126,10 +129,14 @@ def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> 
             without_gain = 0
         else:
             without_gain += 1
+
     if without_gain >= rule.patience:
         log.info(
             "early stopping after cycle %d: the validation rate has not risen by %g above %.3f in %d evaluations",
-            *(cycle, rule.min_delta, best, without_gain),
+            cycle,
+            rule.min_delta,
+            best,
+            without_gain,
         )
     return without_gain >= rule.patience
 
@@ -139,8 +146,10 @@ def stop_if_nothing_kept(folder: RunFolder, config: RaftConfig) -> None:
     cycle = _count_complete_cycles(folder)
     if folder.has_kept_references or folder.is_mid_cycle or not _has_kept_nothing(folder, cycle):
         return
+
     both = [folder.cycle(number) for number in (cycle - 1, cycle)]
     reasons = "".join(f"\n  {line}" for line in skip_reasons.format_skip_reasons(both, config.model_dump()))
+
     best = folder.statistics["best_cycle"]
     so_far = "the model was not changed" if best is None else f"final_model is the model {folder.best.moment}"
     advice = skip_reasons.suggest_changes(None if best is None else folder.path / "final_model")

@@ -19,19 +19,23 @@ from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RunFolde
 from haloforge.run.loop.protocols import Generator
 from haloforge.run.loop.training_prompts import make_training_example
 
-CONTEXT_TOKENS, ANSWER_TOKENS = 8, 24
+CONTEXT_TOKENS = 8
+ANSWER_TOKENS = 24
 """A sample is cut down to so many tokens from its prompt's end and from its answer's beginning."""
 NOISE_CONTEXT_KEY = "noise_context"
 """A run's statistics have this key beside `noise`, unless an earlier release measured that on whole samples."""
-MIN_TOKENS, MAX_TOKENS = 40, 2000
+MIN_TOKENS = 40
+MAX_TOKENS = 2000
 """The range of sampled tokens that both sides score after a cycle."""
 SAMPLES_PER_CHECKED_SAMPLE = 500
 """Within that range, one in this many of a cycle's samples is scored."""
 RANDOM_ADAPTER_TOKENS = 24
 """An adapter of random weights changes every score, so a few tokens show whether it is served."""
-START_PROMPTS, START_CHARACTERS = 4, 200
+START_PROMPTS = 4
+START_CHARACTERS = 200
 """An adapter that a run starts from is checked on the ends of this many prompts."""
-START_IMAGE_PROMPTS, START_IMAGE_TOKENS = 2, 8
+START_IMAGE_PROMPTS = 2
+START_IMAGE_TOKENS = 8
 """With images, which can take seconds each on a CPU, short answers to fewer prompts are scored."""
 DECODED_SAMPLES = 4
 DECODED_TOKENS = 17
@@ -47,20 +51,27 @@ def select_sampled_tokens(folder: RunFolder, cycle: int, samples: int) -> list[T
     scores_whole_samples = run.get("noise") is not None and NOISE_CONTEXT_KEY not in run
     min_tokens = RELIABLE_TOKENS if scores_whole_samples else MIN_TOKENS
     min_samples = samples / SAMPLES_PER_CHECKED_SAMPLE
+
+    files = TRAINING_FILES if cycle else EVALUATION_FILES
     kept = {row["id"] for row in folder.rows(cycle, "kept").read()}
     rows = heapq.nsmallest(
         min_tokens + math.ceil(min_samples),  # enough even if each has a single token
-        folder.rows(cycle, TRAINING_FILES[0] if cycle else EVALUATION_FILES[0]).read(),
+        folder.rows(cycle, files.samples).read(),
         key=lambda row: (row["id"] not in kept, row["index"], derive_seed(0, row["prompt_id"]), row["id"]),
     )
-    chosen, tokens = list[TrainingExample](), 0
+
+    chosen: list[TrainingExample] = []
+    tokens = 0
     for row in rows:
         if tokens >= min_tokens and len(chosen) >= min_samples:
             break
+
         example = make_training_example(parse_sample_row(row))
         if not (scores_whole_samples or example.seen):  # an image needs all of its prompt
-            context, answer = example.prompt_token_ids[-CONTEXT_TOKENS:], example.token_ids[:ANSWER_TOKENS]
+            context = example.prompt_token_ids[-CONTEXT_TOKENS:]
+            answer = example.token_ids[:ANSWER_TOKENS]
             example = TrainingExample(example.id, context, answer)
+
         if 0 < len(example.token_ids) <= MAX_TOKENS - tokens:
             chosen.append(example)
             tokens += len(example.token_ids)
@@ -115,9 +126,14 @@ async def _render(generator: Generator, prompt: Task, most: int) -> TrainingExam
     if not prompt.images:
         prompt = replace(prompt, text=prompt.text[-START_CHARACTERS:], before=())
     length = START_IMAGE_TOKENS if prompt.images else 1
-    request = SampleRequest(f"check/{prompt.id}", prompt, 0, 0, seed=0, temperature=0.0, max_new_tokens=length)
+    request = SampleRequest(
+        f"check/{prompt.id}", prompt, cycle=0, index=0, seed=0, temperature=0.0, max_new_tokens=length
+    )
     sample = await generator.sample(request)
+
     if sample.seen:  # a model never generates image placeholders, so only its answer is scored
         return make_training_example(sample)
+
+    # The first token has no context, so it gets no score.
     tokens = (sample.prompt_token_ids + sample.token_ids)[-most - 1 :]
     return TrainingExample(sample.id, tokens[:1], tokens[1:])

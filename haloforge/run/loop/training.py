@@ -34,8 +34,16 @@ log = logging.getLogger("haloforge")
 
 MIN_DECAYED_LEARNING_RATE = 1e-6
 REPORTED_KEYS = (
-    *("trained", "optimizer_steps", "epochs", "loss_before", "loss_after", "entropy"),
-    *("weight_change", "learning_rate", "notices", "updates"),
+    "trained",
+    "optimizer_steps",
+    "epochs",
+    "loss_before",
+    "loss_after",
+    "entropy",
+    "weight_change",
+    "learning_rate",
+    "notices",
+    "updates",
 )
 """The keys that are copied from the trainer's report to raft_statistics.json."""
 
@@ -69,12 +77,18 @@ class Training:
     async def train(self, cycle: Cycle, entry: UpdateEntry, selection: Selection) -> UpdateEntry:
         """Train on the kept samples once they answer enough prompts, and return the update's row with the report."""
         cycle.keep(selection)
-        number, is_last = entry["update"], entry["update"] == len(cycle.plan)
-        if len({parse_prompt_id(one.id) for one in cycle.waiting}) < (1 if is_last else self.config.raft.min_prompts):
+        number = entry["update"]
+        is_last = entry["update"] == len(cycle.plan)
+
+        waiting_prompts = {parse_prompt_id(example.id) for example in cycle.waiting}
+        needed_prompts = 1 if is_last else self.config.raft.min_prompts
+        if len(waiting_prompts) < needed_prompts:
             return entry
+
         replay = self._choose_replay(len(cycle.waiting), derive_seed(self.config.seed, "replay", cycle.number, number))
         deadline = self.deadline if self.config.raft.update_size else None
         keeps_gpu = cycle.is_of_references  # the next update samples nothing
+
         async with keep_deadline(deadline), self.weights.training_step(cycle.number, is_last, keeps_gpu):
             began = time.monotonic()
             with self.monitor.sheet.spend("train"):
@@ -87,7 +101,7 @@ class Training:
         into = self.folder.update_adapter(cycle.number, entry["update"])
         async with self.weights.trainers_turn():
             await self.trainer.restore(self.weights.locate(best), cycle.initial_adapter)
-            await self.trainer.update([], 0.0, 0, cycle.number, into, lambda _: None)
+            await self._save_unchanged(cycle, into)
         log.warning(
             "Cycle %d, update %d: %s. The run goes back to the model %s, and halves the learning rate",
             cycle.number,
@@ -105,6 +119,10 @@ class Training:
             "left_out": left_out,
         }
 
+    async def _save_unchanged(self, cycle: Cycle, into: Path) -> None:
+        """Have the trainer write the weights that it holds, which is what an update without examples does."""
+        await self.trainer.update([], 0.0, 0, cycle.number, into, lambda _: None)
+
     def _choose_learning_rate(self, cycle: Cycle) -> float:
         rate = compute_learning_rate(self.config, cycle.number_in_stage, cycle.policy.has_refining_rate())
         return rate / 2 ** cycle.policy.count_undos()
@@ -121,11 +139,15 @@ class Training:
         update = entry["update"]
         into = self.folder.update_adapter(cycle.number, update)
         earlier_steps = sum(earlier["report"]["optimizer_steps"] for earlier in cycle.trained)
-        min_steps = recipe.MIN_REFERENCE_STEPS if cycle.is_of_references else 0
-        part = CyclePart(len(cycle.trained) + 1, len(cycle.plan), min_steps) if raft.update_size else None
-        seed = derive_seed(self.config.seed, "train", cycle.number, *([update] if part else []))
-        if not part:  # a whole cycle's training is long enough for a progress line of its own
-            cycle.show_training_stage()
+
+        if raft.update_size:
+            min_steps = recipe.MIN_REFERENCE_STEPS if cycle.is_of_references else 0
+            part = CyclePart(number=len(cycle.trained) + 1, count=len(cycle.plan), min_steps=min_steps)
+            seed = derive_seed(self.config.seed, "train", cycle.number, update)
+        else:
+            part = None
+            seed = derive_seed(self.config.seed, "train", cycle.number)
+            cycle.show_training_stage()  # a whole cycle's training is long enough for a progress line of its own
 
         def renumber(row: Mapping[str, float]) -> dict[str, float]:
             return {**row, **entry.get("reward_figures", {}), "step": earlier_steps + row["step"]}
@@ -138,47 +160,77 @@ class Training:
             cycle.show_log_rows([renumber(row)])
 
         if raft.restart_each_cycle:
-            await self.trainer.restore(self.weights.get_delivered(cycle.number - cycle.number_in_stage), None)
+            raft_start = self.weights.get_delivered(cycle.number - cycle.number_in_stage)
+            await self.trainer.restore(raft_start, None)
+
         try:
             rate = self._choose_learning_rate(cycle)
             await self.trainer.update(examples, rate, seed, cycle.number, into, show, part)
         except LossNotFinite as e:
             raise LossNotFinite(f"{e}. {cycle.describe_fallback(cycle.newest_adapter)}") from e
+
         if raft.restart_each_cycle:  # the sync check compares the new adapter with the one that was served until now
             await self.trainer.restore(into, cycle.initial_adapter)
+
         report = _read_report(into)
         return {**report, "log": [renumber(row) for row in report["log"]]}
 
     async def save_final_adapter(self, cycle: Cycle) -> None:
         """Write the cycle's statistics and its final adapter, whose presence marks the cycle as trained."""
         cycle.record_statistics()
-        if newest := cycle.newest_adapter:
-            if (self.config.training.keep_optimizer and self.config.raft.update_size) or find_average(newest) != newest:
-                cycle.write_adapter(newest, self.folder.training_state(cycle.number), leave_out=())
-            cycle.write_adapter(find_average(newest), self.folder.final(cycle.number))
-        elif self.folder.last_trained(cycle.number) and (delivered := self.weights.get_delivered(cycle.number)):
-            cycle.write_adapter(delivered, self.folder.final(cycle.number))
-        else:  # without examples the trainer writes its weights unchanged
-            await self.trainer.update([], 0.0, 0, cycle.number, self.folder.final(cycle.number), lambda _: None)
+        await self._write_final_adapter(cycle)
         self.record_report(cycle.number)
+
         entry = self.folder.cycle(cycle.number)
-        if "loss_before" in entry:
-            figures = (entry["kept"], entry["optimizer_steps"], entry["loss_before"], entry["loss_after"])
-            log.info("cycle %d: trained on %d samples, %d steps, loss %.4f → %.4f", cycle.number, *figures)
-            for notice in () if self.config.raft.update_size else entry["notices"]:
+        if "loss_before" not in entry:
+            return
+        log.info(
+            "cycle %d: trained on %d samples, %d steps, loss %.4f → %.4f",
+            cycle.number,
+            entry["kept"],
+            entry["optimizer_steps"],
+            entry["loss_before"],
+            entry["loss_after"],
+        )
+        if not self.config.raft.update_size:  # small updates adjust their batches all the time
+            for notice in entry["notices"]:
                 log.info("cycle %d: %s", cycle.number, notice)
+
+    async def _write_final_adapter(self, cycle: Cycle) -> None:
+        final = self.folder.final(cycle.number)
+        newest = cycle.newest_adapter
+        if newest:
+            # The cycle's model is the average of the weights, but training goes on from the last step's.
+            average = find_average(newest)
+            keeps_optimizer = self.config.training.keep_optimizer and self.config.raft.update_size
+            if keeps_optimizer or average != newest:
+                cycle.write_adapter(newest, self.folder.training_state(cycle.number), leave_out=())
+            cycle.write_adapter(average, final)
+            return
+
+        # Nothing was trained, so the cycle ends with the model that it began with.
+        earlier = self.weights.get_delivered(cycle.number) if self.folder.last_trained(cycle.number) else None
+        if earlier:
+            cycle.write_adapter(earlier, final)
+        else:
+            await self._save_unchanged(cycle, final)
 
     def record_report(self, cycle: int) -> None:
         """Copy the report of the cycle's final adapter into the statistics, and remove its updates' adapters."""
-        report, entry = _read_report(self.folder.final(cycle)), self.folder.cycle(cycle)
+        report = _read_report(self.folder.final(cycle))
+        entry = self.folder.cycle(cycle)
         entry.setdefault("seconds", {}).setdefault("train", report.get("seconds", 0.0))
         report.setdefault("updates", int(report["trained"]))
         entry.update(cast(CycleEntry, {name: report[name] for name in REPORTED_KEYS if name in report}))
-        if "entropy_before" in report and "entropy" not in (start := self.folder.cycle(0)):
-            start["entropy"] = report["entropy_before"]
-            self.monitor.progress.cycle(start)
+
+        # The first training is the first time that anybody measures the start point's entropy.
+        if "entropy_before" in report and "entropy" not in self.folder.cycle(0):
+            self.folder.cycle(0)["entropy"] = report["entropy_before"]
+            self.monitor.progress.cycle(self.folder.cycle(0))
+
         record_form(self.folder.final(cycle), self.config.generation.project_form)
         self.folder.save()
+
         self.folder.remove_update_adapters(cycle)
         # The one before stays, from which this cycle is trained again if it turns out to be damaged.
         self.folder.remove_training_states(range(self.folder.last_trained(cycle - 1)))

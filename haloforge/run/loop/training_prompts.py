@@ -47,6 +47,8 @@ class TrainingPrompts:
         size = self.config.raft.prompts_per_cycle
         if size is None or size >= len(ids):
             return ids
+
+        # Each pass over all prompts has an order of its own, and is divided evenly.
         cycles_per_epoch = ceil(len(ids) / size)
         epoch, part = divmod(cycle - 1, cycles_per_epoch)
         shuffled = shuffle_ids(ids, derive_seed(self.config.seed, "spread", epoch))
@@ -73,15 +75,19 @@ class TrainingPrompts:
             prefills: the text that the answers begin with, by prompt id.
         """
         settings = self.config.generation
-        own_cycle, skipped = self.count_in_stage(cycle), len(self.folder.reference_cycles)
+        own_cycle = self.count_in_stage(cycle)
+        skipped = len(self.folder.reference_cycles)
         temperature = settings.temperature_at(own_cycle, self.config.cycles_without_deadline - skipped)
         if counts is None:
             counts = dict.fromkeys(self.choose(cycle), self.config.raft.samples_per_prompt)
+        has_few_shot = settings.few_shot_cycles is None or own_cycle <= settings.few_shot_cycles
+
         for id_, count in counts.items():
             prompt = self.by_id[id_]
             form = replace(prompt.form, prefill=(prefills or {}).get(id_, prompt.form.prefill))
-            if own_cycle > (settings.few_shot_cycles or own_cycle):
+            if not has_few_shot:
                 prompt = replace(prompt, few_shot=())
+
             for index in range(count):
                 yield SampleRequest(
                     id=format_sample_id(cycle, prompt.id, index),
@@ -104,7 +110,8 @@ class TrainingPrompts:
 
 def shuffle_ids(ids: Iterable[str], seed: int) -> list[str]:
     """The ids in an order that depends only on the seed, not on the order in which they are given."""
-    return random.Random(seed).sample(ordered := sorted(ids), len(ordered))
+    ordered = sorted(ids)
+    return random.Random(seed).sample(ordered, len(ordered))
 
 
 def format_sample_id(cycle: int, prompt_id: str, index: int) -> str:

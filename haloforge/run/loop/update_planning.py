@@ -6,6 +6,7 @@ new, so their samples go to the prompts that are solved sometimes.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,7 +25,8 @@ DEFAULT_UPDATE_SIZE = 16
 """With `raft.prompts_per_update: auto`, an update has at least this many prompts."""
 MIN_FULL_UPDATES = 10
 """An update grows to the recipe's number of samples, as long as a cycle keeps this many updates."""
-BATCHES_AHEAD, MIN_UPDATES = 4, 15
+BATCHES_AHEAD = 4
+MIN_UPDATES = 15
 """An update that is generated ahead has up to this many of the engine's batches, so that it outlasts the longest answer
 and the training before it, as long as a cycle keeps this many updates."""
 MIN_BATCHES_AHEAD = 1.5
@@ -74,6 +76,10 @@ class PromptOutcome(NamedTuple):
     solved: int
     prefill: str = ""
 
+    @property
+    def is_solved_sometimes(self) -> bool:
+        return 0 < self.solved < self.samples
+
 
 def decide_update_size(
     config: RaftConfig,
@@ -99,6 +105,7 @@ def decide_update_size(
             "raft.exploration_scale needs an engine that takes adapters without a restart: leave it out, or use method "
             "lora and another placement"
         )
+
     size = config.raft.prompts_per_update
     was_auto = size == "auto"
     if isinstance(size, int) and sync_restarts:
@@ -106,11 +113,13 @@ def decide_update_size(
             f"raft.prompts_per_update is {size}, but here the engine restarts at each weight sync, which takes longer "
             "than the samples: leave it out, or use method lora and another placement"
         )
+
     if size == "auto" and control_of:
         size = read_update_size(control_of)
     if size == "auto":
         is_one_update = sync_restarts or config.raft.whole_cycle_setting or prompts <= DEFAULT_UPDATE_SIZE
         size = "all" if is_one_update else _count_update_prompts(config, prompts, gpu_engines, overlaps)
+
     warn_of_idle_settings(
         config,
         (size == "all" and was_auto, ON_POLICY_KEYS, "here, where a cycle is one update"),
@@ -127,6 +136,7 @@ def _count_update_prompts(config: RaftConfig, prompts: int, gpu_engines: int, ov
     """Return the most prompts that the recipe, a full batch or generating ahead asks for."""
     per_batch = gpu_engines * config.in_flight // config.raft.samples_per_prompt
     per_cycle = config.raft.count_cycle_prompts(prompts)
+
     for_recipe = min(recipe.SAMPLES_PER_UPDATE // config.raft.samples_per_prompt, per_cycle // MIN_FULL_UPDATES)
     for_full_batch = min(int(MIN_BATCHES_AHEAD * per_batch) if overlaps else per_batch, per_cycle // 2)
     for_overlap = min(BATCHES_AHEAD * per_batch, per_cycle // MIN_UPDATES) if overlaps else 0
@@ -135,7 +145,8 @@ def _count_update_prompts(config: RaftConfig, prompts: int, gpu_engines: int, ov
 
 def read_update_size(folder: Path) -> int | Literal["all"]:
     """Read `raft.prompts_per_update` from a run folder."""
-    size = RunFolder.read(folder).statistics["run"].get("identity", {}).get("raft", {}).get("prompts_per_update")
+    identity = RunFolder.read(folder).statistics["run"].get("identity", {})
+    size = identity.get("raft", {}).get("prompts_per_update")
     return size if isinstance(size, int) else "all"
 
 
@@ -143,45 +154,68 @@ def plan_updates(
     prompts: TrainingPrompts, cycle: int, history: Sequence[UpdateEntry], control_of: Path | None
 ) -> list[Update]:
     """Plan a cycle. A control run gets the prompts, prefills and numbers of kept samples that its run had."""
-    raft, folder = prompts.config.raft, prompts.folder
-    is_of_references = cycle in folder.reference_cycles
+    raft = prompts.config.raft
     adapts = raft.dynamic_sampling or raft.prefill_from_reference
     outcomes = _find_latest_outcomes(history) if adapts else {}
-    ids = prompts.shuffle(cycle) if raft.update_size else prompts.choose(cycle)
-    samples = 1 if is_of_references else raft.samples_per_prompt
-    counts = allocate_samples(ids, samples, outcomes if raft.dynamic_sampling else {}, cycle)
-    if not raft.update_size:
-        groups = [counts]
-    elif is_of_references:
-        groups = _split_references(counts, raft.update_size * raft.samples_per_prompt, folder.read_updates([cycle]))
-    else:
-        groups = split_evenly(counts, raft.update_size * raft.samples_per_prompt)
-    prefills, kept_counts = _plan_prefills(prompts, outcomes), list[int]()
+
+    plan = _CyclePlan(_divide_cycle(prompts, cycle, outcomes), _plan_prefills(prompts, outcomes))
     if control_of:
-        run = RunFolder.read(control_of)
-        rows = run.read_updates([cycle])
-        if run.has_begun(cycle) and "trained" not in run.cycle(cycle):
-            raise BadInput(
-                f"{control_of} (raft.control_of) is in the middle of cycle {cycle}: let it finish that first"
-            )
-        prefills = {id_: text for row in rows for id_, text in row.get("openings", {}).items()}
-        if not raft.update_size:
-            kept_counts = [sum(1 for _ in run.rows(cycle, "kept").read())]
-        elif rows:
-            groups, kept_counts = [row["prompts"] for row in rows], [row["kept"] for row in rows]
-            _require_prompts(prompts, groups, control_of)
+        plan = _follow_run(prompts, cycle, control_of, plan.groups)
+    prefills = plan.prefills if raft.prefill_from_reference else {}
+
     return [
         Update(
             cycle,
             number,
-            is_last=number == len(groups),
+            is_last=number == len(plan.groups),
             counts=group,
-            prefills={id_: prefills[id_] for id_ in group if raft.prefill_from_reference and prefills.get(id_)},
-            control_count=kept_counts[number - 1] if kept_counts else None,
-            is_of_references=is_of_references,
+            prefills={id_: prefills[id_] for id_ in group if prefills.get(id_)},
+            control_count=plan.kept_counts[number - 1] if plan.kept_counts else None,
+            is_of_references=cycle in prompts.folder.reference_cycles,
         )
-        for number, group in enumerate(groups, 1)
+        for number, group in enumerate(plan.groups, 1)
     ]
+
+
+class _CyclePlan(NamedTuple):
+    groups: list[dict[str, int]]
+    """For each update, the number of samples by prompt id."""
+    prefills: dict[str, str]
+    kept_counts: Sequence[int] = ()
+    """In a control, how many samples its run kept in each update."""
+
+
+def _divide_cycle(prompts: TrainingPrompts, cycle: int, outcomes: Mapping[str, PromptOutcome]) -> list[dict[str, int]]:
+    raft = prompts.config.raft
+    is_of_references = cycle in prompts.folder.reference_cycles
+    ids = prompts.shuffle(cycle) if raft.update_size else prompts.choose(cycle)
+    samples = 1 if is_of_references else raft.samples_per_prompt
+    counts = allocate_samples(ids, samples, outcomes if raft.dynamic_sampling else {}, cycle)
+    if not raft.update_size:
+        return [counts]
+
+    samples_per_update = raft.update_size * raft.samples_per_prompt
+    if is_of_references:
+        return _split_references(counts, samples_per_update, prompts.folder.read_updates([cycle]))
+    return split_evenly(counts, samples_per_update)
+
+
+def _follow_run(prompts: TrainingPrompts, cycle: int, control_of: Path, own_groups: list[dict[str, int]]) -> _CyclePlan:
+    """Plan a control's cycle as its run's went. Where the run has no such updates, the control's own groups stay."""
+    run = RunFolder.read(control_of)
+    if run.has_begun(cycle) and "trained" not in run.cycle(cycle):
+        raise BadInput(f"{control_of} (raft.control_of) is in the middle of cycle {cycle}: let it finish that first")
+
+    updates = run.read_updates([cycle])
+    prefills = {id_: text for update in updates for id_, text in update.get("openings", {}).items()}
+    if not prompts.config.raft.update_size:
+        return _CyclePlan(own_groups, prefills, [sum(1 for _ in run.rows(cycle, "kept").read())])
+    if not updates:
+        return _CyclePlan(own_groups, prefills)
+
+    groups = [update["prompts"] for update in updates]
+    _require_prompts(prompts, groups, control_of)
+    return _CyclePlan(groups, prefills, [update["kept"] for update in updates])
 
 
 def _split_references(counts: Mapping[str, int], size: int, done: Sequence[UpdateEntry]) -> list[dict[str, int]]:
@@ -198,7 +232,8 @@ def _split_references(counts: Mapping[str, int], size: int, done: Sequence[Updat
 
 
 def _require_prompts(prompts: TrainingPrompts, groups: Sequence[Mapping[str, int]], control_of: Path) -> None:
-    if unknown := [id_ for group in groups for id_ in group if id_ not in prompts.by_id]:
+    unknown = [id_ for group in groups for id_ in group if id_ not in prompts.by_id]
+    if unknown:
         raise BadInput(
             f"{control_of} (raft.control_of) was trained on prompts that this run does not have, such as "
             f"{unknown[0]!r}: give both the same prompts"
@@ -208,18 +243,20 @@ def _require_prompts(prompts: TrainingPrompts, groups: Sequence[Mapping[str, int
 def _plan_prefills(prompts: TrainingPrompts, outcomes: Mapping[str, PromptOutcome]) -> dict[str, str]:
     """Give an unsolved prompt half of its reference, and halve a prefill each time that a sample passes with it."""
     room = prompts.config.generation.max_new_tokens
-    return {
-        id_: make_prefill(prompts.by_id[id_], room, last.prefill.count("\n") // 2 if last.solved else None)
-        for id_, last in outcomes.items()
-        if not prompts.by_id[id_].form.gap
-    }
+    prefills = {}
+    for id_, last in outcomes.items():
+        prompt = prompts.by_id[id_]
+        if not prompt.form.gap:
+            lines = last.prefill.count("\n") // 2 if last.solved else None
+            prefills[id_] = make_prefill(prompt, room, lines)
+    return prefills
 
 
 def _find_latest_outcomes(history: Sequence[UpdateEntry]) -> dict[str, PromptOutcome]:
     outcomes: dict[str, PromptOutcome] = {}
     for row in history:
         for id_, samples in row["prompts"].items():
-            outcomes[id_] = PromptOutcome(samples, 0, row.get("openings", {}).get(id_, ""))
+            outcomes[id_] = PromptOutcome(samples, solved=0, prefill=row.get("openings", {}).get(id_, ""))
         for id_, solved in row["solved"].items():  # a paused answer ends in a later update than its prompt's
             outcomes[id_] = outcomes[id_]._replace(solved=outcomes[id_].solved + solved)
     return outcomes
@@ -235,14 +272,21 @@ def allocate_samples(
 
     def is_due(id_: str) -> bool:
         last = outcomes.get(id_)
-        if last is None or 0 < last.solved < last.samples or (last.solved and last.prefill):
+        if last is None or last.is_solved_sometimes:
             return True
-        return (derive_seed(0, id_) + cycle) % (ALWAYS_SOLVED_PERIOD if last.solved else NEVER_SOLVED_PERIOD) == 0
+        if last.solved and last.prefill:  # it has yet to be solved with less help
+            return True
+
+        # The offset spreads the prompts' turns evenly over the cycles.
+        period = ALWAYS_SOLVED_PERIOD if last.solved else NEVER_SOLVED_PERIOD
+        return (derive_seed(0, id_) + cycle) % period == 0
 
     due = [id_ for id_ in ids if is_due(id_)] or ids  # a cycle is never empty
-    sometimes_solved = [id_ for id_ in due if (last := outcomes.get(id_)) and 0 < last.solved < last.samples]
-    free = samples * (len(ids) - len(due))
     counts = dict.fromkeys(due, samples)
+
+    # The resting prompts' samples are shared out evenly.
+    sometimes_solved = [id_ for id_ in due if id_ in outcomes and outcomes[id_].is_solved_sometimes]
+    free = samples * (len(ids) - len(due))
     for place, id_ in enumerate(sometimes_solved):
         extra = (place + 1) * free // len(sometimes_solved) - place * free // len(sometimes_solved)
         counts[id_] = min(samples + extra, MAX_SAMPLES_FACTOR * samples)
@@ -251,8 +295,11 @@ def allocate_samples(
 
 def split_evenly(counts: Mapping[str, int], samples: int) -> list[dict[str, int]]:
     """Split the prompts into groups of nearly equal size, each with about `samples` samples."""
-    total, groups, before = sum(counts.values()), list[dict[str, int]](), 0
-    group_count = -(-total // samples)
+    total = sum(counts.values())
+    group_count = math.ceil(total / samples)
+
+    groups: list[dict[str, int]] = []
+    before = 0
     for id_, count in counts.items():
         if before * group_count // total == len(groups):
             groups.append({})
@@ -268,12 +315,20 @@ def make_prefill(prompt: Task, max_new_tokens: int, lines: int | None = None) ->
     Such prefills follow POPE (arXiv:2601.18779).
     """
     code = [line.rstrip() for line in (prompt.reference or "").splitlines() if line.strip()]
-    if not code or code[0][0].isspace() or any("```" in line for line in code) or prompt.images:
+    if not code or prompt.images:
         return ""
-    fence = f"```{str(prompt.language).strip().lower() if prompt.names_language else ''}"
+    if code[0].startswith((" ", "\t")) or any("```" in line for line in code):
+        return ""
+
+    if lines is None:
+        lines = (len(code) + 1) // 2
+    language = str(prompt.language).strip().lower() if prompt.names_language else ""
+    fence = f"```{language}"
+
     prefill = fence
-    for line in code[:-1][: (len(code) + 1) // 2 if lines is None else lines]:
-        if len((longer := f"{prefill}\n{line}").encode()) > MAX_BYTES_PER_TOKEN * max_new_tokens:
+    for line in code[:-1][:lines]:
+        longer = f"{prefill}\n{line}"
+        if len(longer.encode()) > MAX_BYTES_PER_TOKEN * max_new_tokens:
             break
         prefill = longer
     return "" if prefill == fence else prefill

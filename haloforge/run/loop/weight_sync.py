@@ -67,6 +67,14 @@ class _TrainerScores(NamedTuple):
     """The scores under the new adapter, rounded as the engine rounds it."""
 
 
+class _Served(NamedTuple):
+    """The weights that the generator has."""
+
+    adapter: Path | None = None
+    """None: the base model."""
+    scale: float | None = None
+
+
 @dataclass
 class WeightSync:
     generator: Generator
@@ -77,13 +85,14 @@ class WeightSync:
     folder: RunFolder
     monitor: Monitor
     start_adapter: Path | None
-    _served: tuple[Path | None, float | None] = (None, None)
-    """The adapter that the generator has, and its scale. None: the base model."""
+    _served: _Served = field(default_factory=_Served)
     _in_use: asyncio.Lock = field(default_factory=asyncio.Lock)
     _keeps_gpu: bool = False
     """The trainer has kept the GPU after its turn."""
     _update_sync_s: float = 0.0
+    """The time of the syncs since the last cycle ended."""
     _final_scores: _TrainerScores | None = None
+    """Taken in the turn of a cycle's last update, for the check that follows it."""
 
     def get_delivered(self, cycle: int) -> Path | None:
         """The model that the run has after this cycle. Before any training it is the start adapter, if there is one."""
@@ -140,17 +149,23 @@ class WeightSync:
         """
         async with self._in_use:
             await self.wake_generator()
-            whole = adapter or self.get_adapter(cycle - 1)
-            if whole is None and self._served[0]:
-                await self.generator.unload_adapter()
-            elif whole and scale and (whole, scale) != self._served:
-                scale_adapter(whole, scale, scaled := self.folder.scaled_adapter(cycle, whole))
-                await self._load(scaled, cycle)
-                shutil.rmtree(scaled)
-            elif whole and (whole, scale) != self._served:
-                await self._load(whole, cycle)
-            self._served = whole, scale
+            wanted = _Served(adapter or self.get_adapter(cycle - 1), scale)
+            if wanted != self._served:
+                await self._serve(wanted, cycle)
+                self._served = wanted
             yield
+
+    async def _serve(self, wanted: _Served, cycle: int) -> None:
+        if wanted.adapter is None:
+            if self._served.adapter:
+                await self.generator.unload_adapter()
+        elif wanted.scale:
+            scaled = self.folder.scaled_adapter(cycle, wanted.adapter)
+            scale_adapter(wanted.adapter, wanted.scale, scaled)
+            await self._load(scaled, cycle)
+            shutil.rmtree(scaled)
+        else:
+            await self._load(wanted.adapter, cycle)
 
     def pin_checkpoint(self, checkpoint: Checkpoint) -> AbstractAsyncContextManager[None]:
         """Like `pin`, for a checkpoint. A cycle that has not trained ends with the model that it began with."""
@@ -171,11 +186,13 @@ class WeightSync:
     @asynccontextmanager
     async def training_step(self, cycle: int, is_last_update: bool, keeps_gpu: bool) -> AsyncIterator[None]:
         """The trainer's turn for one update, with the scoring that the cycle's check needs before and after it."""
+        # The engines score before the turn, in which they may be asleep.
         sequences = self._select_noise_sequences(cycle)
         if sequences:
             await self.wake_generator()
         with self.monitor.sheet.spend("proofs"):
             engines = await self._score_in_each_engine(sequences) if sequences else []
+
         async with self.trainers_turn(keeps_gpu and not is_last_update):
             if sequences:
                 await self._measure_noise(sequences, engines)
@@ -187,11 +204,13 @@ class WeightSync:
         """Load and check the adapter that a cycle ended with, unless the cycle had nothing to train on."""
         if not self.folder.cycle(cycle)["trained"]:
             return
-        if self._final_scores is None:
+
+        if self._final_scores is None:  # the last update trained nothing, or ran in an earlier command
             async with self.trainers_turn():
                 self._final_scores = await self._score_in_trainer(cycle)
         await self._load_and_check(cycle, self._final_scores)
-        self._update_sync_s, self._final_scores = 0.0, None
+        self._update_sync_s = 0.0
+        self._final_scores = None
 
     async def restore(self, cycle: int) -> None:
         """Load a finished cycle's adapter into both sides of a resumed run, and check it."""
@@ -201,32 +220,39 @@ class WeightSync:
         await self._load_and_check(cycle, scores)
 
     async def _load_and_check(self, cycle: int, scores: _TrainerScores | None) -> None:
-        monitor, entry, began = self.monitor, self.folder.cycle(cycle), time.monotonic()
+        monitor = self.monitor
+        began = time.monotonic()
         adapter = self.get_adapter(cycle)
         assert adapter is not None, "the cycle has trained"
+
         with monitor.progress.during(monitor.make_stage(STAGE_NAME, cycle)), monitor.sheet.spend("proofs"):
             with monitor.sheet.spend("swap"):
                 await self.generator.load_adapter(adapter, cycle)
-                self._served = adapter, None
+                self._served = _Served(adapter)
             loaded = time.monotonic()
-            entry["swap"] = {"seconds": loaded - began, "proof": None}
+            self.folder.cycle(cycle)["swap"] = {"seconds": loaded - began, "proof": None}
+
             result = await self._check_served(scores)
             await self.generator.drop_previous()
             self._record_check(cycle, result, began, loaded)
-            seconds = time.monotonic() - began
-            log.info("cycle %d: weights synced and checked in %.2f s", cycle, seconds)
+            log.info("cycle %d: weights synced and checked in %.2f s", cycle, time.monotonic() - began)
 
     async def _check_served(self, scores: _TrainerScores | None) -> dict[str, Any]:
         """Return the record of the engine that agrees least with the trainer. Raise WeightSyncFailed if one fails."""
         tensors = await self.generator.inspect_adapter()
         if scores is None:
             return check_tensors(tensors)
-        new, previous = scores.new.logprobs, scores.previous.logprobs
+
+        # Two things part the engine's scores from the trainer's even if all is well: other kernels, and rounding.
+        new = scores.new.logprobs
+        previous = scores.previous.logprobs
         rounding = math.hypot(rms_difference(new, scores.rounded.logprobs), scores.rounded.rounding)
         noise = self.folder.statistics["run"]["noise"]
+
         engines = await self._score_in_each_engine(scores.sequences)
         checks = [check_sync(tensors, engine, new, previous, noise, rounding) for engine in engines]
-        return await self._add_decoding_check(tensors, max(checks, key=lambda check: check.rms_new).record())
+        worst = max(checks, key=lambda check: check.rms_new)
+        return await self._add_decoding_check(tensors, worst.record())
 
     async def _add_decoding_check(self, served: ExactReport | MergedModel, result: dict[str, Any]) -> dict[str, Any]:
         """Check each engine's decoding, and add the largest difference to the record. A merged model needs none."""
@@ -246,9 +272,14 @@ class WeightSync:
         sequences = self._select_sequences(cycle)
         if self.folder.statistics["run"].get("noise") is None or not sequences:
             return None
+
         with self.monitor.sheet.spend("proofs"):
-            scores = [await self.trainer.score(sequences, adapter) for adapter in ("current", "previous", "served")]
-        return _TrainerScores(sequences, *scores)
+            return _TrainerScores(
+                sequences,
+                new=await self.trainer.score(sequences, "current"),
+                previous=await self.trainer.score(sequences, "previous"),
+                rounded=await self.trainer.score(sequences, "served"),
+            )
 
     async def _score_in_each_engine(self, sequences: Sequence[TrainingExample]) -> list[list[tuple[float, ...]]]:
         return await asyncio.gather(*(engine.score(sequences) for engine in self.engines))
@@ -283,23 +314,29 @@ class WeightSync:
         """
         if merged and not self.start_adapter:
             return
-        monitor, started = self.monitor, time.monotonic()
+
+        monitor = self.monitor
+        started = time.monotonic()
         adapter = self.start_adapter or self.folder.path / "random"
         with monitor.progress.during(monitor.make_stage(STAGE_NAME, 0)), monitor.sheet.spend("proofs"):
             sequences = await make_start_tokens(self.generator, self.prompts.by_id, is_random=not self.start_adapter)
             engine_bases = await self._score_in_each_engine(sequences)
             trainer, trainer_base = await self._score_start_in_trainer(sequences, adapter)
+
             began = time.monotonic()
             await self.generator.load_adapter(adapter, 0)
             loaded = time.monotonic()
+
             tensors = await self.generator.inspect_adapter()
-            for engine_base, engine in zip(engine_bases, await self._score_in_each_engine(sequences), strict=True):
+            engines = await self._score_in_each_engine(sequences)
+            for engine_base, engine in zip(engine_bases, engines, strict=True):
                 result = check_first_sync(tensors, engine_base, engine, trainer_base, trainer, _find_margin(sequences))
             result = await self._add_decoding_check(tensors, result)
+
             if self.start_adapter:
                 await self.generator.drop_previous()
                 self._record_check(0, result, began, loaded)
-                self._served = adapter, None
+                self._served = _Served(adapter)
             else:
                 await self.generator.unload_adapter()
                 shutil.rmtree(adapter)
@@ -312,10 +349,13 @@ class WeightSync:
                 await self.trainer.restore(self.start_adapter, None)
             else:
                 await self.trainer.write_random_adapter(adapter)
-            scores = [await self.trainer.score(sequences, weights) for weights in ("current", "none")]
+
+            with_adapter = await self.trainer.score(sequences, "current")
+            with_base = await self.trainer.score(sequences, "none")
+
             if not self.start_adapter:
                 await self.trainer.restore(None, None)
-        return [one.logprobs for one in scores]
+        return [with_adapter.logprobs, with_base.logprobs]
 
 
 def _find_margin(sequences: Sequence[TrainingExample]) -> float:

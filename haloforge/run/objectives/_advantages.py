@@ -37,11 +37,11 @@ def _weigh(
 
     kept = []
     left_out = Counter[str]()
-    for scored in verified:
-        if scored.sample.id in weights:
-            kept.append(scored)
+    for judged in verified:
+        if judged.sample.id in weights:
+            kept.append(judged)
         else:
-            left_out[scored.result.status if scored.result.status in UNDECIDED else skip_reasons.ALL_ALIKE] += 1
+            left_out[judged.result.status if judged.result.status in UNDECIDED else skip_reasons.ALL_ALIKE] += 1
     return Selection(sort_by_prompt(kept), left_out, weights)
 
 

@@ -22,10 +22,10 @@ def select_best(
 ) -> Selection:
     """Keep the best distinct eligible samples of each prompt, or with `selection: global` of all prompts together."""
     reasons = find_skip_reasons(verified, prompts, raft)
-    eligible = [scored for scored in verified if reasons[scored.sample.id] is None]
+    eligible = [judged for judged in verified if reasons[judged.sample.id] is None]
 
     # A hash breaks ties, so that neither the order of the file nor the length of a program decides.
-    eligible.sort(key=lambda scored: (-score_sample(scored), hash_sample(seed, scored)))
+    eligible.sort(key=lambda judged: (-score_sample(judged), hash_sample(seed, judged)))
     ranked = drop_duplicates(eligible)
 
     is_global = raft.selection == "global"
@@ -37,16 +37,16 @@ def select_best(
         within_share = max(1, math.ceil(raft.keep_top_percent * len(group) - ROUNDING))
         count = min(within_share, cap)
         kept += group[:count]
-        for scored in group[count:]:
-            reasons[scored.sample.id] = skip_reasons.BEYOND_SHARE if within_share <= cap else skip_reasons.BEYOND_CAP
+        for judged in group[count:]:
+            reasons[judged.sample.id] = skip_reasons.BEYOND_SHARE if within_share <= cap else skip_reasons.BEYOND_CAP
 
     # The best of the others fill up to `min_samples`.
-    kept_ids = {scored.sample.id for scored in kept}
-    others = [scored for scored in ranked if scored.sample.id not in kept_ids]
+    kept_ids = {judged.sample.id for judged in kept}
+    others = [judged for judged in ranked if judged.sample.id not in kept_ids]
     kept += others[: max(0, raft.min_samples - len(kept))]
 
-    for scored in kept:
-        del reasons[scored.sample.id]
+    for judged in kept:
+        del reasons[judged.sample.id]
     return Selection(sort_by_prompt(kept), Counter(reason or skip_reasons.REPEATED for reason in reasons.values()))
 
 

@@ -39,10 +39,9 @@ def explain_few_held_out(held_out: int, tasks: int, has_file: bool = False) -> s
         remedy = "add tasks to evaluation.prompts"
     elif tasks >= 4 * ENOUGH_HELD_OUT:
         remedy = f"--set evaluation.holdout={-(-100 * ENOUGH_HELD_OUT // tasks) / 100:g} holds out so many"
-    return (
-        f"{held_out} held-out task{'s' * (held_out != 1)} can show {shown}; about {ENOUGH_HELD_OUT} would show one of "
-        f"10 points: {remedy}"
-    )
+
+    noun = "task" if held_out == 1 else "tasks"
+    return f"{held_out} held-out {noun} can show {shown}; about {ENOUGH_HELD_OUT} would show one of 10 points: {remedy}"
 
 
 def list_obstacles(outcomes: Mapping[str, int], prompts: int, cut_off: float, no_code: float) -> Iterator[str]:
@@ -66,7 +65,8 @@ def list_obstacles(outcomes: Mapping[str, int], prompts: int, cut_off: float, no
 
 def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     """Name the likeliest cause, and one thing to try, for a run whose held-out tasks were enough to show a gain."""
-    settings, cycles = run.statistics["run"].get("identity", {}), run.statistics["cycles"]
+    settings = run.statistics["run"].get("identity", {})
+    cycles = run.statistics["cycles"]
     if settings.get("raft", {}).get("selection") == "uniform":
         return "this is a control, which trains on samples whatever their verdicts: compare it with its run"
     open_cycle = cycles[-1]["cycle"] + 1  # it may have updates, but no entry yet
@@ -81,7 +81,8 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     last_sampled = run.list_sampled_cycles(before=cycles[-1]["cycle"] + 1)[-1:]
     if obstacle := _find_obstacle(run.read_updates(last_sampled)):
         was_cut_short = run.is_mid_cycle and steps < FEW_STEPS
-        return f"{obstacle} (in a new run)" + was_cut_short * f"; or let this one go on beyond its {steps} steps"
+        alternative = f"; or let this one go on beyond its {steps} steps" if was_cut_short else ""
+        return f"{obstacle} (in a new run){alternative}"
     if steps < FEW_STEPS:
         return f"{steps} optimizer steps hardly change a model: let the run go on"
     if run.reference_cycles:
@@ -93,7 +94,9 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
 
 def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:
     """Return a cycle's first obstacle. Its updates tell it also where a deadline has ended the cycle."""
-    asked, solved, left_out = Counter[str](), Counter[str](), Counter[str]()
+    asked = Counter[str]()
+    solved = Counter[str]()
+    left_out = Counter[str]()
     for update in updates:
         asked.update(update["prompts"])
         solved.update(update["solved"])

@@ -16,8 +16,18 @@ from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS
 from haloforge.run.folders.tensorboard_log import TensorBoardLog
 
 CYCLE_FIGURES = (
-    *("pass_rate", "mean_reward", "compile_rate", "kept", "distinct_solutions", "entropy", "tokens_per_s"),
-    *("loss_before", "loss_after", "weight_change", "learning_rate", "overlap"),
+    "pass_rate",
+    "mean_reward",
+    "compile_rate",
+    "kept",
+    "distinct_solutions",
+    "entropy",
+    "tokens_per_s",
+    "loss_before",
+    "loss_after",
+    "weight_change",
+    "learning_rate",
+    "overlap",
 )
 """Figures of a cycle's statistics that go to `<run>/logs`, besides `seconds/…` and `eval/<set>/…`."""
 STEP_FIGURES = ("grad_norm", "clipped_share", "entropy", "reward", "equal_reward_share")

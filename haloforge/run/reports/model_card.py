@@ -37,7 +37,10 @@ def write_card(model: Path, base: Path, name: str, statistics: Statistics | None
         f"library_name: {'peft' if (model / 'adapter_config.json').exists() else 'transformers'}",
         "pipeline_tag: text-generation",
         "tags: [code, haloforge]",
-        *([f"base_model: {hub_id}"] if hub_id else []),
+    ]
+    if hub_id:
+        lines.append(f"base_model: {hub_id}")
+    lines += [
         f"---\n\n# {name}\n",
         f"{hub_id or base.name}{revision}, trained with [haloforge](https://github.com/haloforge/haloforge).",
     ]
@@ -67,11 +70,12 @@ def name_model(folder: Path) -> str:
 
 def format_serve_command(model: Path) -> str:
     """Format the command with which vLLM serves a full model, or an adapter under the name `trained`."""
-    if not (config := read_adapter_config(model)):
+    config = read_adapter_config(model)
+    if not config:
         return format_command("vllm", "serve", model)
+
+    words = ["vllm", "serve", str(config.get("base_model_name_or_path"))]
+    if config.get("revision"):
+        words += ["--revision", config["revision"]]
     rank = next((allowed for allowed in VLLM_RANKS if allowed >= config.get("r", 0)), VLLM_RANKS[-1])
-    return format_command(
-        *("vllm", "serve", str(config.get("base_model_name_or_path"))),
-        *(("--revision", config["revision"]) if config.get("revision") else ()),
-        *("--enable-lora", "--max-lora-rank", str(rank), "--lora-modules", f"trained={model}"),
-    )
+    return format_command(*words, "--enable-lora", "--max-lora-rank", str(rank), "--lora-modules", f"trained={model}")

@@ -41,42 +41,64 @@ class Overview(ProgressListener):
         self._stages: dict[str, Stage] = {}
         """The latest stage of each name."""
         self._stage: Stage | None = None
-        self._cycles_done = self._published = 0.0
+        self._cycles_done = 0.0
+        self._published = 0.0
 
     def begin(self, stage: Stage) -> None:
-        self._stage = self._stages[stage.name] = stage
+        self._stage = stage
+        self._stages[stage.name] = stage
 
     def tick(self) -> None:
         stage = self._stage
         if stage is None or time.monotonic() - self._published < FILE_EVERY_S:
             return
         self._published = time.monotonic()
+
+        title = format_title(stage.record())
+        if stage.updates:
+            title += f", update {stage.update}/{stage.updates}"
+        share = self._measure_progress(stage)
+        self._publish(share, " · ".join([title, self._format_time_left(stage), format_rates(self._folder)]))
+
+    def _measure_progress(self, stage: Stage) -> float:
+        """Return the share of the run that is done: of its cycles or of its time, whichever is further."""
         sampled = stage.reached / stage.total if stage.updates and stage.total else 0.0
         self._cycles_done = max(self._cycles_done, (stage.cycle or 0) - 1 + sampled)
         share = self._cycles_done / stage.cycles if stage.cycles else 0.0
+
         if self._deadline and self._allowed_s > 0:
             share = max(share, 1 - self._deadline.seconds_left / self._allowed_s)
-        title = format_title(stage.record()) + (f", update {stage.update}/{stage.updates}" if stage.updates else "")
-        self._publish(share, " · ".join([title, self._format_time_left(stage), format_rates(self._folder)]))
+        return share
 
     def _format_time_left(self, stage: Stage) -> str:
-        limits = [self._estimate_seconds_left(stage), self._deadline.seconds_left if self._deadline else None]
-        if (seconds := min((limit for limit in limits if limit is not None), default=None)) is None:
+        seconds = self._estimate_seconds_left(stage)
+        if self._deadline and (seconds is None or self._deadline.seconds_left < seconds):
+            seconds = self._deadline.seconds_left
+        if seconds is None:
             return "time left not known yet"
+
         hours, minutes = divmod(max(1, round(seconds / 60)), 60)
-        return f"about {f'{hours} h ' if hours else ''}{minutes} min left"
+        return f"about {hours} h {minutes} min left" if hours else f"about {minutes} min left"
 
     def _estimate_seconds_left(self, stage: Stage) -> float | None:
         """Expect the coming cycles at the pace of the latest, or before the first at that of the evaluation."""
-        rates = {name: one.rate for name, one in self._stages.items() if one.rate and one.eta_s is not None}
+        rates = {name: seen.rate for name, seen in self._stages.items() if seen.rate and seen.eta_s is not None}
         rate = next((rates[name] for name in ("learn", "generate & verify", "evaluate") if name in rates), None)
         if rate is None or stage.cycles is None or stage.cycle is None:
             return None
+
+        # These stages follow a cycle's samples.
         closing = rates.keys() & {"train", "validate", "evaluate"}
         closing_s = sum((self._stages[name].total or 0) / rates[name] for name in closing)
-        stage_s = ((stage.total or 0) - stage.reached) / rate if stage.eta_s is None else stage.eta_s
-        later_s = (stage.cycles - stage.cycle) * (self._samples / rate + closing_s)
-        return stage_s + (closing_s if stage.updates else 0.0) + later_s
+
+        this_cycle_s = stage.eta_s
+        if this_cycle_s is None:
+            this_cycle_s = ((stage.total or 0) - stage.reached) / rate
+        if stage.updates:
+            this_cycle_s += closing_s
+
+        later_cycles = stage.cycles - stage.cycle
+        return this_cycle_s + later_cycles * (self._samples / rate + closing_s)
 
 
 def format_rates(folder: RunFolder) -> str:
@@ -92,9 +114,11 @@ def format_rates(folder: RunFolder) -> str:
     validated = []
     for checkpoint in shown:
         figures = get_whole_figures(find_test_figures(statistics, checkpoint))
-        if sets := [of_set for of_set in figures.values() if "greedy" in of_set]:
+        sets = [of_set for of_set in figures.values() if "greedy" in of_set]
+        if sets:
             rate = fmean([of_set["greedy"] for of_set in sets], [of_set["prompts"] for of_set in sets])
             tested.append(f"{rate:{style}} {checkpoint.moment}")
+
         entry = find_checkpoint_entry(statistics, checkpoint)
         if entry and "validation" in entry:
             validated.append(f"{entry['validation']:{style}} {checkpoint.moment}")

@@ -32,13 +32,23 @@ SET_NAME_WIDTH = 40
 
 StageName = Literal["generate", "verify", "train", "swap", "evaluate"]
 STAGES: dict[StageName, str] = {
-    **{"generate": "generate", "verify": "verify", "train": "train"},
-    **{"swap": "sync", "evaluate": "evaluate"},
+    "generate": "generate",
+    "verify": "verify",
+    "train": "train",
+    "swap": "sync",
+    "evaluate": "evaluate",
 }
 """The titles of a cycle's stages, by their keys in raft_statistics.json."""
 PART_TITLES: dict[Part, str] = {
-    **{"start": "start", "base_model": "base model", "generate": "generate", "wait": "wait for verdicts"},
-    **{"train": "train", "swap": "weight sync", "proofs": "sync checks", "evaluate": "evaluate", "stop": "stop"},
+    "start": "start",
+    "base_model": "base model",
+    "generate": "generate",
+    "wait": "wait for verdicts",
+    "train": "train",
+    "swap": "weight sync",
+    "proofs": "sync checks",
+    "evaluate": "evaluate",
+    "stop": "stop",
 }
 """The titles of the parts of a run's wall clock, by their keys in raft_statistics.json."""
 
@@ -136,9 +146,11 @@ def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
         yield {"validation": [format_share(entry.get("validation")) for entry in statistics["cycles"]]}
     for name in _sets(statistics):
         figures = [entry.get("eval", {}).get(name, {}) for entry in statistics["cycles"]]
-        columns = {f"{name} greedy": [format_share(one.get("greedy"), one.get("greedy_ci")) for one in figures]}
-        if any("greedy_lenient" in one for one in figures):
-            columns[f"{name} lenient"] = [format_share(one.get("greedy_lenient")) for one in figures]
+        columns = {
+            f"{name} greedy": [format_share(of_set.get("greedy"), of_set.get("greedy_ci")) for of_set in figures]
+        }
+        if any("greedy_lenient" in of_set for of_set in figures):
+            columns[f"{name} lenient"] = [format_share(of_set.get("greedy_lenient")) for of_set in figures]
         if _has_pass_at_1(statistics):
             title = f"{name} at T = 1" if has_reward_function(statistics) else f"{name} pass@1"
             columns[title] = [format_share(of_set.get("pass_at_1"), of_set.get("pass_at_1_ci")) for of_set in figures]
@@ -243,8 +255,10 @@ def describe_references(statistics: Statistics) -> str:
     """Say whether `final_model` was trained on references."""
     tried = {entry["cycle"]: entry for entry in statistics["cycles"] if "references" in entry}
     best = statistics["best_cycle"] or 0  # it may lie within a cycle whose end was dropped
-    if used := [str(cycle) for cycle in tried if cycle <= best and (best in tried or not is_dropped(tried[cycle]))]:
-        return f"the model was trained on the tasks' references, in cycle{'s' * (len(used) > 1)} {', '.join(used)}"
+    used = [str(cycle) for cycle in tried if cycle <= best and (best in tried or not is_dropped(tried[cycle]))]
+    if used:
+        noun = "cycles" if len(used) > 1 else "cycle"
+        return f"the model was trained on the tasks' references, in {noun} {', '.join(used)}"
     return "the run trained on no references" if not tried else "references were tried, and are not in the model"
 
 
@@ -278,12 +292,14 @@ def choose_comparable(first: Statistics, second: Statistics) -> tuple[Checkpoint
 
 def estimate_next_machine(cycles: Sequence[CycleEntry]) -> list[str]:
     """Say how much time one more machine could save. A run of less than a minute gets no estimate."""
-    seconds = [entry.get("seconds", {}) for entry in cycles]
-    shared = sum(one.get("generate_and_verify", 0.0) for one in seconds)
-    training = sum(one.get("train", 0.0) for one in seconds)
-    whole = shared + training + sum(one.get("swap", 0.0) + one.get("evaluate", 0.0) for one in seconds)
+    by_cycle = [entry.get("seconds", {}) for entry in cycles]
+    shared = sum(seconds.get("generate_and_verify", 0.0) for seconds in by_cycle)
+    training = sum(seconds.get("train", 0.0) for seconds in by_cycle)
+    other = sum(seconds.get("swap", 0.0) + seconds.get("evaluate", 0.0) for seconds in by_cycle)
+    whole = shared + training + other
     if whole < 60 or not shared:
         return []
+
     machines = max(1, *(len(entry.get("verified_by", {})) for entry in cycles))
     return [
         f"sampling and verifying took {shared / whole:.0%} of the cycles, training {training / whole:.0%}; "
@@ -348,4 +364,6 @@ def _count(value: int | None) -> str:
 
 
 def _seconds(value: float | None) -> str:
-    return "–" if value is None else f"{value:.2f}" if value < 1 else f"{value:.1f}"
+    if value is None:
+        return "–"
+    return f"{value:.2f}" if value < 1 else f"{value:.1f}"

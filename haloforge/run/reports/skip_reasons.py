@@ -97,7 +97,8 @@ def format_skip_reasons(entries: Iterable[CycleEntry], settings: Mapping[str, An
     Args:
         settings: the run's identity, which has the values of the keys that are named.
     """
-    counts, why = Counter[str](), ""
+    counts = Counter[str]()
+    why = ""
     for entry in entries:
         counts.update(entry.get("left_out", {}))
         why = entry.get("undecided_because") or why

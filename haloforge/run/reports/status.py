@@ -27,8 +27,16 @@ RUN_FILES = (CONFIG_FILE, STATISTICS_FILE, PROGRESS_FILE)
 """One of these is in every run folder; the last is the first that is written."""
 ROW_FILES = ("samples", "verified", "kept", "updates", "eval_samples", "eval_verified")
 SUMMARY_FIGURES = (
-    *("cycle", "complete", "samples", "pass_rate", "compile_rate", "kept", "distinct_solutions"),
-    *("eval", "references", "validation"),
+    "cycle",
+    "complete",
+    "samples",
+    "pass_rate",
+    "compile_rate",
+    "kept",
+    "distinct_solutions",
+    "eval",
+    "references",
+    "validation",
 )
 """The figures of each cycle that the JSON status includes. raft_statistics.json has all of them."""
 
@@ -65,9 +73,11 @@ class RunStatus:
     def progress_lines(self) -> list[str]:
         """While the run is running, its time left and held-out rate; then the counts of its stage, if it has one."""
         lines = [self.progress.get("overview")] if self.state == "running" else []
-        if stage := self.stage:
-            lines += [stage["text"], ", ".join(f"{count} {name}" for name, count in stage["statuses"].items())]
-        return [*filter(None, lines)]
+        stage = self.stage
+        if stage:
+            lines.append(stage["text"])
+            lines.append(", ".join(f"{count} {name}" for name, count in stage["statuses"].items()))
+        return [line for line in lines if line]
 
     @property
     def headline(self) -> str:
@@ -75,12 +85,21 @@ class RunStatus:
             return f"running ({self.holder})"
         if self.state == "finished":
             return "finished"
-        stage, how = self.progress.get("stage"), self.progress.get("how")
+
+        stage = self.progress.get("stage")
+        how = self.progress.get("how")
         if how == "finished":  # the command ended in order, although cycles are left
-            stage, how = None, "its deadline had come"
-        doing = f" while in “{stage['name']}”" if stage else ""
-        goes_on = "" if report.has_given_up(self.statistics) else "; the same command continues it"
-        return f"stopped in cycle {self.cycle}{doing}{f' ({how})' if how else ''}{goes_on}"
+            stage = None
+            how = "its deadline had come"
+
+        headline = f"stopped in cycle {self.cycle}"
+        if stage:
+            headline += f" while in “{stage['name']}”"
+        if how:
+            headline += f" ({how})"
+        if not report.has_given_up(self.statistics):
+            headline += "; the same command continues it"
+        return headline
 
     @property
     def stage(self) -> dict[str, Any] | None:
@@ -88,7 +107,9 @@ class RunStatus:
         stage = self.progress.get("stage")
         if not stage or self.state == "finished":
             return None
-        stage = stage if self.state == "running" else {**stage, "eta_s": None}
+
+        if self.state != "running":  # an interrupted stage has no time left to estimate
+            stage = {**stage, "eta_s": None}
         return {**stage, "text": f"{format_title(stage)}: {format_counts(stage)}"}
 
     def describe(self) -> dict[str, Any]:
@@ -97,6 +118,8 @@ class RunStatus:
         model = self.folder / "final_model"
         nodes = read_json_object(self.folder / "versions.json").get("nodes", ())
         warnings = [f"cycle {entry['cycle']}: {text}" for entry in entries for text in entry.get("warnings", ())]
+        results = [{name: value for name, value in entry.items() if name in SUMMARY_FIGURES} for entry in entries]
+
         return {
             "folder": paths.format_path(self.folder),
             "state": self.state,
@@ -108,7 +131,7 @@ class RunStatus:
             "rows": self.rows,
             "machines": list(dict.fromkeys([*nodes, *self.progress.get("machines", ())])),
             "warnings": [*warnings, *self._warn_of_silence()],
-            "results": [{name: v for name, v in entry.items() if name in SUMMARY_FIGURES} for entry in entries],
+            "results": results,
             "best_cycle": self.statistics["best_cycle"],
             "selected": self._describe_selected(),
             "model": paths.format_path(model) if model.exists() else None,
@@ -144,7 +167,8 @@ class RunStatus:
 def format_continuation(statistics: Statistics, launch: Launch, folder: Path) -> str:
     """Format the command that goes on with a run. One that trained until a deadline needs another."""
     is_open_ended = statistics["run"].get("num_cycles", 0) is None
-    return launch.format_raft("--output", folder, *(("--hours", "8") if is_open_ended else ()))
+    deadline = ["--hours", "8"] if is_open_ended else []
+    return launch.format_raft("--output", folder, *deadline)
 
 
 def require_run_folder(folder: Path) -> None:
@@ -169,6 +193,7 @@ def read_status(folder: Path, count_rows: bool = True) -> RunStatus:
     require_run_folder(folder)
     run = RunFolder.read(folder)
     progress = read_json_object(folder / PROGRESS_FILE)
+
     cycles = read_num_cycles(run)
     done = {entry["cycle"] for entry in run.statistics["cycles"] if entry.get("complete")}
     next_cycle = next(cycle for cycle in itertools.count() if cycle not in done)
@@ -178,17 +203,26 @@ def read_status(folder: Path, count_rows: bool = True) -> RunStatus:
     holder = find_lock_holder(folder / LOCK_FILE)
     has_ended = progress.get("state") == "finished" and not run.is_mid_cycle
     finished = (has_ended or has_all_cycles) and not run.statistics["run"].get("is_open")
-    rows = {name: sum(1 for _ in read_whole_lines(run.rows(cycle, name).path)) for name in ROW_FILES if count_rows}
+    state = "finished" if finished else "stopped"
+    if holder:
+        state = "running"
+
     return RunStatus(
         folder=folder,
-        state="running" if holder else "finished" if finished else "stopped",
+        state=state,
         holder=holder,
         cycle=cycle,
         cycles=cycles,
         progress=progress,
         statistics=run.statistics,
-        rows={name: count for name, count in rows.items() if count},
+        rows=_count_rows(run, cycle) if count_rows else {},
     )
+
+
+def _count_rows(run: RunFolder, cycle: int) -> dict[str, int]:
+    """Count the rows of each of the cycle's files that has any."""
+    counts = {name: sum(1 for _ in read_whole_lines(run.rows(cycle, name).path)) for name in ROW_FILES}
+    return {name: count for name, count in counts.items() if count}
 
 
 def find_run_folder(run: str | None) -> Path:

@@ -50,7 +50,8 @@ class Tracking(ProgressListener):
     """Feeds one tracker, from a thread of its own."""
 
     def __init__(self, name: str, tracker: Tracker, folder: Path, settings: Mapping[str, Any]) -> None:
-        self._name, self._tracker = name, tracker
+        self._name = name
+        self._tracker = tracker
         self._steps: dict[int, int] = {}
         """Optimizer steps of each complete cycle: a tracker's steps count through the whole run."""
         self._points: SimpleQueue[tuple[str, int, dict[str, float]] | None] = SimpleQueue()

@@ -14,12 +14,12 @@ DEFAULT_THRESHOLD = 0.5
 """Built-in verifiers give less to a program that builds with warnings, or passes few of its tests."""
 
 
-def score_sample(scored: VerifiedSample) -> float:
+def score_sample(judged: VerifiedSample) -> float:
     """Return the reward, or for a rewarded failure the share of its tests that passed.
 
     A failure's reward tells how far the program got, so an empty one earns more than one that crashes on its last test.
     """
-    result = scored.result
+    result = judged.result
     is_partial = result.reward and result.total and not result.success
     return result.passed / result.total if is_partial else result.reward or 0.0
 
@@ -29,16 +29,16 @@ def find_skip_reasons(
 ) -> dict[str, str | None]:
     """Return, by sample id, why a sample may not be imitated, or None if it may."""
     good = find_good(verified, prompts)
-    return {scored.sample.id: _find_skip_reason(scored, scored.sample.id in good, raft) for scored in verified}
+    return {judged.sample.id: _find_skip_reason(judged, judged.sample.id in good, raft) for judged in verified}
 
 
-def _find_skip_reason(scored: VerifiedSample, is_good: bool, raft: RaftBlock) -> str | None:
-    result = scored.result
-    score = score_sample(scored)
+def _find_skip_reason(judged: VerifiedSample, is_good: bool, raft: RaftBlock) -> str | None:
+    result = judged.result
+    score = score_sample(judged)
     if result.status in UNDECIDED:
         return result.status
-    if scored.sample.finish_reason != "stop":
-        return _explain_missing_end(scored.sample, is_good)
+    if judged.sample.finish_reason != "stop":
+        return _explain_missing_end(judged.sample, is_good)
     if result.metadata.get("check_only"):
         return skip_reasons.ONLY_CHECKED if result.success else result.status
 
@@ -76,10 +76,10 @@ def list_rewards(
     """
     reasons = find_skip_reasons(verified, prompts, raft)
 
-    def get_reward(scored: VerifiedSample) -> float:
-        if scored.result.status == SCORED:
-            return score_sample(scored)
-        return float(reasons[scored.sample.id] is None)
+    def get_reward(judged: VerifiedSample) -> float:
+        if judged.result.status == SCORED:
+            return score_sample(judged)
+        return float(reasons[judged.sample.id] is None)
 
     groups = group_by_prompt(select_decided(verified)).values()
-    return [{scored.sample.id: get_reward(scored) for scored in group} for group in groups]
+    return [{judged.sample.id: get_reward(judged) for judged in group} for group in groups]

@@ -25,42 +25,64 @@ def name_criterion(prompts: Mapping[str, Task]) -> str:
     """Name the status that solves these prompts: passed, compiled, or mixed if they differ in it."""
     if any(prompt.is_scored for prompt in prompts.values()):
         return REWARD
-    kinds = {prompt.has_checks for prompt in prompts.values()}
-    return "mixed" if len(kinds) > 1 else "passed" if kinds != {False} else "compiled"
+
+    tested = sum(prompt.has_checks for prompt in prompts.values())
+    if tested == len(prompts):
+        return "passed"
+    return "mixed" if tested else "compiled"
 
 
 def summarise_samples(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> CycleEntry:
     """Rates and counts of one cycle's training samples, for raft_statistics.json."""
     decided = select_decided(verified)
-    programs = [one for one in decided if prompts[one.sample.prompt_id].tests_kind != "answers"]
-    if all(one.result.level == "custom" and one.result.status not in (COMPILED, COMPILE_ERROR) for one in programs):
-        programs = []  # a user's class that only says pass or fail tells nothing about compiling
+    results = [judged.result for judged in verified]
     good_ids = find_good(decided, prompts)
-    good = [scored for scored in decided if scored.sample.id in good_ids]
+    good = [judged for judged in decided if judged.sample.id in good_ids]
+
     criterion = name_criterion(prompts)
-    scores = [get_score(scored, prompts[scored.sample.prompt_id]) for scored in decided]
+    scores = [get_score(judged, prompts[judged.sample.prompt_id]) for judged in decided]
     mean_score = fmean(scores) if scores else None
-    cpu = sum(one.result.cpu_s for one in decided if not one.result.cached)
-    lost = sum(one.result.cpu_s for one in decided if one.result.status == TIMEOUT and not one.result.cached)
+
     return {
         "samples": len(verified),
         "verified": len(decided),
         "criterion": criterion,
         "pass_rate": None if criterion == REWARD else mean_score,
         "mean_reward": mean_score if criterion == REWARD else None,
-        "compile_rate": ratio(sum(one.result.status in BUILT for one in programs), len(programs)),
+        "compile_rate": _compute_compile_rate(decided, prompts),
         "undecided_because": find_commonest_reason(verified),
-        "statuses": dict(sorted(Counter(one.result.status for one in verified).items())),
+        "statuses": _count(result.status for result in results),
         "verified_by": count_by_node(verified),
-        "levels": dict(sorted(Counter(one.result.level for one in verified if one.result.level).items())),
+        "levels": _count(result.level for result in results),
         "refused": count_refused(verified),
-        "finish_reasons": dict(sorted(Counter(one.sample.finish_reason for one in verified).items())),
-        "prompts_solved": len({one.sample.prompt_id for one in good}),
+        "finish_reasons": _count(judged.sample.finish_reason for judged in verified),
+        "prompts_solved": len({judged.sample.prompt_id for judged in good}),
         "outcomes": count_prompt_outcomes(decided, prompts),
         "distinct_solutions": len(drop_duplicates(good)),
-        "timeout_share": ratio(lost, cpu),
-        "tokens": sum(len(one.sample.token_ids) for one in verified),
+        "timeout_share": _compute_timeout_share(decided),
+        "tokens": sum(len(judged.sample.token_ids) for judged in verified),
     }
+
+
+def _count(names: Iterable[str | None]) -> dict[str, int]:
+    """Count the names in their alphabetical order. Empty ones are left out."""
+    return dict(sorted(Counter(filter(None, names)).items()))
+
+
+def _compute_compile_rate(decided: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> float | None:
+    programs = [judged.result for judged in decided if prompts[judged.sample.prompt_id].tests_kind != "answers"]
+
+    # A user's class that only says pass or fail tells nothing about compiling.
+    if all(result.level == "custom" and result.status not in (COMPILED, COMPILE_ERROR) for result in programs):
+        return None
+    return ratio(sum(result.status in BUILT for result in programs), len(programs))
+
+
+def _compute_timeout_share(decided: Sequence[VerifiedSample]) -> float | None:
+    """Return the share of the verifiers' CPU time that went into programs which did not end."""
+    fresh = [judged.result for judged in decided if not judged.result.cached]
+    lost_s = sum(result.cpu_s for result in fresh if result.status == TIMEOUT)
+    return ratio(lost_s, sum(result.cpu_s for result in fresh))
 
 
 def list_prompt_rewards(
@@ -73,10 +95,10 @@ def list_prompt_rewards(
         prompt = prompts[id_]
         group = groups.get(id_, [])
         if not prompt.is_scored:
-            finished = [scored for scored in group if scored.sample.finish_reason == "stop"]
-            rewards.append(sum(get_score(scored, prompt) for scored in finished) / count)
+            finished = [judged for judged in group if judged.sample.finish_reason == "stop"]
+            rewards.append(sum(get_score(judged, prompt) for judged in finished) / count)
         elif group:
-            rewards.append(fmean(get_score(scored, prompt) for scored in group))
+            rewards.append(fmean(get_score(judged, prompt) for judged in group))
     return rewards
 
 
@@ -84,21 +106,24 @@ def count_prompt_outcomes(decided: Sequence[VerifiedSample], prompts: Mapping[st
     """Count the prompts that these samples solve always, sometimes and never."""
     good = find_good(decided, prompts)
     groups = group_by_prompt(decided).values()
-    return count_outcomes((sum(scored.sample.id in good for scored in group), len(group)) for group in groups)
+    return count_outcomes((sum(judged.sample.id in good for judged in group), len(group)) for group in groups)
 
 
 def count_outcomes(prompts: Iterable[tuple[int, int]]) -> dict[str, int]:
     """Count prompts as solved always, sometimes and never, given each one's numbers of solving and of all samples."""
     counts = dict.fromkeys(("always", "sometimes", "never"), 0)
     for solved, samples in prompts:
-        counts["always" if solved == samples else "sometimes" if solved else "never"] += 1
+        if solved == samples:
+            counts["always"] += 1
+        else:
+            counts["sometimes" if solved else "never"] += 1
     return counts
 
 
 def find_commonest_reason(verified: Sequence[VerifiedSample]) -> str:
     """Return the commonest reason for an undecided verdict, or "" if all verdicts are decided."""
     reasons = Counter(
-        one.result.details or one.result.error or "" for one in verified if one.result.status in UNDECIDED
+        judged.result.details or judged.result.error or "" for judged in verified if judged.result.status in UNDECIDED
     )
     return reasons.most_common(1)[0][0] if reasons else ""
 
@@ -108,15 +133,14 @@ def count_refused(verified: Sequence[VerifiedSample]) -> dict[str, int]:
 
     Prompts that some sample passes are left out, because there the fault lies with the samples.
     """
-    passed = {one.sample.prompt_id for one in verified if one.result.success}
-    counts = Counter(one.sample.prompt_id for one in verified if one.result.metadata.get("refused"))
+    passed = {judged.sample.prompt_id for judged in verified if judged.result.success}
+    counts = Counter(judged.sample.prompt_id for judged in verified if judged.result.metadata.get("refused"))
     return {prompt_id: count for prompt_id, count in counts.most_common() if prompt_id not in passed}
 
 
 def count_by_node(verified: Sequence[VerifiedSample]) -> dict[str, int]:
     """Count the samples by the node that verified them, leaving out verdicts from the cache."""
-    nodes = (one.result.metadata.get("node") for one in verified if not one.result.cached)
-    return dict(sorted(Counter(node for node in nodes if node).items()))
+    return _count(judged.result.metadata.get("node") for judged in verified if not judged.result.cached)
 
 
 def summarise_evaluation(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Evaluation:
@@ -127,31 +151,35 @@ def summarise_evaluation(verified: Sequence[VerifiedSample], prompts: Mapping[st
     reward function, they are mean rewards.
     """
     by_temperature: dict[float, list[VerifiedSample]] = {}
-    for one in select_decided(verified):
-        by_temperature.setdefault(one.sample.temperature, []).append(one)
+    for judged in select_decided(verified):
+        by_temperature.setdefault(judged.sample.temperature, []).append(judged)
+
     result: Evaluation = {
-        "prompts": len({one.sample.prompt_id for one in verified}),
+        "prompts": len({judged.sample.prompt_id for judged in verified}),
         "criterion": name_criterion(prompts),
     }
     others = {}
     for temperature, group in sorted(by_temperature.items()):
-        shares = [
-            sum(get_score(scored, prompts[p]) for scored in of_prompt) / len(of_prompt)
-            for p, of_prompt in group_by_prompt(group).items()
-        ]
-        mean, half = compute_mean_with_interval(shares)
+        # A prompt's samples are alike, so each prompt is one observation.
+        by_prompt = []
+        for id_, of_prompt in group_by_prompt(group).items():
+            by_prompt.append(fmean(get_score(judged, prompts[id_]) for judged in of_prompt))
+        mean, half = compute_mean_with_interval(by_prompt)
+
         if temperature == 0:
             result |= {"greedy": mean, "greedy_ci": half}
-            if any("lenient" in one.result.metadata for one in group):
+            if any("lenient" in judged.result.metadata for judged in group):
                 result["greedy_lenient"] = sum(map(is_solved_leniently, group)) / len(group)
         elif temperature == 1:
             result |= {"pass_at_1": mean, "pass_at_1_ci": half}
         else:
             others[f"{temperature:g}"] = mean
+
     if others:
         result["temperatures"] = others
-    if found := count_refused(verified):
-        result["refused"] = found
+    refused = count_refused(verified)
+    if refused:
+        result["refused"] = refused
     return result
 
 
@@ -168,11 +196,14 @@ def compute_mean_with_interval(values: Sequence[float], families: Sequence[str] 
     deviations: dict[object, float] = {}
     for family, value in zip(families or range(len(values)), values, strict=True):
         deviations[family] = deviations.get(family, 0.0) + value - mean
+
     n = len(deviations)
     if n < 2:
         return mean, None
     if set(values) in ({0}, {1}):
-        return mean, compute_wilson_interval(0.0, n)[1]
+        _, high = compute_wilson_interval(0.0, n)
+        return mean, high
+
     variance = math.fsum(deviation**2 for deviation in deviations.values()) / (n - 1)
     return mean, 1.96 * math.sqrt(variance / n) * (n / len(values))
 

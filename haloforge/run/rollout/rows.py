@@ -5,13 +5,16 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Container, Iterable, Mapping
 from dataclasses import replace
-from typing import Any, cast
+from typing import cast
 
 from haloforge.core.files import RowFile, sync_paths
 from haloforge.core.records import INFRA_ERROR, SCORED, UNDECIDED, Sample, Task, VerifiedSample, VerifyResult
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.run import make_sample_row, make_verdict_row, parse_sample_row, parse_verdict_row
 from haloforge.run.rollout.verified import is_solved, sort_by_prompt
+
+COUNTED_METADATA = ("node", "refused", "check_only")
+"""The keys of a verdict's metadata that statistics read."""
 
 
 class RolloutRows:
@@ -21,22 +24,25 @@ class RolloutRows:
     """
 
     def __init__(self, samples_file: RowFile, verdicts_file: RowFile, *, released: Container[str] = ()) -> None:
-        self._samples_file, self._verdicts_file = samples_file, verdicts_file
+        self._samples_file = samples_file
+        self._verdicts_file = verdicts_file
         self.samples: dict[str, Sample] = {}
         self.results: dict[str, VerifyResult] = {}
         for sample in map(parse_sample_row, samples_file.read()):
             self.samples[sample.id] = _shrink_sample(sample) if sample.prompt_id in released else sample
+
         for row in verdicts_file.read():
-            if row["status"] != INFRA_ERROR and (known := self.samples.get(row["id"])):
+            known = self.samples.get(row["id"])
+            if known and row["status"] != INFRA_ERROR:
                 result = parse_verdict_row(row)
                 self.results[known.id] = _shrink_result(result) if known.prompt_id in released else result
 
     def release(self, verified: Iterable[VerifiedSample]) -> None:
         """Force these samples to the disk, and keep in memory only what statistics need: no text and no tokens."""
         sync_paths(self._samples_file.path, self._verdicts_file.path)
-        for one in verified:
-            self.samples[one.sample.id] = _shrink_sample(one.sample)
-            self.results[one.sample.id] = _shrink_result(one.result)
+        for judged in verified:
+            self.samples[judged.sample.id] = _shrink_sample(judged.sample)
+            self.results[judged.sample.id] = _shrink_result(judged.result)
 
     def add_sample(self, sample: Sample, prompt: Task) -> None:
         self.samples[sample.id] = sample
@@ -64,6 +70,10 @@ class RolloutRows:
 
 
 def _shrink_sample(sample: Sample) -> Sample:
+    """Statistics ask only how many tokens a sample has, and whether its text equals another's.
+
+    So a range of that length stands in for the tokens, and a digest for the text.
+    """
     as_many = cast(tuple[int, ...], range(len(sample.token_ids)))
     emptied = replace(sample, prompt_token_ids=(), seen=None, bare_prompt_token_ids=None, logprobs=None)
     return replace(emptied, text=_digest(sample.text), token_ids=as_many)
@@ -72,7 +82,7 @@ def _shrink_sample(sample: Sample) -> Sample:
 def _shrink_result(result: VerifyResult) -> VerifyResult:
     if result.status not in UNDECIDED:
         result = replace(result, details="", error=None)
-    metadata: dict[str, Any] = {k: v for k, v in result.metadata.items() if k in ("node", "refused", "check_only")}
+    metadata = {name: value for name, value in result.metadata.items() if name in COUNTED_METADATA}
     return replace(result, code=result.code and _digest(result.code), metadata=metadata)
 
 

@@ -239,7 +239,9 @@ class Backlog:
     """
 
     def __init__(self, low: int, high: int) -> None:
-        self._low, self._high, self._waiting = low, high, 0
+        self._low = low
+        self._high = high
+        self._waiting = 0
         self._open = asyncio.Event()
         self._open.set()
 

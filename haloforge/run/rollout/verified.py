@@ -11,13 +11,13 @@ from typing import Any
 from haloforge.core.records import COMPILED, PASSED, SCORED, UNDECIDED, Task, VerifiedSample
 
 
-def is_solved(one: VerifiedSample, prompt: Task) -> bool:
-    return solves(one.result.status, one.result.metadata, prompt.has_checks)
+def is_solved(judged: VerifiedSample, prompt: Task) -> bool:
+    return solves(judged.result.status, judged.result.metadata, prompt.has_checks)
 
 
-def is_solved_leniently(one: VerifiedSample) -> bool:
+def is_solved_leniently(judged: VerifiedSample) -> bool:
     """Whether a query is right, or right but for its presentation."""
-    return one.result.success or bool(one.result.metadata.get("lenient"))
+    return judged.result.success or bool(judged.result.metadata.get("lenient"))
 
 
 def solves(status: str, metadata: Mapping[str, Any], has_checks: bool) -> bool:
@@ -33,8 +33,8 @@ def compute_score(status: str, reward: float | None, metadata: Mapping[str, Any]
     return float(solves(status, metadata, has_checks))
 
 
-def get_score(scored: VerifiedSample, prompt: Task) -> float:
-    result = scored.result
+def get_score(judged: VerifiedSample, prompt: Task) -> float:
+    result = judged.result
     return compute_score(result.status, result.reward, result.metadata, prompt.has_checks)
 
 
@@ -42,37 +42,37 @@ def find_good(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -
     """Return the ids of the samples that solve their prompt, or that a reward function puts above its mean."""
     good = set()
     for id_, group in group_by_prompt(select_decided(verified)).items():
-        scores = [get_score(scored, prompts[id_]) for scored in group]
+        scores = [get_score(judged, prompts[id_]) for judged in group]
         # This mean is exact. With a rounded one, equal rewards could all lie above it.
         bar = statistics.mean(scores) if prompts[id_].is_scored else 0.0
-        good |= {scored.sample.id for scored, score in zip(group, scores, strict=True) if score > bar}
+        good |= {judged.sample.id for judged, score in zip(group, scores, strict=True) if score > bar}
     return good
 
 
 def select_decided(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
     """Leave out the samples whose status is `unknown` or `infra_error`, which count in no rate."""
-    return [scored for scored in verified if scored.result.status not in UNDECIDED]
+    return [judged for judged in verified if judged.result.status not in UNDECIDED]
 
 
-def hash_sample(seed: int, scored: VerifiedSample) -> str:
+def hash_sample(seed: int, judged: VerifiedSample) -> str:
     """Return a sort key that gives a seeded random order."""
-    return hashlib.sha256(f"{seed}\0{scored.sample.id}".encode()).hexdigest()
+    return hashlib.sha256(f"{seed}\0{judged.sample.id}".encode()).hexdigest()
 
 
 def drop_duplicates(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
     """Keep, for each prompt, the first sample with each distinct program."""
     first: dict[tuple[str, str], VerifiedSample] = {}
-    for one in verified:
-        first.setdefault((one.sample.prompt_id, one.result.code or one.sample.text), one)
+    for judged in verified:
+        first.setdefault((judged.sample.prompt_id, judged.result.code or judged.sample.text), judged)
     return list(first.values())
 
 
 def group_by_prompt(verified: Sequence[VerifiedSample]) -> dict[str, list[VerifiedSample]]:
     groups: dict[str, list[VerifiedSample]] = defaultdict(list)
-    for one in verified:
-        groups[one.sample.prompt_id].append(one)
+    for judged in verified:
+        groups[judged.sample.prompt_id].append(judged)
     return groups
 
 
 def sort_by_prompt(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
-    return sorted(verified, key=lambda one: (one.sample.prompt_id, one.sample.index))
+    return sorted(verified, key=lambda judged: (judged.sample.prompt_id, judged.sample.index))

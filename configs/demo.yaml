@@ -31,6 +31,7 @@ verifier:
   type: execution
 
 evaluation:
+  validation_share: 0.22   # a fifth of these 192 tasks would be too few to select a checkpoint by
   prompts:
     seen: builtin:practice/seen.jsonl
     unseen: builtin:practice/unseen.jsonl

@@ -9,16 +9,12 @@ Prints the share of held-out tasks that are solved, before and after. Runs on a 
 from __future__ import annotations
 
 import sys
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from datasets import Dataset
 from trl import GRPOConfig, GRPOTrainer
 
-from haloforge.demo.builtin import ensure_practice
-from haloforge.demo.languages import C
+from examples.demo_model import demo
 from haloforge.rewards import load_rows, make_code_reward
-from haloforge.trainer.sft import run_sft
 
 SETTINGS = GRPOConfig(
     output_dir="runs/trl-grpo",
@@ -35,16 +31,6 @@ SETTINGS = GRPOConfig(
     use_cpu=True,
     bf16=False,
 )
-
-
-def demo() -> tuple[str, str, str]:
-    """The model of `make demo`, its tasks, and others of the same kinds. Made on first use, in some minutes."""
-    demo = ensure_practice(C)
-    if not demo.is_built():
-        demo.write_weights()
-        with TemporaryDirectory(dir=demo.folder) as aside:
-            Path(run_sft(demo.sft_job(), aside).model_dir).rename(demo.base)
-    return str(demo.base), str(demo.folder / "prompts.jsonl"), str(demo.folder / "seen.jsonl")
 
 
 def main(model: str, prompts: str, held_out: str) -> tuple[float, float]:

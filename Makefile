@@ -42,7 +42,7 @@ demo-sql: setup        ## a public code model learns to query a database (GeoQue
 	$(RUN) -m haloforge.raft --config demo_sql.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED)) \
 		$(if $(CYCLES),--cycles $(CYCLES))
 
-demo-project: setup    ## `haloforge improve` with granite on jinja2, which it fetches; takes MODEL=FOLDER and HOURS=N
+demo-project: setup    ## experimental: `haloforge improve` with granite on jinja2, which it fetches; takes MODEL=FOLDER and HOURS=N
 	$(RUN) -m benchmarks.real_projects jinja2==3.1.6 runs/projects
 	$(RUN) -m haloforge improve runs/projects/jinja2 --hours $(or $(HOURS),1.7) --output runs/demo-project \
 		--model $(or $(MODEL),ibm-granite/granite-4.0-350m)

@@ -100,7 +100,8 @@ class Tools:
         dry_run: bool = True,
     ) -> Reply:
         """Check a training run (RAFT). With dry_run false, start or continue it and return at once.
-        It may take the whole machine for hours: start it only if the user wants that."""
+        It may take the whole machine for hours: start it only if the user wants that.
+        Training on a project is experimental."""
         return await self._starters.run(driver.start_run, run, config, settings or {}, dry_run, self._allow_weak)
 
     async def describe_run(self, run: Run) -> Reply:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Container
 from importlib import import_module
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import typer
 from typer.core import TyperGroup
@@ -13,44 +13,54 @@ from typer.core import TyperGroup
 from haloforge import __version__
 from haloforge.commands.entry import run_app
 
+
+class Command(NamedTuple):
+    place: str
+    """`module:attribute` in haloforge.commands."""
+    summary: str
+
+
 SECTIONS = {
-    "Train": {
-        "raft": ("raft:group", "RAFT (rejection-sampling fine-tuning) with verifiers."),
-        "sft": ("sft:group", "Supervised fine-tuning (SFT) on prompts with answers."),
-        "improve": ("improve:improve", "Make tasks, measure, train and export, in one command."),
-        "vlm": ("vlm:app", "Improve and measure vision-language models."),
+    "Main commands": {
+        "data": Command("data:app", "Prepare prompts with tests for RAFT, and rows for SFT."),
+        "raft": Command("raft:group", "RAFT (rejection-sampling fine-tuning) with verifiers."),
+        "status": Command("status:show_status", "Show what a run is doing or has done."),
+        "benchmark": Command("benchmark:app", "Measure models, and compare them."),
+        "export": Command("export:export", "Write a trained model for other programs."),
     },
     "Prepare a run": {
-        "data": ("data:app", "Prepare prompts with tests for RAFT, and rows for SFT."),
-        "models": ("models:app", "List, recommend, download, validate and remove models."),
-        "config": ("config:app", "Show, check and describe configs."),
-        "plan": ("plan:plan", "Show where a run would work, and with how much memory."),
-        "forecast": ("raft:forecast", "Try a RAFT run for some minutes: what can it learn from?"),
+        "models": Command("models:app", "List, recommend, download, validate and remove models."),
+        "sft": Command("sft:group", "Supervised fine-tuning (SFT) on prompts with answers."),
+        "config": Command("config:app", "Show, check and describe configs."),
+        "plan": Command("plan:plan", "Show where a run would work, and with how much memory."),
+        "forecast": Command("raft:forecast", "Try a RAFT run for some minutes: what can it learn from?"),
     },
     "Watch a run": {
-        "status": ("status:show_status", "Show what a run is doing or has done."),
-        "ui": ("page:serve_ui", "Watch runs in a browser."),
-        "report": ("page:write_report", "Write a run's report as one HTML file."),
-    },
-    "Evaluate and export": {
-        "benchmark": ("benchmark:app", "Measure models, and compare them."),
-        "export": ("export:export", "Write a trained model for other programs."),
+        "ui": Command("page:serve_ui", "Watch runs in a browser."),
+        "report": Command("page:write_report", "Write a run's report as one HTML file."),
     },
     "Verify without a model": {
-        "verify": ("verify:verify", "Build and test answers in the sandbox."),
-        "verifiers": ("verify:app", "List and test the verifiers of this machine."),
-        "mcp": ("mcp:serve", "Serve a coding assistant by the Model Context Protocol."),
+        "verify": Command("verify:verify", "Build and test answers in the sandbox."),
+        "verifiers": Command("verify:app", "List and test the verifiers of this machine."),
+        "mcp": Command("mcp:serve", "Serve a coding assistant by the Model Context Protocol."),
     },
     "Install and check": {
-        "setup": ("setup:setup", "Install the packages for this machine."),
-        "doctor": ("doctor:doctor", "Check this machine: sandbox, hardware, packages, disks."),
-        "info": ("info:info", "Show GPU, memory and processor, and settings for them."),
-        "test": ("selftest:run_test", "Test this installation."),
-        "version": ("cli:version", "Print the version."),
+        "setup": Command("setup:setup", "Install the packages for this machine."),
+        "doctor": Command("doctor:doctor", "Check this machine: sandbox, hardware, packages, disks."),
+        "test": Command("selftest:run_test", "Test this installation."),
+        "info": Command("info:info", "Show GPU, memory and processor, and settings for them."),
+        "version": Command("cli:version", "Print the version."),
+    },
+    "Experimental": {
+        "improve": Command("improve:improve", "Train on a project, from making tasks to the export."),
+        "vlm": Command("vlm:app", "Improve and measure vision-language models."),
     },
 }
-"""The sections of `haloforge --help`. A command has its `module:attribute` in haloforge.commands, and its summary."""
+"""The sections of `haloforge --help`. The main commands stand in the order in which a user needs them."""
 COMMANDS = {name: command for section in SECTIONS.values() for name, command in section.items()}
+UNLISTED = {"info", "version", "models train", "benchmark full"}
+"""Commands that work, and are in docs/reference/cli.md, but that `--help` leaves out: others do their jobs."""
+NO_LIMIT = 999
 
 
 class SectionedGroup(TyperGroup):
@@ -59,18 +69,22 @@ class SectionedGroup(TyperGroup):
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         width = max(map(len, COMMANDS))
         for title, section in SECTIONS.items():
+            rows = [(name.ljust(width), command.summary) for name, command in section.items() if name not in UNLISTED]
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), summary) for name, (_, summary) in section.items()])
+                formatter.write_dl(rows)
 
 
 class DescribedGroup(TyperGroup):
     """Lists subcommands with their whole first sentences, which plain help would cut at the end of the line."""
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
+        rows = [
+            (name, command.get_short_help_str(NO_LIMIT))
+            for name, command in self.commands.items()
+            if f"{self.name} {name}" not in UNLISTED
+        ]
         with formatter.section("Commands"):
-            formatter.write_dl(
-                [(name, one.get_short_help_str(999)) for name, one in self.commands.items() if not one.hidden]
-            )
+            formatter.write_dl(rows)
 
 
 def build_app(loaded: Container[str] = COMMANDS) -> typer.Typer:
@@ -82,6 +96,7 @@ def build_app(loaded: Container[str] = COMMANDS) -> typer.Typer:
         pretty_exceptions_enable=False,
         rich_markup_mode=None,
         help="Improve a code model with compilers and tests as the reward: RAFT as one Ray application.",
+        epilog="All commands and options: docs/reference/cli.md",
     )
     app.callback()(options)
     for name, (place, summary) in COMMANDS.items():
@@ -90,7 +105,8 @@ def build_app(loaded: Container[str] = COMMANDS) -> typer.Typer:
             continue
         file, _, attribute = place.partition(":")
         module = import_module(f"haloforge.commands.{file}")
-        if isinstance(command := getattr(module, attribute), typer.Typer):
+        command = getattr(module, attribute)
+        if isinstance(command, typer.Typer):
             app.add_typer(command, name=name, help=summary, cls=DescribedGroup)
         else:
             app.command(name, short_help=summary, cls=module.BareClusterOption if name == "verify" else None)(command)

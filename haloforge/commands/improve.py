@@ -48,6 +48,7 @@ def improve(
 ) -> None:
     """Make tasks, measure, train on right answers and by RAFT until the time is nearly up, measure, and export.
 
+    Training on a project is experimental: it has shown no gain so far (docs/results/learning.md#a-real-project).
     Each step is printed as you would type it. The same command resumes.
     """
     with exit_on_error(debug):
@@ -63,7 +64,9 @@ def improve(
         path = find_task_file(source, "project or tasks").resolve()
         overrides = dict(map(schema.parse_setting, set_ or [])) | ({"model.name": model} if model else {})
         folder = paths.resolve_output(output) if output else paths.home() / "improved" / path.stem
-        flags = [("--python", python), ("--test-command", test_command), *(("--env", one) for one in env or ())]
+
+        flags = [("--python", python), ("--test-command", test_command)]
+        flags += [("--env", variable) for variable in env or ()]
         mining = [word for flag, value in flags if value for word in (flag, value)]
         if mining and not path.is_dir():
             raise BadInput(f"{mining[0]} is for the tests of a project, and {source} is a file of tasks; leave it out")
@@ -75,7 +78,9 @@ def improve(
         if teacher and overrides.get("raft.references") is False:
             raise BadInput("a teacher's answers are trained on as references: leave out raft.references, or --teacher")
         asking = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
-        show("", Pipeline(path, folder, overrides, deadline, mining, asking, shown, chosen_kinds).improve())
+
+        pipeline = Pipeline(path, folder, overrides, deadline, mining, asking, shown, chosen_kinds)
+        show("", pipeline.improve())
 
 
 def _check_teacher(

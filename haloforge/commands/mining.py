@@ -46,6 +46,7 @@ def mine(
 ) -> None:
     """Make tasks of a project: functions to write, gaps to fill and bugs to repair, verified by its own tests.
 
+    The tasks measure models. Training on them is experimental: it has shown no gain so far.
     The same command continues a file that is not complete.
     """
     with exit_on_error(debug):

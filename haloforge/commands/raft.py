@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from contextlib import ExitStack
 from functools import partial
 from typing import Annotated, Any
@@ -37,8 +38,13 @@ Checkpoint = Annotated[str | None, typer.Option(help="model or adapter to start 
 Model = Annotated[str | None, typer.Option(help="folder or hub id of the base model")]
 Prompts = Annotated[str | None, typer.Option("--tasks", "--prompts", help="JSONL file with one prompt per line")]
 Verifier = Annotated[
-    str | None, typer.Option(help=f"verifier of the answers ({DEFAULTS.verifier.type}; docs/reference/verifiers.md)")
+    str | None,
+    typer.Option(
+        help=f"a name of `haloforge verifiers list`, or your reward function as file.py:name ({DEFAULTS.verifier.type})"
+    ),
 ]
+Objective = Annotated[str | None, typer.Option(help=f"raft, rloo or grpo ({DEFAULTS.raft.objective})")]
+LoraRank = Annotated[int | None, typer.Option(help=f"rank of a new adapter ({DEFAULTS.lora.r})")]
 Output = Annotated[str | None, typer.Option(help=f"run folder ({DEFAULTS.output_dir})")]
 Samples = Annotated[int | None, typer.Option(help=f"samples per prompt ({DEFAULTS.raft.samples_per_prompt})")]
 Cycles = Annotated[
@@ -46,9 +52,6 @@ Cycles = Annotated[
     typer.Option(help=f"passes over the tasks (until the deadline, else {DEFAULTS.cycles_without_deadline})"),
 ]
 Temperature = Annotated[float | None, typer.Option(help=f"sampling temperature ({DEFAULTS.generation.temperature})")]
-LrDecay = Annotated[
-    float | None, typer.Option(help=f"factor on the learning rate per cycle ({DEFAULTS.raft.lr_decay})")
-]
 LearningRate = Annotated[
     float | None, typer.Option("--learning-rate", "--lr", help=f"learning rate ({DEFAULTS.training.learning_rate:g})")
 ]
@@ -60,49 +63,70 @@ Fresh = Annotated[bool, typer.Option("--fresh", help="move the old run folder as
 Until = Annotated[str | None, typer.Option(metavar="HH:MM", help="be done by this time of day")]
 Hours = Annotated[float | None, typer.Option(help="be done within so many hours")]
 
+# Flags that few people set. `--help` leaves them out, and docs/reference/cli.md has them.
+FormerTasks = Annotated[str | None, typer.Option("--prompts", hidden=True, help="another name of --tasks")]
+LrDecay = Annotated[
+    float | None, typer.Option(hidden=True, help=f"factor on the learning rate per cycle ({DEFAULTS.raft.lr_decay})")
+]
+NoCache = Annotated[bool, typer.Option("--no-cache", hidden=True, help="do not read or write the verdict cache")]
+DropUntrusted = Annotated[
+    bool,
+    typer.Option("--drop-untrusted", hidden=True, help="with verifier.trust=split: skip prompts that it cannot verify"),
+]
+MsvcHost = Annotated[str | None, typer.Option(hidden=True, help="verifier msvc: name of the Windows machine")]
+MsvcUser = Annotated[str | None, typer.Option(hidden=True, help="verifier msvc: user on that machine")]
+MsvcKey = Annotated[str | None, typer.Option(hidden=True, help="verifier msvc: private key file")]
+
 
 @app.command()
 @group.command()
 def train(
     config: Config = None,
-    checkpoint: Checkpoint = None,
     model: Model = None,
-    prompts: Prompts = None,
+    checkpoint: Checkpoint = None,
+    tasks: Annotated[str | None, typer.Option(help="JSONL file with one prompt per line")] = None,
     verifier: Verifier = None,
-    cycles: Cycles = None,
     output: Output = None,
+    until: Until = None,
+    hours: Hours = None,
+    cycles: Cycles = None,
+    objective: Objective = None,
+    lora_rank: LoraRank = None,
     learning_rate: LearningRate = None,
-    max_new_tokens: MaxNewTokens = None,
-    lr_decay: LrDecay = None,
     batch_size: BatchSize = None,
     samples: Samples = None,
     temperature: Temperature = None,
-    host: Annotated[str | None, typer.Option(help="verifier msvc: name of the Windows machine")] = None,
-    user: Annotated[str | None, typer.Option(help="verifier msvc: user on that machine")] = None,
-    ssh_key: Annotated[str | None, typer.Option(help="verifier msvc: private key file")] = None,
+    max_new_tokens: MaxNewTokens = None,
     set_: Set = None,
-    fresh: Fresh = False,
-    no_cache: Annotated[bool, typer.Option("--no-cache", help="do not read or write the verdict cache")] = False,
-    allow_weak: Annotated[bool, typer.Option("--allow-weak", help="run even without the full sandbox")] = False,
-    skip_bad: SkipBad = False,
-    drop_untrusted: Annotated[
-        bool, typer.Option("--drop-untrusted", help="with verifier.trust=split: skip prompts that it cannot verify")
-    ] = False,
     dry_run: DryRun = False,
-    until: Until = None,
-    hours: Hours = None,
+    fresh: Fresh = False,
     keep_going: Annotated[bool, typer.Option("--keep-going", help="also restart if the driver or Ray dies")] = False,
     ui: Annotated[bool, typer.Option("--ui", help="serve the page of `haloforge ui` while the run lasts")] = False,
+    skip_bad: SkipBad = False,
+    allow_weak: Annotated[bool, typer.Option("--allow-weak", help="run even without the full sandbox")] = False,
     quiet: Quiet = False,
     debug: Debug = False,
+    prompts: FormerTasks = None,
+    lr_decay: LrDecay = None,
+    no_cache: NoCache = False,
+    drop_untrusted: DropUntrusted = False,
+    host: MsvcHost = None,
+    user: MsvcUser = None,
+    ssh_key: MsvcKey = None,
 ) -> None:
     """Improve a model with RAFT and a verifier. Without arguments, this runs the built-in demo."""
+    if tasks is None:
+        tasks = prompts
+
+    # None means "not typed". A switch that is off must be None too, or it would override the config file.
     typed: dict[str, Any] = {
         "sft_checkpoint": checkpoint,
         "model.name": model,
-        "prompts": prompts,
+        "prompts": tasks,
         "verifier.type": verifier,
         "raft.num_cycles": cycles,
+        "raft.objective": objective,
+        "lora.r": lora_rank,
         "output_dir": output,
         "training.learning_rate": learning_rate,
         "generation.max_new_tokens": max_new_tokens,
@@ -118,34 +142,59 @@ def train(
         "allow_weak": allow_weak or None,
         "verifiers.cache": False if no_cache else None,
     }
+
     with exit_on_error(debug, quiet), ExitStack() as until_end:
         settings = collect_settings(typed, set_)
-        demo = not any((config, model, checkpoint, prompts, output)) and not set(settings) & DEMO_NAMES
-        if demo:
+        names_a_run = any((config, model, checkpoint, tasks, output)) or not DEMO_NAMES.isdisjoint(settings)
+        if not names_a_run:
             log.info("no config, model, prompts or output given: running the built-in demo")
             config = DEMO
+
         deadline = parse_deadline(until, hours)
         resolved = raft.resolve_config(config, settings, fresh)
         folder = paths.resolve_output(resolved.config.output_dir)
         if dry_run:
             raft.dry_run(resolved, fresh)
             return
+
         if ui:
             from haloforge.page.serving import serve_page
 
             until_end.enter_context(serve_page(folder))
+
         if keep_going:
-            flags = {"--quiet": quiet, "--debug": debug, f"--config={config}": config}
-            options = [flag for flag, is_set in flags.items() if is_set]
-            options += [f"--set={key}={yaml.safe_dump(value)}" for key, value in settings.items()]
-            raise SystemExit(restarts.keep_going(partial(_build_child_command, options, fresh, deadline), folder))
+            # The driver runs in a child process, so that this one outlives it and can start it again.
+            options = _format_child_options(config, settings, quiet=quiet, debug=debug)
+            build_command = partial(_build_child_command, options, fresh, deadline)
+            exit_code = restarts.keep_going(build_command, folder)
+            raise SystemExit(exit_code)
         raft.run_job(resolved, fresh, quiet, deadline)
 
 
+def _format_child_options(config: str | None, settings: Mapping[str, Any], *, quiet: bool, debug: bool) -> list[str]:
+    """Return the options that all attempts of --keep-going share."""
+    options = []
+    if quiet:
+        options.append("--quiet")
+    if debug:
+        options.append("--debug")
+    if config:
+        options.append(f"--config={config}")
+
+    # `--set` reads its value as YAML, so each value keeps its type.
+    options += [f"--set={key}={yaml.safe_dump(value)}" for key, value in settings.items()]
+    return options
+
+
 def _build_child_command(options: list[str], fresh: bool, deadline: Deadline | None, begun: bool) -> list[str]:
-    """Build the command of one attempt of --keep-going. It has the time left, and --fresh until a run has begun."""
-    time_left = deadline.format_option() if deadline else ()
-    return [*HALOFORGE, "raft", "train", *options, *time_left, *["--fresh"] * (fresh and not begun)]
+    """Build the command of one attempt of --keep-going, with the time that is left."""
+    command = [*HALOFORGE, "raft", "train", *options]
+    if deadline:
+        command += deadline.format_option()
+    # Once the run has begun, --fresh would move aside the very run that this attempt is to resume.
+    if fresh and not begun:
+        command.append("--fresh")
+    return command
 
 
 def forecast(
@@ -176,6 +225,7 @@ def forecast(
         "generation.max_new_tokens": max_new_tokens,
     }
     with exit_on_error(debug, quiet):
-        resolved = raft.resolve_config(config, collect_settings(typed, set_))
+        settings = collect_settings(typed, set_)
+        resolved = raft.resolve_config(config, settings)
         folder = raft.run_job(resolved, quiet=quiet, forecast_s=60 * minutes)
         log.info("to go on from here: %s", read_launch().format_raft("--output", folder.path))

@@ -12,6 +12,7 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
+from haloforge.commands.cli import UNLISTED
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.progress.terminal import exit_on_error
 from tests.support.cli import app
@@ -25,8 +26,11 @@ def test_help_lists_each_command_once_under_its_purpose_and_imports_none():
         title: re.findall(r"^  (\w+)  ", rows, re.M)
         for title, rows in re.findall(r"^(\w[\w ]+):\n((?:  .*\n)+)", done.stdout, re.M)
     }
-    assert sections["Watch a run"] == ["status", "ui", "report"]
-    assert sorted(name for names in sections.values() for name in names) == sorted(typer.main.get_command(app).commands)
+    del sections["Options"]
+    assert next(iter(sections.values())) == ["data", "raft", "status", "benchmark", "export"]
+    assert sections["Experimental"] == ["improve", "vlm"]
+    listed = [name for names in sections.values() for name in names]
+    assert sorted([*listed, "info", "version"]) == sorted(typer.main.get_command(app).commands)
     imported = {line.rpartition("|")[2].strip() for line in done.stderr.splitlines()}
     assert not imported & {"rich", "haloforge.config", "haloforge.judge"}
 
@@ -35,6 +39,49 @@ def test_make_help_lists_every_target():
     printed = subprocess.run(["make", "-s", "help"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
     targets = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M)
     assert [line.split()[0] for line in printed.splitlines()] == targets
+
+
+def read_help(*words: str) -> str:
+    printed = CliRunner().invoke(app, [*words, "--help"])
+    assert printed.exit_code == 0
+    return printed.output
+
+
+@pytest.mark.parametrize("command", sorted(UNLISTED))
+def test_an_unlisted_command_is_still_there(command):
+    *group, name = command.split()
+    assert not re.search(rf"^  {name}  ", read_help(*group), re.M)
+    assert command in read_help(*group, name)
+
+
+def test_the_help_of_raft_train_has_the_flags_that_people_set():
+    printed = read_help("raft", "train")
+    assert [text for text in ("--lora-rank", "--objective", "file.py:name") if text not in printed] == []
+    assert [flag for flag in ("--host", "--user", "--ssh-key", "--prompts") if flag in printed] == []
+
+
+@pytest.mark.parametrize(
+    ("flag", "key", "value"),
+    [
+        ("--lora-rank=8", "lora.r", 8),
+        ("--objective=grpo", "raft.objective", "grpo"),
+        ("--tasks=tasks.jsonl", "prompts", "tasks.jsonl"),
+        ("--prompts=tasks.jsonl", "prompts", "tasks.jsonl"),
+        ("--lr-decay=0.5", "raft.lr_decay", 0.5),
+        ("--host=windows", "verifier.args", {"host": "windows"}),
+    ],
+)
+def test_listed_and_unlisted_flags_of_raft_train_set_their_keys(flag, key, value, monkeypatch, tmp_path):
+    checked = []
+    monkeypatch.setattr("haloforge.jobs.raft.dry_run", lambda resolved, fresh: checked.append(resolved.config))
+    CliRunner().invoke(app, ["raft", "train", "--dry-run", "--output", str(tmp_path / "run"), flag])
+    (config,) = checked
+    assert attrgetter(key)(config) == value
+
+
+@pytest.mark.parametrize("command", ["improve", "data mine"])
+def test_help_says_that_training_on_a_project_is_experimental(command):
+    assert "is experimental: it has shown no gain" in " ".join(read_help(*command.split()).split())
 
 
 def test_a_groups_help_has_whole_sentences():
@@ -48,7 +95,9 @@ def test_a_task_file_has_two_flags(flag):
 
 RAFT_KEYS = {
     "batch_size": "training.batch_size",
+    "lora_rank": "lora.r",
     "lr_decay": "raft.lr_decay",
+    "objective": "raft.objective",
     "output": "output_dir",
     "samples": "raft.samples_per_prompt",
     "temperature": "generation.temperature",

@@ -8,6 +8,7 @@ import re
 import pytest
 from typer.testing import CliRunner
 
+from haloforge.commands.cli import UNLISTED
 from haloforge.config import RaftConfig, SftConfig, list_keys
 from haloforge.judge.verifiers import VERIFIERS
 from tests.support.cli import app
@@ -35,7 +36,22 @@ def test_the_page_of_commands_has_each_flag_that_help_prints():
             assert borrowed <= described[other or "Common options"], title
             listed |= borrowed
         printed = CliRunner().invoke(app, [*title.strip("`").split()[1:], "--help"]).output
-        assert listed == set(re.findall(r"^  (--[\w-]+)", printed, re.M)) - {"--help"}, title
+        unlisted = set(re.findall(r"^- `(--[\w-]+).*; not in `--help`$", chapters[title], re.M))
+        assert listed - unlisted == set(re.findall(r"^  (--[\w-]+)", printed, re.M)) - {"--help"}, title
+
+
+def test_the_page_of_commands_has_what_help_leaves_out():
+    page = (FOLDER / "cli.md").read_text()
+    assert [name for name in UNLISTED if f"## `haloforge {name}`" not in page] == []
+    assert [flag for flag in ("--host", "--user", "--ssh-key", "--prompts") if f"- `{flag}`: " not in page] == []
+
+
+def test_the_page_of_settings_begins_with_a_dozen_core_keys():
+    raft = (FOLDER / "config.md").read_text().partition("\n## SFT")[0]
+    core, advanced = (re.findall(r"^\| `([\w.]+)`", part, re.M) for part in raft.split("### Advanced settings"))
+    assert len(core) == 12
+    assert {"model.name", "prompts", "lora.r"} <= set(core)
+    assert set(core).isdisjoint(advanced)
 
 
 def test_the_page_of_settings_has_every_key_and_says_what_it_does():

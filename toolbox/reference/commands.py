@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import inspect
 import re
 import textwrap
@@ -11,7 +12,7 @@ from typing import Any, NamedTuple
 
 import typer
 
-from haloforge.commands.cli import COMMANDS, build_app
+from haloforge.commands.cli import COMMANDS, UNLISTED, build_app
 
 HEAD = """\
 # Commands
@@ -50,9 +51,13 @@ class Option(NamedTuple):
 def build_commands_page() -> str:
     listed = list_commands(typer.main.get_command(build_app()), "haloforge")
     commands = dict(sorted(listed, key=lambda named: named[0].startswith(VARIANTS)))
-    options = {name: [read_option(one, command) for one in command.params] for name, command in commands.items()}
+    options = {
+        name: [read_option(parameter, command) for parameter in command.params] for name, command in commands.items()
+    }
     common = find_common_options(options)
-    chapters, described = [HEAD, format_options(common)], dict[str, list[Option]]()
+
+    chapters = [HEAD, format_options(common)]
+    described: dict[str, list[Option]] = {}
     for name, command in commands.items():
         own = [option for option in options[name] if option not in common]
         references = []
@@ -62,7 +67,11 @@ def build_commands_page() -> str:
             references.append(format_names(f"As in [`{lender}`](#{lender.replace(' ', '-')})", borrowed))
         references.append(format_names("Common options", [option for option in options[name] if option in common]))
         described[name] = own
-        chapters += [f"## `{name}`\n", inspect.cleandoc(command.help) + "\n", format_options(own), *references]
+
+        chapters += [f"## `{name}`\n", inspect.cleandoc(command.help) + "\n"]
+        if name.removeprefix("haloforge ") in UNLISTED:
+            chapters.append("`--help` does not list this command.\n")
+        chapters += [format_options(own), *references]
     return "\n".join(filter(None, chapters))
 
 
@@ -71,14 +80,21 @@ def list_commands(command: Any, name: str) -> Iterator[tuple[str, Any]]:
     if not hasattr(command, "commands"):
         yield name, command
         return
-    for word in COMMANDS if name == "haloforge" else command.commands:
+    words = COMMANDS if name == "haloforge" else command.commands
+    for word in words:
         yield from list_commands(command.commands[word], f"{name} {word}")
 
 
 def read_option(parameter: Any, command: Any) -> Option:
-    typed, text = parameter.get_help_record(typer.Context(command))
-    names, value = TYPED.findall(typed)[0]
+    shown = copy.copy(parameter)
+    shown.hidden = False  # a hidden option has no help record
+    typed, text = shown.get_help_record(typer.Context(command))
+
     text = NOTES.sub(format_notes, " ".join(text.split()))
+    if parameter.hidden:
+        text += "; not in `--help`"
+
+    names, value = TYPED.findall(typed)[0]
     if value.startswith(" <"):  # a type, or choices
         value = " " + value.strip(" <>") if "|" in value else ""
     return Option(names if names.startswith("-") else names.upper(), value, text)

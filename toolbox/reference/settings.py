@@ -36,7 +36,26 @@ number's range and the other choices. `haloforge config schema` prints the exact
 ## RAFT: `haloforge raft train`
 
 `model: NAME`, `verifier: NAME` and `placement: NAME` are short for `model.name`, `verifier.type` and `placement.mode`.
+
+### Core settings
+
+A run needs a model and tasks, and most runs set nothing but these keys.
 """
+CORE_KEYS = (
+    "model.name",
+    "prompts",
+    "verifier.type",
+    "output_dir",
+    "evaluation.prompts",
+    "raft.num_cycles",
+    "raft.objective",
+    "raft.samples_per_prompt",
+    "generation.max_new_tokens",
+    "generation.temperature",
+    "training.learning_rate",
+    "lora.r",
+)
+ADVANCED_HEAD = "### Advanced settings\n"
 SFT_HEAD = """\
 ## SFT: `haloforge sft train`
 
@@ -48,10 +67,21 @@ def build_settings_page() -> str:
     """The whole page. A row that RAFT and SFT share stands once."""
     raft = {key: describe(field) for key, field in list_fields(RaftConfig)}
     sft = {key: describe(field) for key, field in list_fields(SftConfig)}
-    shared = ", ".join(format_key(key, is_fixed_in_sft) for key in sft if sft[key] == raft.get(key))
-    as_in_raft = textwrap.fill(f"These keys are as in RAFT: {shared}.", 120) + "\n"
-    own = {key: cells for key, cells in sft.items() if cells != raft.get(key)}
-    parts = PAGE_HEAD, format_table(raft, is_fixed_in_raft), SFT_HEAD, as_in_raft, format_table(own, is_fixed_in_sft)
+
+    core = {key: raft[key] for key in CORE_KEYS}
+    advanced = {key: cells for key, cells in raft.items() if key not in core}
+    only_in_sft = {key: cells for key, cells in sft.items() if cells != raft.get(key)}
+    shared = ", ".join(format_key(key, is_fixed_in_sft) for key in sft if key not in only_in_sft)
+
+    parts = [
+        PAGE_HEAD,
+        format_table(core, is_fixed_in_raft),
+        ADVANCED_HEAD,
+        format_table(advanced, is_fixed_in_raft),
+        SFT_HEAD,
+        textwrap.fill(f"These keys are as in RAFT: {shared}.", 120) + "\n",
+        format_table(only_in_sft, is_fixed_in_sft),
+    ]
     return "\n".join(parts)
 
 
@@ -83,7 +113,7 @@ def format_table(described: dict[str, str], is_fixed: Callable[[str, str], bool]
 
 def describe(field: FieldInfo) -> str:
     """The cells of a setting's row behind its key."""
-    allowed = ", ".join(one for one in list_allowed(field) if one != str(field.default))
+    allowed = ", ".join(choice for choice in list_allowed(field) if choice != str(field.default))
     default = f"{format_default(field)} ({allowed})" if allowed else format_default(field)
     text = " ".join((field.description or "").split()).replace("|", "\\|")
     text = DOCS_PATH.sub(r"[docs](../\1)", text)
@@ -94,7 +124,10 @@ def format_default(field: FieldInfo) -> str:
     value = field.get_default(call_default_factory=True)
     if isinstance(value, datetime.date):
         return "today"
-    return "unset" if value is None else f"`{value if isinstance(value, str) else json.dumps(value)}`"
+    if value is None:
+        return "unset"
+    text = value if isinstance(value, str) else json.dumps(value)
+    return f"`{text}`"
 
 
 def list_allowed(described: Any) -> list[str]:

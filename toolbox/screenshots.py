@@ -27,7 +27,8 @@ def wait_for_cycle(run: Path, cycle: int) -> None:
 
 
 def take_dashboard(browser: Any, run: Path) -> None:
-    command, variables = [str(Path(sys.executable).with_name("ray")), "get-auth-token"], {"RAY_AUTH_MODE": "token"}
+    command = [str(Path(sys.executable).with_name("ray")), "get-auth-token"]
+    variables = {"RAY_AUTH_MODE": "token"}
     token = subprocess.check_output(command, env=os.environ | variables, text=True).strip()
     page = browser.new_page(viewport={"width": WIDTH, "height": 1020})
     page.goto(f"{read_json_object(run / 'progress.json')['dashboard']}/#/jobs/demo")

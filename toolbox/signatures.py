@@ -52,7 +52,10 @@ def list_signatures() -> Iterator[str]:
         except (ImportError, AttributeError):  # a module that the reader is to write, or that needs an extra
             continue
         yield f"{module}:{name}{_format_parameters(found)}"
-        for method in dir(found) if inspect.isclass(found) else ():
+        if not inspect.isclass(found):
+            continue
+
+        for method in dir(found):
             is_taught = not method.startswith("_") and re.search(rf"(?:\.|def |`){method}\(", taught)
             is_own = method in vars(found) and inspect.isfunction(vars(found)[method])
             if is_taught and is_own:
@@ -73,11 +76,19 @@ def _list_names(taught: str) -> Iterator[tuple[str, str]]:
 
 def _format_parameters(found: Any) -> str:
     is_class = inspect.isclass(found)
-    if not inspect.isfunction(function := found.__init__ if is_class else found):
+    function = found.__init__ if is_class else found
+    if not inspect.isfunction(function):
         return ""
+
+    parameters = list(inspect.signature(function).parameters.values())
+    if is_class:
+        parameters = parameters[1:]  # without `self`
+
+    # Only that a parameter has a default is recorded, so that its value may change.
+    empty = inspect.Parameter.empty
     bare = [
-        one.replace(annotation=one.empty, default=one.empty if one.default is one.empty else 0)
-        for one in [*inspect.signature(function).parameters.values()][is_class:]
+        parameter.replace(annotation=empty, default=empty if parameter.default is empty else 0)
+        for parameter in parameters
     ]
     return str(inspect.Signature(bare))
 

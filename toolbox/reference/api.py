@@ -14,8 +14,14 @@ from haloforge.judge.verifiers.registry import __all__ as EXPORTED
 PUBLIC = {
     "haloforge": ("train_raft", "train_sft", "evaluate_model", "export_model", "Result", "build_sql_prompt"),
     "haloforge.rewards": (
-        *("code_reward", "make_code_reward", "load_rows", "compute_score", "compute_score_batched", "load_verl_rows"),
+        "code_reward",
+        "make_code_reward",
+        "load_rows",
+        "compute_score",
+        "compute_score_batched",
+        "load_verl_rows",
         "load_environment",
+        "run_in_sandbox",
     ),
     "haloforge.judge.verifiers": ("get_verifier", "Verifier", "VerifyResult", "Task", "Case"),
     "haloforge.core.records": ("Answer",),
@@ -89,9 +95,9 @@ def build_api_page() -> str:
         parts.append(f"## `{module}`\n")
         found = {name: getattr(importlib.import_module(module), name) for name in names}
         if module == IN_FULL:
-            parts += [f"### `{name}`\n\n```py\n{format_stub(one)}\n```\n" for name, one in found.items()]
+            parts += [f"### `{name}`\n\n```py\n{format_stub(member)}\n```\n" for name, member in found.items()]
         else:
-            parts.append("".join(summarise(name, one) for name, one in found.items()))
+            parts.append("".join(summarise(name, member) for name, member in found.items()))
         if "Verifier" in names:
             classes = ", ".join(
                 sorted(f"`{kind.__name__}`" for kind in VERIFIERS.values() if kind.__name__ in EXPORTED)
@@ -129,7 +135,8 @@ def format_item(bullet: str, name: str, called: Any) -> str:
     call = f"`{name}{signature.replace(parameters=arguments, return_annotation=signature.empty)}`"
     summary = (inspect.getdoc(called) or "").partition("\n\n")[0]
     text = f"{call}: {summary}" if summary else call
-    text, indent = text.replace("=Ellipsis", "=…"), " " * len(bullet)
+    text = text.replace("=Ellipsis", "=…")
+    indent = " " * len(bullet)
     return textwrap.fill(text, 120, initial_indent=bullet, subsequent_indent=indent, break_on_hyphens=False) + "\n"
 
 

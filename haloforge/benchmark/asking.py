@@ -51,7 +51,8 @@ class Asker:
         return await (self._chat(request) if self.is_chat else self._complete(request))
 
     async def _chat(self, request: SampleRequest) -> Reply:
-        generation, prompt = self.config.generation, request.prompt
+        generation = self.config.generation
+        prompt = request.prompt
         messages: list[Any] = format_messages(build_conversation(prompt.text, generation.system_prompt, prompt.before))
         if prompt.images:
             messages[-1]["content"] = [*_encode_images(prompt), {"type": "text", "text": prompt.text}]
@@ -67,17 +68,23 @@ class Asker:
         return _blame_early_end(reply, limit)
 
     async def _complete(self, request: SampleRequest) -> Reply:
-        generation, prompt, form = self.config.generation, request.prompt, request.form
-        stops = (*generation.stop, *form.stop, *[PLAIN_STOP] * (not form.continues))
+        generation = self.config.generation
+        prompt = request.prompt
+        form = request.form
+        stops = (*generation.stop, *form.stop)
         text = prompt.text
         if not form.continues:
+            stops += (PLAIN_STOP,)
             text = format_plain_prompt(build_conversation(text, generation.system_prompt, prompt.before))
+
         sampling = self._describe_sampling(request, stops)
         reply = await self.client.complete(text + form.prefill, max_tokens=request.max_new_tokens, **sampling)
         if reply.lacks not in (None, EMPTY, CUT_OFF):
             return reply
+
         end = min((reply.text.index(stop) for stop in stops if stop in reply.text), default=None)
-        visible, is_whole = reply.text[:end], end is not None or reply.lacks != CUT_OFF
+        visible = reply.text[:end]
+        is_whole = end is not None or reply.lacks != CUT_OFF
         if form.keeps_stop and is_whole:  # the server leaves it out
             visible += form.stop[0]
         reply = replace(reply, text=form.prefill + visible, lacks=None if is_whole else CUT_OFF)
@@ -85,7 +92,8 @@ class Asker:
 
     async def _fill(self, request: SampleRequest, route: str, gap: Gap) -> Reply:
         form = replace(request.prompt, asked_as="infill").form
-        limit, sampling = form.limit_tokens(request.max_new_tokens), self._describe_sampling(request, form.stop)
+        limit = form.limit_tokens(request.max_new_tokens)
+        sampling = self._describe_sampling(request, form.stop)
         reply = await self.client.fill(route, gap.before, gap.after, max_tokens=limit, **sampling)
         if reply.lacks not in (None, EMPTY, CUT_OFF):
             return reply
@@ -111,7 +119,8 @@ def find_fillable_gap(task: Task) -> Gap | None:
 def _encode_images(prompt: Task) -> list[dict[str, Any]]:
     parts = []
     for image in prompt.images:
-        kind, data = mimetypes.guess_type(image.path)[0] or "image/png", base64.b64encode(read_image(image)).decode()
+        kind = mimetypes.guess_type(image.path)[0] or "image/png"
+        data = base64.b64encode(read_image(image)).decode()
         parts.append({"type": "image_url", "image_url": {"url": f"data:{kind};base64,{data}"}})
     return parts
 

@@ -21,8 +21,15 @@ MAX_IDS = 8
 """Tasks that are named."""
 OWN_ENGINE = "haloforge's own engine"
 COMPARED_SETTINGS = (
-    *("benchmark", "temperature", "max_new_tokens", "system_prompt"),
-    *("chat_template", "chat_template_kwargs", "request", "verifier", "tasks"),
+    "benchmark",
+    "temperature",
+    "max_new_tokens",
+    "system_prompt",
+    "chat_template",
+    "chat_template_kwargs",
+    "request",
+    "verifier",
+    "tasks",
 )
 """Settings that must be alike for a fair comparison."""
 
@@ -60,14 +67,15 @@ class ResultDifference:
 
 def have_same_tests(*problems: Mapping[str, Any]) -> bool:
     """Whether several results judged a task alike, as far as they record it."""
-    return len({one["tests"] for one in problems if one.get("tests")}) <= 1
+    return len({problem["tests"] for problem in problems if problem.get("tests")}) <= 1
 
 
 def bootstrap(differences: Sequence[float], families: Sequence[str] = ()) -> tuple[float, float]:
     """Return the 95% bootstrap interval of the mean. The tasks of one family are resampled together."""
     numbers: dict[object, int] = {}
     groups = [numbers.setdefault(family, len(numbers)) for family in families or range(len(differences))]
-    sums, sizes = np.bincount(groups, differences), np.bincount(groups)
+    sums = np.bincount(groups, differences)
+    sizes = np.bincount(groups)
     resampled = np.random.default_rng(0).integers(0, len(sums), (BOOTSTRAP_DRAWS, len(sums)))
     low, high = np.percentile(sums[resampled].sum(axis=1) / sizes[resampled].sum(axis=1), [2.5, 97.5])
     return float(low), float(high)
@@ -75,7 +83,8 @@ def bootstrap(differences: Sequence[float], families: Sequence[str] = ()) -> tup
 
 def compare_results(first: Result, second: Result) -> ResultDifference | None:
     """The difference over common tasks; None if there are none, as in results of other programs."""
-    a, b = first.get("problems") or {}, second.get("problems") or {}
+    a = first.get("problems") or {}
+    b = second.get("problems") or {}
     common = [id_ for id_ in a if id_ in b and have_same_tests(a[id_], b[id_])]
     if not common:
         return None
@@ -123,10 +132,13 @@ def list_unlike_settings(first: Result, second: Result) -> list[str]:
         settings["max_new_tokens"] = settings.get("thinking_tokens") or settings.get("max_new_tokens")
     both_served = ("at_once", "not_taken", "servers_limit") if "url" in a and "url" in b else ()
     unlike = [key for key in (*COMPARED_SETTINGS, *both_served) if a.get(key) != b.get(key)]
+
     forms = {describe_form(first), describe_form(second)} - {""}
     if OWN_ENGINE in forms and a.get("benchmark") not in QUESTION_BUILDERS:  # no prefill, so it asks as a server does
         forms -= {"chat" if a.get("chat_template") and b.get("chat_template") else "completion"}
-    return unlike + ["form"] * (len(forms) > 1)
+    if len(forms) > 1:
+        unlike.append("form")
+    return unlike
 
 
 def describe_form(result: Result) -> str:
@@ -140,14 +152,17 @@ def describe_form(result: Result) -> str:
 
 
 def format_difference(first: Result, second: Result, names: tuple[str, str]) -> list[str]:
+    first_name, second_name = names
     found = compare_results(first, second)
     if found is None:
-        return [f"{names[0]} and {names[1]} have no task in common, so only their sums can be compared"]
-    text = [f"{names[0]} → {names[1]}, {found.tasks} common tasks"]
+        return [f"{first_name} and {second_name} have no task in common, so only their sums can be compared"]
+
+    text = [f"{first_name} → {second_name}, {found.tasks} common tasks"]
     if unlike := list_unlike_settings(first, second):
         text.append(f"  not measured alike: {', '.join(unlike)} differ")
         if "form" in unlike:
             text.append(f"    asked by {describe_form(first)} → {describe_form(second)}")
+
     verdict = "more than chance" if found.p_value < CHANCE_LEVEL else "may be chance"
     gain = "" if found.reward_gain is None else f"mean reward {found.reward_gain:+.3f}, "
     text.append(f"  greedy: {gain}{len(found.won)} won, {len(found.lost)} lost ({verdict}, p = {found.p_value:.3g})")
@@ -157,8 +172,12 @@ def format_difference(first: Result, second: Result, names: tuple[str, str]) -> 
             text.append(f"    {what}: {', '.join(ids[:MAX_IDS])}{more}")
     if found.won and not gain:
         text.append(f"    of the won ones, {found.won_cut_off} had been cut off before, the others were wrong")
+
     if found.pass_at_1 is not None:
-        interval = f", 95% interval {found.interval[0]:+.3f} to {found.interval[1]:+.3f}" if found.interval else ""
+        interval = ""
+        if found.interval:
+            low, high = found.interval
+            interval = f", 95% interval {low:+.3f} to {high:+.3f}"
         text.append(f"  {'mean reward of the samples' if gain else 'pass@1'}: {found.pass_at_1:+.3f}{interval}")
     if None not in found.finished:
         text.append("  right among finished samples: {:.3f} → {:.3f}".format(*found.finished))

@@ -112,9 +112,11 @@ def _render_chart(title: str, figure: str, results: Results) -> str:
     """A line for each result on an axis from 0 to 100%."""
     lines = []
     for number, (name, figures) in enumerate(results.items()):
-        if figure not in (shares := _list_shares(figures)):
+        shares = _list_shares(figures)
+        if figure not in shares:
             continue
-        (share, half), tasks = shares[figure], figures.get("tasks")
+        share, half = shares[figure]
+        tasks = figures.get("tasks")
         low, high = compute_interval(share, half, figures.get("functions") or tasks)
         lines.append(
             f'<span>{escape(name)}</span><span class="track" style="color: var(--series-{number % SERIES})">'
@@ -139,10 +141,15 @@ def _describe_outcome(problem: Mapping[str, Any] | None) -> tuple[bool | None, s
         return None, "no answer"
     if problem.get("rewards") is not None:
         return None, f"reward {format_share(problem['greedy'])}"
-    counts = f"{problem['passed']} of {problem['samples']}" * bool(problem["samples"])
+
+    counts = f"{problem['passed']} of {problem['samples']}" if problem["samples"] else ""
     if problem["greedy"] is None:
         return bool(problem["passed"]), counts
-    return problem["greedy"], ("✓ solved" if problem["greedy"] else "✗ failed") + f", {counts}" * bool(counts)
+
+    mark = "✓ solved" if problem["greedy"] else "✗ failed"
+    if counts:
+        mark += f", {counts}"
+    return problem["greedy"], mark
 
 
 def _render_tasks(ranked: Results, files: Mapping[str, Path]) -> str:

@@ -10,7 +10,8 @@ from pathlib import Path
 from haloforge.benchmark.results import Result, read_result
 from haloforge.benchmark.steps import Steps
 
-BEFORE, AFTER = "before", "after"
+BEFORE = "before"
+AFTER = "after"
 """The names of the measurements of the held-out tasks before and after RAFT."""
 TRAIN_STEP = "train"
 

@@ -68,7 +68,12 @@ def measure_before_and_after(
     settings = {**fixed, "raft.num_cycles": cycles, "output_dir": str(run)}
     # A mistake in RAFT's settings should not wait for the first measurement.
     resolve_config(schema.RaftConfig, config, dict(map(schema.parse_setting, overrides)) | settings)
-    shared = [*(["--config", config] if config else []), *["--quiet"] * quiet, *["--debug"] * debug]
+
+    shared = ["--config", config] if config else []
+    if quiet:
+        shared.append("--quiet")
+    if debug:
+        shared.append("--debug")
     keys = {f"--set={text}": key for text in overrides if (key := schema.parse_setting(text)[0]) not in settings}
     measuring = [option for option, key in keys.items() if not is_for_training(key)]
 
@@ -82,9 +87,11 @@ def measure_before_and_after(
         last = list_cycle_models(run)[-1]
         stored = folder / f"{AFTER}.json"
         is_outdated = stored.exists() and Path(read_result(stored)["model_path"]).name != last.name
-        experiment.measure_held_out(AFTER, "--model", last, *["--fresh"] * is_outdated)
+        fresh = ["--fresh"] if is_outdated else []
+        experiment.measure_held_out(AFTER, "--model", last, *fresh)
 
-    before, after = experiment.read(BEFORE), experiment.read(AFTER)
+    before = experiment.read(BEFORE)
+    after = experiment.read(AFTER)
     assert before is not None
     if after is None:
         return {BEFORE: _select_figures(before), AFTER: None, "difference": "nothing could be trained on"}

@@ -88,17 +88,20 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     """Compute the figures, write them to the result file, and return them."""
     from haloforge.run.versions import collect_versions
 
-    verified, trained_on = measured.verified, measured.trained_on
+    verified = measured.verified
+    trained_on = measured.trained_on
     found = figures.collect_task_outcomes(verified, benchmark.tasks)
     generation = benchmark.config.generation
     most = max((outcome.samples for outcome in found.values()), default=0)
+    with_verdict = sum(outcome.samples + (outcome.greedy is not None) for outcome in found.values())
+
     result = {
         "model_path": model,
         "benchmark": benchmark.name,
         "timestamp": time.strftime("%Y-%m-%dT%H:%M:%S%z"),
         **figures.summarise_outcomes(found, trained_on, benchmark.ks or figures.choose_ks(None, most)),
         "tasks_given": len(benchmark.tasks),
-        "without_verdict": len(verified) - sum(o.samples + (o.greedy is not None) for o in found.values()),
+        "without_verdict": len(verified) - with_verdict,
         "without_verdict_reason": find_commonest_reason(verified),
         "timing": measured.timing,
         "settings": {
@@ -110,11 +113,13 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
         },
         "versions": collect_versions(),
     }
+
     if measured.settings:
         asked = ("temperature", "top_p", "max_new_tokens", "system_prompt")
         result["settings"] |= {key: measured.settings.get(key, getattr(generation, key)) for key in asked}
         result["settings"]["seed"] = benchmark.config.seed
     result["settings"] = hide_secrets(result["settings"], "")
+
     known = {*trained_on}
     fresh = {id_: task for id_, task in benchmark.tasks.items() if id_ not in known}
     optional = {
@@ -125,6 +130,7 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
         "white_pictures": measured.blank and figures.compute_blank_figures(measured.blank, fresh),
     }
     result |= {key: value for key, value in optional.items() if value}
+
     benchmark.output.parent.mkdir(parents=True, exist_ok=True)
     OutputFolder(benchmark.output.parent).write_json(benchmark.output.name, result)
     return result
@@ -135,10 +141,13 @@ def judge_texts(config: RaftConfig, answers: Sequence[Answer], quiet: bool = Fal
     results: dict[str, VerifyResult] = {}
     stage = Stage("verify", unit="answers", total=len(answers))
 
+    def keep_result(answer: Answer, result: VerifyResult) -> None:
+        results[answer.id] = result
+
     async def verify() -> None:
         with closing(make_judge(config)) as judge, closing(judge.open_cache()) as cache:
             async with show_progress(quiet, stage):
-                await verify_answers(answers, judge, cache, stage, lambda one, result: results.update({one.id: result}))
+                await verify_answers(answers, judge, cache, stage, keep_result)
 
     asyncio.run(verify())
     return [results[answer.id] for answer in answers]

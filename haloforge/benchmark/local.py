@@ -10,6 +10,7 @@ from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from haloforge import config as schema
 from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, list_requests
@@ -79,6 +80,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     prompts, forms = zip(*asked.values(), strict=True)
     first = check_lengths(config, start.base_dir, prompts, forms)
     start.fetch_weights()
+
     with folder.hold(fresh):
         before = None
         if (folder.path / IDENTITY_FILE).exists():
@@ -97,20 +99,25 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         folder.write_json(IDENTITY_FILE, settings)
         attempt = partial(_drive, benchmark, start, asked, first, folder, quiet)
         verified, blank, timing, dtype = run_with_restarts(attempt, folder.path)
+
+    reported: dict[str, Any] = {
+        "dtype": dtype,
+        "chat_template": chat,
+        "stop_repetition": config.generation.stop_repetition,
+        "chat_template_kwargs": config.model.chat_template_kwargs or None,
+    }
+    if is_of_project:
+        reported["project_form"] = config.generation.project_form
+
     known = read_trained_texts(start)
+    samples = (answer.sample for answer in verified)
     return benchmark, Measurement(
         verified,
         timing,
         blank=blank,
-        costs={one.sample.id: Cost(len(one.sample.prompt_token_ids), len(one.sample.token_ids)) for one in verified},
+        costs={sample.id: Cost(len(sample.prompt_token_ids), len(sample.token_ids)) for sample in samples},
         trained_on=[id_ for id_, task in benchmark.tasks.items() if is_among(task, known)],
-        settings={
-            "dtype": dtype,
-            "chat_template": chat,
-            "stop_repetition": config.generation.stop_repetition,
-            "chat_template_kwargs": config.model.chat_template_kwargs or None,
-            **({"project_form": config.generation.project_form} if is_of_project else {}),
-        },
+        settings=reported,
     )
 
 
@@ -161,8 +168,9 @@ async def _drive(
             "verification_time": rollout.seconds["verify"],
             "total_time": time.monotonic() - began,
         }
-    asked_for = (one for one in rollout.verified if one.sample.prompt_id in benchmark.tasks)
-    verified = [one for one in asked_for if one.sample.index <= benchmark.samples]
+
+    asked_for = (answer for answer in rollout.verified if answer.sample.prompt_id in benchmark.tasks)
+    verified = [answer for answer in asked_for if answer.sample.index <= benchmark.samples]
     return verified, blank, timing, share.config.generation.dtype
 
 

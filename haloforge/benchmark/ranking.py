@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, fields
-from itertools import product
+from itertools import chain, product
 from pathlib import Path
 from typing import Any
 
@@ -34,10 +34,15 @@ class Ranking:
 
     def list_rows(self) -> list[tuple[str, Mapping[str, Any]]]:
         """List each result's figures, and then those of each kind of mined task."""
-        by_kind = {name: list_kinds(result) for name, result in self.results.items()}
-        kinds = dict.fromkeys(kind for found in by_kind.values() for kind in found)
-        rows = [(f"{kind}: {name}", found[kind]) for kind in kinds for name, found in by_kind.items() if kind in found]
-        return [*self.results.items(), *rows]
+        kinds_by_name = {name: list_kinds(result) for name, result in self.results.items()}
+        all_kinds = dict.fromkeys(chain.from_iterable(kinds_by_name.values()))
+
+        rows: list[tuple[str, Mapping[str, Any]]] = list(self.results.items())
+        for kind in all_kinds:
+            for name, figures_by_kind in kinds_by_name.items():
+                if kind in figures_by_kind:
+                    rows.append((f"{kind}: {name}", figures_by_kind[kind]))
+        return rows
 
     def list_notes(self) -> list[str]:
         return [f"{name}: {note}" for name, result in self.results.items() for note in list_server_notes(result)]
@@ -46,41 +51,63 @@ class Ranking:
 def rank_results(results: Results, files: Mapping[str, Path]) -> Ranking:
     """Rank results by their greedy answers, or by pass@k if one has none. `files` says where each is stored."""
     first, *rest = results.values()
-    ks = [k for k in first["pass_at_k"] if all(k in one["pass_at_k"] for one in rest)]
-    by_greedy = not ks or all(one.get("greedy") is not None for one in results.values())
-    common, scope = _find_common_tasks(results, by_greedy, needs_samples=bool(ks))
-    narrowed = {name: _narrow(result, common) for name, result in results.items()}
+    ks = [k for k in first["pass_at_k"] if all(k in result["pass_at_k"] for result in rest)]
+    by_greedy = not ks or all(result.get("greedy") is not None for result in results.values())
+
+    common_ids, scope = _find_common_tasks(results, needs_greedy=by_greedy, needs_samples=bool(ks))
+    narrowed = {name: _narrow(result, common_ids) for name, result in results.items()}
 
     def score(name: str) -> float:
-        return (narrowed[name].get("greedy") if by_greedy else narrowed[name]["pass_at_k"][ks[0]]) or 0
+        result = narrowed[name]
+        rate = result.get("greedy") if by_greedy else result["pass_at_k"][ks[0]]
+        return rate or 0
 
-    best, *others = sorted(results, key=score, reverse=True)
-    pairs = [sorted((best, other), key=[*results].index) for other in others]  # "before → after" stays in its order
+    ranked = sorted(results, key=score, reverse=True)
+    best, *others = ranked
+
+    # Each pair keeps the order in which the user named it, so that "before → after" is not turned round.
+    given_order = list(results)
+    differences = []
+    for other in others:
+        before, after = sorted((best, other), key=given_order.index)
+        differences.append(comparing.format_difference(narrowed[before], narrowed[after], (before, after)))
+
     return Ranking(
-        {name: narrowed[name] for name in (best, *others)},
-        ks,
-        scope,
-        list(_warn_of_unlike(results, files)),
-        _tell_apart(narrowed, best, others, by_greedy) if common else "",
-        [comparing.format_difference(narrowed[one], narrowed[other], (one, other)) for one, other in pairs],
+        results={name: narrowed[name] for name in ranked},
+        ks=ks,
+        scope=scope,
+        warnings=_list_warnings(results, files),
+        verdict=_describe_lead(narrowed, best, others, by_greedy) if common_ids else "",
+        differences=differences,
     )
 
 
 def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool) -> tuple[list[str], str]:
     """Return the ids of the tasks that count, and a sentence on the others."""
 
-    def is_answered(problem: Mapping[str, Any]) -> bool:
-        return (problem["greedy"] is not None or not needs_greedy) and problem["samples"] >= needs_samples
+    def is_answered(problem: Mapping[str, Any] | None) -> bool:
+        if not problem:
+            return False
+        lacks_greedy = needs_greedy and problem["greedy"] is None
+        lacks_samples = needs_samples and problem["samples"] == 0
+        return not (lacks_greedy or lacks_samples)
 
-    problems = [result.get("problems") or {} for result in results.values()]
-    ids = dict.fromkeys(id_ for known in problems for id_ in known)
-    total = max(len(ids), *(result.get("tasks_given") or 0 for result in results.values()))
-    answered = [id_ for id_ in ids if all(known.get(id_) and is_answered(known[id_]) for known in problems)]
-    alike = [id_ for id_ in answered if comparing.have_same_tests(*(known[id_] for known in problems))]
+    # For each task, its entry in each result; None where a result lacks it.
+    problems_of_results = [result.get("problems") or {} for result in results.values()]
+    ids = dict.fromkeys(chain.from_iterable(problems_of_results))
+    entries: dict[str, list[Any]] = {id_: [problems.get(id_) for problems in problems_of_results] for id_ in ids}
+
+    answered = [id_ for id_ in ids if all(map(is_answered, entries[id_]))]
+    alike = [id_ for id_ in answered if comparing.have_same_tests(*entries[id_])]
     if not alike:
         return [], "No task is in all results with the same tests, so this is no ranking: each has its own figures."
-    unseen = [id_ for id_ in alike if not any(known[id_].get("trained_on") for known in problems)]
+
+    # Tasks that a model was trained on flatter it, so they count only where there are no others.
+    unseen = [id_ for id_ in alike if not any(problem.get("trained_on") for problem in entries[id_])]
     common = unseen or alike
+
+    most_given = max(result.get("tasks_given") or 0 for result in results.values())
+    total = max(len(ids), most_given)
     missing = {
         "without an answer in some result": total - len(answered),
         "with different tests": len(answered) - len(alike),
@@ -88,51 +115,107 @@ def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool
     }
     reasons = ", ".join(f"{count} {reason}" for reason, count in missing.items() if count)
     gaps = f"missing: {reasons}" if reasons else "none is missing"
-    remark = "" if unseen else " A model was trained on them."
-    return common, f"Ranked over {len(common)} of {total} tasks; {gaps}.{remark}"
+    scope = f"Ranked over {len(common)} of {total} tasks; {gaps}."
+    if not unseen:
+        scope += " A model was trained on them."
+    return common, scope
 
 
 def _narrow(result: Result, ids: list[str]) -> Result:
     """Return the result with the figures of these tasks alone. Its costs stay those of all its answers."""
-    if not ids or (len(ids) == len(result["problems"]) and "trained_on" not in result):
+    if not ids:
         return result
-    names = {field.name for field in fields(TaskOutcome)}
-    outcomes = {id_: TaskOutcome(**{k: v for k, v in result["problems"][id_].items() if k in names}) for id_ in ids}
-    return result | summarise_outcomes(outcomes, (), [*map(int, result["pass_at_k"])])
+    has_these_figures = len(ids) == len(result["problems"]) and "trained_on" not in result
+    if has_these_figures:
+        return result
+
+    # A stored problem has further keys, such as `trained_on`.
+    outcome_keys = {field.name for field in fields(TaskOutcome)}
+    outcomes = {}
+    for id_ in ids:
+        stored = result["problems"][id_]
+        outcomes[id_] = TaskOutcome(**{key: value for key, value in stored.items() if key in outcome_keys})
+
+    ks = [int(k) for k in result["pass_at_k"]]
+    return result | summarise_outcomes(outcomes, trained_on=(), ks=ks)
 
 
-def _tell_apart(results: Results, best: str, others: list[str], by_greedy: bool) -> str:
-    differences = {name: comparing.compare_results(results[name], results[best]) for name in others}
-    behind = [name for name, found in differences.items() if found and found.is_clear_gain(by_greedy)]
-    close = [name for name in others if name not in behind]
-    parts = [f"cannot be told apart from {', '.join(close)}"] * bool(close)
-    parts += [f"is better than {', '.join(behind)} by more than chance"] * bool(behind)
-    return f"On these tasks {best} {', and '.join(parts)}." if parts else ""
+def _describe_lead(results: Results, best: str, others: list[str], by_greedy: bool) -> str:
+    """Say which results the best is ahead of by more than chance, and which it is not."""
+    behind = []
+    close = []
+    for name in others:
+        difference = comparing.compare_results(results[name], results[best])
+        if difference and difference.is_clear_gain(by_greedy):
+            behind.append(name)
+        else:
+            close.append(name)
+
+    clauses = []
+    if close:
+        clauses.append(f"cannot be told apart from {', '.join(close)}")
+    if behind:
+        clauses.append(f"is better than {', '.join(behind)} by more than chance")
+    return f"On these tasks {best} {', and '.join(clauses)}." if clauses else ""
 
 
-def _warn_of_unlike(results: Results, files: Mapping[str, Path]) -> Iterator[str]:
-    pairs = product(results.values(), repeat=2)
-    unlike = dict.fromkeys(key for one, other in pairs for key in comparing.list_unlike_settings(one, other))
-    served = {name: one["settings"] for name, one in results.items() if "url" in (one.get("settings") or {})}
-    if settings := [key for key in unlike if key != "form"]:
-        older = [name for name, one in served.items() if not one.get("thinking_tokens")]
-        older = [name for name in older if "max_new_tokens" in unlike and "form" not in unlike]
-        remedy = f" For the default limit, measure {' and '.join(older)} again with --fresh." * bool(older)
-        yield f"Warning: not measured alike. The results differ in {', '.join(settings)}.{remedy}"
+def _list_warnings(results: Results, files: Mapping[str, Path]) -> list[str]:
+    """Warn of each way in which the results were not measured alike."""
+    unlike: list[str] = []
+    for first, second in product(results.values(), repeat=2):
+        unlike += [key for key in comparing.list_unlike_settings(first, second) if key not in unlike]
+    served = {name: result for name, result in results.items() if "url" in (result.get("settings") or {})}
+
+    warnings = []
+    if any(key != "form" for key in unlike):
+        warnings.append(_describe_unlike_settings(unlike, served))
     if "form" in unlike:
-        forms = {name: form for name, result in results.items() if (form := comparing.describe_form(result))}
-        url = next((one["url"] for one in served.values()), None)
-        wanted = "chat" if url else f"{comparing.OWN_ENGINE} (chat)"
-        commands = [_format_command(results[name], files[name], url) for name in forms if forms[name] != wanted]
-        asked = ", ".join(f"{name} by {form}" for name, form in forms.items())
-        yield "\n  ".join([f"Warning: the models got different questions ({asked}). To ask all by chat:", *commands])
+        warnings.append(_describe_unlike_forms(results, files, served))
+    return warnings
 
 
-def _format_command(result: Result, file: Path, url: str | None) -> str:
-    """Return the command that measures a result again by chat. Results of release 0.2 do not record their own."""
-    name, url = result["benchmark"], result["settings"].get("url", url)
-    guess = ["eval", "--benchmark", name] if name in QUESTION_BUILDERS else ["run", "--prompts", f"{name}.jsonl"]
-    words = ["haloforge", "benchmark", *(result.get("command") or guess), "--model", result["model_path"]]
-    words += ["--url", url, "--form", "chat"] if url else ["--set", "generation.project_form=chat"]
-    remark = "  # once that server has the model" if url and "url" not in result["settings"] else ""
-    return shlex.join([*words, "--fresh", "--output", format_path(file)]) + remark
+def _describe_unlike_settings(unlike: list[str], served: Results) -> str:
+    keys = [key for key in unlike if key != "form"]
+    warning = f"Warning: not measured alike. The results differ in {', '.join(keys)}."
+
+    # A served result has `thinking_tokens` only if it was measured with the default limit of a chat.
+    with_other_limit = [name for name, result in served.items() if not result["settings"].get("thinking_tokens")]
+    if with_other_limit and "max_new_tokens" in unlike and "form" not in unlike:
+        warning += f" For the default limit, measure {' and '.join(with_other_limit)} again with --fresh."
+    return warning
+
+
+def _describe_unlike_forms(results: Results, files: Mapping[str, Path], served: Results) -> str:
+    """Say how each model was asked, and give the commands that ask all of them by chat."""
+    forms = {name: comparing.describe_form(result) for name, result in results.items()}
+    known_forms = {name: form for name, form in forms.items() if form}
+    asked = ", ".join(f"{name} by {form}" for name, form in known_forms.items())
+    lines = [f"Warning: the models got different questions ({asked}). To ask all by chat:"]
+
+    # If one model is behind a server, all are to be asked through a server.
+    url = next((result["settings"]["url"] for result in served.values()), None)
+    chat_form = "chat" if url else f"{comparing.OWN_ENGINE} (chat)"
+    for name, form in known_forms.items():
+        if form != chat_form:
+            lines.append(_format_command(results[name], files[name], url))
+    return "\n  ".join(lines)
+
+
+def _format_command(result: Result, file: Path, default_url: str | None) -> str:
+    """Return the command that measures a result again by chat."""
+    name = result["benchmark"]
+    if result.get("command"):
+        subcommand = result["command"]
+    elif name in QUESTION_BUILDERS:  # results of release 0.2 do not record their command, so it is guessed
+        subcommand = ["eval", "--benchmark", name]
+    else:
+        subcommand = ["run", "--prompts", f"{name}.jsonl"]
+
+    url = result["settings"].get("url", default_url)
+    by_chat = ["--url", url, "--form", "chat"] if url else ["--set", "generation.project_form=chat"]
+    words = ["haloforge", "benchmark", *subcommand, "--model", result["model_path"], *by_chat]
+    command = shlex.join([*words, "--fresh", "--output", format_path(file)])
+
+    if url and "url" not in result["settings"]:
+        command += "  # once that server has the model"
+    return command

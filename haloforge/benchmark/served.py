@@ -98,7 +98,9 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
 async def _measure(
     benchmark: Benchmark, client: Client, server: Server, folder: OutputFolder, quiet: bool
 ) -> Measurement:
-    config, before, began = benchmark.config, _read_identity(folder), time.monotonic()
+    config = benchmark.config
+    before = _read_identity(folder)
+    began = time.monotonic()
     wanted = before.get("form", "chat") if server.form == "auto" else server.form
     chat = not wanted.startswith("completion")
     is_generous = chat and "max_new_tokens" not in config.generation.model_fields_set and before.get("generous", True)
@@ -108,6 +110,7 @@ async def _measure(
         log.warning("model.chat_template has no effect with --url, because the server applies its own template")
     if not chat and config.model.chat_template_kwargs:
         log.warning("model.chat_template_kwargs has no effect with --form completion, which uses no chat template")
+
     at_once = server.at_once or (PROVIDER_AT_ONCE if client.address.is_encrypted else 1)
     asked = {id_: build_question(benchmark.name, name_function(task), chat) for id_, task in benchmark.tasks.items()}
     progress = ListenerGroup(*make_terminal_listeners(quiet), ProgressFile(folder.path))
@@ -117,14 +120,19 @@ async def _measure(
         await until_end.enter_async_context(client)
         log.info("asking %s for %s", client.address, client.model)
         served, others = await _identify_model(client)
+
         fills = wanted != "chat" and any(map(find_fillable_gap, benchmark.tasks.values()))
         route = await client.find_infill_route() if fills else None
-        form = ("chat" if chat else "completion") + "+infill" * bool(route)
+        form = "chat" if chat else "completion"
+        if route:
+            form += "+infill"
         if fills:
             fallback = f"{form}: the server cannot fill in the middle with this model"
             log.info("gaps and bodies go to %s", route or fallback)
         if route:  # llama.cpp keeps /infill waiting for as long as it has other requests to batch
-            asked = dict(sorted(asked.items(), key=lambda row: not find_fillable_gap(row[1][0])))
+            gaps = {id_ for id_, (task, _) in asked.items() if find_fillable_gap(task)}
+            asked = {id_: asked[id_] for id_ in sorted(asked, key=lambda id_: id_ not in gaps)}
+
         asking = {"served": served, "form": form, "generous": is_generous, "request": client.fields or None}
         _require_same_run(benchmark, folder, before, asking)
 
@@ -136,7 +144,8 @@ async def _measure(
             raise explain_stop(client.address, Counter(collector.unanswered.values()).most_common(1)[0][0])
         blanks = list_requests(replace(benchmark, samples=0), blank_images(asked))
         blank = await collector.collect(blanks, "white images", "blank_")
-    used = [collector.requests[one.sample.id] for one in verified if one.sample.id in collector.requests]
+
+    used = [collector.requests[answer.sample.id] for answer in verified if answer.sample.id in collector.requests]
     settings = {
         "url": hide_secrets(str(client.address)),
         "served": served,
@@ -163,7 +172,7 @@ def _summarise_requests(
     rows: Sequence[Mapping[str, Any]], verified: Sequence[VerifiedSample], at_once: int
 ) -> dict[str, Any]:
     """Say what happened to the requests that have an answer."""
-    wrong = {one.sample.id for one in verified if not one.result.success}
+    wrong = {answer.sample.id for answer in verified if not answer.result.success}
     return {
         "at_once": max((row["at_once"] for row in rows), default=at_once),
         "answered_by": sorted({row["model"] for row in rows if row.get("model")}),
@@ -181,9 +190,10 @@ async def _identify_model(client: Client) -> tuple[dict[str, Any], list[str]]:
 
     Some servers answer to any name with the model that they have loaded.
     """
-    address, models = client.address, await client.list_models()
+    address = client.address
+    models = await client.list_models()
     found: dict[str, Any] = {"host": "localhost" if address.is_local else address.host, "model": client.model}
-    names = [Path(str(one["id"])).name for one in models]
+    names = [Path(str(model["id"])).name for model in models]
     if len(models) == 1 and models[0].get("owned_by") == "llamacpp":
         found |= {"file": names[0], "bytes": (models[0].get("meta") or {}).get("size")}
     others = [] if any(is_same_model(client.model, name) for name in names) else names[:NAMED_MODELS]
@@ -226,8 +236,12 @@ class _Collector:
     def __init__(
         self, benchmark: Benchmark, asker: Asker, progress: ListenerGroup, at_once: int, until_end: AsyncExitStack
     ) -> None:
-        config, self._tasks, self._path = benchmark.config, benchmark.tasks, benchmark.folder.path
-        self._asker, self._progress, self._at_once = asker, progress, at_once
+        config = benchmark.config
+        self._tasks = benchmark.tasks
+        self._path = benchmark.folder.path
+        self._asker = asker
+        self._progress = progress
+        self._at_once = at_once
         self._judge = until_end.enter_context(closing(make_judge(config)))
         self._cache = until_end.enter_context(closing(self._judge.open_cache()))
         self._log = until_end.enter_context(closing(RowFile(self._path / REQUESTS_FILE)))
@@ -235,18 +249,23 @@ class _Collector:
         self.requests = {row["id"]: row for row in self._log.read()}
         """The last row of REQUESTS_FILE for each sample."""
         self.unanswered: dict[str, str] = {}
-        self.generating, self.verifying = BusyClock(), BusyClock()
+        self.generating = BusyClock()
+        self.verifying = BusyClock()
         self.loading_s: float | None = None
 
     async def collect(self, requests: Iterable[SampleRequest], name: str, prefix: str = "") -> list[VerifiedSample]:
         """The verified answers, as far as the server gives them. Args: name: of the stage. prefix: of its files."""
-        if not (wanted := {request.id: request for request in requests}):
+        wanted = {request.id: request for request in requests}
+        if not wanted:
             return []
+
         rows = RolloutRows(*(RowFile(self._path / f"{prefix}{kind}.jsonl") for kind in ("samples", "verified")))
-        stage, done = Stage(name, total=len(wanted)), {one.sample.id: one for one in rows.select(wanted)}
-        for one in done.values():
-            count_verdict(stage, one.sample, one.result, self._tasks)
-        stage.cached, stage.generated = stage.done, len(wanted.keys() & rows.samples.keys())
+        stage = Stage(name, total=len(wanted))
+        done = {answer.sample.id: answer for answer in rows.select(wanted)}
+        for answer in done.values():
+            count_verdict(stage, answer.sample, answer.result, self._tasks)
+        stage.cached = stage.done
+        stage.generated = len(wanted.keys() & rows.samples.keys())
 
         async def work(request: SampleRequest) -> None:
             sample = rows.samples.get(request.id) or await self._generate(request, rows, stage, prefix)
@@ -259,8 +278,10 @@ class _Collector:
             began = time.monotonic()
             await self._asker.client.load_model(self._asker.is_chat)
             self.loading_s = time.monotonic() - began
+
         with closing(rows), self._progress.during(stage):
-            await run_workers((one for one in wanted.values() if one.id not in done), work, self._at_once)
+            pending = (request for request in wanted.values() if request.id not in done)
+            await run_workers(pending, work, self._at_once)
             for batch in self._list_unscored(wanted, rows):
                 await self._verify(batch, rows, stage)
         return rows.select(wanted)
@@ -291,7 +312,9 @@ class _Collector:
             reply = await self._asker.ask(request)
         stage.in_flight -= 1
         stage.tokens += reply.tokens_out
-        id_, is_answer = prefix + request.id, reply.lacks in (None, *MODELS_FAULTS)
+
+        id_ = prefix + request.id
+        is_answer = reply.lacks in (None, *MODELS_FAULTS)
         row = {"id": id_, **self._describe_reply(reply)}
         self.requests[id_] = row if is_answer else row | {"problem": reply.problem, "reply": reply.text}
         self._log.append(self.requests[id_])
@@ -300,6 +323,7 @@ class _Collector:
                 log.warning("no answer to %s: %s", request.prompt.id, reply.problem)
             self.unanswered[id_] = reply.problem
             return None
+
         ended = "length" if reply.lacks == CUT_OFF else "stop"
         sample = Sample(request.id, request.prompt.id, 0, request.index, reply.text, (), (), ended)
         sample = replace(sample, seed=request.seed, temperature=request.temperature)
@@ -309,7 +333,8 @@ class _Collector:
 
     def _describe_reply(self, reply: Reply) -> dict[str, Any]:
         """Return the reply's costs and faults, and the limit and the parameters that the server has not taken."""
-        quirks, row = self._asker.client.quirks, {name: getattr(reply, name) for name in Cost._fields}
+        quirks = self._asker.client.quirks
+        row = {name: getattr(reply, name) for name in Cost._fields}
         row |= {"at_once": self._at_once, "thinks": reply.has_thought, "model": Path(reply.model).name}
         row["not_taken"] = sorted(quirks.dropped - {"system"})
         if quirks.most_tokens:

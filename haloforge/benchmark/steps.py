@@ -67,7 +67,8 @@ class Steps:
     """
 
     def __init__(self, folder: Path | None = None, quiet: bool = False) -> None:
-        self._file, self._quiet = folder / STEPS_FILE if folder else None, quiet
+        self._file = folder / STEPS_FILE if folder else None
+        self._quiet = quiet
         self.seconds: dict[str, float] = read_json_object(self._file) if self._file and self._file.exists() else {}
         """The duration of each finished step, by name."""
         self.failures: dict[str, str] = {}
@@ -77,7 +78,8 @@ class Steps:
     @contextmanager
     def limit_time(self, limit: Deadline | None) -> Iterator[None]:
         """Fail the steps of this block that have not finished at `limit`. It replaces the limit of an outer block."""
-        outer, self._limit = self._limit, limit
+        outer = self._limit
+        self._limit = limit
         try:
             yield
         finally:
@@ -92,15 +94,18 @@ class Steps:
             return
         if self._limit and self._limit.seconds_left <= 0:
             raise self._fail(name, OUT_OF_TIME)
+
         words = [format_path(word) if isinstance(word, Path) else word for word in arguments]
         if not self._quiet:
             show("", f"# {name}", f"$ haloforge {shlex.join(hide_secrets(words))}")
-        began, timeout = time.monotonic(), _Timeout(self._limit)
+        began = time.monotonic()
+        timeout = _Timeout(self._limit)
         with tempfile.NamedTemporaryFile("r", encoding="utf-8", prefix="haloforge-error-") as error_file:
             code = run_child(
                 [*HALOFORGE, *words], hangs=timeout.enforce, variables={ERROR_FILE_VARIABLE: error_file.name}
             )
             reason = error_file.read()
+
         if code and timeout.is_over:
             raise self._fail(name, OUT_OF_TIME)
         if code in (EXIT_INTERRUPTED, EXIT_TERMINATED):
@@ -110,6 +115,7 @@ class Steps:
             if code == EXIT_BAD_INPUT:
                 error.exit_code = code
             raise error
+
         self.failures.pop(name, None)
         self.seconds[name] = round(time.monotonic() - began, 1)
         self._save()

@@ -18,8 +18,13 @@ from haloforge.run.folders.statistics import (
 from haloforge.run.reports.advice import FEW_HELD_OUT
 from haloforge.run.rollout.paired_gain import Groups, estimate_gain, make_scores, number_groups
 
-BETTER, WORSE, TOO_EARLY, NOT_MEASURED = "Better", "Worse", "Too early to say", "Not measured"
-TOO_FEW, NO_CHANGE, NO_GAIN = "Too few tasks to tell", "No clear change", "No gain"
+BETTER = "Better"
+WORSE = "Worse"
+TOO_EARLY = "Too early to say"
+NOT_MEASURED = "Not measured"
+TOO_FEW = "Too few tasks to tell"
+NO_CHANGE = "No clear change"
+NO_GAIN = "No gain"
 
 
 class Side(NamedTuple):

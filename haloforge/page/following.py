@@ -43,7 +43,8 @@ class FollowedFile:
                 if not line.endswith(b"\n"):
                     return
                 yield self._end, row
-                self._end, self._last_line = self._end + len(line), line
+                self._end = self._end + len(line)
+                self._last_line = line
 
     def read_at(self, offset: int) -> dict[str, Any]:
         with self.path.open("rb") as file:

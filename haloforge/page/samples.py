@@ -68,7 +68,8 @@ class _Sheet:
 
 def select_texts(verdict: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a verdict that the page shows; the whole answer only if it is more than the program."""
-    program, whole = _get_program(verdict), verdict["completion"]
+    program = _get_program(verdict)
+    whole = verdict["completion"]
     shown = {name: verdict.get(name) for name in ("status", "reward", "details", "error", "trust")}
     return {**shown, "program": program, "whole": None if whole.strip() == program.strip() else whole}
 
@@ -99,17 +100,24 @@ class SampleIndex:
 
     def look_for_changes(self) -> bool:
         """Note which files have grown. Returns False if rows that were read are gone, so that a new index is due."""
-        for name in os.listdir(self._folder) if self._folder.is_dir() else ():
+        names = os.listdir(self._folder) if self._folder.is_dir() else []
+        for name in names:
             found = _VERDICTS_FILE.fullmatch(name)
-            if found and (key := (int(found[1]), bool(found[2]), int(found[3] or 0))) not in self._sheets:
+            if not found:
+                continue
+            cycle, held_out, update = found.groups()
+            key = (int(cycle), bool(held_out), int(update or 0))
+            if key not in self._sheets:
                 samples = FollowedFile(self._folder / name.replace("verified", "samples"))
                 self._sheets[key] = _Sheet(*key, samples, FollowedFile(self._folder / name))
+
         for sheet in self._sheets.values():
             stamps = (read_stamp(sheet.samples.path), read_stamp(sheet.verdicts.path))
             if stamps != sheet.stamps:
                 if sheet.by_id and (sheet.samples.is_replaced() or sheet.verdicts.is_replaced()):
                     return False
-                sheet.stamps, sheet.unread = stamps, True
+                sheet.stamps = stamps
+                sheet.unread = True
         return True
 
     def read_until(self, count: int) -> None:
@@ -168,7 +176,8 @@ class SampleIndex:
         """Note each new sample in the sheet, and yield its id."""
         for offset, row in sheet.samples.read_new():
             number = self.tasks.find_number(row, sheet.held_out, (sheet.samples, offset))
-            few_shot, cut_off = bool(row.get("bare_prompt_token_ids")), row["finish_reason"] != "stop"
+            few_shot = bool(row.get("bare_prompt_token_ids"))
+            cut_off = row["finish_reason"] != "stop"
             name = row["id"].rpartition("/")[2] + (f" after update {sheet.update}" if sheet.update else "")
             sheet.by_id[row["id"]] = (number, name, row["temperature"], few_shot, cut_off)
             yield row["id"]

@@ -29,19 +29,29 @@ from haloforge.run.reports.report import describe_references
 
 
 def summarise_run(statistics: Statistics, config: dict[str, Any], samples: SampleIndex) -> dict[str, Any]:
+    """Return what the page's script shows above the samples: the finding, the curves and the changed settings."""
     cycles = statistics["cycles"]
-    measured = sorted({entry["cycle"] for entry in (*cycles, *statistics["checkpoints"]) if entry.get("eval")})
-    sets = curves.list_held_out_curves(statistics)
-    by_set = {name: judge_run(statistics, samples, name) for name in sets if any(measured) and len(sets) > 1}
+    entries = (*cycles, *statistics["checkpoints"])
+    measured_cycles = sorted({entry["cycle"] for entry in entries if entry.get("eval")})
+    curves_by_set = curves.list_held_out_curves(statistics)
+
+    # The run's own finding speaks for a single set, and cycle 0 alone leaves nothing to compare.
+    findings_by_set = {}
+    if len(curves_by_set) > 1 and any(cycle > 0 for cycle in measured_cycles):
+        for name in curves_by_set:
+            finding = judge_run(statistics, samples, name)
+            if finding.sides:
+                findings_by_set[name] = f"{finding.word}: {finding.reason}"
+
     changed = select_shown_settings(find_changed_values(RaftConfig, config))
     return {
-        "about": " · ".join(filter(None, _list_facts(statistics, config))),
+        "about": " · ".join(_list_facts(statistics, config)),
         "finding": asdict(judge_run(statistics, samples)),
-        "notes": [*_list_notes(statistics)],
-        "measured": measured,
+        "notes": list(_list_notes(statistics)),
+        "measured": measured_cycles,
         "shows_rewards": has_reward_function(statistics),
-        "held_out": [{"name": name, "curves": of_set} for name, of_set in sets.items()],
-        "by_set": {name: f"{found.word}: {found.reason}" for name, found in by_set.items() if found.sides},
+        "held_out": [{"name": name, "curves": of_set} for name, of_set in curves_by_set.items()],
+        "by_set": findings_by_set,
         "validation": curves.list_validation_curve(statistics),
         "training": curves.list_training_curves(cycles),
         "times": curves.list_times(cycles),
@@ -51,8 +61,12 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
 
 def list_criteria(statistics: Statistics) -> set[str]:
     """Return the criteria for solving a task that the run has recorded so far: passed, compiled, mixed."""
-    parts: list[Any] = [part for entry in statistics["cycles"] for part in (entry, *entry.get("eval", {}).values())]
-    return {part["criterion"] for part in parts if "criterion" in part}
+    # A cycle records one for its training samples, and one for each held-out set.
+    measurements: list[Any] = []
+    for entry in statistics["cycles"]:
+        measurements.append(entry)
+        measurements += entry.get("eval", {}).values()
+    return {measurement["criterion"] for measurement in measurements if "criterion" in measurement}
 
 
 def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | None = None) -> Finding:
@@ -71,15 +85,23 @@ def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | 
         reason = f"the selected model is tested when the run ends. {_describe_validation(statistics)}"
         return Finding(TOO_EARLY, reason.strip())
 
-    # Without excerpts, a folder does not tell which set a task is in.
+    # Without excerpts, a folder does not tell which set a task is in. No set is named then, so all tasks count.
     selecting_set = get_split(statistics)["validation_set"]
-    knows_sets = all(task.group != HELD_OUT_GROUP for task in samples.tasks.rows) and bool(samples.tasks.rows)
-    test_sets = [name for name in start["eval"] if name != selecting_set and knows_sets]
-    sets = [held_out_set] if held_out_set else test_sets
+    tasks = samples.tasks.rows
+    knows_sets = bool(tasks) and all(task.group != HELD_OUT_GROUP for task in tasks)
+    if held_out_set:
+        sets = [held_out_set]
+    elif knows_sets:
+        sets = [name for name in start["eval"] if name != selecting_set]
+    else:
+        sets = []
 
     before = Side(statistics, samples, Checkpoint(0), "at the start")
-    finding = compare_sides(before, Side(statistics, samples, best, best.moment), sets)
-    if finding.sides and selecting_set and (not sets or selecting_set in sets):
+    after = Side(statistics, samples, best, best.moment)
+    finding = compare_sides(before, after, sets)
+
+    counts_selecting_set = selecting_set and (not sets or selecting_set in sets)
+    if finding.sides and counts_selecting_set:
         return replace(finding, reason=f"{finding.reason} These tasks selected the model, so the figure flatters.")
     return finding
 
@@ -88,31 +110,54 @@ def _describe_validation(statistics: Statistics) -> str:
     """Give the validation rate of the selected checkpoint, or of the newest if the start point is selected."""
     best = get_best(statistics)
     start = find_checkpoint_entry(statistics, Checkpoint(0))
-    entry = find_checkpoint_entry(statistics, best) if best.cycle else next(reversed(statistics["checkpoints"]), None)
-    if not (start and entry and "validation" in start and "validation" in entry):
+    newest = next(reversed(statistics["checkpoints"]), None)
+    shown = find_checkpoint_entry(statistics, best) if best.cycle else newest
+    if not start or "validation" not in start:
         return ""
-    moment = get_checkpoint(entry).moment
+    if not shown or "validation" not in shown:
+        return ""
+
+    before = start["validation"]
+    after = shown["validation"]
+    moment = get_checkpoint(shown).moment
     if has_reward_function(statistics):
-        return f"The mean reward in validation is {entry['validation']:.3f} {moment}, {start['validation']:.3f} before."
-    return f"Of the validation tasks, {entry['validation']:.0%} are solved {moment}, {start['validation']:.0%} before."
+        return f"The mean reward in validation is {after:.3f} {moment}, {before:.3f} before."
+    return f"Of the validation tasks, {after:.0%} are solved {moment}, {before:.0%} before."
 
 
-def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str | None]:
+def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str]:
+    """Yield the parts of the line below the run's name: its model, its progress, and whose control it is."""
+    model = config.get("model", {}).get("name") or config.get("sft_checkpoint")
+    if model:
+        yield model
+
     raft = config.get("raft", {})
-    yield config.get("model", {}).get("name") or config.get("sft_checkpoint")
-    done = sum(1 for entry in statistics["cycles"] if entry["cycle"] and entry.get("complete"))
-    if planned := raft.get("num_cycles") or statistics["run"].get("num_cycles"):
-        yield f"{done} of {planned} cycle{'s' * (planned > 1)} complete"
+    planned = raft.get("num_cycles") or statistics["run"].get("num_cycles")
+    # Cycle 0 only measures the start point.
+    done = sum(1 for entry in statistics["cycles"] if entry["cycle"] > 0 and entry.get("complete"))
+    if planned:
+        yield f"{done} of {_format_cycles(planned)} complete"
     elif done:
-        yield f"{done} cycle{'s' * (done > 1)} complete"
+        yield f"{_format_cycles(done)} complete"
+
     if raft.get("control_of"):
         yield f"the control of {raft['control_of']}"
 
 
+def _format_cycles(count: int) -> str:
+    return f"{count} cycles" if count > 1 else f"{count} cycle"
+
+
 def _list_notes(statistics: Statistics) -> Iterator[str]:
-    if rollbacks := len(statistics["rollbacks"]):
-        yield f"The run went back to its best checkpoint {'once' if rollbacks == 1 else f'{rollbacks} times'}."
-    if any("references" in entry for entry in statistics["cycles"]) and statistics["best_cycle"] is not None:
+    """Yield what a reader must know in order to read the curves rightly."""
+    rollbacks = len(statistics["rollbacks"])
+    if rollbacks:
+        how_often = "once" if rollbacks == 1 else f"{rollbacks} times"
+        yield f"The run went back to its best checkpoint {how_often}."
+
+    trained_on_references = any("references" in entry for entry in statistics["cycles"])
+    if trained_on_references and statistics["best_cycle"] is not None:
         yield f"{describe_references(statistics).capitalize()}."
+
     if list_criteria(statistics) - {"passed", REWARD}:
         yield "A task without tests counts as solved when its program compiles."

@@ -10,7 +10,8 @@ from haloforge.page.following import FollowedFile
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 
 TITLE_CHARACTERS = 120
-TRAINING_GROUP, HELD_OUT_GROUP = "training", "held out"
+TRAINING_GROUP = "training"
+HELD_OUT_GROUP = "held out"
 
 
 class TaskRow(NamedTuple):
@@ -58,7 +59,8 @@ class TaskIndex:
         return {name: row[name] for name in ("prompt", "cases", "case_count", "parts") if name in row}
 
     def _add(self, id_: str, group: str, row: dict[str, Any], place: tuple[FollowedFile, int]) -> None:
-        held_out, prompt = group != TRAINING_GROUP, row["prompt"]
+        held_out = group != TRAINING_GROUP
+        prompt = row["prompt"]
         title = " ".join(prompt.strip()[:TITLE_CHARACTERS].split())
         about = (row.get("kind", ""), row.get("language", ""), row.get("has_checks"))
         self._numbers[id_, held_out] = len(self.rows)

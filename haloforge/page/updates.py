@@ -10,7 +10,8 @@ from haloforge.page.findings import TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.watched import WatchedRun
 from haloforge.run.reports.report import choose_comparable
 
-FIRST_SAMPLES, MOST_SAMPLES = 1000, 20_000
+FIRST_SAMPLES = 1000
+MOST_SAMPLES = 20_000
 """Samples per update. The first is small, so that the page shows at once; the browser asks until it has all."""
 
 

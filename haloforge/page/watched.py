@@ -56,7 +56,8 @@ class WatchedRun:
     """The state of a run folder at the last `refresh`. Not thread-safe."""
 
     def __init__(self, folder: Path, name: str) -> None:
-        self.folder, self.name = folder, name
+        self.folder = folder
+        self.name = name
         self.reading = 0
         """Counts how often the folder was read from its beginning; numbers of samples and tasks hold within one."""
         self.edition = 0

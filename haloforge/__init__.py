@@ -40,7 +40,10 @@ _LAZY_NAMES = {
 
 def __getattr__(name: str) -> Any:
     if name == "__all__":  # the package `verifiers` looks here for the taskset, which needs that package
-        return [*_PUBLIC_NAMES, *["CodeTaskset"] * ("verifiers.v1" in sys.modules)]
+        names = list(_PUBLIC_NAMES)
+        if "verifiers.v1" in sys.modules:
+            names.append("CodeTaskset")
+        return names
     if name not in _LAZY_NAMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(importlib.import_module(f"haloforge.{_LAZY_NAMES[name]}"), name)

@@ -51,7 +51,8 @@ def train_raft(
         BadInput: a setting, a task or a tool is wrong or missing. Nothing has been started.
         RunStopped: the run has ended itself. What it has sampled and trained is in its folder.
     """
-    deadline, given = parse_deadline(None, hours), Settings(RaftConfig, config, settings)
+    deadline = parse_deadline(None, hours)
+    given = Settings(RaftConfig, config, settings)
     output = paths.resolve_output(given.resolve_alone().output_dir)
     given.add_tasks("prompts", tasks, output)
     given.add_tasks("evaluation.prompts", eval_tasks, output)
@@ -79,7 +80,8 @@ def train_sft(
     """
     from haloforge.jobs.sft import find_checkpoint
 
-    deadline, given = parse_deadline(None, hours), Settings(SftConfig, config, settings)
+    deadline = parse_deadline(None, hours)
+    given = Settings(SftConfig, config, settings)
     checkpoint = find_checkpoint(os.fspath(resume), fresh) if resume else None
     if checkpoint:
         given.values.setdefault("output_dir", str(checkpoint.parent))
@@ -116,7 +118,9 @@ def evaluate_model(
         raise BadInput("request is for a server: name one with url, or leave it out")
     if samples < 0:
         raise BadInput(f"samples is {samples}; expected 0 or more")
-    given, tasks = Settings(RaftConfig, config, settings), list(tasks) if isinstance(tasks, Iterator) else tasks
+    given = Settings(RaftConfig, config, settings)
+    if isinstance(tasks, Iterator):  # the rows are read twice: for their name, and for their file
+        tasks = list(tasks)
     name = name_model(model)
     file = paths.resolve_output(os.fspath(output or f"results/{name}-{name_tasks(tasks)}.json"))
     given.add_tasks("prompts", tasks, file)
@@ -154,7 +158,8 @@ def export_model(
         tasks: what the exported model is measured with. None: a run's held-out tasks.
         check: measure the exported model.
     """
-    given, name = Settings(RaftConfig, config, settings), name_model(model)
+    given = Settings(RaftConfig, config, settings)
+    name = name_model(model)
     folder = paths.resolve_output(os.fspath(output or f"exports/{name}-{format}"))
     given.add_tasks("prompts", tasks, folder)
     given.add_verifier(verifier, folder)

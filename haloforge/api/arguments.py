@@ -59,7 +59,8 @@ class Settings(Generic[ConfigT]):
     """A config file, and the values that override it."""
 
     def __init__(self, kind: type[ConfigT], config: Config, keywords: Mapping[str, Any]) -> None:
-        self._kind, self._file = kind, os.fspath(config) if isinstance(config, str | os.PathLike) else None
+        self._kind = kind
+        self._file = os.fspath(config) if isinstance(config, str | os.PathLike) else None
         if isinstance(config, BaseModel):
             config = config.model_dump(mode="json", exclude_unset=True)
         if not (config is None or self._file or isinstance(config, Mapping)):
@@ -161,7 +162,7 @@ def _write_tasks(tasks: Any, output: Path) -> Path:
 def _locate_files(value: Any, output: Path) -> Any:
     """Make the paths in a field absolute. An image that a Dataset holds as bytes becomes a file."""
     if isinstance(value, list):
-        return [_locate_files(one, output) for one in value]
+        return [_locate_files(element, output) for element in value]
     if isinstance(value, dict) and isinstance(value.get("bytes"), bytes):
         file = _make_inputs_folder(output) / hashlib.sha256(value["bytes"]).hexdigest()[:32]
         with stop_on_write_error(file):
@@ -205,9 +206,9 @@ def _read_constructor_arguments(verifier: Verifier) -> dict[str, Any]:
 
 def _convert_paths(value: Any) -> Any:
     if isinstance(value, Mapping):
-        return {key: _convert_paths(one) for key, one in value.items()}
+        return {key: _convert_paths(inner) for key, inner in value.items()}
     if isinstance(value, list | tuple):
-        return [_convert_paths(one) for one in value]
+        return [_convert_paths(element) for element in value]
     return os.fspath(value) if isinstance(value, os.PathLike) else value
 
 

@@ -24,7 +24,8 @@ from haloforge.progress.terminal import exit_on_error
 
 _Result = TypeVar("_Result")
 
-CALL_FILE, OUTCOME_FILE = "call", "outcome"
+CALL_FILE = "call"
+OUTCOME_FILE = "outcome"
 STOP_S = 30.0
 """An interrupted child has this long to end cleanly before it is killed."""
 LAST_OUTPUT_S = 2.0

@@ -14,11 +14,22 @@ from haloforge.judge.verifiers import VERIFIERS
 MAX_TEXT_BYTES = 2**20
 """The size limit of code, of tests, and of a prompt."""
 INPUT_KEYS = (
-    *("model.name", "sft_checkpoint", "prompts", "evaluation.prompts", "generation.few_shot"),
-    *("raft.control_of", "raft.teacher_answers", "replay.file"),
+    "model.name",
+    "sft_checkpoint",
+    "prompts",
+    "evaluation.prompts",
+    "generation.few_shot",
+    "raft.control_of",
+    "raft.teacher_answers",
+    "replay.file",
 )
 USER_KEYS = (
-    *("allow_weak", "cluster.address", "hardware.env", "verifier.args", "verifier.mounts", "verifier.stages"),
+    "allow_weak",
+    "cluster.address",
+    "hardware.env",
+    "verifier.args",
+    "verifier.mounts",
+    "verifier.stages",
     "model.trust_remote_code",
 )
 """Settings that run code outside the sandbox, open it, or reach other machines."""
@@ -74,8 +85,10 @@ def require_bounded_run(resolved: ResolvedConfig[RaftConfig], allow_weak: bool) 
     resolve_run_folder(resolved.config.output_dir)
     for key, value in schema.find_changed_values(RaftConfig, resolved.config.model_dump(mode="json")).items():
         if key in INPUT_KEYS:
-            for name in value.values() if isinstance(value, dict) else [value]:
+            names = value.values() if isinstance(value, dict) else [value]
+            for name in names:
                 _require_input_inside(name)
+
         reaches_out = key in USER_KEYS or (key in ALLOWED_VALUES and value not in ALLOWED_VALUES[key])
         if reaches_out and not _is_shipped(resolved, key) and not (key == "allow_weak" and allow_weak):
             raise BadInput(

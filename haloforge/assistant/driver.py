@@ -98,7 +98,8 @@ def _require_free(folder: Path) -> None:
 
 
 def _run_dry(resolved: ResolvedConfig[RaftConfig]) -> Reply:
-    plan, warnings = io.StringIO(), io.StringIO()
+    plan = io.StringIO()
+    warnings = io.StringIO()
     handler = logging.StreamHandler(warnings)
     log.addHandler(handler)
     try:

@@ -94,7 +94,8 @@ def _find_write_time(file: Path) -> float:
 
 def select_page(rows: Iterable[RowT], page: int, describe: Callable[[RowT], Reply]) -> Reply:
     """One page of the rows, from 1; the others are only counted. Raises BadInput behind the last."""
-    shown, total = [], 0
+    shown = []
+    total = 0
     for total, row in enumerate(rows, start=1):
         if (total - 1) // PAGE_ROWS + 1 == page:
             shown.append(describe(row))

@@ -48,7 +48,9 @@ class Tools:
     """Hands each call to a worker."""
 
     def __init__(self, fixed: Mapping[str, Task], collection: Path | None, timeout_s: float, allow_weak: bool):
-        self._fixed, self._collection, self._allow_weak = fixed, collection, allow_weak
+        self._fixed = fixed
+        self._collection = collection
+        self._allow_weak = allow_weak
         self._judges = Workers(min(MAX_JUDGES, count_cpus()), timeout_s)
         self._readers = Workers(2, timeout_s)  # their own, so that `stop` waits for no verdict
         # Once its starter has ended, a run is no descendant of the server, all of which some clients kill.

@@ -61,7 +61,8 @@ class Workers:
 
     def __init__(self, count: int, timeout_s: float, reuse: bool = True) -> None:
         self._turns = asyncio.Semaphore(count)
-        self._timeout_s, self._reuse = timeout_s, reuse
+        self._timeout_s = timeout_s
+        self._reuse = reuse
         self._idle: list[_Worker] = []
 
     async def run(self, function: Callable[..., Reply], *arguments: Any) -> Reply:

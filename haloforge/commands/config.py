@@ -32,7 +32,10 @@ def show(
     """Print every value that a run would have here, and where it comes from."""
     with exit_on_error():
         typed = dict(schema.parse_setting(text) for text in set_ or [])
-        kind = choose_schema(for_, {*typed, *(schema.read_layer(schema.find_config(config)).values if config else ())})
+        keys = set(typed)
+        if config:
+            keys.update(schema.read_layer(schema.find_config(config)).values)
+        kind = choose_schema(for_, keys)
         for line in schema.format_config(output.resolve_config(kind, config, typed)):
             print(line)
 

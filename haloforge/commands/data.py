@@ -330,16 +330,21 @@ def answer(
     from haloforge.judge.tasks.prompts import read_prompts
 
     with exit_on_error(debug, quiet):
-        bad, judge = BadRows(skip_bad), Judge()
-        path, left_out = paths.find_input(file, "prompts"), Counter[str]()
+        bad = BadRows(skip_bad)
+        judge = Judge()
+        path = paths.find_input(file, "prompts")
+        left_out = Counter[str]()
+
         apart = [paths.find_input(name, "held-out tasks") for name in held_out or ()]
-        apart = apart or [one for name in ("heldout.jsonl", "validation.jsonl") for one in path.parent.glob(name)]
-        measured = [task for one in apart for task in read_prompts(one, "allow", bad=bad)]
+        if not apart:
+            apart = [beside for name in ("heldout.jsonl", "validation.jsonl") for beside in path.parent.glob(name)]
+        measured = [task for task_file in apart for task in read_prompts(task_file, "allow", bad=bad)]
         tasks = choose_tasks(read_prompts(path, "allow", bad=bad), measured, left_out)[:limit]
         refused = judge.check(tasks, bad)
         tasks = [task for task in tasks if task.id not in refused]
         if not tasks:
             raise BadInput(f"a teacher can be asked about no task of {file}: {'; '.join(left_out)}")
+
         deadline = parse_deadline(None, hours)
         spent = Spent(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens, deadline=deadline)
         service = find_teacher(backend, model, url)

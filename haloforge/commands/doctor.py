@@ -41,10 +41,12 @@ def doctor(
             print(f"missing   {line}")
     for line in isolation.NOT_HELD.get(level, ()):
         print(f"not held  {line}")
+
     found = list(run_other_checks(hub))
     print("", *format_checks(found), "", sep="\n")
     problems = sum(not check.good for check in found)
-    print(f"{problems} problem{'' if problems == 1 else 's'} found" if problems else "no other problem found")
+    noun = "problem" if problems == 1 else "problems"
+    print(f"{problems} {noun} found" if problems else "no other problem found")
     raise typer.Exit(EXIT_DONE if level else EXIT_BAD_INPUT)
 
 

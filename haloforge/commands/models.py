@@ -39,11 +39,16 @@ def list_(
         rows: list[tuple[str, ...]] = [("model", "hub id", "weights", "GPU", "documented", "tested", "licence", "here")]
         limits: dict[str, list[str]] = {}
         for model in _select_models(family):
-            found, reason = fit.assess_model(model, machine), fit.explain_unusable(model)
+            found = fit.assess_model(model, machine)
+            reason = fit.explain_unusable(model)
             uses = [use for use in ("raft", "sft", "sample") if found and use in found.uses]
+
             support = None if reason else model.support
-            if lacking := support and support.list_limits():
+            tested = "yes" if support else "no"
+            if support and (lacking := support.list_limits()):
+                tested = "limits"
                 limits[name_architecture(model.config)] = lacking
+
             rows.append(
                 (
                     model.name,
@@ -51,11 +56,12 @@ def list_(
                     f"{model.shape.weights / 1e9:.2f} B" if model.shape else "",
                     f"{found.least_gpu / GIB:.0f} GiB" if found and not reason else "",
                     f"{model.documented_gb:g} GB" if model.documented_gb else "",
-                    "limits" if lacking else "yes" if support else "no",
+                    tested,
                     _describe_licence(model),
                     reason or ", ".join(uses) or "too large",
                 )
             )
+
         show(*format_columns(rows), "", *LEGEND)
         for name, lacking in limits.items():
             show(f"limits of {name}: {'; '.join(lacking)}")
@@ -106,17 +112,20 @@ def recommend(
     """Name the models that suit this machine, for each use."""
     with exit_on_error():
         machine = _describe_machine(gpu)
-        where = ", ".join(f"{one.name}, {one.free_bytes / GIB:.1f} GiB free" for one in machine.gpus)
+        where = ", ".join(f"{device.name}, {device.free_bytes / GIB:.1f} GiB free" for device in machine.gpus)
         show(where or f"no GPU; {machine.ram / GIB:.1f} GiB of RAM are free")
         if not machine.gpus:
             show(f"on a processor, models of more than {fit.MAX_CPU_WEIGHTS / 1e9:g} billion weights would take days")
+
         known = list_models()
         chosen = {use: fit.recommend_models(known, machine, use, any_licence=any_licence) for use in fit.MODEL_USES}
         for use, words in fit.MODEL_USES.items():
             models = chosen[use]
             show("", f"to {words}:" if models else f"to {words}: none that the registry knows")
             rows = [(f"  {model.name}", model.id or "", _describe_licence(model)) for model in models]
-            show(*format_columns(rows) if rows else ())
+            lines = format_columns(rows) if rows else []
+            show(*lines)
+
         for model in chosen["raft"][:1]:
             show("", f"haloforge models download {model.name}")
             show(f"then, with your task file as FILE: haloforge raft train --model {model.id} --tasks FILE")

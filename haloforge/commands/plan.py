@@ -92,7 +92,8 @@ def describe_plan(
     config = fit_answer_length(config)
     model_dir, longest_prompt, sizes = _read_inputs(config)
     machine = measure_hardware(gpus, config.placement.mode)
-    gpus, free = machine.gpus, machine.ram
+    gpus = machine.gpus
+    free = machine.ram
     sizing = machine.size_run(config, model_dir, longest_prompt, sizes)
     warnings: list[str] = []
     facts = {
@@ -109,11 +110,13 @@ def describe_plan(
         "next_machine": None,
         "warnings": warnings,
     }
+
     try:
         shared = sizing.plan()
     except NotEnoughMemory as e:
         memory = list_memory_parts(sizing.need, sizing.need.cache)
         return {"fits": False, "problem": str(e), "placement": None, "memory": memory, **facts}
+
     cache = compute_cache_bytes(sizing, shared, free)
     if shared.mode == "cpu" and sizing.need.engine_bytes_without_cache + cache + sizing.need.trainer > free:
         warnings.append(
@@ -130,6 +133,7 @@ def describe_plan(
         )
     if waste := sizing.explain_small_batch():
         warnings.append(waste)
+
     room = MachineRoom(gpus, cpus or count_cpus(), free)
     facts["machines"] = count_parts(sizing, shared, [room] * machines)
     facts["next_machine"] = count_parts(sizing, shared, [room] * (machines + 1))[-1]
@@ -213,8 +217,11 @@ def format_plan(planned: dict[str, Any]) -> list[str]:
         lines += [f"placement: {planned['placement']}", f"requests in flight: {planned['requests_in_flight']}"]
         lines += [f"machine {n}: {_format_counts(parts)}" for n, parts in enumerate(planned["machines"], 1)]
         lines.append(f"one more such machine: {_format_counts(planned['next_machine'])}")
+
     rows = [tuple(part[name] for name in PART_FIELDS) for part in planned["memory"]]
-    rows.append(("together", sum(row[1] for row in rows), sum(row[2] for row in rows), "GiB"))
+    engine_total = sum(engine for _, engine, _, _ in rows)
+    trainer_total = sum(trainer for _, _, trainer, _ in rows)
+    rows.append(("together", engine_total, trainer_total, "GiB"))
     lines.append(f"{'':12}{'engine':>8}{'trainer':>9}")
     for name, *sizes, note in rows:
         engine, trainer = (_format_gib(size) if size else "–" for size in sizes)

@@ -43,7 +43,12 @@ class BareClusterOption(TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         after = dict(zip(args, [*args[1:], ""], strict=False))
         if "--cluster" in after and not re.fullmatch(rf"{LOCAL_CLUSTER}|\S+:\d+", after["--cluster"]):
-            args = [word for arg in args for word in ([arg, LOCAL_CLUSTER] if arg == "--cluster" else [arg])]
+            completed = []
+            for word in args:
+                completed.append(word)
+                if word == "--cluster":
+                    completed.append(LOCAL_CLUSTER)
+            args = completed
         return super().parse_args(ctx, args)
 
 
@@ -176,7 +181,8 @@ def format_verdict(name: str, result: VerifyResult) -> Iterable[str]:
     from haloforge.judge.verifiers.base import make_printable
 
     reward = "" if result.reward is None else f", reward {result.reward:g}"
-    reward += " of 1 (partial credit, for training)" * (not result.success and bool(result.reward))
+    if result.reward and not result.success:
+        reward += " of 1 (partial credit, for training)"
     known = ", from the cache" if result.cached else ""
     sandbox = "in the sandbox" if result.level == "ns" else f"in a weaker sandbox, {result.level}"
     ran = f"{result.cpu_s:.2f} s of CPU time {sandbox}" if result.level else "not run"
@@ -218,16 +224,18 @@ def list_verifiers(cluster: Cluster = None, debug: Debug = False) -> None:
 
             show(f"this machine: {sandbox.level()}")
             for name in VERIFIERS:  # some take seconds, so each is shown as soon as it is known
-                tests = run_self_test([name])[1]
+                _, tests = run_self_test([name])
                 show(*format_rows(tests))
                 found += tests
         else:
             from haloforge.actors.cluster_verifiers import run_self_tests
 
             for number, (node, level, tests) in enumerate(asyncio.run(run_self_tests(cluster))):
-                show(*([""] if number else []), *format_node(node, level, tests))
+                if number:
+                    show("")
+                show(*format_node(node, level, tests))
                 found += tests
-        raise typer.Exit(EXIT_FAILURES if any(one.works is False for one in found) else EXIT_DONE)
+        raise typer.Exit(EXIT_FAILURES if any(test.works is False for test in found) else EXIT_DONE)
 
 
 def format_node(node: str, level: str, tests: Iterable[SelfTestResult]) -> Iterable[str]:
@@ -238,10 +246,11 @@ def format_node(node: str, level: str, tests: Iterable[SelfTestResult]) -> Itera
 def format_rows(tests: Iterable[SelfTestResult]) -> Iterable[str]:
     """A line for each verifier and language, and one for its tools."""
     last = ""
-    for one in tests:
-        tools = ", ".join(version or f"no {tool}" for tool, version in one.tools.items())
-        how = {True: "works: ", False: "FAILED: ", None: ""}[one.works]
-        name, last = one.verifier if one.verifier != last else "", one.verifier
-        yield f"{name:<10} {one.language:<11} {how}{one.details}"
+    for test in tests:
+        tools = ", ".join(version or f"no {tool}" for tool, version in test.tools.items())
+        how = {True: "works: ", False: "FAILED: ", None: ""}[test.works]
+        name = test.verifier if test.verifier != last else ""
+        last = test.verifier
+        yield f"{name:<10} {test.language:<11} {how}{test.details}"
         if tools:
             yield f"{'':<10} {'':<11} {tools}"

@@ -123,10 +123,12 @@ def prepare_job(
         tasks = read_prompts(paths.find_input(prompts, "prompts"), keep_unread=unread, bad=rows) if prompts else ()
         answers = read_answers(path, tasks, bad.append, keep_unread=unread)
         if bad and not skip_bad:
-            rows.settle({f"{path}, {row.place}": row.reason for row in (bad if answers else bad[:1])})
+            reported = bad if answers else bad[:1]
+            rows.settle({f"{path}, {row.place}": row.reason for row in reported})
         if not answers and not bad:
             raise BadInput(f'{path} has no answers; each row must have "code" or "completion"')
         _require_tests(judge, answers, path, bool(prompts))
+
     unfit = _find_unfit(judge, answers)
     of_tasks = {bad.reason: bad for bad in reversed(unfit)}  # answers to one task have one reason
     if len(of_tasks) > 1 and not skip_bad:
@@ -139,10 +141,11 @@ def prepare_job(
         more = f" (and {len(unfit) - 1} more)" if len(unfit) > 1 else ""
         where = f"{path}, {first.place}, " if path else ""
         raise BadInput(f"{where}answer {first.id!r}{more}: {first.reason}; {SKIP_BAD_HINT}")
+
     bad += unfit
-    left_out = {one.id for one in unfit}
-    answers = [a for a in answers if a.id not in left_out]
-    languages = judge.list_languages([a.task for a in answers])
+    left_out = {answer.id for answer in unfit}
+    answers = [answer for answer in answers if answer.id not in left_out]
+    languages = judge.list_languages([answer.task for answer in answers])
     if cluster is None:
         judge.verifier.prepare(languages)
     return VerifyJob(kind, settings, judge, answers, bad, languages, cluster)
@@ -181,9 +184,11 @@ def _read_source(name: str, language: str | None, checks: TypedChecks) -> RowAns
         raise BadInput(
             f"--language is {language!r}, which haloforge does not know; docs/reference/languages.md lists them"
         )
+
     suffix = ""
     if name == "-":
-        content, name = sys.stdin.buffer.read(), "standard input"
+        content = sys.stdin.buffer.read()
+        name = "standard input"
     else:
         path = paths.find_input(name, "source file")
         try:
@@ -196,6 +201,7 @@ def _read_source(name: str, language: str | None, checks: TypedChecks) -> RowAns
             raise BadInput(
                 f"{path}: no language is known for files named .{suffix}; add --language, or --input for a JSONL file"
             )
+
     text = open_notebook(content.decode(detect_encoding(content[:8]), "replace").removeprefix("\ufeff"))
     if not checks:
         return RowAnswer(text, Task(name, "", language), suffix not in _PROSE and not has_fences(text), name)

@@ -223,7 +223,8 @@ class RootBlock(Block):
 
     @model_validator(mode="after")
     def _ranks_train_adapters(self) -> Self:
-        training, method = self.training, self.method
+        training = self.training
+        method = self.method
         if training.ranks > 1 and method not in ADAPTER_METHODS:
             raise ValueError(f"training.ranks above 1 needs an adapter, and method {method} has none")
         if training.shard and training.ranks == 1:

@@ -28,7 +28,8 @@ def rename_former_keys(settings: Mapping[str, Any]) -> dict[str, Any]:
     """A copy of nested settings in which every former key has its current name."""
     renamed = {name: dict(value) if isinstance(value, dict) else value for name, value in settings.items()}
     for former, current in FORMER_KEYS.items():
-        (old_block, _, old_key), (new_block, _, new_key) = former.rpartition("."), current.rpartition(".")
+        old_block, _, old_key = former.rpartition(".")
+        new_block, _, new_key = current.rpartition(".")
         source = renamed.get(old_block) if old_block else renamed
         if isinstance(source, dict) and old_key in source:
             target = renamed.setdefault(new_block, {}) if new_block else renamed

@@ -140,7 +140,8 @@ def read_environment(known: Collection[str], environ: Mapping[str, str]) -> dict
 
 def _model(environ: Mapping[str, str]) -> str | None:
     """`llama3.2` of size 1b as its hub id; a hub id or a folder as it is."""
-    name, size = environ.get("LLAMA_MODEL", ""), environ.get("LLAMA_MODEL_SIZE", "")
+    name = environ.get("LLAMA_MODEL", "")
+    size = environ.get("LLAMA_MODEL_SIZE", "")
     if (numbered := re.fullmatch(r"llama-?(3\.\d)", name.lower())) and size:
         variant = "" if environ.get("LLAMA_MODEL_VARIANT", "").lower() == "base" else "-Instruct"
         return f"meta-llama/Llama-{numbered[1]}-{size.upper()}{variant}"

@@ -457,8 +457,15 @@ IDENTITY_KEYS = (
 )
 """Blocks that make a run what it is: one that differs from the run folder's is refused."""
 ENGINE_ONLY_KEYS = (
-    *("batch_size", "engines", "tensor_parallel", "threads", "kv_cache_gib", "max_num_batched_tokens"),
-    *("attention_backend", "enforce_eager", "safetensors_load_strategy"),
+    "batch_size",
+    "engines",
+    "tensor_parallel",
+    "threads",
+    "kv_cache_gib",
+    "max_num_batched_tokens",
+    "attention_backend",
+    "enforce_eager",
+    "safetensors_load_strategy",
 )
 CHANGEABLE_KEYS = (
     ("raft", "num_cycles"),

@@ -96,25 +96,29 @@ def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfi
     known = list_keys(kind)
     for layer in layers:
         for path, value in translate_keys(known, layer.source, _unify_names(layer)).items():
-            if (path, value) == CUSTOM_TYPE and set(":.") & set(str(_verifier_type(data))):
+            if (path, value) == (TYPE_KEY, CUSTOM_TYPE) and set(":.") & set(str(_verifier_type(data))):
                 continue  # a layer below names the class
             set_nested(data, path, value)
             sources = {key: from_ for key, from_ in sources.items() if not key.startswith(f"{path}.")}
             sources[path] = layer.source
-    if _verifier_type(data) == CUSTOM_TYPE[1]:
+
+    if _verifier_type(data) == CUSTOM_TYPE:
         raise BadInput(
-            f"{sources[CUSTOM_TYPE[0]]}: verifier custom needs your class: verifier.class: package.module:Class, or "
+            f"{sources[TYPE_KEY]}: verifier custom needs your class: verifier.class: package.module:Class, or "
             "file.py:Class"
         )
-    note_secrets(data := unseal_secrets(data))
+
+    data = unseal_secrets(data)
+    note_secrets(data)
     try:
         return ResolvedConfig(kind.model_validate(data), sources)
     except ValidationError as e:
         raise BadInput(_error_text(kind, e, sources)) from e
 
 
-CUSTOM_TYPE = ("verifier.type", "custom")
-"""Says only that a class is named, under `verifier.class`, which is another name of this key."""
+TYPE_KEY = "verifier.type"
+CUSTOM_TYPE = "custom"
+"""Says only that a class is named, under `verifier.class`, which is another name of `verifier.type`."""
 
 
 def _verifier_type(data: Mapping[str, Any]) -> Any:
@@ -181,12 +185,12 @@ class _StrictLoader(yaml.SafeLoader):
 
     def construct_document(self, node: yaml.Node) -> Any:
         nodes = [node]
-        for one in nodes:
-            if isinstance(one, yaml.MappingNode):
-                _check_keys(key for key, _ in one.value)
-                nodes += [value for _, value in one.value]
-            elif isinstance(one, yaml.SequenceNode):
-                nodes += one.value
+        for visited in nodes:  # the list grows as it is walked
+            if isinstance(visited, yaml.MappingNode):
+                _check_keys(key for key, _ in visited.value)
+                nodes += [value for _, value in visited.value]
+            elif isinstance(visited, yaml.SequenceNode):
+                nodes += visited.value
             if len(nodes) > MAX_YAML_VALUES:
                 raise yaml.YAMLError(f"with its aliases written out it has over {MAX_YAML_VALUES:,} values")
         return super().construct_document(node)

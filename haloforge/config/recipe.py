@@ -29,10 +29,24 @@ TEMPERATURE = 0.7
 KEPT_SHARE = 1.0
 """All right answers have the same reward, so a smaller share would drop some of them at random."""
 KEYS = (
-    *("training.batch_size", "training.gradient_accumulation_steps", "training.learning_rate", "lora.dropout"),
-    *("generation.temperature", "raft.samples_per_prompt", "raft.keep_top_percent", "raft.adaptive"),
-    *("evaluation.holdout", "generation.stop_repetition", "raft.references", "raft.teacher_answers"),
-    *("raft.min_prompts", "training.warmup_steps", "training.keep_optimizer", "training.average_steps"),
-    *("training.refining_rate", "raft.refine", "raft.lr_decay"),
+    "training.batch_size",
+    "training.gradient_accumulation_steps",
+    "training.learning_rate",
+    "lora.dropout",
+    "generation.temperature",
+    "raft.samples_per_prompt",
+    "raft.keep_top_percent",
+    "raft.adaptive",
+    "evaluation.holdout",
+    "generation.stop_repetition",
+    "raft.references",
+    "raft.teacher_answers",
+    "raft.min_prompts",
+    "training.warmup_steps",
+    "training.keep_optimizer",
+    "training.average_steps",
+    "training.refining_rate",
+    "raft.refine",
+    "raft.lr_decay",
 )
 """A control shares these settings with its run."""

@@ -104,7 +104,10 @@ class SftConfig(RootBlock):
 
 
 SFT_CHANGEABLE_KEYS = (
-    *(("model", "name"), ("data", "train_file"), ("replay", "file"), ("hardware", "env")),
+    ("model", "name"),
+    ("data", "train_file"),
+    ("replay", "file"),
+    ("hardware", "env"),
     *(("training", key) for key in ("save_steps", "save_total_limit", "logging_steps", "deadline_decay")),
     *(("training", key) for key in ("dataloader_num_workers", "dataloader_pin_memory", "ranks", "shard")),
 )

@@ -61,8 +61,11 @@ def compute_score_batched(
     unjudged = settings.pop("unjudged", None)
     named = {name: settings.pop(name) for name in ("verifier", "workers", "rewards", "cache") if name in settings}
     with_them = RewardSettings(**named, arguments=settings)
+
     infos = [None] * len(solution_strs) if extra_infos is None else extra_infos
-    rows = [task_fields(*one) for one in zip(data_sources, ground_truths, infos, strict=True)]
+    rows = [
+        task_fields(source, truth, info) for source, truth, info in zip(data_sources, ground_truths, infos, strict=True)
+    ]
     results = with_them.get_judge().judge_rows(
         row | {"completion": text} for row, text in zip(rows, solution_strs, strict=True)
     )
@@ -77,7 +80,8 @@ def _score(result: VerifyResult, settings: RewardSettings, unjudged: float | Non
 
 def task_fields(data_source: str, ground_truth: Any, extra_info: Mapping[str, Any] | None) -> Row:
     """Build a task's row from the arguments that verl passes."""
-    ground_truth, info = convert_types(ground_truth), convert_types(extra_info)
+    ground_truth = convert_types(ground_truth)
+    info = convert_types(extra_info)
     info = parse_structure(info) if isinstance(info, str) else info
     extra = {name: value for name, value in info.items() if name not in _VERLS_INFO} if isinstance(info, dict) else {}
     truth = parse_structure(ground_truth) if isinstance(ground_truth, str) else ground_truth

@@ -13,5 +13,5 @@ def setting(key: str, default: Any = None) -> Any:
 
 def collect_settings(config: Any) -> dict[str, Any]:
     """Return the fields that are not None, by their keys in haloforge's config."""
-    values = {one.metadata["key"]: getattr(config, one.name) for one in fields(config)}
+    values = {declared.metadata["key"]: getattr(config, declared.name) for declared in fields(config)}
     return {key: value for key, value in values.items() if value is not None}

@@ -44,7 +44,9 @@ class RAFTTrainer:
     def __init__(
         self, verifier: VerifierLike, config: RAFTConfig | None = None, sft_checkpoint: str | None = None
     ) -> None:
-        self.verifier, self.config, self.sft_checkpoint = verifier, config or RAFTConfig(), sft_checkpoint
+        self.verifier = verifier
+        self.config = config or RAFTConfig()
+        self.sft_checkpoint = sft_checkpoint
         self.statistics: Mapping[str, Any] = {}
         """After `run`, the content of raft_statistics.json."""
 

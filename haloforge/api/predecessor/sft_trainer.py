@@ -51,7 +51,14 @@ class SFTConfig:
         """Read a config file. Its keys for which this class has no field are kept, and count too."""
         loaded = schema.load(schema.SftConfig, Path(path)).model_dump(mode="json", exclude_unset=True)
         values = schema.flatten(loaded)
-        config = cls(**{one.name: values.pop(key) for one in fields(cls) if (key := one.metadata["key"]) in values})
+
+        arguments = {}
+        for declared in fields(cls):
+            key = declared.metadata["key"]
+            if key in values:
+                arguments[declared.name] = values.pop(key)
+
+        config = cls(**arguments)
         config.other_settings = values
         return config
 

@@ -195,7 +195,12 @@ def _asserts(kind: TaskKind, cases: list[tuple[Inputs, list[int]]]) -> dict[str,
     lines = []
     for given, answer in cases:
         arguments = str(list(given[1:])) if kind.inputs == "numbers" else ", ".join(map(str, given))
-        right = answer if kind.gives_list else answer[0] if len(answer) == 1 else tuple(answer)
+        if kind.gives_list:
+            right = str(answer)
+        elif len(answer) == 1:
+            right = str(answer[0])
+        else:
+            right = str(tuple(answer))
         lines.append(f"assert f({arguments}) == {right}\n")
     return {"tests": "".join(lines), "tests_kind": "python", "entry_point": "f"}
 

@@ -113,7 +113,8 @@ def make_program_tasks(file: str) -> list[Task]:
 
 def _make_task(kind: Kind, id_: str, form: str, rng: random.Random) -> Task:
     filled, cases = draw_cases(kind, rng, tries=40)
-    names, (_, example) = list_arguments(kind.head), cases[0]
+    names = list_arguments(kind.head)
+    _, example = cases[0]
     texts = (("".join(f"{_format(value, ' ')}\n" for value in given), _format(result)) for given, result in cases)
     return Task(
         id_,

@@ -39,8 +39,11 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
     if chosen not in BYTES_PER_WEIGHT:
         raise BadInput(f"the weights cannot be written as {chosen}: use --dtype {', '.join(BYTES_PER_WEIGHT)}")
     weights = count_parameters(base)
-    if (free := measure_free_disk(out)) < DISK_MARGIN * (size := weights * BYTES_PER_WEIGHT[chosen]):
+    free = measure_free_disk(out)
+    size = weights * BYTES_PER_WEIGHT[chosen]
+    if free < DISK_MARGIN * size:
         raise RunStopped(f"the export needs {size / 1e9:.1f} GB, and {out} has {free / 1e9:.1f} GB left: make room")
+
     if adapter := source.start.adapter_dir:
         lost = merge_adapter(str(base), Path(adapter), out, chosen, source.config.model.trust_remote_code)
         if lost > MAX_ROUNDING_LOSS:
@@ -51,10 +54,13 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
             log.warning("%s; the adapter keeps all of it, and so does --format merged --dtype float32", rounding)
     else:
         shutil.copytree(base, out, ignore=shutil.ignore_patterns(".*", "update_report.json"), dirs_exist_ok=True)
-    model, system_prompt = source.config.model, source.config.generation.system_prompt
+
+    model = source.config.model
+    system_prompt = source.config.generation.system_prompt
     record_prompt_format(out, source.config)
     write_stop_tokens(out, model.trust_remote_code)
     fix_prompt(out, model.chat_template_kwargs, system_prompt, model.trust_remote_code)
+
     statistics = source.run.statistics if source.run else None
     if adapter or statistics or not (out / "README.md").exists():  # a full model's own card knows its base
         write_card(out, Path(statistics["run"].get("base", base)) if statistics else base, source.name, statistics)
@@ -104,7 +110,7 @@ def _reasons_only_if_asked(tokenizer: Any) -> bool:
 def _quote(value: Any) -> str:
     """Write the value as a Jinja literal."""
     if isinstance(value, Mapping):
-        return "{" + ", ".join(f"{_quote(key)}: {_quote(one)}" for key, one in value.items()) + "}"
+        return "{" + ", ".join(f"{_quote(key)}: {_quote(inner)}" for key, inner in value.items()) + "}"
     if isinstance(value, (list, tuple)):
         return f"[{', '.join(map(_quote, value))}]"
     return "none" if value is None else json.dumps(value, ensure_ascii=False, default=str)

@@ -119,14 +119,19 @@ class _GgufFiles:
     """Makes, loads and measures the quantisations of one model. They lie beside the f16 file until one is kept."""
 
     def __init__(self, source: ExportSource, model: Path, f16: Path, out: Path, quantiser: Sequence[str]) -> None:
-        self.source, self._model, self._out, self._quantiser = source, model, out, quantiser
+        self.source = source
+        self._model = model
+        self._out = out
+        self._quantiser = quantiser
         self.rates: Rates = {}
         self.slowest_s = 0.0
         """The longest time that it took to make and measure a file."""
-        self._files, self._loaded = {"f16": f16}, set[str]()
+        self._files = {"f16": f16}
+        self._loaded = set[str]()
 
     def measure(self, kind: str) -> float:
-        began, file = time.monotonic(), self._load(kind)
+        began = time.monotonic()
+        file = self._load(kind)
         rate = _measure(self.source, file, lambda: judging.answer_by_llama_cpp(self.source, file, self._model))
         self.rates[kind.upper()] = rate
         self.slowest_s = max(self.slowest_s, time.monotonic() - began)
@@ -238,5 +243,6 @@ def _fetch_licences(name: str, revision: str, out: Path) -> None:
 
     about = HfApi().model_info(name, revision=revision, timeout=hub.HUB_TIMEOUT_S)
     with TemporaryDirectory(prefix="haloforge-licence-") as scratch:
-        for file in filter(_LICENCE_FILE.fullmatch, (one.rfilename for one in about.siblings or ())):
+        files = (sibling.rfilename for sibling in about.siblings or ())
+        for file in filter(_LICENCE_FILE.fullmatch, files):
             shutil.copyfile(hf_hub_download(name, file, revision=revision, cache_dir=scratch), out / file)

@@ -62,8 +62,11 @@ def start_llama_server(file: Path, max_tokens: int) -> Any:
 
     settings = xllamacpp.CommonParams()
     settings.model.path = str(file)
-    settings.n_parallel, settings.n_ctx = PARALLEL_REQUESTS, PARALLEL_REQUESTS * max_tokens
-    settings.use_jinja, settings.warmup, settings.verbosity = True, False, -1
+    settings.n_parallel = PARALLEL_REQUESTS
+    settings.n_ctx = PARALLEL_REQUESTS * max_tokens
+    settings.use_jinja = True
+    settings.warmup = False
+    settings.verbosity = -1
     settings.cpuparams.n_threads = settings.cpuparams_batch.n_threads = count_cpus()
     return xllamacpp.Server(settings)
 
@@ -129,7 +132,8 @@ def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
 def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
     from haloforge.engine.local import make_local_engine
 
-    config, tasks = source.config, list(source.tasks.values())
+    config = source.config
+    tasks = list(source.tasks.values())
     longest = check_lengths(config, str(folder), tasks, [task.form for task in tasks]).longest_tokens
     settings = EngineSettings(
         model_dir=str(folder),

@@ -29,12 +29,14 @@ def build_modelfile(model: Path, file: str, template: Mapping[str, Any]) -> str:
     lines = [f"FROM ./{file}"]
     asked, system = convert_template(tokenizer) if tokenizer.chat_template else ("", "")
     if '"""' in system or system.endswith('"'):  # a Modelfile has no way to escape them
-        asked, system = _put_default_into_template(asked, "{{ " + quote_for_go(system) + " }}"), ""
+        asked = _put_default_into_template(asked, "{{ " + quote_for_go(system) + " }}")
+        system = ""
     if infill := _find_suffix_format(tokenizer):
         # Ollama prefers a template with `.Suffix` to the one in the GGUF file, so this one must keep the tool calls.
         has_tools = "tools" in str(tokenizer.chat_template)
         if has_tools and (conversation := convert_tool_template(partial(_render, tokenizer))):
-            asked, system = conversation.replace(_DATE, "{{ currentDate }}"), ""
+            asked = conversation.replace(_DATE, "{{ currentDate }}")
+            system = ""
         elif has_tools and not find_infill_format(tokenizer):
             infill = None
     if infill:
@@ -67,7 +69,9 @@ def _render(tokenizer: Any, messages: list[dict[str, Any]], ask: bool = True, to
 
 def convert_template(tokenizer: Any) -> tuple[str, str]:
     """Return the chat template for one question as a Go template, and the model's default system prompt."""
-    system, user, answer = "haloforge-system", "haloforge-user", "haloforge-answer"
+    system = "haloforge-system"
+    user = "haloforge-user"
+    answer = "haloforge-answer"
 
     def render(*turns: tuple[str, str], ask: bool = True) -> str:
         messages = [{"role": role, "content": content} for role, content in turns]
@@ -88,7 +92,8 @@ def convert_template(tokenizer: Any) -> tuple[str, str]:
         between = behind.removesuffix(plain)
         asked = f"{{{{ if .System }}}}{before}{{{{ .System }}}}{between}{{{{ end }}}}{asked}"
     if "{{ currentDate }}" in default:  # Ollama fills in nothing in a system prompt
-        asked, default = _put_default_into_template(asked, default), ""
+        asked = _put_default_into_template(asked, default)
+        default = ""
     end = render(("user", user), ("assistant", answer), ask=False).partition(answer)[2]
     return f"{asked}{{{{ .Response }}}}{end}", default
 

@@ -38,7 +38,8 @@ def check_export_needs(model_dir: str | Path, folder: Path) -> None:
 
 
 def _require_resources(shape: ModelShape, folder: Path) -> None:
-    needed, free = DISK_BYTES_PER_WEIGHT * shape.weights, measure_free_disk(folder)
+    needed = DISK_BYTES_PER_WEIGHT * shape.weights
+    free = measure_free_disk(folder)
     if needed > free:
         raise BadInput(
             f"the export needs up to {needed / 1e9:.1f} GB, and {folder} has {free / 1e9:.1f} GB left: make room, or "

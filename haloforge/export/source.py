@@ -84,6 +84,7 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     run = RunFolder.read(folder)
     if run.statistics.get("best_cycle") is None:
         raise BadInput(f"{folder} has no trained model yet: no cycle has come to its end")
+
     written = run.read_config()
     try:
         written = unseal_secrets(written)
@@ -92,10 +93,12 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     config = RaftConfig.model_validate(written) if written else RaftConfig()
     start = resolve_start_point(folder / "final_model")
     source = ExportSource(start, folder.name, config, run=run)
+
     if prompts:
         return replace(source, tasks=_take_first(read_tasks_for(config, prompts), most))
     if not most:
         return source
+
     started_in = Path(read_status(folder, count_rows=False).launch.folder)
     try:
         with chdir(started_in if started_in.is_dir() else "."):
@@ -105,16 +108,18 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     held_out = add_test_set(get_split(run.statistics), own_tasks, named_sets)
     if not held_out:
         return source
+
     tasks = _take_first(next(iter(held_out.values())), most)
-    judged = [one for one in _greedy_answers(run) if one.sample.prompt_id in tasks]
-    known = {one.sample.prompt_id for one in judged}
+    judged = [answer for answer in _greedy_answers(run) if answer.sample.prompt_id in tasks]
+    known = {answer.sample.prompt_id for answer in judged}
     tasks = {id_: task for id_, task in tasks.items() if id_ in known}
     greedy = metrics.summarise_evaluation(judged, tasks).get("greedy") if judged else None
     return ExportSource(start, folder.name, config, tasks, greedy, run)
 
 
 def _greedy_answers(run: RunFolder) -> list[VerifiedSample]:
-    return [one for one in RolloutRows(*run.evaluation_rows(run.best)).select() if one.sample.temperature == 0]
+    answers = RolloutRows(*run.evaluation_rows(run.best)).select()
+    return [answer for answer in answers if answer.sample.temperature == 0]
 
 
 def _take_first(tasks: Mapping[str, Task], most: int) -> dict[str, Task]:

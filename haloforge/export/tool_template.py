@@ -17,7 +17,9 @@ Message = dict[str, Any]
 Render = Callable[[list[Message], bool, Any], str]
 """Fills in the model's template with messages, whether an answer is asked for, and tools."""
 
-_TEXT, _SYSTEM_TEXT, _NAME = "haloforge-text", "haloforge-system", "haloforge-name"
+_TEXT = "haloforge-text"
+_SYSTEM_TEXT = "haloforge-system"
+_NAME = "haloforge-name"
 _ARGUMENTS = {"haloforge-key": 1}
 _TOOL = {"type": "function", "function": {"name": _NAME, "description": "", "parameters": {"type": "object"}}}
 _CALL = {"type": "function", "function": {"name": _NAME, "arguments": _ARGUMENTS}}
@@ -44,22 +46,28 @@ def _convert(render: Render) -> str:
 
     user_start, user_end = append([_ANSWER], _USER).split(_TEXT)
     answer_start, answer_end = append([], _ANSWER).split(_TEXT)
-    one, two, with_text = (
-        _cut(append([], message), answer_start, answer_end) for message in (call("", 1), call("", 2), call(_TEXT, 1))
-    )
-    call_start, rest = one.split(_NAME)
+
+    def render_calls(content: str, count: int) -> str:
+        return _cut(append([], call(content, count)), answer_start, answer_end)
+
+    one_call = render_calls("", count=1)
+    two_calls = render_calls("", count=2)
+    with_text = render_calls(_TEXT, count=1)
+    call_start, rest = one_call.split(_NAME)
     call_middle, call_end = rest.split(json.dumps(_ARGUMENTS))
     calls = _loop(
         ".ToolCalls",
         "{{ $one.Function.Name }}" + _escape(call_middle) + "{{ json $one.Function.Arguments }}",
-        [call_start, call_end + _cut(two, one, one) + call_start, call_end],
+        [call_start, call_end + _cut(two_calls, one_call, one_call) + call_start, call_end],
     )
+
     result_start, between_results, result_end = append([call("", 2)], _RESULT, _RESULT).split(_TEXT)
     heads = [
         _convert_head(render, system, tools, user_start + _TEXT + user_end)
         for tools in (True, False)
         for system in (True, False)
     ]
+
     # A message's end is written when the next one begins, so that a last answer stays open as a prefill. Ollama takes
     # the first text inside `if .ToolCalls` for the tag by which it recognises a call.
     return "".join(
@@ -68,7 +76,7 @@ def _convert(render: Render) -> str:
             '{{ $end := "" }}{{ $last := "" }}{{ range $message := .Messages }}',
             '{{ if eq .Role "user" }}{{ $end }}' + _escape(user_start) + "{{ .Content }}" + _end_with(user_end),
             '{{ else if eq .Role "assistant" }}{{ $end }}' + _escape(answer_start) + "{{ .Content }}",
-            _choose("and .Content $message.ToolCalls", _escape(_cut(with_text, _TEXT, one))),
+            _choose("and .Content $message.ToolCalls", _escape(_cut(with_text, _TEXT, one_call))),
             _choose(".ToolCalls", calls) + _end_with(answer_end),
             '{{ else if eq .Role "tool" }}',
             _choose('eq $last "tool"', _escape(between_results), "{{ $end }}" + _escape(result_start)),
@@ -81,7 +89,9 @@ def _convert(render: Render) -> str:
 
 def _convert_head(render: Render, system: bool, tools: bool, first_turn: str) -> str:
     """Return what stands before the first question, with or without a system prompt and tools."""
-    text = _cut(render([_SYSTEM] * system + [_USER], False, [_TOOL] * 2 if tools else None), "", first_turn)
+    messages = [_SYSTEM, _USER] if system else [_USER]
+    offered = [_TOOL, _TOOL] if tools else None  # two show what stands between tools
+    text = _cut(render(messages, False, offered), "", first_turn)
     head = _loop(".Tools", "{{ json $one }}", text.split(json.dumps(_TOOL))) if tools else _escape(text)
     return head.replace(_SYSTEM_TEXT, "{{ .System }}")
 

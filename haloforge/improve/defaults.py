@@ -17,9 +17,11 @@ from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.rendering import load_tokenizer
 from haloforge.readiness.fit import recommend_models
 
-GPU_MINING, CPU_MINING = (4000, 1024), (1000, 400)
+GPU_MINING = (4000, 1024)
+CPU_MINING = (1000, 400)
 """The maximum number of tasks to mine, and the token budget of each prompt."""
-TASKS_PER_HOUR, MIN_MINED_TASKS = 900, 200
+TASKS_PER_HOUR = 900
+MIN_MINED_TASKS = 200
 """A near deadline lowers the number of tasks, so that mining takes a small part of the time."""
 EDITOR_KINDS = ("function", "gap")
 """An editor asks for these by fill-in-the-middle. None asks for the repair of a marked statement."""

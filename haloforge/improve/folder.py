@@ -30,8 +30,12 @@ from haloforge.model.project_form import set_form
 from haloforge.run.folders.run import VALIDATION_SET
 
 REQUEST_FILE = "request.json"
-TABLES_KEY, VALUES_KEY = "choice of tables", "choice of values"
-SPLIT_STEP, FINE_TUNE_STEP, REPORT_STEP, EXPORT_STEP = "hold some out", "fine-tune", "report", "export"
+TABLES_KEY = "choice of tables"
+VALUES_KEY = "choice of values"
+SPLIT_STEP = "hold some out"
+FINE_TUNE_STEP = "fine-tune"
+REPORT_STEP = "report"
+EXPORT_STEP = "export"
 
 
 class Measurement(StrEnum):
@@ -53,20 +57,27 @@ class Measurement(StrEnum):
 class ImproveFolder:
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.settings, self.train, self.held_out = path / "settings.yaml", path / "train.jsonl", path / "heldout.jsonl"
+        self.settings = path / "settings.yaml"
+        self.train = path / "train.jsonl"
+        self.held_out = path / "heldout.jsonl"
         self.validation = path / "validation.jsonl"
         """The tasks that choose the model and its quantisation. Older folders lack the file."""
-        self.run, self.export, self.teacher_answers = path / "run", path / "export", path / "teacher.jsonl"
+        self.run = path / "run"
+        self.export = path / "export"
+        self.teacher_answers = path / "teacher.jsonl"
         self.sft = path / "sft"
         self.sft_settings = path / "sft.yaml"
         self.raft_settings = path / "raft.yaml"
         """Only folders of 0.3.0 have these: fine-tuning was a step of its own, from whose model RAFT may start."""
         self.provisional = path / "provisional.json"
         """Marks that training has failed, so that the same command tries it again."""
-        self.plan, self.choice, self.report = path / "plan.json", path / "choice.json", path / "report.html"
+        self.plan = path / "plan.json"
+        self.choice = path / "choice.json"
+        self.report = path / "report.html"
         self.speed = path / "speed"
         """The first, short measurements. They do not tie the folder to its request."""
-        self.replay_tasks, self.replay = path / "replay-tasks.jsonl", path / "replay.jsonl"
+        self.replay_tasks = path / "replay-tasks.jsonl"
+        self.replay = path / "replay.jsonl"
         self.ordinary_validation = path / "ordinary-validation.jsonl"
         self.snapshot = path / "tasks.sqlite"
         self.validation_set = {VALIDATION_SET: str(self.validation)}

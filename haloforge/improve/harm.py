@@ -55,13 +55,17 @@ class HarmCheck:
 
     def find_harmless(self, model: Path) -> Choice:
         """Return the model, or else its strongest harmless scale. If harm cannot be measured, it is taken as it is."""
-        if not (harm := self._find_harm(model)):
+        harm = self._find_harm(model)
+        if not harm:
             return Choice(model.name)
+
         adapter = find_model(str(model))
-        for percent in SCALES if is_scalable(adapter) else ():
+        percents = SCALES if is_scalable(adapter) else ()
+        for percent in percents:
             choice = Choice(model.name, percent, {model.name: harm})
             if self.has_time():
-                scale_adapter(adapter, percent / 100, scaled := self.folder.path / choice.name)
+                scaled = self.folder.path / choice.name
+                scale_adapter(adapter, percent / 100, scaled)
                 if self._is_good(scaled):
                     return choice
         return Choice(harms={model.name: harm})
@@ -81,7 +85,9 @@ class HarmCheck:
         self.ordinary.validate(f"ordinary-validation-{model.name}", "--model", model)
         if (after := self.experiment.read(f"ordinary-validation-{model.name}")) is None:
             return None
-        solved_before, solved_after, tasks = count_solved(before), count_solved(after), len(before["problems"])
+        solved_before = count_solved(before)
+        solved_after = count_solved(after)
+        tasks = len(before["problems"])
         is_harmed = solved_before - solved_after > max(1, TOLERATED_LOSS * tasks)
         return f"{solved_before} → {solved_after} of {tasks}" if is_harmed else ""
 
@@ -91,5 +97,6 @@ class HarmCheck:
         name = f"validation-{model.name}"
         with allow_failure():
             self.experiment.measure(name, "run", "--prompts", self.folder.validation, "--model", model)
-        before, after = self.experiment.read(Measurement.VALIDATION_START), self.experiment.read(name)
+        before = self.experiment.read(Measurement.VALIDATION_START)
+        after = self.experiment.read(name)
         return bool(before and after and passes_validation(before, after, 1))

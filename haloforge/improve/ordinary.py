@@ -16,8 +16,10 @@ from haloforge.improve.folder import ImproveFolder, Measurement, count_rows
 from haloforge.improve.planning import Plan
 from haloforge.judge.tasks.prompts import write_prompts
 
-HUMANEVAL, BUILTIN = ("eval", "--benchmark", "humaneval"), ("run", "--prompts", "builtin:functions/heldout.jsonl")
-"""The benchmark that the last paragraph reports, and its fallback without a network. It chooses nothing."""
+HUMANEVAL = ("eval", "--benchmark", "humaneval")
+"""The benchmark that the last paragraph reports. It chooses nothing."""
+BUILTIN = ("run", "--prompts", "builtin:functions/heldout.jsonl")
+"""Its fallback without a network."""
 VERIFIER = ("--set", "verifier.type=auto")
 
 
@@ -36,7 +38,8 @@ class OrdinaryCode:
     """Measures models on ordinary tasks. A measurement that fails is left out."""
 
     def __init__(self, folder: ImproveFolder, experiment: Experiment) -> None:
-        self._folder, self._experiment = folder, experiment
+        self._folder = folder
+        self._experiment = experiment
 
     @property
     def _limit(self) -> tuple[str, str]:

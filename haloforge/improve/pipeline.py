@@ -51,7 +51,8 @@ from haloforge.run.loop.forecast import read_forecast
 log = logging.getLogger("haloforge")
 
 MIN_DURATION_S = 300.0
-MAX_FORECAST_S, FORECAST_SHARE = 600.0, 0.05
+MAX_FORECAST_S = 600.0
+FORECAST_SHARE = 0.05
 RESERVED_SHARE = 0.08
 """The last measurements and the export get at least this share of the whole time, because llama.cpp uses the CPU."""
 LATE_SHARE = 0.02
@@ -85,13 +86,17 @@ class Pipeline:
         database: ShownDatabase | None = None,
         kinds: Sequence[str] = (),
     ) -> None:
-        self._folder, self._deadline = ImproveFolder(folder), deadline
-        self._teacher, self._duration_s = teacher, deadline.seconds_left
+        self._folder = ImproveFolder(folder)
+        self._deadline = deadline
+        self._teacher = teacher
+        self._duration_s = deadline.seconds_left
+
         request = {"source": str(source), **overrides, **describe_options(mining, teacher, database, kinds)}
         resumed = self._folder.load_settings(request)
         if resumed is None and deadline.seconds_left < MIN_DURATION_S:
             raise BadInput(f"nothing can be learned in less than {MIN_DURATION_S / 60:.0f} minutes: give it some hours")
         self._config = resumed or self._folder.create(request, overrides)
+
         self._steps = Steps(folder)
         options = ("--config", self._folder.settings, "--samples", "0")
         self._experiment = Experiment(folder, self._steps, self._folder.held_out, options)
@@ -167,7 +172,8 @@ class Pipeline:
 
     def _prepare_training(self) -> None:
         """Measure the start point, and ask the teacher. Without right answers, a forecast comes first."""
-        folder, experiment = self._folder, self._experiment
+        folder = self._folder
+        experiment = self._experiment
         tasks = read_prompts(folder.train, "allow")
         if not (any(add_solution(task).reference for task in tasks) or self._teacher or folder.list_cycles()):
             self._forecast()
@@ -201,7 +207,9 @@ class Pipeline:
                 f"this will not work with this model, because {how} on the {forecast.tried} tasks that were tried. "
                 f"What would: {'; '.join(forecast.advice())}"
             )
-        needed_s, left_s = self._least_share * forecast.cycle_s, self._training_deadline.seconds_left
+
+        needed_s = self._least_share * forecast.cycle_s
+        left_s = self._training_deadline.seconds_left
         if needed_s > left_s:
             raise RunStopped(
                 f"this will not work in this time: RAFT needs about {format_duration(needed_s)} on this machine, and "
@@ -211,7 +219,8 @@ class Pipeline:
 
     @property
     def _cycle_samples(self) -> int:
-        raft, tasks = self._config.raft, count_rows(self._folder.train)
+        raft = self._config.raft
+        tasks = count_rows(self._folder.train)
         return raft.count_cycle_prompts(tasks) * raft.samples_per_prompt
 
     @property
@@ -266,11 +275,14 @@ class Pipeline:
 
     def _finish(self) -> str:
         """Check the run's model for harm, measure and export it, and return the summary."""
-        folder, experiment, cycles = self._folder, self._experiment, self._folder.list_cycles()
+        folder = self._folder
+        experiment = self._experiment
+        cycles = self._folder.list_cycles()
         raft_gained = bool(cycles) and RunFolder.read(folder.run).best.cycle > 0
         has_gained = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(1)}
         choice = self._choose([stage for stage, gained in has_gained.items() if gained])
         best = choice.locate_model(folder)
+
         reported = summary.choose_reported(folder, choice)
         if best and best != folder.run:
             with allow_failure():
@@ -281,6 +293,7 @@ class Pipeline:
         if best:
             self._ordinary.measure_end(best)
         stop_engine_server()  # the export needs the memory, and no Ray
+
         results = {name: result for name in Measurement if (result := experiment.read(name))}
         if reported in results:
             compared = map(folder.locate_result, (Measurement.START, reported))
@@ -288,6 +301,7 @@ class Pipeline:
                 self._steps.run(REPORT_STEP, "benchmark", "compare", *compared, "--output", folder.report)
         if best:
             self._export(best)
+
         trained_kinds = {str(task.metadata.get("category")) for task in read_prompts(folder.train, "allow")}
         text = summary.summarise(folder, results, choice, trained_kinds, self._steps.failures)
         if (best or self._training_failed) and not self._steps.is_done(EXPORT_STEP):
@@ -296,11 +310,13 @@ class Pipeline:
 
     def _choose(self, stages: Sequence[Path]) -> Choice:
         """Check the first of the models that gained. The result stands unless training has moved on since."""
-        folder, experiment = self._folder, self._experiment
+        folder = self._folder
+        experiment = self._experiment
         if self._training_failed:
             write_text(folder.provisional, "{}\n")
         else:
             folder.provisional.unlink(missing_ok=True)
+
         last_cycle = max((int(model.name.split("_")[1]) for model in folder.list_cycles()), default=0)
         trained = {"cycles": last_cycle, "stages": [stage.name for stage in stages]}
         if checkpoints := sorted(model.name for model in folder.run.glob("cycle_*_at_*/")):
@@ -309,6 +325,7 @@ class Pipeline:
         has_moved_on = stored.get("trained", trained) != trained
         if "choice" in stored and not has_moved_on:
             return Choice(**stored["choice"])
+
         harm_check = HarmCheck(folder, experiment, self._ordinary, self._has_time_to_scale)
         if has_moved_on:
             harm_check.discard(folder.run)
@@ -316,6 +333,7 @@ class Pipeline:
                 experiment.discard(name)
             self._steps.forget(REPORT_STEP)
             self._steps.forget(EXPORT_STEP)
+
         write_text(folder.choice, json.dumps({"trained": trained}) + "\n")
         choice = harm_check.find_harmless(stages[0]) if stages else Choice()
         write_text(folder.choice, json.dumps({"trained": trained, "choice": asdict(choice)}, indent=1) + "\n")
@@ -348,7 +366,8 @@ class Pipeline:
 
     def _export(self, model: Path) -> None:
         """Try in turn: a quantised and measured GGUF file, an unmeasured f16 GGUF file, and a merged model."""
-        folder, attempts = self._folder, [["--format", form, "--no-check"] for form in ("gguf", "merged")]
+        folder = self._folder
+        attempts = [["--format", form, "--no-check"] for form in ("gguf", "merged")]
         if before := self._experiment.read(Measurement.VALIDATION_START):
             tasks = ("--prompts", format_path(folder.validation))
             attempts.insert(0, ["--format", "gguf", *self._choose_quantisation(model, before), *tasks])

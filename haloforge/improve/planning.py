@@ -11,10 +11,13 @@ from haloforge.core.errors import RunStopped
 from haloforge.progress.listeners import format_duration
 
 LEARNING_SHARE = 0.5
-HELD_OUT_SHARE, VALIDATION_SHARE = 0.25, 0.12
+HELD_OUT_SHARE = 0.25
+VALIDATION_SHARE = 0.12
 """The largest shares of the tasks that are not trained on."""
-SHORT_STEPS, MODEL_LOADS = 12, 2
-"""The steps that find the engine running, and those that load the model as it did: training and export."""
+SHORT_STEPS = 12
+"""The steps that find the engine running."""
+MODEL_LOADS = 2
+"""The steps that load the model as the engine did: training and export."""
 OWN_MEASUREMENTS = 8
 """The number of measurements that have the user's tasks."""
 HUMANEVAL_FACTOR = 3
@@ -74,7 +77,8 @@ class Plan:
         return own_answers * speed.task_s + ordinary_answers * speed.ordinary_task_s + fixed_s
 
 
-LARGEST, SMALLEST = Plan(200, 80, 40, 40, 120), Plan(12, 8, 8, 8, 16, has_few_shot=False)
+LARGEST = Plan(200, 80, 40, 40, 120)
+SMALLEST = Plan(12, 8, 8, 8, 16, has_few_shot=False)
 UNPLANNED = Plan(200, 80, 40, 0, 0)
 """A folder that was begun without a plan goes on without replay."""
 

@@ -52,16 +52,19 @@ def summarise(
         results: the measurements that finished.
         failures: the reason of each failed step, by name.
     """
-    reported, best_model = choose_reported(folder, choice), choice.locate_model(folder)
+    reported = choose_reported(folder, choice)
+    best_model = choice.locate_model(folder)
     before = results[Measurement.START]
     after = results.get(reported)
     verdict = describe_gain(before, after) if after else "No trained model was measured."
+
     sentences = [describe_training(folder, choice), describe_harms(choice)]
     if Measurement.ORDINARY_END in results:
         sentences.append(describe_ordinary_code(results[Measurement.ORDINARY_START], results[Measurement.ORDINARY_END]))
     if folder.report.exists() and after:
         sentences.append(f"The answers that were won and lost are in {format_path(folder.report)}.")
     sentences += [f"The step {name!r} failed: {reason.rstrip('.')}." for name, reason in failures.items()]
+
     if best_model and EXPORT_STEP in failures:
         sentences.append(f"The best model is in {format_path(best_model)}; the same command tries the export again.")
     elif best_model:
@@ -81,14 +84,16 @@ def format_table(results: Mapping[Measurement, Result], trained: Collection[str]
     """List the held-out tasks that each stage solves: in all, for SQL leniently, and for mined tasks by kind."""
     stages = {title: results[name] for name, title in STAGE_TITLES.items() if name in results}
     before = results[Measurement.START]
-    rows = {f"all {len(before['problems'])}": [count_solved(one) for one in stages.values()]}
-    if all(one.get("lenient") is not None for one in stages.values()):
-        rows["lenient"] = [count_solved(one, "greedy_lenient") for one in stages.values()]
+
+    rows = {f"all {len(before['problems'])}": [count_solved(stage) for stage in stages.values()]}
+    if all(stage.get("lenient") is not None for stage in stages.values()):
+        rows["lenient"] = [count_solved(stage, "greedy_lenient") for stage in stages.values()]
     for kind in list_kinds(before):
-        ids = {id_ for id_, one in before["problems"].items() if one["category"] == kind}
+        ids = {id_ for id_, problem in before["problems"].items() if problem["category"] == kind}
         label = f"{kind} {len(ids)}" if kind in trained else f"{kind} {len(ids)} (not trained on)"
         outcomes = (stage["problems"] for stage in stages.values())
         rows[label] = [sum(bool(by_id[id_]["greedy"]) for id_ in ids & by_id.keys()) for by_id in outcomes]
+
     table: dict[str, Iterable[object]] = {"solved of": stages, **rows}
     width = max(map(len, table))
     return [name.ljust(width) + "".join(f"{cell:>12}" for cell in cells) for name, cells in table.items()]
@@ -110,7 +115,8 @@ def describe_training(folder: ImproveFolder, choice: Choice) -> str:
 
 
 def describe_ordinary_code(before: Result, after: Result) -> str:
-    solved_before, solved_after = count_solved(before), count_solved(after)
+    solved_before = count_solved(before)
+    solved_after = count_solved(after)
     name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was out of reach)"
     figures = f"{solved_before} → {solved_after} of {len(before['problems'])} {name}."
     if solved_before - solved_after >= NOTICEABLE_LOSS:
@@ -122,7 +128,8 @@ def describe_file(export: Path) -> str:
     figures = read_json_object(export / RESULT_FILE)
     if figures.get("greedy") is None:
         return "The exported model was not measured."
-    name, f16_rate = figures["format"], figures["tried"].get("F16")
+    name = figures["format"]
+    f16_rate = figures["tried"].get("F16")
     solves = f"In llama.cpp the {name} file solves {figures['greedy']:.0%} of the validation tasks"
     if name != "F16" and figures.get("quantize", SMALLEST) == SMALLEST:  # earlier releases always searched
         beside = "" if f16_rate is None else f" (F16: {f16_rate:.0%})"
@@ -135,9 +142,11 @@ def describe_gain(before: Result, after: Result) -> str:
     """Compare the greedy answers to the tasks that have a verdict in both results."""
     difference = compare_results(before, after)
     assert difference is not None, "both were measured with one file"
-    pairs = [(one["greedy"], after["problems"][id_]["greedy"]) for id_, one in before["problems"].items()]
+    pairs = [(problem["greedy"], after["problems"][id_]["greedy"]) for id_, problem in before["problems"].items()]
     verified = [first for first, second in pairs if None not in (first, second)]
-    won, lost = len(difference.won), len(difference.lost)
+
+    won = len(difference.won)
+    lost = len(difference.lost)
     significant = f"{'better' if won > lost else 'worse'}, and statistically significant"
     verdict = significant if difference.p_value < CHANCE_LEVEL else "not statistically significant"
     return (
@@ -148,7 +157,8 @@ def describe_gain(before: Result, after: Result) -> str:
 
 def describe_prompt(folder: ImproveFolder) -> str:
     """Give the call that builds the prompt on which a model for a database was trained."""
-    snapshot, request = folder.snapshot, read_json_object(folder.path / REQUEST_FILE)
+    snapshot = folder.snapshot
+    request = read_json_object(folder.path / REQUEST_FILE)
     if not snapshot.exists():
         return ""
     keys = {"tables": TABLES_KEY, "values": VALUES_KEY}

@@ -30,7 +30,8 @@ from haloforge.judge.languages.sql.databases import find_snapshot, store_databas
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.progress.terminal import show
 
-MINING_STEP, ALL_KINDS_STEP = "make tasks", "add the other kinds"
+MINING_STEP = "make tasks"
+ALL_KINDS_STEP = "add the other kinds"
 HELD_OUT_FUNCTIONS = 40
 """A project's held-out tasks should come from this many functions, because a significance test counts each once."""
 MIN_TASKS = 6
@@ -71,7 +72,8 @@ class TaskMaker:
         if not self.steps.is_done(SPLIT_STEP):
             self._split(self._collect_and_plan())
         folder = self.folder
-        trained, measured = count_rows(folder.train), count_rows(folder.held_out)
+        trained = count_rows(folder.train)
+        measured = count_rows(folder.held_out)
         if min(trained, measured) < MIN_TASKS or (folder.validation.exists() and not count_rows(folder.validation)):
             offer = offer_sets(languages_of(read_prompts(self._tasks)))
             raise BadInput(
@@ -154,13 +156,15 @@ class TaskMaker:
             work_s = result["timing"]["total_time"]
             return work_s, max(0.0, experiment.get_seconds(name) - work_s)
 
-        (work_s, load_s), (ordinary_s, step_s) = divide_seconds("speed"), divide_seconds("ordinary-speed")
+        work_s, load_s = divide_seconds("speed")
+        ordinary_s, step_s = divide_seconds("ordinary-speed")
         answers = RowFile(find_samples_folder(self.folder.speed / "speed.json") / "samples.jsonl").read()
         busy_s, tail_s = planning.divide_work(work_s, [len(row["token_ids"]) for row in answers])
         return Speed(busy_s / TIMED_TASKS, ordinary_s / TIMED_TASKS, load_s, step_s, tail_s)
 
     def _split(self, plan: Plan) -> None:
-        tasks, folder = self._tasks, self.folder
+        tasks = self._tasks
+        folder = self.folder
         if not self.config.replay.share or self.config.replay.file:
             plan = replace(plan, replay=0)
         write_text(folder.plan, json.dumps(asdict(plan), indent=1) + "\n")
@@ -178,7 +182,8 @@ def write_sql_tasks(questions: Path, database: ShownDatabase | Path, output: Pat
     """Write the tasks, and beside them a snapshot, so that the owner may go on writing. Raises BadInput."""
     shown = ShownDatabase(database) if isinstance(database, Path) else database
     if shown.path.is_file():  # Spider and BIRD have a folder
-        snapshot, kept = find_snapshot(str(shown.path), store_database(shown.path)[0]), output.with_suffix(".sqlite")
+        snapshot = find_snapshot(str(shown.path), store_database(shown.path)[0])
+        kept = output.with_suffix(".sqlite")
         with stop_on_write_error(kept):
             kept.touch(0o600)
             shutil.copyfile(snapshot, kept)

@@ -13,7 +13,8 @@ from haloforge.improve.folder import ImproveFolder, Measurement, count_rows
 from haloforge.judge.tasks.prompts import add_solution, read_prompts, write_prompts
 from haloforge.processes.engine_link import release_engine
 
-SEARCH_SHARE, TEACHER_SHARE = 1 / 8, 1 / 3
+SEARCH_SHARE = 1 / 8
+TEACHER_SHARE = 1 / 3
 """Finding the unsolved tasks and asking the teacher each get at most this share of the time left."""
 
 
@@ -23,7 +24,10 @@ def ask_teacher(
     """Write the teacher's verified answers to `folder.teacher_answers`. `options` are those of `data answer`."""
     tasks = [task for task in read_prompts(folder.train, "allow") if not task.images]
     tasks = [task for task in tasks if config.train_on_evaluation_data or not task.origin.is_measured]
-    tried, result, unsolved = (folder.path / name for name in ("tried.jsonl", "tried.json", "unsolved.jsonl"))
+
+    tried = folder.path / "tried.jsonl"
+    result = folder.path / "tried.json"
+    unsolved = folder.path / "unsolved.jsonl"
     samples = config.raft.samples_per_prompt
     if not tried.exists():
         measured_s = read_result(folder.locate_result(Measurement.START))["timing"]["total_time"]
@@ -32,7 +36,10 @@ def ask_teacher(
         write_prompts(tried, sorted(tasks, key=lambda task: bool(add_solution(task).reference))[:count])
     search = ("--config", folder.settings, "--prompts", tried, "--samples", str(samples), "--output", result)
     steps.run("find unsolved tasks", "benchmark", "run", *search)
-    if ids := {id_ for id_, one in read_result(result)["problems"].items() if not (one["greedy"] or one["passed"])}:
+
+    problems = read_result(result)["problems"]
+    ids = {id_ for id_, problem in problems.items() if not (problem["greedy"] or problem["passed"])}
+    if ids:
         write_prompts(unsolved, [task for task in tasks if task.id in ids])
         if dict(pairwise(options)).get("--backend") == "local":
             release_engine()

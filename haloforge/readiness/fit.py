@@ -126,7 +126,8 @@ def _list_quick(
     family: Sequence[tuple[KnownModel, ModelFit]], use: str, is_allowed: Callable[[KnownModel], bool]
 ) -> list[KnownModel]:
     """Return a family's quick models. The next larger one stands in for one that its licence rules out, if passable."""
-    quick, replaces = [], False
+    quick = []
+    replaces = False
     for model, found in family:
         if is_allowed(model) and use in (found.passable_uses if replaces else found.quick_uses):
             quick.append(model)

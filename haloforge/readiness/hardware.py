@@ -52,7 +52,12 @@ def check_gpus(machine: Machine) -> Iterator[Check]:
     for gpu in machine.gpus:
         yield Check("gpu", describe_gpu(gpu) if gpu in machine.usable_gpus else f"{gpu.name}, which runs leave alone")
     for maker in machine.silent_gpus:
-        yield Check("gpu", f"a card of {maker} is here, but its driver does not answer", False, DRIVER_REMEDIES[maker])
+        yield Check(
+            "gpu",
+            f"a card of {maker} is here, but its driver does not answer",
+            good=False,
+            remedy=DRIVER_REMEDIES[maker],
+        )
     if not machine.gpus and not machine.silent_gpus:
         hidden = f" that {machine.hidden_by} lets programs use" if machine.hidden_by else ""
         yield Check("gpu", f"none{hidden}: models run on the CPU")

@@ -109,7 +109,8 @@ def run_part(part: str, arguments: Sequence[str], deadline: float, token: str) -
         return PartOutcome(part, {"not tried": "the time was up"})
     began = time.monotonic()
     code, output, errors = run_command(["env", f"{token}=1", sys.executable, "-m", *arguments], deadline)
-    lines, seconds = output.strip().splitlines(), {"seconds": round(time.monotonic() - began)}
+    lines = output.strip().splitlines()
+    seconds = {"seconds": round(time.monotonic() - began)}
     log = "\n".join([*lines[-LOG_LINES:], *errors.strip().splitlines()[-LOG_LINES:]])
     if code is None:
         return PartOutcome(part, {"not finished": "the time was up", **seconds}, log)
@@ -150,17 +151,22 @@ def format_report(model: str, outcomes: Sequence[PartOutcome]) -> Iterator[str]:
         level = sandbox.level()
     except MissingTool as e:
         level = f"none: {e}"
+
     yield from ("# haloforge on this machine", "", f"{time.strftime('%Y-%m-%d')}. Model: {model}", "", "```")
     yield from format_checks([*hardware.check_hardware(machine), *software.check_software(machine)])
     yield from (f"kernel    {machine.kernel}", f"sandbox   {level}", "```", "", "| part | result |", "|---|---|")
-    for one in outcomes:
-        yield f"| {one.part} | {' '.join(format_figures(one.figures).replace('|', '/').split())} |"
-    for one in outcomes:
-        yield from ("", f"## Log: {one.part}", "", "```", one.log.replace("```", "'''"), "```") if one.log else ()
+    for outcome in outcomes:
+        cell = " ".join(format_figures(outcome.figures).replace("|", "/").split())
+        yield f"| {outcome.part} | {cell} |"
+
+    for outcome in outcomes:
+        if outcome.log:
+            yield from ("", f"## Log: {outcome.part}", "", "```", outcome.log.replace("```", "'''"), "```")
+
     versions = collect_versions()
     figures = {
         "versions": versions | {"code": versions["code"][:12]},
-        "answers": {one.part: one.figures for one in outcomes},
+        "answers": {outcome.part: outcome.figures for outcome in outcomes},
     }
     yield from ("", "## The same for programs", "", "```json", json.dumps(figures), "```")
 

@@ -110,7 +110,8 @@ def make_examples(model: str) -> list[TrainingExample]:
     """Make training examples of random tokens and varied lengths."""
     from haloforge.model.rendering import load_tokenizer
 
-    rng, known = random.Random(0), len(load_tokenizer(model))
+    rng = random.Random(0)
+    known = len(load_tokenizer(model))
     count, longest = (64, 200) if has_gpu() else (16, 60)
     return [
         TrainingExample(
@@ -197,12 +198,15 @@ def _make_engine(model: str, folder: Path, eagerly: bool | None) -> VllmEngine:
 
 async def _measure_engine(model: str, folder: Path, eagerly: bool) -> Figures:
     """Measure tokens per second without and with a LoRA, and how far the engine's scores are from the trainer's."""
-    gpu, engine, began = _find_gpu(), _make_engine(model, folder, eagerly), time.monotonic()
+    gpu = _find_gpu()
+    engine = _make_engine(model, folder, eagerly)
+    began = time.monotonic()
     settings = engine.settings
     try:
         await engine.start()
         figures: Figures = {"format": settings.dtype, "seconds to start": round(time.monotonic() - began, 1)}
         figures["tokens per second"] = await _speed(engine, settings.max_num_seqs)
+
         await engine.load_adapter(folder / "adapter", 1)
         exact = await engine.inspect_adapter()
         figures["LoRA"] = f"{exact.matched} tensors equal" if exact.ok else f"differs: {exact}"
@@ -211,6 +215,7 @@ async def _measure_engine(model: str, folder: Path, eagerly: bool) -> Figures:
         figures["nats per token from the trainer, rms"] = rms_difference(
             await engine.score(make_examples(model)), trainer
         )
+
         if gpu:  # with a KV cache of a given size, the rest is weights, graphs and activations
             used = next(iter(devices.detect_gpus())).used_bytes - gpu.used_bytes
             figures["GPU memory besides the KV cache, bytes"] = used - CACHE_BYTES
@@ -221,7 +226,8 @@ async def _measure_engine(model: str, folder: Path, eagerly: bool) -> Figures:
 
 async def _speed(engine: VllmEngine, at_once: int) -> int:
     """Return the tokens per second of the second of two rounds, because the first one compiles."""
-    tokens, seconds = 0, 1.0
+    tokens = 0
+    seconds = 1.0
     for turn in range(2):
         requests = [
             SampleRequest(f"{turn}/{n}", Task("speed", TEST_PROMPT), 0, n, seed=n, temperature=1.0, max_new_tokens=100)

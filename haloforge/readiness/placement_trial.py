@@ -29,7 +29,11 @@ _PROCESS_NAMES = ("VLLM::", "ray::Generator", "ray::Trainer")
 def list_placements() -> list[str]:
     """Return the placements that this machine has the devices for, the usual one first."""
     gpus = len(measure_hardware().gpus)
-    return ["split"] * (gpus > 1) + ["shared", "sleep", "restart"] if gpus else ["cpu", "restart"]
+    if gpus == 0:
+        return ["cpu", "restart"]
+    if gpus == 1:
+        return ["shared", "sleep", "restart"]
+    return ["split", "shared", "sleep", "restart"]
 
 
 def measure_used_bytes() -> int:
@@ -48,7 +52,9 @@ def measure_used_bytes() -> int:
 @contextmanager
 def watch_memory() -> Iterator[list[int]]:
     """Yield a list that fills with readings of the bytes used beyond those at the start."""
-    before, seen, done = measure_used_bytes(), [0], threading.Event()
+    before = measure_used_bytes()
+    seen = [0]
+    done = threading.Event()
 
     def watch() -> None:
         while not done.wait(WATCH_INTERVAL_S):
@@ -63,7 +69,8 @@ def watch_memory() -> Iterator[list[int]]:
 
 def count_planned_bytes(sizing: Sizing) -> int:
     """Return the peak memory that the plan allows engine and trainer together."""
-    plan, need = sizing.plan(), sizing.need
+    plan = sizing.plan()
+    need = sizing.need
     engine = need.engine_bytes_without_cache + int((sizing.config.generation.kv_cache_gib or 0) * GIB)
     if plan.engine_share:
         engine = int(plan.engine_share * sizing.engine_gpus[0].total_bytes)
@@ -79,17 +86,20 @@ async def try_placement(config: RaftConfig, steps: Steps) -> dict[str, Any]:
     """Run one cycle, and return its speed and memory use. Raises StepFailed."""
     from haloforge.actors.cluster import connect
 
-    prepared, machine = selftest_steps.prepare_small_run(config), measure_hardware()
+    prepared = selftest_steps.prepare_small_run(config)
+    machine = measure_hardware()
     assert prepared.first_prompt is not None
     sizing = machine.size_run(config, prepared.start.base_dir, prepared.first_prompt.longest_tokens)
     try:
         planned = count_planned_bytes(sizing)
     except BadInput as e:
         return {"not tried": str(e)}
+
     async with AsyncExitStack() as until_end:
         cluster = until_end.enter_context(connect("self-test"))
         used = until_end.enter_context(watch_memory())
         folder, speed = await selftest_steps.run_with_model(steps, config, prepared, cluster, until_end)
+
         cycle = folder.cycle(1)
         kept = {row["id"] for row in folder.rows(1, "kept").read()}
         tokens = sum(len(row["token_ids"]) for row in folder.rows(1, "samples").read() if row["id"] in kept)

@@ -35,7 +35,9 @@ def check_disks(places: dict[str, Path]) -> Iterator[Check]:
     seen: dict[int, tuple[Path, list[str]]] = {}
     for name, place in places.items():
         there = next(folder for folder in (place, *place.parents) if folder.exists())
-        seen.setdefault(there.stat().st_dev, (there, []))[1].append(name)
+        _, names = seen.setdefault(there.stat().st_dev, (there, []))
+        names.append(name)
+
     for folder, names in seen.values():
         free = shutil.disk_usage(folder).free
         if os.access(folder, os.W_OK):
@@ -44,7 +46,7 @@ def check_disks(places: dict[str, Path]) -> Iterator[Check]:
             yield make_check("disk", found, free >= MIN_DISK_BYTES, remedy)
         else:
             remedy = "work in another folder, or set that variable"
-            yield Check("disk", f"{folder} is closed to this user", False, remedy)
+            yield Check("disk", f"{folder} is closed to this user", good=False, remedy=remedy)
 
 
 def check_shared_memory(folder: Path) -> Check:

@@ -84,16 +84,18 @@ def judge_programs() -> list[str]:
     from haloforge.judge.verifiers.self_test import run_self_test
 
     _, found = run_self_test(["execution"])
-    broken = [one for one in found if one.works is False]
+    broken = [test for test in found if test.works is False]
     if broken:
-        words = "\n".join(f"{one.language}: {one.details}" for one in broken)
+        words = "\n".join(f"{test.language}: {test.details}" for test in broken)
         raise RunStopped(f"{words}\n→ reinstall the compilers of these languages (docs/reference/languages.md)")
-    return [f"{one.language}: {one.details}" for one in found if one.works]
+    return [f"{test.language}: {test.details}" for test in found if test.works]
 
 
 def read_config(output: Path, model: str | None, placement: str = "auto") -> RaftConfig:
     """Return the settings of a small run."""
-    typed = {**SMALL_RUN_SETTINGS, "output_dir": str(output), **({"model": {"name": model}} if model else {})}
+    typed = {**SMALL_RUN_SETTINGS, "output_dir": str(output)}
+    if model:
+        typed["model"] = {"name": model}
     return raft.resolve_config(DEMO_CONFIG, {**typed, "placement": {"mode": placement}}).config
 
 
@@ -141,12 +143,14 @@ async def run_with_model(
 
     start = prepared.start
     assert prepared.first_prompt is not None
-    longest, sizes = prepared.first_prompt.longest_tokens, PromptSizes(PROMPT_COUNT)
+    longest = prepared.first_prompt.longest_tokens
+    sizes = PromptSizes(PROMPT_COUNT)
     async with steps.timed_step("Load the model") as found:
         share = await plan_cluster(cluster, config, prepared.start.base_dir, prepared.every_prompt, longest, sizes)
         members = await until_end.enter_async_context(start_actors(cluster, start, share))
         trainer = "bfloat16" if share.config.hardware.bf16 else "float32"
         found.append(f"placement {share.gpus.describe()}; engine {share.config.generation.dtype}, trainer {trainer}")
+
     folder = RunFolder(prepared.output)
     folder.open()
     until_end.enter_context(closing(folder))
@@ -161,13 +165,17 @@ async def run_with_model(
         start_adapter=Path(start.adapter_dir) if start.adapter_dir else None,
         control_of=make_control_folder(prepared.output.with_name("kept")),
     )
+
     async with steps.timed_step("Sample and judge") as found:
-        stage, requests = run.monitor.make_stage("generate & verify", 1), run.training_prompts.make_requests(1)
+        stage = run.monitor.make_stage("generate & verify", 1)
+        requests = run.training_prompts.make_requests(1)
         files = [run.folder.rows(1, name) for name in TRAINING_FILES]
         rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)
-        judged, speed = rollout.verified, rollout.tokens / rollout.seconds["generate"]
-        solved = sum(one.result.success for one in judged)
+        judged = rollout.verified
+        speed = rollout.tokens / rollout.seconds["generate"]
+        solved = sum(answer.result.success for answer in judged)
         found.append(f"{len(judged)} samples, {solved} right, {speed:.0f} tokens per second")
+
     if steps.names == FULL_STEPS:
         async with steps.timed_step("Train, swap and prove") as found:
             await run_raft(run)
@@ -196,6 +204,7 @@ def describe_proof(folder: RunFolder) -> list[str]:
         f"{proof['tensors']} tensors of the LoRA are equal in both; decided by {proof['decided_by']}",
     ]
     if "rms_new" in proof:
-        old, new = proof["rms_old"], proof["rms_new"]
+        old = proof["rms_old"]
+        new = proof["rms_new"]
         lines.append(f"the engine differs by {new:.2g} from the new weights, and by {old:.2g} from the old ones")
     return lines

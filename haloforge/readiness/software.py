@@ -46,7 +46,7 @@ def check_requirement(name: str, problem: str, require: Callable[[], None]) -> I
     try:
         require()
     except MissingTool as e:
-        yield Check(name, problem, False, str(e))
+        yield Check(name, problem, good=False, remedy=str(e))
 
 
 def check_packages(machine: Machine, wanted: str) -> Check:
@@ -91,7 +91,7 @@ def check_vision(machine: Machine) -> Iterator[Check]:
         if error:
             found = f"{name} {version} cannot be imported, which breaks transformers: {error}"
             remedy = f"install its build for this torch ({_words(machine.torch_build)}), or pip uninstall {name}"
-            yield Check("packages", found, False, remedy)
+            yield Check("packages", found, good=False, remedy=remedy)
 
 
 def _try_import(machine: Machine, module: str) -> str | None:
@@ -144,4 +144,6 @@ def check_compilers() -> Iterator[Check]:
     yield Check("compilers", f"for {', '.join(language for language, absent in lacks.items() if not absent)}")
     for language, absent in lacks.items():
         if absent:
-            yield Check("", f"not for {language}: {', '.join(absent)} absent", True, suggest_installation(*absent))
+            yield Check(
+                "", f"not for {language}: {', '.join(absent)} absent", good=True, remedy=suggest_installation(*absent)
+            )

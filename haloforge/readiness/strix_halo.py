@@ -33,15 +33,15 @@ def check_any_amd(machine: Machine) -> Iterator[Check]:
         yield Check("amdsmi", "installed")
     else:
         remedy = "install the one of your ROCm: pip install /opt/rocm/share/amd_smi"
-        yield Check("amdsmi", "missing: without it vLLM and Ray see no AMD GPU", False, remedy)
+        yield Check("amdsmi", "missing: without it vLLM and Ray see no AMD GPU", good=False, remedy=remedy)
     nodes = ["kfd", *(f"dri/{node.name}" for node in sorted(machine.root.glob("dev/dri/renderD*")))]
     if closed := [f"/dev/{name}" for name in nodes if not os.access(machine.root / "dev" / name, os.R_OK | os.W_OK)]:
         yield Check(
             "devices",
             f"this user cannot open {', '.join(closed)}",
-            False,
-            "sudo usermod -aG render,video $USER, and log in again; in a container, add --device /dev/kfd --device "
-            "/dev/dri and, with podman, --group-add keep-groups",
+            good=False,
+            remedy="sudo usermod -aG render,video $USER, and log in again; in a container, add --device /dev/kfd "
+            "--device /dev/dri and, with podman, --group-add keep-groups",
         )
 
 

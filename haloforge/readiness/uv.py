@@ -22,9 +22,23 @@ UV_VARIABLES = {
 }
 """pip's settings, and the variable in which uv takes each."""
 IGNORED_PIP_SETTINGS = {
-    *("break-system-packages", "cache-dir", "compile", "config-file", "disable-pip-version-check", "no-cache-dir"),
-    *("no-color", "no-compile", "no-deps", "no-input", "no-warn-script-location", "prefer-binary", "progress-bar"),
-    *("quiet", "require-virtualenv", "root-user-action", "verbose"),
+    "break-system-packages",
+    "cache-dir",
+    "compile",
+    "config-file",
+    "disable-pip-version-check",
+    "no-cache-dir",
+    "no-color",
+    "no-compile",
+    "no-deps",
+    "no-input",
+    "no-warn-script-location",
+    "prefer-binary",
+    "progress-bar",
+    "quiet",
+    "require-virtualenv",
+    "root-user-action",
+    "verbose",
 }
 """Settings that affect neither the content nor the source of pinned packages installed without dependencies."""
 

@@ -119,17 +119,21 @@ def examine_model(folder: Path) -> Iterator[Check]:
     kind = ", ".join(config.get("architectures") or [str(config.get("model_type", "no model_type"))])
     yield make_check("config", kind, bool(config.get("model_type")), "copy it again")
     if bad := find_faulty_weights(folder):
-        yield Check("weights", f"missing or damaged: {', '.join(bad)}", False, "fetch or copy these files again")
+        yield Check(
+            "weights", f"missing or damaged: {', '.join(bad)}", good=False, remedy="fetch or copy these files again"
+        )
     else:
         yield Check("weights", f"{count_parameters(folder) / 1e9:.3f} billion in whole files")
         if damaged := find_wrong_checksums(folder):
             names = ", ".join(file.name for file in damaged)
-            yield Check("checksum", f"wrong: {names}", False, "delete these files, and fetch the model again")
+            yield Check(
+                "checksum", f"wrong: {names}", good=False, remedy="delete these files, and fetch the model again"
+            )
     yield _tokenizer(folder)
     if not bad:
         yield _layers(str(folder))
     if why := explain_not_served(folder):
-        yield Check("engine", why, False, "choose another model: haloforge models list")
+        yield Check("engine", why, good=False, remedy="choose another model: haloforge models list")
     else:
         answers = map(can_serve_adapters, _list_architectures(folder))
         adapters = next((able for able in answers if able is not None), True)  # None: vLLM cannot tell

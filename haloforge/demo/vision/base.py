@@ -16,8 +16,10 @@ from haloforge.demo.checkpoint import train_tokenizer
 from haloforge.demo.vision import questions
 from haloforge.demo.vision.questions import IMAGE_PIXELS, NUMBERS, READ, SUM, draw_number, format_derivation
 
-PATCH, JOINED = 8, 2
-"""Pixels of a patch, and how many patches in each direction become one token."""
+PATCH = 8
+"""Pixels of a patch."""
+JOINED = 2
+"""How many patches in each direction become one token."""
 END_TOKEN = "<end_of_utterance>"
 SPECIAL_TOKENS = ("<fake_token_around_image>", "<image>", "<global-img>", "<|user|>", "<|assistant|>")
 CHAT_TEMPLATE = (
@@ -108,7 +110,8 @@ class _Corpus:
     """An endless source of images, with questions and the answers that the base learns."""
 
     def __init__(self, processor: Any, rng: random.Random) -> None:
-        self._processor, self._rng = processor, rng
+        self._processor = processor
+        self._rng = rng
         self._prompts = {question: self._tokens(question) for question in (READ, SUM)}
 
     def _tokens(self, question: str) -> list[int]:
@@ -128,12 +131,16 @@ class _Corpus:
         """Return the inputs of the model's `forward`, and the target token at each position."""
         import torch
 
-        tokenizer, images, rows = self._processor.tokenizer, [], []
+        tokenizer = self._processor.tokenizer
+        images = []
+        rows = []
         for _ in range(size):
-            question, number = self._rng.choice((READ, SUM, SUM)), self._rng.choice(NUMBERS)
+            question = self._rng.choice((READ, SUM, SUM))
+            number = self._rng.choice(NUMBERS)
             images.append([draw_number(number, self._rng)])
             answer = [*tokenizer.encode(self._answer(question, number)), tokenizer.eos_token_id]
             rows.append((self._prompts[question], answer))
+
         width = max(len(prompt) + len(answer) for prompt, answer in rows)
         ids = torch.full((size, width), tokenizer.pad_token_id)
         labels = torch.full((size, width), -100)
@@ -141,5 +148,6 @@ class _Corpus:
             end = len(prompt) + len(answer)
             ids[row, :end] = torch.tensor(prompt + answer)
             labels[row, len(prompt) - 1 : end - 1] = torch.tensor(answer)
+
         pixels = self._processor.image_processor(images=images, return_tensors="pt")
         return {"input_ids": ids, "pixel_values": pixels["pixel_values"]}, labels

@@ -78,7 +78,8 @@ class VisionDemo(DemoFolder):
         recipe = self.recipe
         return partial(
             base.train_base,
-            *(str(self.untrained), str(out)),
+            str(self.untrained),
+            str(out),
             steps=recipe.steps,
             batch_size=recipe.batch_size,
             learning_rate=recipe.learning_rate,

@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 IMAGE_PIXELS = 32
 """Width and height of an image."""
-READ, SUM = "What number?", "Sum of the digits?"
+READ = "What number?"
+SUM = "Sum of the digits?"
 NUMBERS = [str(number) for number in range(10, 100)]
 _FONT_SIZES = range(17, 21)
 _MOVED = 2.0
@@ -28,11 +29,11 @@ def draw_number(number: str, rng: random.Random) -> Image:
     image = Image.new("RGB", (IMAGE_PIXELS, IMAGE_PIXELS), _colour(rng, 170, 255))
     pen = ImageDraw.Draw(image)
     font = _font(rng.choice(_FONT_SIZES))
-    box = pen.textbbox((0, 0), number, font=font)
+    box_left, box_top, box_right, box_bottom = pen.textbbox((0, 0), number, font=font)
     left, top = (
         (IMAGE_PIXELS - first - last) / 2
         + rng.uniform(-1, 1) * min(_MOVED, max(0.0, (IMAGE_PIXELS - last + first) / 2))
-        for first, last in ((box[0], box[2]), (box[1], box[3]))
+        for first, last in ((box_left, box_right), (box_top, box_bottom))
     )
     pen.text((left, top), number, font=font, fill=_colour(rng, 0, 109))
     return image

@@ -92,6 +92,11 @@ def test_the_manual_has_every_tool_with_its_arguments(call):
     assert [name for tool in call.tools for name in tool.input_schema["properties"] if f"`{name}`" not in manual] == []
 
 
+def test_an_assistant_is_told_that_training_on_a_project_is_experimental(call):
+    (start_run,) = (tool for tool in call.tools if tool.name == "start_run")
+    assert "Training on a project is experimental" in start_run.description
+
+
 def test_a_verdict_has_reason_and_line_and_is_that_of_the_command(call, project, home, monkeypatch):
     verdict = call("verify", code_file="double.py", tests_file="test_double.py")
     assert verdict["verdict"] == "tests_failed"

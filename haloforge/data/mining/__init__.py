@@ -79,21 +79,31 @@ def mine_project(
     listeners = listeners or ListenerGroup()
     request = preparing.make_request(folder, options, leave_out=file)
     found = preparing.open_project(request)
+
     with closing(Output(file, kinds, is_easy)) as output, ExitStack() as stack:
         verifier = get_verifier("auto", max_workers=workers)
         stack.callback(verifier.cleanup)
         suites = stack.enter_context(closing(SuitePool(IDLE_PER_WORKER * workers)))
+
         if project := output.find_recorded(found.notes["request"]):
             output.go_on(limit)
         else:
             with output.open_journal(found.notes["request"]) as journal:
                 project = preparing.record_project(request, found, suites, listeners, journal, workers)
             output.store(project)
+
         by_part = [_list_batches(part, Sources(request, project, part)) for part in project.parts]
         batches = _interleave(by_part, 1 if len(by_part) <= IDLE_PER_WORKER else BATCHES_PER_TURN)
         search = _Search(project, output, suites, verifier, options.test_seconds, limit)
-        for number in range(LAST_ROUND if not limit else EASY_ROUND if is_easy else 0, len(ROUNDS)):
+        if not limit:
+            first_round = LAST_ROUND
+        elif is_easy:
+            first_round = EASY_ROUND
+        else:
+            first_round = 0
+        for number in range(first_round, len(ROUNDS)):
             search.run(number, batches, workers, listeners)
+
         summary = describe_mining(project, output, file)
         if not output.ids:
             languages = [part.language for part in project.parts]
@@ -103,8 +113,11 @@ def mine_project(
 
 def _interleave(groups: Iterable[list[_T]], size: int = 1) -> list[_T]:
     """Interleave the groups, taking `size` items from each in turn."""
-    numbered = [(at // size, one) for group in groups for at, one in enumerate(group)]
-    return [one for _, one in sorted(numbered, key=lambda pair: pair[0])]
+    by_turn: dict[int, list[_T]] = {}
+    for group in groups:
+        for index, member in enumerate(group):
+            by_turn.setdefault(index // size, []).append(member)
+    return [member for members in by_turn.values() for member in members]
 
 
 def _list_batches(part: Part, sources: Sources) -> list[_Batch]:
@@ -141,13 +154,15 @@ class _Search:
 
     def run(self, round_: int, batches: list[_Batch], workers: int, listeners: ListenerGroup) -> None:
         self._round = round_
-        left = [one for one in reversed(batches) if self._output.get_last_round(one.name) < round_]
+        left = [batch for batch in reversed(batches) if self._output.get_last_round(batch.name) < round_]
         if not left or self._is_over:
             return
-        total = sum(len(one.functions) for one in left)
+
+        total = sum(len(batch.functions) for batch in left)
         stage = Stage("find tasks", unit="functions", total=total, found=len(self._output.ids), limit=self._limit)
         # Daemons, so that Ctrl-C waits for no compiler. The sandboxes end with this process.
         threads = [threading.Thread(target=self._work, args=(left, stage), daemon=True) for _ in left[:workers]]
+
         with listeners.during(stage):
             for thread in threads:
                 thread.start()

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from functools import lru_cache
 from textwrap import indent
+from typing import NamedTuple
 
 from tree_sitter import Node
 
@@ -18,101 +19,190 @@ _EXAMPLE_MARKS = re.compile(r"^\s*(?:>>>|\.\.\.|//+|\*)?\s*|(?<=assert_eq)!|(?<=
 _EXAMPLE_LINES = 12
 
 
+class _Example(NamedTuple):
+    """A call that the prompt shows, as source text."""
+
+    arguments: dict[str, str]
+    """The literal arguments, by the names of their parameters."""
+    expected: str
+
+
 def list_cheats(file: SourceFile, function: Function, lines: tuple[int, int]) -> list[Mutation]:
     """Return stubs and constants for these lines, and for the body, because any answer may be a whole function."""
-    bodies = list_stub_functions(file, function)
-    node = file.find_node(function)
-    has_result = any(one.type.startswith(("return_", "yield")) and one.named_children for one in walk(node))
-    constants = MINED[file.language].empty_values
-    if constants and not has_result:
-        bodies = bodies[:2]  # one fails, and one does nothing
-    else:
-        margin = file.read_indentation(function.body[0])
-        declared = read_field(node, "return_type").strip(": ")
-        fitting = [value for value, types in constants if re.fullmatch(types, declared)]
-        fitting = fitting or [value for value, types in constants if re.fullmatch(types, "")]
-        bodies += [Mutation(function.body, f"{margin}return {value}") for value in fitting]
-    spots = [spot for spot in file.list_spots(function) if spot.lines == lines != function.body]
-    own = [stub for spot in spots for stub in list_stub_spots(file, spot)]
+    failing, *returning = _list_trivial_bodies(file, function)
+
+    spots = [spot for spot in file.list_spots(function) if spot.lines == lines and lines != function.body]
+    in_place = [stub for spot in spots for stub in list_stub_spots(file, spot)]
     if any(spot.node.type == "return_statement" for spot in spots):
-        own += [Mutation(lines, file.read_indentation(lines[0]) + body.text.lstrip()) for body in bodies[1:]]
-    return list(dict.fromkeys([*bodies[1:], *own, bodies[0]]))
+        margin = file.read_indentation(lines[0])
+        in_place += [Mutation(lines, margin + body.text.lstrip()) for body in returning]
+
+    return list(dict.fromkeys([*returning, *in_place, failing]))
+
+
+def _list_trivial_bodies(file: SourceFile, function: Function) -> list[Mutation]:
+    """Return a body that fails, then those that do nothing or return a constant."""
+    stubs = list_stub_functions(file, function)
+    definition = file.find_node(function)
+    constants = MINED[file.language].empty_values
+    has_result = any(node.type.startswith(("return_", "yield")) and node.named_children for node in walk(definition))
+    if constants and not has_result:
+        return stubs[:2]  # one fails, and one does nothing
+
+    return_type = read_field(definition, "return_type").strip(": ")
+    values = [value for value, types in constants if re.fullmatch(types, return_type)]
+    if not values:
+        values = [value for value, types in constants if re.fullmatch(types, "")]
+
+    margin = file.read_indentation(function.body[0])
+    return stubs + [Mutation(function.body, f"{margin}return {value}") for value in values]
 
 
 def write_table(file: SourceFile, function: Function, prompt: str) -> Mutation | None:
     """Return a body that looks its arguments up in the prompt's examples, or None if the prompt has none."""
-    language = file.language
-    node = file.find_node(function)
-    examples = [(_name_arguments(node, call), value) for call, value in _list_examples(file, function, prompt)]
-    has_error = read_field(node, "result").endswith(" error)")
-    result = "return ({}).into();" if language == "rust" else "return {}" + ", nil" * has_error
-    branch, both = ("if {}: {}", " and ") if language == "python" else ("if ({}) {{ {} }}", " && ")
+    definition = file.find_node(function)
+    examples = [
+        _Example(_name_arguments(definition, call), expected)
+        for call, expected in _list_examples(file, function, prompt)
+    ]
+    if not examples:
+        return None
+
     # The example with the fewest arguments comes last, and is the answer to all other calls.
-    examples.sort(key=lambda example: -len(example[0]))
-    rows = []
-    for arguments, value in examples[:-1]:
-        if sum(other | {"self": ""} == arguments | {"self": ""} for other, _ in examples) == 1:
-            arguments.pop("self", None)  # an object may not equal its copy
-        if tests := [MINED[language].equality.format(*pair) for pair in arguments.items()]:
-            rows.append(branch.format(both.join(tests), result.format(value)))
-    rows += [result.format(value) for _, value in examples[-1:]]
-    return Mutation(function.body, indent("\n".join(rows), file.read_indentation(function.body[0]))) if rows else None
+    examples.sort(key=lambda example: -len(example.arguments))
+    *special_cases, default = examples
+
+    return_template = _choose_return_template(file.language, definition)
+    statements = []
+    for example in special_cases:
+        arguments = _drop_self(example.arguments)
+        # An object may not equal its copy, so `self` is compared only where nothing else tells the examples apart.
+        is_ambiguous = sum(_drop_self(other.arguments) == arguments for other in examples) > 1
+        if is_ambiguous:
+            arguments = example.arguments
+        if arguments:
+            statements.append(_write_branch(file.language, arguments, return_template.format(example.expected)))
+    statements.append(return_template.format(default.expected))
+
+    margin = file.read_indentation(function.body[0])
+    return Mutation(function.body, indent("\n".join(statements), margin))
+
+
+def _drop_self(arguments: dict[str, str]) -> dict[str, str]:
+    return {name: value for name, value in arguments.items() if name != "self"}
+
+
+def _choose_return_template(language: str, definition: Node) -> str:
+    if language == "rust":
+        return "return ({}).into();"
+    returns_go_error = read_field(definition, "result").endswith(" error)")
+    return "return {}, nil" if returns_go_error else "return {}"
+
+
+def _write_branch(language: str, arguments: dict[str, str], statement: str) -> str:
+    """Return an `if` that runs the statement when the parameters have these values."""
+    comparisons = [MINED[language].equality.format(name, value) for name, value in arguments.items()]
+    if language == "python":
+        return f"if {' and '.join(comparisons)}: {statement}"
+    return f"if ({' && '.join(comparisons)}) {{ {statement} }}"
 
 
 def _list_examples(file: SourceFile, function: Function, prompt: str) -> Iterator[tuple[Node, str]]:
     """Yield each call of the function that the prompt shows with a value, and that value."""
-    rows = _EXAMPLE_MARKS.sub("", prompt).split("\n")
-    own = {row.strip() for row in (file.lines[function.first - 1], *file.read_lines(function.body).split("\n"))}
-    for at, row in enumerate(rows):
-        if f"{function.own_name}(" not in row or row in own:
+    lines = _EXAMPLE_MARKS.sub("", prompt).split("\n")
+    signature = file.lines[function.first - 1]
+    body = file.read_lines(function.body).split("\n")
+    own_lines = {line.strip() for line in (signature, *body)}
+
+    for index, line in enumerate(lines):
+        if f"{function.own_name}(" not in line or line in own_lines:
             continue
-        start = at - rows[at - 1].endswith("(")
-        code = "\n".join(rows[start : at + _EXAMPLE_LINES]).partition("```")[0].partition('\n"""')[0]
-        yield from _parse_examples(file.path, code + "\n", file.language, function.own_name, at - start)
+
+        # An assertion may open its bracket on the line before the call.
+        start = index - 1 if lines[index - 1].endswith("(") else index
+        code = "\n".join(lines[start : index + _EXAMPLE_LINES])
+        code = code.partition("```")[0]
+        code = code.partition('\n"""')[0]
+        yield from _parse_examples(file.path, code + "\n", file.language, function.own_name, row=index - start)
 
 
 @lru_cache(maxsize=256)  # the prompts of a function show the same tests
 def _parse_examples(path: str, code: str, language: str, name: str, row: int) -> list[tuple[Node, str]]:
-    calls = (one for one in walk(SourceFile(path, code, language).root) if one.type in CALLS)
-    own = (one for one in calls if re.split(r"\.|::", read_field(one, "function"))[-1] == name)
-    return [(call, value) for call in own if call.start_point.row == row and (value := _find_expected(call))]
+    """Return the calls of `name` that begin in this row of the code, each with the value that is expected of it."""
+    examples = []
+    for node in walk(SourceFile(path, code, language).root):
+        if node.type not in CALLS or node.start_point.row != row:
+            continue
+        callee = re.split(r"\.|::", read_field(node, "function"))[-1]
+        expected = _find_expected(node) if callee == name else ""
+        if expected:
+            examples.append((node, expected))
+    return examples
 
 
 def _find_expected(call: Node) -> str:
     """Return the literal nearest to a call in its statement, or else before the next such call; "" if there is none."""
+    # Climb from the call to its statement, looking at the siblings on the way.
     node = call
     while node.parent and node.parent.parent:
-        others = [one for one in node.parent.named_children if one != node]
-        if literal := next((one for other in others for one in walk(other) if _is_literal(one)), None):
-            return read_node(literal)
+        for sibling in node.parent.named_children:
+            if sibling != node and (literal := _find_literal(sibling)):
+                return read_node(literal)
         node = node.parent
+
     if node.type == "assert_statement":
-        return str(node.named_children[0].type != "not_operator")
-    while (following := node.next_named_sibling) and f"{read_node(call.children[0])}(" not in read_node(following):
-        if literal := next(filter(_is_literal, walk(node := following)), None):
+        is_negated = node.named_children[0].type == "not_operator"
+        return "False" if is_negated else "True"
+
+    # A doctest gives the value on a later line.
+    call_start = f"{read_node(call.children[0])}("
+    following = node.next_named_sibling
+    while following and call_start not in read_node(following):
+        if literal := _find_literal(following):
             return read_node(literal)
+        following = following.next_named_sibling
     return ""
+
+
+def _find_literal(root: Node) -> Node | None:
+    return next(filter(_is_literal, walk(root)), None)
 
 
 def _is_literal(node: Node) -> bool:
     """Whether an expression has no variable. It may name types and constants, as `Some(3)` does."""
     if node.has_error or re.search("identifier|argument|statement|comment|parameters|block", node.type):
         return read_node(node) == "None"
-    names = (read_node(one) for one in walk(node) if one.type == "identifier")
+    names = (read_node(part) for part in walk(node) if part.type == "identifier")
     return all(name[:1].isupper() or name == "vec" for name in names)
 
 
 def _name_arguments(function: Node, call: Node) -> dict[str, str]:
     """Return a call's literal arguments by the names of the function's parameters."""
-    parameters = function.child_by_field_name("parameters")
-    given = call.child_by_field_name("arguments")
-    names = [
-        read_node(name)
-        for one in (parameters.named_children if parameters else function.children_by_field_name("parameter"))
-        for name in one.children_by_field_name("name") or [two for two in walk(one) if two.type == "identifier"][:1]
-    ]
-    values = [*call.children[0].named_children[:1]] if names[:1] in (["self"], ["cls"]) else []
-    values += given.named_children if given else ()
-    named = dict(zip(names, values, strict=False))
-    named |= {read_node(one.children[0]): one.children[-1] for one in values if one.type == "keyword_argument"}
-    return {name: read_node(value) for name, value in named.items() if name in names and _is_literal(value)}
+    names = _list_parameter_names(function)
+
+    arguments: list[Node] = []
+    is_method = names[:1] in (["self"], ["cls"])
+    if is_method:
+        callee = call.children[0]
+        arguments += callee.named_children[:1]  # the receiver
+    if argument_list := call.child_by_field_name("arguments"):
+        arguments += argument_list.named_children
+
+    by_name = dict(zip(names, arguments, strict=False))
+    for argument in arguments:
+        if argument.type == "keyword_argument":
+            by_name[read_node(argument.children[0])] = argument.children[-1]
+
+    return {name: read_node(value) for name, value in by_name.items() if name in names and _is_literal(value)}
+
+
+def _list_parameter_names(function: Node) -> list[str]:
+    parameter_list = function.child_by_field_name("parameters")
+    # An arrow function may have a single parameter without brackets.
+    parameters = parameter_list.named_children if parameter_list else function.children_by_field_name("parameter")
+
+    names: list[Node] = []
+    for parameter in parameters:
+        identifiers = [node for node in walk(parameter) if node.type == "identifier"]
+        names += parameter.children_by_field_name("name") or identifiers[:1]
+    return [read_node(name) for name in names]

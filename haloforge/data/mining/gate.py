@@ -123,8 +123,11 @@ def _identify_run(answer: Answer) -> Hashable:
 def _normalise_python(code: str) -> str:
     """Return a function's syntax tree without bare strings: an answer with the whole function repeats its docstring."""
     tree = parse_python(f"if 1:\n{code}" if code[:1].isspace() else code)
-    for node in ast.walk(tree) if tree else ():
+    if tree is None:
+        return code
+
+    for node in ast.walk(tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             while ast.get_docstring(node) is not None:
                 del node.body[0]
-    return ast.dump(tree) if tree else code
+    return ast.dump(tree)

@@ -108,8 +108,9 @@ class Round:
 
 ROUNDS = (Round(1, only_hard=True), Round(1), Round(3, only_hard=True), Round(is_weighted=True), Round())
 """With a limit, mining takes these in order. Without one, it takes only the last."""
-EASY_ROUND, LAST_ROUND = 3, 4
-"""Indices of ROUNDS: the round that `--easy` begins with, and the last."""
+EASY_ROUND = 3
+"""The index in ROUNDS of the round that `--easy` begins with."""
+LAST_ROUND = 4
 
 
 def list_candidates(
@@ -119,9 +120,10 @@ def list_candidates(
     spots = [spot for spot in file.list_spots(function) if is_reached(spot.lines)]
     spots = random.Random(function.name).sample(spots, min(len(spots), MAX_SPOTS))
     tried = [(spot, mutating.list_bugs(file, function, spot)) for spot in spots]
+
     for kind in KINDS:
         if kind.takes(None, function):
-            yield Candidate(kind, function, function.body, [one for _, bugs in tried for one in bugs[:2]])
+            yield Candidate(kind, function, function.body, [bug for _, bugs in tried for bug in bugs[:2]])
         for spot, bugs in tried:
             if kind.takes(spot, function) and (bugs or not kind.shows_bug):
                 yield Candidate(kind, function, spot.lines, bugs)

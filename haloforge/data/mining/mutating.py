@@ -20,6 +20,10 @@ _RUST_STATEMENTS = ("expression_statement", "let_declaration", "match_arm")
 _NO_ARGUMENTS = re.compile(r"keyword_argument|.*splat|spread_element|.*comment|variadic_argument")
 _GUESSABLE_TEXT = 3
 """The length up to which a programmer may guess a string literal."""
+_RECENT_VARIABLES = 6
+"""A wrong name is one of so many variables that were introduced last."""
+_STRING_CONTENTS = ("string_content", "literal_content", "string_fragment")
+_ESCAPE_OR_LETTER = re.compile(r"(?P<escape>\\[xuU]\w*|\\.|%[-+#\d.]*(?:\(\w+\))?\w|\{[^}]*\})|[^\W\d_]")
 
 
 class Mutation(NamedTuple):
@@ -42,84 +46,139 @@ def list_stub_spots(file: SourceFile, spot: Spot) -> list[Mutation]:
     if spot.is_condition:
         values = ("True", "False") if file.language == "python" else ("true", "false")
         return [Mutation(spot.lines, file.replace_nodes(spot.lines, (spot.node, value))) for value in values]
-    is_value = file.language == "rust" and spot.node.type not in _RUST_STATEMENTS
-    nothing = "pass" if file.language == "python" else "Default::default()" if is_value else ""
+
+    if file.language == "python":
+        nothing = "pass"
+    elif file.language == "rust" and spot.node.type not in _RUST_STATEMENTS:
+        nothing = "Default::default()"  # the spot is its block's value
+    else:
+        nothing = ""
     return [Mutation(spot.lines, file.read_indentation(spot.lines[0]) + nothing)]
 
 
 def list_bugs(file: SourceFile, function: Function, spot: Spot) -> list[Mutation]:
     """Choose a few bugs of varied kinds, deterministically. Wrong names come last, since they fit nearly anywhere."""
     original = file.read_lines(spot.lines)
-    draw = random.Random(f"{function.path}:{spot.lines}")
     by_kind: dict[str, list[Mutation]] = {}
     for kind, text in _plant_bugs(file, function, spot):
         if text != original:
             by_kind.setdefault(kind, []).append(Mutation(spot.lines, text, kind))
-    groups = [draw.sample(bugs, len(bugs)) for bugs in draw.sample(list(by_kind.values()), len(by_kind))]
+
+    # Shuffle the kinds, and then the bugs of each kind.
+    rng = random.Random(f"{function.path}:{spot.lines}")
+    groups = rng.sample(list(by_kind.values()), len(by_kind))
+    groups = [rng.sample(bugs, len(bugs)) for bugs in groups]
     groups.sort(key=lambda bugs: bugs[0].kind == "name")
-    return [bugs[turn] for turn in range(MAX_BUGS) for bugs in groups if turn < len(bugs)][:MAX_BUGS]
+
+    # Every kind gives its first bug before any gives its second.
+    chosen = []
+    for rank in range(MAX_BUGS):
+        chosen += [bugs[rank] for bugs in groups if rank < len(bugs)]
+    return chosen[:MAX_BUGS]
 
 
 def garble_unshown_texts(file: SourceFile, function: Function, lines: tuple[int, int], prompt: str) -> Mutation | None:
     """Return a mutation that garbles the string literals that the prompt does not show, or None if there are none."""
-    kinds = ("string_content", "literal_content", "string_fragment")
-    contents = [one for one in walk(file.find_node(function)) if one.type.endswith(kinds)]
-    contents = [one for one in contents if lines[0] <= one.start_point.row + 1 <= lines[1]]
-    unguessable = [one for one in contents if len(read_node(one).strip()) > _GUESSABLE_TEXT]
-    unshown = [one for one in unguessable if read_node(one) not in prompt]
-    # Escapes and the fields of a format stay, so that it is the words that differ.
-    letters = r"(\\[xuU]\w*|\\.|%[-+#\d.]*(?:\(\w+\))?\w|\{[^}]*\})|[^\W\d_]"
-    changes = [(one, re.sub(letters, lambda found: found[1] or "q", read_node(one))) for one in unshown]
+    first, last = lines
+    changes = []
+    for node in walk(file.find_node(function)):
+        if not node.type.endswith(_STRING_CONTENTS) or not first <= node.start_point.row + 1 <= last:
+            continue
+        text = read_node(node)
+        is_guessable = len(text.strip()) <= _GUESSABLE_TEXT or text in prompt
+        if not is_guessable:
+            changes.append((node, _garble(text)))
+
     return Mutation(lines, file.replace_nodes(lines, *changes)) if changes else None
 
 
+def _garble(text: str) -> str:
+    """Replace each letter. Escapes and the fields of a format stay, so that it is the words that differ."""
+    return _ESCAPE_OR_LETTER.sub(lambda match: match["escape"] or "q", text)
+
+
 def _plant_bugs(file: SourceFile, function: Function, spot: Spot) -> Iterator[tuple[str, str]]:
+    """Yield the kind of each possible bug, and the spot's lines with that bug."""
+
     def change(*changes: tuple[Node, str]) -> str:
         return file.replace_nodes(spot.lines, *changes)
 
-    for mutant in list_mutants(read_node(spot.node).rstrip(), file.language):
+    code = read_node(spot.node)
+    for mutant in list_mutants(code.rstrip(), file.language):
         is_constant = re.search(r"(?i)→ (?:\d+|true|false)$", mutant.description)
-        yield "constant" if is_constant else "operator", change((spot.node, mutant.code))
-    if spot.is_condition and not read_node(spot.node).startswith(("let ", "not ")):
-        text = read_node(spot.node)
-        plain = text if spot.node.type in ("identifier", *CALLS, *_MEMBERS) else f"({text})"
-        negated = f"not {plain}" if file.language == "python" else f"!{plain}"
-        yield "condition", change((spot.node, text[1:] if spot.node.type == "unary_expression" else negated))
-    whole = file.find_node(function)
-    variables = _list_variables(whole, spot.node.start_byte)
-    members = [node for node in walk(whole) if node.type in _MEMBERS and not _is_called(node)]
+        kind = "constant" if is_constant else "operator"
+        yield kind, change((spot.node, mutant.code))
+
+    if spot.is_condition and not code.startswith(("let ", "not ")):
+        yield "condition", change((spot.node, _negate(spot.node, file.language)))
+
+    definition = file.find_node(function)
+    variables = _list_variables(definition, before=spot.node.start_byte)
+    members = [node for node in walk(definition) if node.type in _MEMBERS and not _is_called(node)]
     for node in walk(spot.node):
-        text = read_node(node)
-        given = node.child_by_field_name("arguments")
-        if node.type == "identifier" and text in variables and _is_read(node):
-            yield from (("name", change((node, other))) for other in variables[-6:])
+        if node.type == "identifier" and read_node(node) in variables and _is_read(node):
+            for variable in variables[-_RECENT_VARIABLES:]:
+                yield "name", change((node, variable))
         elif node in members:
-            owner = read_node(node.children[0])
-            others = dict.fromkeys(read_node(one) for one in members if read_node(one.children[0]) == owner)
-            yield from (("name", change((node, other))) for other in others)
-        elif node.type in CALLS and given and given.type != "generator_expression":
-            arguments = [one for one in given.named_children if not _NO_ARGUMENTS.fullmatch(one.type)]
+            for member in _list_members_of_same_owner(node, members):
+                yield "name", change((node, member))
+        elif node.type in CALLS:
+            arguments = _list_positional_arguments(node)
+            is_result_used = node.parent and node.parent.type not in ("expression_statement", "raise_statement")
             if len(arguments) > 1:
                 first, second = arguments[:2]
                 yield "arguments", change((first, read_node(second)), (second, read_node(first)))
-            elif arguments and node.parent and node.parent.type not in ("expression_statement", "raise_statement"):
-                yield "call", change((node, read_node(arguments[0])))
+            elif arguments and is_result_used:
+                yield "call", change((node, read_node(arguments[0])))  # f(x) becomes x
+
+
+def _negate(condition: Node, language: str) -> str:
+    text = read_node(condition)
+    if condition.type == "unary_expression":
+        return text[1:]
+    if condition.type not in ("identifier", *CALLS, *_MEMBERS):
+        text = f"({text})"
+    return f"not {text}" if language == "python" else f"!{text}"
+
+
+def _list_members_of_same_owner(member: Node, members: list[Node]) -> list[str]:
+    """Return the distinct texts of the members that belong to the same object: for `a.x`, also `a.y`."""
+    owner = read_node(member.children[0])
+    texts = [read_node(other) for other in members if read_node(other.children[0]) == owner]
+    return list(dict.fromkeys(texts))
+
+
+def _list_positional_arguments(call: Node) -> list[Node]:
+    argument_list = call.child_by_field_name("arguments")
+    if argument_list is None or argument_list.type == "generator_expression":
+        return []
+    return [argument for argument in argument_list.named_children if not _NO_ARGUMENTS.fullmatch(argument.type)]
 
 
 def _list_variables(function: Node, before: int) -> list[str]:
     """Return the function's parameters and the variables assigned before byte offset `before`."""
-    names: dict[str, None] = {}
+    names = []
     for node in walk(function):
-        targets = [node.child_by_field_name(name) for name in ("left", "pattern")]
-        targets += [node.child_by_field_name("name")] if node.type == "variable_declarator" else []
-        if node.type.endswith(("operator", "binary_expression")):
-            continue
-        if node.parent and node.parent.type in ("parameters", "parameter_list", "formal_parameters"):
-            targets = [node if node.type == "identifier" else next(iter(node.named_children), None)]
-        for target in (one for one in targets if one and one.type not in _MEMBERS):
+        for target in _list_targets(node):
             parts = [target] if target.type == "identifier" else target.named_children
-            names |= {read_node(one): None for one in parts if one.type == "identifier" and one.end_byte < before}
-    return [name for name in names if name not in ("self", "cls", "_")]
+            names += [read_node(part) for part in parts if part.type == "identifier" and part.end_byte < before]
+    return [name for name in dict.fromkeys(names) if name not in ("self", "cls", "_")]
+
+
+def _list_targets(node: Node) -> list[Node]:
+    """Return the names and patterns that a node binds, as a parameter, a declaration or an assignment."""
+    if node.type.endswith(("operator", "binary_expression")):
+        return []  # its "left" is an operand
+
+    is_parameter = node.parent and node.parent.type in ("parameters", "parameter_list", "formal_parameters")
+    if is_parameter:
+        targets = [node] if node.type == "identifier" else node.named_children[:1]
+    else:
+        fields = ["left", "pattern"]
+        if node.type == "variable_declarator":
+            fields.append("name")
+        targets = list(filter(None, map(node.child_by_field_name, fields)))
+    return [target for target in targets if target.type not in _MEMBERS]
 
 
 def _is_read(node: Node) -> bool:

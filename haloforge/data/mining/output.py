@@ -128,10 +128,11 @@ class Output:
         """Record how far a batch has come, and add the refusals to those of its earlier rounds."""
         refused = self.get_refused(batch)
         reasons = _read_reasons(self.done[batch]) if refused else Reasons()
-        for one in refusals:
-            if one.id not in refused:
-                refused.add(one.id)
-                reasons.add(one.reason, one.where)
+        for refusal in refusals:
+            if refusal.id not in refused:
+                refused.add(refusal.id)
+                reasons.add(refusal.reason, refusal.where)
+
         row = {
             "batch": batch,
             "round": last_round,

@@ -72,9 +72,13 @@ def open_project(request: Request) -> Project:
     for folder, language in request.parts:
         if not (layout.is_inside(f"{request.only}/", folder) or layout.is_inside(folder, request.only)):
             continue
-        is_member = any(one == request.only != "." and other in list_family(language) for one, other in request.parts)
-        if folder == "." and is_member:
-            continue  # a member was asked for
+        is_member_asked_for = request.only != "." and any(
+            other_folder == request.only and other_language in list_family(language)
+            for other_folder, other_language in request.parts
+        )
+        if folder == "." and is_member_asked_for:
+            continue
+
         if language == "go" and folder == "." and "go.mod" not in files:
             _, below_src, module = request.root.as_posix().rpartition("/src/")  # as before there were modules
             files["go.mod"] = (stat.S_IFREG | 0o644, f"module {module if below_src else 'project'}\n".encode())
@@ -85,10 +89,12 @@ def open_project(request: Request) -> Project:
                 raise
             refused[name_part(folder, language)] = str(e)
             continue
+
         setup = {}
         if language == "python":
             setup["doctests"] = list(python.list_doctest_modules(request, folder, environment))
         parts.append(_note_versions(Part(folder, language, environment, setup=setup)))
+
     _require_part(request, parts, refused)
     refused |= dict.fromkeys(layout.list_other_parts(request.files.copied), "its language is not mined")
     asked = compute_digest(files, [request.only, asdict(request.options), list(map(asdict, parts))])

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from textwrap import dedent, indent
-from typing import Any
+from typing import NamedTuple
 
 from haloforge.data.mining.kinds import Candidate
 from haloforge.data.mining.syntax import Declaration, Function, SourceFile
@@ -28,6 +28,19 @@ _ASSIGNED_ATTRIBUTE = re.compile(r"\b(?:self|this)\.(#?\w+)(?::.*)? = ")
 _COMMENT_OR_ATTRIBUTE = re.compile(r"\s*(?://|#\[|/\*\*|\*(?:[ /]|$))")
 
 
+class _Declared(NamedTuple):
+    """A declaration, and the file that has it."""
+
+    path: str
+    declaration: Declaration
+
+
+class _TestSource(NamedTuple):
+    owners: list[str]
+    """The names of what encloses the test, such as its class."""
+    text: str
+
+
 class Context:
     """What the source files of a part declare and call, and the texts of its tests."""
 
@@ -36,31 +49,49 @@ class Context:
         self._language = language
         self._budget = tokens * CHARACTERS_PER_TOKEN
         self._comment = "#" if language == "python" else "//"
-        self._declared: dict[str, list[tuple[str, Declaration]]] = defaultdict(list)
-        self._tests: dict[str, list[tuple[list[str], str]]] = defaultdict(list)
+
+        self._declared: dict[str, list[_Declared]] = defaultdict(list)
+        """A name → its declarations and imports."""
+        self._calls: dict[str, tuple[Function, str]] = {}
+        """A function's name → the first function that calls it, and the line of that call."""
+        self._attributes: dict[tuple[str, tuple[str, ...]], dict[str, None]] = defaultdict(dict)
+        """The path and scopes of a class → the attributes that its methods assign, in order."""
+        self._owners: dict[str, list[_Declared]] = defaultdict(list)
+        """The name of a field → the types that declare or assign it."""
+
+        self._tests: dict[str, list[_TestSource]] = defaultdict(list)
+        """A name → the tests that have it."""
         self._test_calls: dict[str, list[str]] = {}
         """Path → its tests, where these are calls and a whole file is run as one."""
-        self._calls: dict[str, tuple[Function, str]] = {}
-        self._attributes: dict[tuple[str, tuple[str, ...]], dict[str, None]] = defaultdict(dict)
-        self._owners: dict[str, list[tuple[str, Declaration]]] = defaultdict(list)
-        """The name of a field → the types that declare or assign it, with their files."""
 
     def add_source(self, file: SourceFile, functions: Sequence[Function]) -> None:
         for declaration in file.list_declarations():
+            declared = _Declared(file.path, declaration)
             for name in declaration.names:
-                self._declared[name].append((file.path, declaration))
+                self._declared[name].append(declared)
             for name in set(_FIELD.findall(declaration.text)):
-                self._owners[name].append((file.path, declaration))
+                self._owners[name].append(declared)
+
         for function in functions:
             body = file.read_lines(function.body)
             self._attributes[file.path, function.scopes] |= dict.fromkeys(_ASSIGNED_ATTRIBUTE.findall(body))
-            for line in body.split("\n"):
-                for name in re.findall(r"(\w+)\(", line) if line.count("(") == line.count(")") else ():
-                    if name != function.own_name and not line.lstrip().startswith((self._comment, "def ", ">>>")):
-                        self._calls.setdefault(name, (function, line.strip()))
-        for scopes in dict.fromkeys(function.scopes for function in functions if function.scopes):
+            self._add_calls(function, body)
+
+        classes = dict.fromkeys(function.scopes for function in functions if function.scopes)
+        for scopes in classes:
+            declared = _Declared(file.path, self._declare_attributes(file.path, scopes))
             for name in self._attributes[file.path, scopes]:
-                self._owners[name].append((file.path, self._declare_attributes(file.path, scopes)))
+                self._owners[name].append(declared)
+
+    def _add_calls(self, caller: Function, body: str) -> None:
+        """Note the calls that fit on one line, since only those can be shown alone."""
+        for line in body.split("\n"):
+            is_complete = line.count("(") == line.count(")")
+            if not is_complete or line.lstrip().startswith((self._comment, "def ", ">>>")):
+                continue
+            for name in re.findall(r"(\w+)\(", line):
+                if name != caller.own_name:
+                    self._calls.setdefault(name, (caller, line.strip()))
 
     def _declare_attributes(self, path: str, scopes: tuple[str, ...]) -> Declaration:
         names = ", ".join(self._attributes[path, scopes])
@@ -68,8 +99,10 @@ class Context:
 
     def add_tests(self, file: SourceFile) -> None:
         for name, owners, text in file.list_tests():
-            self._tests[name].append((owners, _shorten_test(text)))
-        if texts := list(map(_shorten_test, file.list_test_calls())):
+            self._tests[name].append(_TestSource(owners, _shorten_test(text)))
+
+        texts = [_shorten_test(text) for text in file.list_test_calls()]
+        if texts:
             self._test_calls[file.path] = texts
 
     def list_naming_tests(self, test: str, function: Function) -> list[str]:
@@ -97,51 +130,61 @@ class Context:
         """
         function = candidate.function
         request = self._write_request(file, candidate)
-        texts = self._list_test_texts(function, tests[:1] if failure else tests, failure) or [
-            text
-            for test in tests
-            for text in self._test_calls.get(test, ())
-            if any(name.endswith(_find_title(text)) for name in (noticing[:1] if failure else noticing))
-        ]
         shows_expected = judges >= ENOUGH_JUDGES
+
+        # A prompt with a failure shows only the test that failed.
+        example_tests = tests[:1] if failure else tests
+        example_names = noticing[:1] if failure else noticing
+        test_texts = self._list_test_texts(function, example_tests, failure)
+        if not test_texts:
+            test_texts = self._find_tests_by_title(tests, example_names)
+
+        failure_note = ""
         if failure:
-            failure = f"A test fails:\n\n{fence_code('', failure)}" if shows_expected else "A test fails."
-        room = FUNCTION_SHARE * (self._budget - len(request) - len(failure))
-        shown = self._show_function(file, candidate, bug, room, judges)
-        if not shown:
+            failure_note = f"A test fails:\n\n{fence_code('', failure)}" if shows_expected else "A test fails."
+
+        room = FUNCTION_SHARE * (self._budget - len(request) - len(failure_note))
+        function_text = self._show_function(file, candidate, bug, room, judges)
+        if not function_text:
             return ""
 
-        def join(declarations: Sequence[Declaration], uses: Sequence[str]) -> str:
-            code = self._arrange(declarations, Declaration(frozenset(), shown, function.scopes))
-            return "\n\n".join(filter(None, [fence_code(self._language, code), *uses, failure, request]))
+        def assemble(extras: Sequence[Declaration | str]) -> str:
+            declarations = [extra for extra in extras if isinstance(extra, Declaration)]
+            uses = [extra for extra in extras if isinstance(extra, str)]
+            code = self._arrange(declarations, Declaration(frozenset(), function_text, function.scopes))
+            return "\n\n".join(filter(None, [fence_code(self._language, code), *uses, failure_note, request]))
 
-        declarations: list[Declaration] = []
-        uses: list[str] = []
-        near = list(self._list_declarations(file, function, candidate.lines))
-        far = list(self._list_declarations(file, function, (function.first, function.body[1])))
-        for more in dict.fromkeys([*near, *self._list_uses(function, texts, shows_expected), *far]):
-            chosen: list[Any] = uses if isinstance(more, str) else declarations
-            chosen.append(more)
-            if len(join(declarations, uses)) > self._budget:
-                chosen.pop()
-        text = join(declarations, uses)
-        return text if len(text) <= self._budget else ""
+        # Fill the budget greedily, with the most useful context first.
+        offered: list[Declaration | str] = [
+            *self._list_declarations(file, function, candidate.lines),
+            *self._list_uses(function, test_texts, shows_expected),
+            *self._list_declarations(file, function, (function.first, function.body[1])),
+        ]
+        taken: list[Declaration | str] = []
+        for extra in dict.fromkeys(offered):
+            if len(assemble([*taken, extra])) <= self._budget:
+                taken.append(extra)
+
+        prompt = assemble(taken)
+        return prompt if len(prompt) <= self._budget else ""
 
     def write_prefill(self, file: SourceFile, candidate: Candidate, bug: str = "", judges: int = ENOUGH_JUDGES) -> str:
         """Return the start of the answer, which reveals nothing beyond the prompt."""
-        function = candidate.function
-        mark = f"{self._comment} {candidate.kind.mark}"
         room = FUNCTION_SHARE * (self._budget - len(self._write_request(file, candidate)))
-        rows = self._show_function(file, candidate, bug, room, judges).split("\n")
-        head = list(takewhile(lambda row: not (candidate.kind.mark and row.endswith(mark)), rows))
-        if any("```" in row for row in (*head, bug)):
-            return ""
-        before = next((row.strip() for row in reversed(head) if row.strip(" \t\"'")), function.own_name)
+        head = self._show_function(file, candidate, bug, room, judges).split("\n")
+        if candidate.kind.mark:
+            mark = f"{self._comment} {candidate.kind.mark}"
+            head = list(takewhile(lambda line: not line.endswith(mark), head))
+        if any("```" in line for line in (*head, bug)):
+            return ""  # it would close the prefill's fence
+
+        worded = [line.strip() for line in head if line.strip(" \t\"'")]
+        first, last = candidate.lines
         return candidate.kind.prefill.format(
             fence=f"```{self._language}",
             head="\n".join(head).rstrip(),
-            before=before,
-            unit="line" if candidate.lines[0] == candidate.lines[1] else "code",
+            before=worded[-1] if worded else candidate.function.own_name,
+            unit="line" if first == last else "code",
             bug=" ".join(bug.split()),
         )
 
@@ -152,61 +195,117 @@ class Context:
 
     def _show_function(self, file: SourceFile, candidate: Candidate, bug: str, room: float, judges: int) -> str:
         """Return the function with the place marked. To fit, cut the docstring's end first, then distant lines."""
-        function, (start, end) = candidate.function, candidate.lines
+        function = candidate.function
+        body_start, body_end = function.body
+        start, end = candidate.lines
+        margin = file.read_indentation(start)
+
+        head = self._read_head(file, function)
+        if not judges:
+            head = _drop_doctest_outputs(head)
+        before = file.lines[body_start - 1 : start - 1]
+        after = file.lines[end:body_end]
+
+        place = []
+        closing_brace = []
+        if candidate.kind.mark:
+            mark = f"{self._comment} {candidate.kind.mark}"
+            place = [f"{line}  {mark}" for line in bug.split("\n")] if bug else [margin + mark]
+            if self._language != "python":
+                closing_brace = [file.lines[body_end]]
+
+        excess = sum(len(line) + 1 for line in (*head, *before, *place, *after, *closing_brace)) - room
+
+        # The first lines of the documentation stay, and so does the line that closes it.
+        masked_head = mask_literals("\n".join(head), self._language).split("\n")
+        prose = [index for index, line in enumerate(masked_head) if not line.strip()]
+        for index in reversed(prose[4:-1]):
+            if excess > 0:
+                excess -= len(head.pop(index)) + 1
+
+        # About twice as many lines stay before the place as after it.
+        is_start_cut = False
+        is_end_cut = False
+        while excess > 0 and (before or after):
+            if len(before) > 2 * len(after):
+                dropped = before.pop(0)
+                is_start_cut = True
+            else:
+                dropped = after.pop()
+                is_end_cut = True
+            excess -= len(dropped) + 1
+        if excess > 0:
+            return ""
+
+        ellipsis = f"{margin}{self._comment} ..."
+        if is_start_cut:
+            before.insert(0, ellipsis)
+        if is_end_cut:
+            after.append(ellipsis)
+        return dedent("\n".join([*head, *before, *place, *after, *closing_brace]))
+
+    def _read_head(self, file: SourceFile, function: Function) -> list[str]:
+        """Return the lines before the body. Outside Python, they begin with the comments and attributes above."""
         top = function.first
         while self._language != "python" and top > 1 and _COMMENT_OR_ATTRIBUTE.match(file.lines[top - 2]):
             top -= 1
-        head = file.lines[top - 1 : function.body[0] - 1]
-        head = head if judges else _drop_doctest_outputs(head)
-        before = file.lines[function.body[0] - 1 : start - 1]
-        after = file.lines[end : function.body[1]]
-        margin = file.read_indentation(start)
-        mark = f"{self._comment} {candidate.kind.mark}"
-        place = [f"{row}  {mark}" for row in bug.split("\n")] if bug else [margin + mark]
-        close = [] if self._language == "python" else [file.lines[function.body[1]]]
-        place, close = (place, close) if candidate.kind.mark else ([], [])
-        masked_head = mask_literals("\n".join(head), self._language).split("\n")
-        prose = [at for at, row in enumerate(masked_head) if not row.strip()]
-        excess = sum(len(row) + 1 for row in (*head, *before, *place, *after, *close)) - room
-        for at in reversed(prose[4:-1]):
-            excess -= len(head.pop(at)) + 1 if excess > 0 else 0
-        cut_before = cut_after = False
-        while excess > 0 and (before or after):
-            if len(before) > 2 * len(after):
-                excess = excess - len(before.pop(0)) - 1
-                cut_before = True
-            else:
-                excess = excess - len(after.pop()) - 1
-                cut_after = True
-        dots = [f"{margin}{self._comment} ..."]
-        rows = [*head, *dots * cut_before, *before, *place, *after, *dots * cut_after, *close]
-        return dedent("\n".join(rows)) if excess <= 0 else ""
+        return file.lines[top - 1 : function.body[0] - 1]
 
     def _list_declarations(self, file: SourceFile, function: Function, lines: tuple[int, int]) -> Iterator[Declaration]:
         """Yield the nearest declaration of each name in these lines, the owners of fields, and the own class."""
         mask = mask_literals(file.read_lines(lines), self._language)
-        members, owners = set(re.findall(r"(?:\.#?|::)(\w+)", mask)), set(function.name.split(".")[:-1])
         used = find_identifiers(file.read_lines(function.body))
-        names = find_identifiers(mask) - owners if self._language == "python" else find_identifiers(mask) | owners
+        members = set(re.findall(r"(?:\.#?|::)(\w+)", mask))
+
+        # In Python the own class is shown around the function; elsewhere its type is declared apart.
+        own_types = set(function.name.split(".")[:-1])
+        names = find_identifiers(mask)
+        names = names - own_types if self._language == "python" else names | own_types
+
         for name in sorted(names - {"_", "self", function.own_name}):
-            known = [one for one in self._declared.get(name, ()) if not one[1].is_member or name in members]
-            imports = [one for path, one in known if one.is_import and path == file.path]
+            is_member = name in members
+            imports = [found for found in self._list_meanings(name, is_member) if found.declaration.is_import]
             if imports and re.search(rf"(?<![\w.]){name}\b", mask):
-                yield from imports
-            known = [(path, one) for path, one in known if not one.is_import]
-            own = [one for path, one in known if path == file.path and one.scopes in ((), function.scopes)]
-            is_in_file = any(path == file.path for path, _ in self._declared.get(name, ()))
-            if own or (len(known) == 1 and (is_in_file or self._language != "python" or name in members)):
-                yield (own[-1] if own else known[0][1]).shorten(used)
-        for name in sorted(set(re.findall(r"(?<!\bself)(?<!\bthis)\.(\w+)", mask))):
-            types = self._owners.get(name, [])
-            nearest = [one for path, one in types if path == file.path] or [one for _, one in types]
-            yield from (one.shorten(used) for one in nearest if len(nearest) <= MAX_OWNERS)
-        if (constructor := MINED[self._language].constructor) and function.scopes:
-            if self._attributes.get((file.path, function.scopes)):
-                yield self._declare_attributes(file.path, function.scopes)
-            inits = [one for path, one in self._declared.get(constructor, ()) if path == file.path]
-            yield from (one for one in inits if one.scopes == function.scopes and function.own_name != constructor)
+                yield from _select_in_file(imports, file)
+            if definition := self._find_definition(file, function, name, is_member):
+                yield definition.shorten(used)
+
+        fields_of_others = set(re.findall(r"(?<!\bself)(?<!\bthis)\.(\w+)", mask))
+        for name in sorted(fields_of_others):
+            owners = self._owners.get(name, [])
+            nearest = _select_in_file(owners, file) or [owner.declaration for owner in owners]
+            if len(nearest) <= MAX_OWNERS:
+                yield from (owner.shorten(used) for owner in nearest)
+
+        yield from self._describe_own_class(file, function)
+
+    def _list_meanings(self, name: str, is_member: bool) -> list[_Declared]:
+        """Return the declarations that a name may refer to: those of members only if it is used as one."""
+        return [found for found in self._declared.get(name, ()) if is_member or not found.declaration.is_member]
+
+    def _find_definition(self, file: SourceFile, function: Function, name: str, is_member: bool) -> Declaration | None:
+        """Return the last definition of a name in the function's file and scope, or else the project's only one."""
+        definitions = [found for found in self._list_meanings(name, is_member) if not found.declaration.is_import]
+        in_scope = [local for local in _select_in_file(definitions, file) if local.scopes in ((), function.scopes)]
+        if in_scope:
+            return in_scope[-1]
+
+        # A Python file sees a name of another file only by an import, or as a member.
+        is_named_in_file = any(found.path == file.path for found in self._declared.get(name, ()))
+        is_visible = is_named_in_file or is_member or self._language != "python"
+        return definitions[0].declaration if len(definitions) == 1 and is_visible else None
+
+    def _describe_own_class(self, file: SourceFile, function: Function) -> Iterator[Declaration]:
+        """Yield the attributes and the constructor of a method's class."""
+        constructor = MINED[self._language].constructor
+        if not constructor or not function.scopes:
+            return
+
+        if self._attributes.get((file.path, function.scopes)):
+            yield self._declare_attributes(file.path, function.scopes)
+        if function.own_name != constructor:
+            constructors = _select_in_file(self._declared.get(constructor, []), file)
+            yield from (declaration for declaration in constructors if declaration.scopes == function.scopes)
 
     def _list_test_texts(self, function: Function, tests: Sequence[str], failure: str) -> list[str]:
         """Return the tests' source. Given a `failure` message, take from a test file only the tests that it names."""
@@ -214,32 +313,54 @@ class Context:
         for test in tests:
             naming = self.list_naming_tests(test, function)
             texts += [text for text in naming if not failure or _find_title(text) in failure]
-            *words, name = re.findall(r"\w+", test.partition("[")[0])
-            known = self._tests.get(name, [])
-            fitting = [(owners, text) for owners, text in known if len(known) == 1 or set(owners) <= set(words)]
-            texts += [max(fitting, key=lambda one: len("".join(one[0])))[1]] if fitting else []
+
+            # Of several tests with this name, take the one whose owners spell out the most of the id.
+            without_parameters = test.partition("[")[0]
+            *words, name = re.findall(r"\w+", without_parameters)
+            sources = self._tests.get(name, [])
+            if len(sources) > 1:
+                sources = [source for source in sources if set(source.owners) <= set(words)]
+            if sources:
+                texts.append(max(sources, key=lambda source: len("".join(source.owners))).text)
         return texts
+
+    def _find_tests_by_title(self, paths: Sequence[str], names: Sequence[str]) -> list[str]:
+        """Return the source of the tests in these files whose title ends one of the names."""
+        texts = [text for path in paths for text in self._test_calls.get(path, ())]
+        return [text for text in texts if any(name.endswith(_find_title(text)) for name in names)]
 
     def _list_uses(self, function: Function, texts: list[str], shows_expected: bool) -> Iterator[str]:
         """Yield usage examples: a test or only its call, and another caller if no test names the function."""
-        name = function.own_name
-        naming = [text for text in texts if re.search(rf"\b{re.escape(function.public_name)}\b", text)]
+        examples = [text for text in texts if re.search(rf"\b{re.escape(function.public_name)}\b", text)]
         if not shows_expected:
-            naming = list(filter(None, (_find_call(text, function.public_name, self._language) for text in naming)))
-            yield from (f"A test calls it:\n\n{fence_code(self._language, call)}" for call in naming[:1])
+            calls = [_find_call(text, function.public_name, self._language) for text in examples]
+            examples = [call for call in calls if call]
+            if examples:
+                yield f"A test calls it:\n\n{fence_code(self._language, examples[0])}"
         elif texts:
-            yield f"A test that runs it:\n\n{fence_code(self._language, min(naming or texts, key=len))}"
-        if not naming and name in self._calls and sum(not one.is_import for _, one in self._declared[name]) == 1:
+            shortest = min(examples or texts, key=len)
+            yield f"A test that runs it:\n\n{fence_code(self._language, shortest)}"
+
+        name = function.own_name
+        if examples or name not in self._calls:
+            return
+
+        # Calls are known by name alone, so with two definitions the call may be of the other one.
+        definitions = [found for found in self._declared[name] if not found.declaration.is_import]
+        if len(definitions) == 1:
             caller, line = self._calls[name]
             yield f"`{caller.name}` calls it:\n\n{fence_code(self._language, line)}"
 
     def _arrange(self, declarations: Sequence[Declaration], function: Declaration) -> str:
         """Lay out the code with imports first, each class once, and the function last."""
         by_scope: dict[tuple[str, ...], list[str]] = {(): []}
-        for one in sorted(declarations, key=lambda one: not one.is_import):
-            by_scope.setdefault(one.scopes, []).append(one.text)
-        own = by_scope.pop(function.scopes, [])
-        by_scope[function.scopes] = [*own, *[""] * bool(own), function.text]
+        for declaration in sorted(declarations, key=lambda declaration: not declaration.is_import):
+            by_scope.setdefault(declaration.scopes, []).append(declaration.text)
+
+        # Taking the function's scope out and putting it back moves it to the end.
+        neighbours = by_scope.pop(function.scopes, [])
+        by_scope[function.scopes] = [*neighbours, "", function.text] if neighbours else [function.text]
+
         pieces = []
         for scopes, texts in by_scope.items():
             text = "\n".join(texts)
@@ -248,6 +369,10 @@ class Context:
                 text = f"{head}\n{inner}" if self._language == "python" else f"{head} {{\n{inner}\n}}"
             pieces.append(text)
         return "\n\n".join(filter(None, pieces))
+
+
+def _select_in_file(declared: Sequence[_Declared], file: SourceFile) -> list[Declaration]:
+    return [declaration for path, declaration in declared if path == file.path]
 
 
 def _find_title(test: str) -> str:
@@ -259,28 +384,33 @@ def _find_title(test: str) -> str:
 def _find_call(test: str, name: str, language: str) -> str:
     """Return the first call of a function in a test's body, with its arguments; "" if there is none."""
     mask = mask_literals(test, language)
-    call = re.compile(rf"(?:[\w$]+(?:\.|::))*(?<![\w$]){re.escape(name)}\(").search(mask, mask.find("\n") + 1)
-    if call is None or (end := find_closing_bracket(mask, call.end() - 1, len(mask))) == len(mask):
+    body_start = mask.find("\n") + 1
+    call = re.compile(rf"(?:[\w$]+(?:\.|::))*(?<![\w$]){re.escape(name)}\(").search(mask, body_start)
+    if call is None:
         return ""
-    return test[call.start() : end + 1]
+
+    end = find_closing_bracket(mask, call.end() - 1, len(mask))
+    return "" if end == len(mask) else test[call.start() : end + 1]
 
 
 def _drop_doctest_outputs(head: list[str]) -> list[str]:
     kept = []
     is_example = False
-    for row in head:
-        is_input = row.lstrip().startswith((">>> ", "... "))
-        is_example = is_input or (is_example and bool(row.strip()))
+    for line in head:
+        is_input = line.lstrip().startswith((">>> ", "... "))
+        is_example = is_input or (is_example and bool(line.strip()))
         if is_input or not is_example:
-            kept.append(row)
-        elif end := re.fullmatch(r"(\s*).*(\"{3}|'{3})\s*", row):
-            kept.append(end[1] + end[2])
+            kept.append(line)
+        elif closing := re.fullmatch(r"(?P<margin>\s*).*(?P<quotes>\"{3}|'{3})\s*", line):
+            kept.append(closing["margin"] + closing["quotes"])  # the docstring ends on an output's line
     return kept
 
 
 def _shorten_test(text: str) -> str:
-    rows = text.split("\n")
-    return "\n".join(rows[:MAX_TEST_LINES] + ["    ..."] * (len(rows) > MAX_TEST_LINES))
+    lines = text.split("\n")
+    if len(lines) <= MAX_TEST_LINES:
+        return text
+    return "\n".join([*lines[:MAX_TEST_LINES], "    ..."])
 
 
 def fence_code(language: str, code: str) -> str:

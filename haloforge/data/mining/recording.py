@@ -30,8 +30,10 @@ from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.progress.stages import Stage
 
 FIRST_JOB_TESTS = 25
-JOB_S, SET_UP_MULTIPLE = 5.0, 10.0
-"""A job's target time: in seconds, and as a multiple of its first test, which pays for the shared set-up."""
+JOB_S = 5.0
+"""A job's target time."""
+SET_UP_MULTIPLE = 10.0
+"""A job's target time as a multiple of its first test, which pays for the shared set-up."""
 ALONE_S = 3.0
 """Seconds before more workers join, because each must import the tests first."""
 Job = Callable[[Suite, list[str]], dict[str, Any]]
@@ -158,52 +160,56 @@ class Recording:
         quiet = set(optional)
         self._stage.total = 2 * len(tests)
         self._numbers = {test: number for number, test in enumerate(tests)}
-        failed = {one.test: one for one in run("first", tests) if not self._take(one)}
+        failed = {recorded.test: recorded for recorded in run("first", tests) if not self._take(recorded)}
+
         # Another test may have left it a mess.
-        again = [test for test, one in failed.items() if one.status == r.TESTS_FAILED and test not in quiet]
-        for one in run("alone", again, 1):
-            failed[one.test] = one
-            self._take(one, counts=False)
+        again = [test for test, recorded in failed.items() if recorded.status == r.TESTS_FAILED and test not in quiet]
+        for recorded in run("alone", again, most=1):
+            failed[recorded.test] = recorded
+            self._take(recorded, counts=False)
         for test in tests:
             if test not in self._seconds and test not in quiet:
                 self.drop(failed[test])
+
         between()
         first_s = 0.0
         self._stage.total = len(tests) + len(self._seconds)
         passed = [test for test in reversed(tests) if test in self._seconds]
-        for one in run("second", passed, method.most_untraced or method.most_tests):
+        for recorded in run("second", passed, method.most_untraced or method.most_tests):
             self._stage.done += 1
-            if one.status == r.PASSED:
-                first_s = max(first_s, one.seconds - self._seconds[one.test])
-                self._seconds[one.test] = min(one.seconds, self._seconds[one.test])
+            if recorded.status == r.PASSED:
+                first_s = max(first_s, recorded.seconds - self._seconds[recorded.test])
+                self._seconds[recorded.test] = min(recorded.seconds, self._seconds[recorded.test])
             else:
-                del self._seconds[one.test]
-                if one.test not in quiet:
-                    self.dropped.add("pass only sometimes, or only after other tests", f"{one.test}: {one.message}")
+                del self._seconds[recorded.test]
+                if recorded.test not in quiet:
+                    self.dropped.add(
+                        "pass only sometimes, or only after other tests", f"{recorded.test}: {recorded.message}"
+                    )
         return first_s
 
-    def _take(self, one: Recorded, counts: bool = True) -> bool:
+    def _take(self, recorded: Recorded, counts: bool = True) -> bool:
         self._stage.done += counts
-        if one.status == r.PASSED:
-            self._seconds[one.test] = one.seconds
-            bit = 1 << self._numbers[one.test]
-            for path, lines in one.lines.items():
+        if recorded.status == r.PASSED:
+            self._seconds[recorded.test] = recorded.seconds
+            bit = 1 << self._numbers[recorded.test]
+            for path, lines in recorded.lines.items():
                 reached = self._reached[path]
                 for line in lines:
                     reached[line] |= bit
-        return one.status == r.PASSED
+        return recorded.status == r.PASSED
 
-    def drop(self, one: Recorded) -> None:
+    def drop(self, recorded: Recorded) -> None:
         reason = "fail in the sandbox"
-        if one.status == SKIPPED:
+        if recorded.status == SKIPPED:
             reason = "are skipped, or expected to fail"
-        elif one.status == r.TIMEOUT:
+        elif recorded.status == r.TIMEOUT:
             reason = "hang, or take more than --test-seconds"
-        elif _NEEDS_SERVER.search(one.message):
+        elif _NEEDS_SERVER.search(recorded.message):
             reason = "need a server or a network, which the sandbox has not"
-            if _NAMES_DATABASE.search(one.message):
+            if _NAMES_DATABASE.search(recorded.message):
                 reason = "need a database server; if a variable can point them at SQLite, set it by --env"
-        self.dropped.add(reason, f"{one.test}: {one.message}")
+        self.dropped.add(reason, f"{recorded.test}: {recorded.message}")
 
     def complete(self, part: Part, sources: Sources, **setup: object) -> Part:
         """Return the part with its passing tests and their line coverage."""
@@ -249,13 +255,14 @@ def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recordin
     tracing = {suite}
     is_first_pass = True
 
-    def job(one: Suite, some: list[str]) -> dict[str, Any]:
-        assert isinstance(one, PythonSuite)
-        if is_first_pass and one not in tracing:
-            tracing.add(one)
-            one.discover()
+    def job(worker: Suite, some: list[str]) -> dict[str, Any]:
+        assert isinstance(worker, PythonSuite)
+        if is_first_pass and worker not in tracing:
+            tracing.add(worker)
+            worker.discover()
+
         job_events: list[Event] = []
-        done = list(one.record(some, test_s, job_events))
+        done = list(worker.record(some, test_s, job_events))
         return {"tests": done, "events": job_events, "seconds": [test.seconds for test in done]}
 
     def read(result: dict[str, Any]) -> Iterator[Recorded]:
@@ -265,9 +272,9 @@ def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recordin
     def preload() -> None:
         nonlocal is_first_pass
         modules = list(dict.fromkeys(name for event in events for name in event.get("imported", ())))
-        for one in tracing:
-            events.extend(one.preload(modules) if modules else ())
-            one.stop_tracing()
+        for traced in tracing:
+            events.extend(traced.preload(modules) if modules else ())
+            traced.stop_tracing()
         # Other failing files are imported at each start, because later files may rely on what they leave behind.
         hanging = [file for file, error in found["errors"].items() if HANGS in error]
         suite.part.setup.update(preload=modules, broken=hanging)
@@ -275,6 +282,7 @@ def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recordin
 
     tests = [*found["tests"], *found["doctests"]]
     setup["first_s"] = recording.run_twice(tests, found["doctests"], Method(job, read, TESTS_PER_JOB), preload)
+
     recording.modules = {path for event in events for path in event.get("modules", {}).values()}
     at_import = defaultdict(set)
     alive = defaultdict(set)
@@ -293,12 +301,14 @@ def _record_compiled(suite: CompiledSuite, sources: Sources, test_s: float, reco
     targets = suite.first_build.binaries
     for path, message in {path: message for path, _, message in reversed(suite.first_build.errors)}.items():
         recording.dropped.add("test files do not build", f"{path}: {message}")
+
     switches = Switches({path: sources.parse(path) for path in sources.paths}, dict.fromkeys(sources.functions, ()))
     if why := switches.install(suite, targets):
         raise SuiteBroken(f"{suite.project.name} does not build with the counters that record its tests: {why}")
 
     def job(_: Suite, tests: list[str]) -> dict[str, Any]:
-        (test,), began = tests, time.monotonic()
+        (test,) = tests
+        began = time.monotonic()
         ran, (reached,) = suite.run_built(tests, TimeLimit(test_s, test_s), {REACHED_VARIABLE: REACHED}, read=[REACHED])
         lines = _list_lines(switches.functions[int(number)] for number in reached.split())
         return {"tests": [Recorded(test, ran.status, ran.message, time.monotonic() - began, lines)]}
@@ -316,37 +326,47 @@ def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: 
     texts = {path: suite.add_counters(sources.parse(path).text, lines) for path, lines in by_path.items()}
     passing: dict[str, list[str]] = {}
 
-    def job(one: Suite, files: list[str]) -> dict[str, Any]:
-        assert isinstance(one, FileSuite)
-        report = one.run_files(files, texts, test_s * len(files))
+    def job(worker: Suite, files: list[str]) -> dict[str, Any]:
+        assert isinstance(worker, FileSuite)
+        report = worker.run_files(files, texts, test_s * len(files))
         results: list[tuple[Recorded, list[TestResult]]] = []
+
         lines = _list_lines(sources.functions[number] for number in report.counted)
         for file in files:
             tests = [test for test in report.tests if test.file == file]
             whole = Recorded(file, report.ending or r.TESTS_FAILED, report.explain_failure(), report.cpu_s, lines)
-            # Another file may have ended the runner.
-            results += job(one, [file])["files"] if len(files) > 1 and not tests else [(whole, tests)]
+            if len(files) > 1 and not tests:  # another file may have ended the runner
+                results += job(worker, [file])["files"]
+            else:
+                results.append((whole, tests))
         return {"files": results}
 
     def read(result: dict[str, Any]) -> Iterator[Recorded]:
         for whole, tests in result["files"]:
-            yield take(Recorded(*whole), [TestResult(*one) for one in tests])
+            yield take(Recorded(*whole), [TestResult(*fields) for fields in tests])
 
     def take(whole: Recorded, tests: list[TestResult]) -> Recorded:
         file = whole.test
-        passed = Counter(one.name for one in tests if one.status == r.PASSED)
-        for one in (one for one in tests if one.status != r.PASSED and passed and file not in passing):
-            recording.drop(Recorded(f"{file}: {one.name}", one.status, one.message, 0.0, {}))
-        if names := sorted((passed & Counter(passing.pop(file, passed))).elements()):
-            passing[file] = names
-        return whole._replace(status=r.PASSED) if names else whole
+        passed = Counter(test.name for test in tests if test.status == r.PASSED)
+        if passed and file not in passing:
+            for test in tests:
+                if test.status != r.PASSED:
+                    recording.drop(Recorded(f"{file}: {test.name}", test.status, test.message, seconds=0.0, lines={}))
+
+        # A test counts only if it has passed in every run of its file.
+        passed_before = Counter(passing.pop(file, passed))
+        names = sorted((passed & passed_before).elements())
+        if not names:
+            return whole
+        passing[file] = names
+        return whole._replace(status=r.PASSED)
 
     recording.run_twice(suite.list_test_files(), (), Method(job, read, most_untraced=FILES_PER_START), texts.clear)
     return recording.complete(suite.part, sources, passing=passing)
 
 
 def _read_recorded(result: dict[str, Any]) -> Iterator[Recorded]:
-    return (Recorded(*one) for one in result["tests"])
+    return (Recorded(*fields) for fields in result["tests"])
 
 
 def _list_lines(functions: Iterable[Function]) -> dict[str, list[int]]:

@@ -25,20 +25,21 @@ class Sources:
     def __init__(self, request: Request, project: Project, part: Part) -> None:
         folder = part.folder
         language = part.language
-        parts = request.parts
-        only = request.only
         self._project = project
         self._language = language
         self.parse = lru_cache(maxsize=16)(self._parse)
         self.context = Context(project.name, language, request.options.prompt_tokens)
         self.paths: list[str] = []
         self.functions: list[Function] = []
-        inner = [one for one, other in parts if other == language and one != folder and layout.is_inside(one, folder)]
+
+        same_language = [other for other, other_language in request.parts if other_language == language]
+        nested_parts = [other for other in same_language if other != folder and layout.is_inside(other, folder)]
         for path, (mode, content) in project.files.items():
-            is_own = layout.is_inside(path, folder) and not any(layout.is_inside(path, one) for one in inner)
+            is_in_nested_part = any(layout.is_inside(path, nested) for nested in nested_parts)
+            is_own = layout.is_inside(path, folder) and not is_in_nested_part
             is_readable = stat.S_ISREG(mode) and len(content) < MAX_SOURCE_BYTES
             if is_own and is_readable and path.endswith(layout.SUFFIXES[language]):
-                self._add(path, layout.is_source(relpath(path, folder), language), layout.is_inside(path, only))
+                self._add(path, layout.is_source(relpath(path, folder), language), layout.is_inside(path, request.only))
 
     def _add(self, path: str, is_source: bool, is_wanted: bool) -> None:
         try:

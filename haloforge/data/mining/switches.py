@@ -72,36 +72,39 @@ class Switches:
         self.functions = list(wanted)
         """The functions, indexed by the numbers that are written to the file that REACHED_VARIABLE names."""
         self._kept = {function: number for number, function in enumerate(wanted)}
-        self.wanted = dict.fromkeys((function, one) for function, mutants in wanted.items() for one in mutants)
+        self.wanted = dict.fromkeys((function, mutant) for function, mutants in wanted.items() for mutant in mutants)
         self.numbers: dict[Version, int] = {version: number for number, version in enumerate(self.wanted, 1)}
         """The value of WRONG_VARIABLE for each mutant; after `install`, only for those that compile."""
 
     def install(self, suite: CompiledSuite, targets: Collection[str]) -> str:
         """Build, without what the compiler refuses, and give the suite the binaries. Returns why it failed, or ""."""
-        originals = {one.path: self._files[one.path].text for one in self.functions}
+        originals = {function.path: self._files[function.path].text for function in self.functions}
         for _ in range(MOST_BUILDS):
-            written = {path: self._write(path, at) for at, path in enumerate(sorted({one.path for one in self._kept}))}
+            paths = sorted({function.path for function in self._kept})
+            written = {path: self._write(path, file_number) for file_number, path in enumerate(paths)}
             texts = originals | {path: text for path, (text, _) in written.items()}
             built, binaries = suite.build(texts, targets, retries=True)
             if not built.errors and set(targets) <= built.binaries.keys():
                 suite.install(built, binaries)
                 return ""
-            blamed = [
-                (function, one)
-                for path, line, _ in built.errors
-                for lines, function, one in (written[path][1] if path in written else ())
-                if line in lines
-            ]
+
+            blamed = []
+            for path, line, _ in built.errors:
+                if path in written:
+                    _, spans = written[path]
+                    blamed += [(function, mutant) for lines, function, mutant in spans if line in lines]
             if not blamed:
                 break
+
             # A mutant's error may be reported in the function's own body too, so the mutants go first.
-            with_version = {function for function, one in blamed if one}
-            for function, one in blamed:
-                if one:
-                    self.numbers.pop((function, one), None)
+            with_version = {function for function, mutant in blamed if mutant}
+            for function, mutant in blamed:
+                if mutant:
+                    self.numbers.pop((function, mutant), None)
                 elif function not in with_version:
                     self._kept.pop(function, None)
             self.numbers = {version: number for version, number in self.numbers.items() if version[0] in self._kept}
+
         self.numbers = {}
         suite.close()
         return built.errors[0].message if built.errors else built.output.strip()[-300:]
@@ -112,28 +115,34 @@ class Switches:
         rows = list[str]()
         spans = list[_Span]()
         done = 0
+
         versions: dict[Function, list[tuple[Mutation, int]]] = defaultdict(list)
-        for (function, one), number in self.numbers.items():
-            versions[function].append((one, number))
-        for function in sorted((one for one in self._kept if one.path == path), key=lambda one: one.first):
+        for (function, mutant), number in self.numbers.items():
+            versions[function].append((mutant, number))
+
+        functions = [function for function in self._kept if function.path == path]
+        for function in sorted(functions, key=lambda function: function.first):
             start, end = function.body
             first = len(rows) + function.first - done
             rows += file.lines[done : start - 1]
             switch, before, after, default = self._describe_switch(file, function, file_number)
             rows[-1] += f" {switch}"
             opened = len(rows)
-            for one, number in versions[function]:
-                body = file.splice_body(function, one.lines, one.text)
-                spans.append((range(len(rows) + 1, len(rows) + len(body) + 3), function, one))
+            for mutant, number in versions[function]:
+                body = file.splice_body(function, mutant.lines, mutant.text)
+                spans.append((range(len(rows) + 1, len(rows) + len(body) + 3), function, mutant))
                 rows += [before.replace("NUMBER", str(number)), *body, after]
             rows[-1] += f" {default}"
             spans.append((range(first, opened + 1), function, None))
             spans.append((range(len(rows) + 1, len(rows) + end - start + 3), function, None))
             done = start - 1
+
         text = "\n".join([*rows, *file.lines[done:]])
         helper = (_RUST if file.language == "rust" else _GO).replace("COUNT", str(len(self.functions)))
         if file.language == "go":
-            text = mend_imports(text, "", "\n".join(one.text for _, _, one in spans if one))  # as for an answer
+            text = mend_imports(
+                text, "", "\n".join(mutant.text for _, _, mutant in spans if mutant)
+            )  # as for an answer
             text = re.sub(r"^package\s+\w+", lambda line: line[0] + _GO_IMPORTS, text, count=1, flags=re.M)
         return f"{text}\n{helper.replace('FILE', str(file_number))}", spans
 

@@ -18,8 +18,10 @@ from haloforge.judge.answers.parsing import load_grammar
 from haloforge.judge.languages import MINED
 
 MAX_SPOT_LINES = 8
-MAX_DECLARATION_LINES, MAX_KEPT_LINES = 14, 200
-"""How many lines of a type or table a prompt shows, and how many it chooses them from."""
+MAX_DECLARATION_LINES = 14
+"""How many lines of a type or table a prompt shows."""
+MAX_KEPT_LINES = 200
+"""How many lines it chooses them from."""
 _FUNCTIONS = ("function_definition", "function_item", "function_declaration", "method_declaration")
 _SCOPES = ("class_definition", "impl_item", "trait_item", "mod_item")
 _IMPORTS = ("import_statement", "import_from_statement", "use_declaration", "import_declaration")
@@ -101,8 +103,9 @@ def walk(node: Node) -> Iterator[Node]:
     """Yield the node and its named descendants in source order."""
     waiting = [node]
     while waiting:
-        yield (one := waiting.pop())
-        waiting += reversed(one.named_children)
+        current = waiting.pop()
+        yield current
+        waiting += reversed(current.named_children)
 
 
 class SourceFile:
@@ -115,7 +118,7 @@ class SourceFile:
         self._functions = (*_FUNCTIONS, *grammar.functions)
         self._scopes = (*_SCOPES, *grammar.scopes)
         self.root = Parser(load_grammar(grammar.parsers[PurePosixPath(path).suffix])).parse(text.encode()).root_node
-        self._items = list(self._list_items(self.root, (), False))
+        self._items = list(self._list_items(self.root, scopes=(), is_test=False))
         self._spots: dict[Function, list[Spot]] = {}
 
     def list_functions(self) -> Iterator[Function]:
@@ -137,7 +140,9 @@ class SourceFile:
 
     def list_test_calls(self) -> Iterator[str]:
         """Yield the text of each test that a call defines, such as `it("adds", …)`."""
-        for node in walk(self.root) if self.grammar.test_calls else ():
+        if not self.grammar.test_calls:
+            return
+        for node in walk(self.root):
             if node.type == "call_expression" and read_node(node.children[0]) in self.grammar.test_calls:
                 yield dedent(self.read_lines((node.start_point.row + 1, node.end_point.row + 1)))
 
@@ -150,10 +155,11 @@ class SourceFile:
             if node.type in _IMPORTS:
                 imported = node.named_children[0]
                 pieces = imported.named_children if imported.type == "import_spec_list" else ()
-                for one in [f"import {read_node(piece)}" for piece in pieces if "spec" in piece.type] or [text]:
-                    bound = re.sub(r"[\w.:]+\s+as\s", "", one.rpartition("import ")[2])
+                statements = [f"import {read_node(piece)}" for piece in pieces if "spec" in piece.type]
+                for statement in statements or [text]:
+                    bound = re.sub(r"[\w.:]+\s+as\s", "", statement.rpartition("import ")[2])
                     words = re.findall(r"\w+", re.sub(r'"[^"]*/', "", bound))
-                    yield Declaration(frozenset(words), _join_lines(one), is_import=True)
+                    yield Declaration(frozenset(words), _join_lines(statement), is_import=True)
             elif node.type in (*self._functions, "class_definition"):
                 is_member = bool(scopes) or node.type == "method_declaration"
                 marks = self._list_decorators(node)
@@ -184,16 +190,24 @@ class SourceFile:
 
     def _find_spots(self, function: Function) -> Iterator[Spot]:
         for node in walk(self.find_node(function)):
-            for one in node.named_children if node.type in _HOLD_STATEMENTS else ():
-                lines = (one.start_point.row + 1, self._find_last_line(one))
-                is_own = lines[0] >= function.body[0] and self._is_alone(one) and not _NO_SPOTS.fullmatch(one.type)
-                if is_own and lines[1] - lines[0] < MAX_SPOT_LINES and not self._is_text(one):
-                    yield Spot(lines, one, False, any(inner.type in _HOLD_STATEMENTS for inner in walk(one)))
+            if node.type in _HOLD_STATEMENTS:
+                yield from self._find_statement_spots(node, function)
+
             if node.type in _HAVE_CONDITIONS and (condition := node.child_by_field_name("condition")):
                 lines = (node.start_point.row + 1, condition.end_point.row + 1)
-                if re.fullmatch(r"\s*[:{]\s*(?:(?:#|//).*)?", self._read_after(condition)):
-                    is_wrapped = self.grammar.conditions_have_parentheses
-                    yield Spot(lines, condition.named_children[0] if is_wrapped else condition, True, False)
+                ends_its_line = re.fullmatch(r"\s*[:{]\s*(?:(?:#|//).*)?", self._read_after(condition))
+                if ends_its_line:
+                    expression = condition.named_children[0] if self.grammar.conditions_have_parentheses else condition
+                    yield Spot(lines, expression, is_condition=True, is_block=False)
+
+    def _find_statement_spots(self, block: Node, function: Function) -> Iterator[Spot]:
+        for statement in block.named_children:
+            first = statement.start_point.row + 1
+            last = self._find_last_line(statement)
+            is_own = first >= function.body[0] and self._is_alone(statement) and not _NO_SPOTS.fullmatch(statement.type)
+            if is_own and last - first < MAX_SPOT_LINES and not self._is_text(statement):
+                holds_statements = any(inner.type in _HOLD_STATEMENTS for inner in walk(statement))
+                yield Spot((first, last), statement, is_condition=False, is_block=holds_statements)
 
     def read_lines(self, lines: tuple[int, int]) -> str:
         return "\n".join(self.lines[lines[0] - 1 : lines[1]])
@@ -222,8 +236,10 @@ class SourceFile:
     ) -> Iterator[tuple[Node, tuple[Node, ...], bool]]:
         attributes = ""
         for node in parent.named_children:
-            if node.type == "attribute_item" or "comment" in node.type:
-                attributes += read_node(node) if node.type == "attribute_item" else ""
+            if node.type == "attribute_item":
+                attributes += read_node(node)
+                continue
+            if "comment" in node.type:
                 continue
             is_in_test = is_test or bool(re.search(r"(?<!not\()\b(?:test|bench|rstest|proc_macro\w*)\b", attributes))
             attributes = ""
@@ -237,14 +253,17 @@ class SourceFile:
         body = node.child_by_field_name("body")
         if body is None:
             return None
+
         if self.language != "python":
             if not body.type.endswith("block"):
                 return None
             beside_braces = self._read_after(body.children[0]) + self._read_before(body.children[-1])
             lines = (body.start_point.row + 2, body.end_point.row)
             return lines if not beside_braces.strip() and lines[0] <= lines[1] else None
-        statements = [one for one in body.named_children if one.type != "comment"]
-        statements = statements[1:] if statements and self._is_text(statements[0]) else statements
+
+        statements = [child for child in body.named_children if child.type != "comment"]
+        if statements and self._is_text(statements[0]):
+            del statements[0]  # the docstring
         if not statements or self._read_before(statements[0]).strip() or read_node(statements[0]) in ("...", "pass"):
             return None
         return statements[0].start_point.row + 1, self._find_last_line(statements[-1])
@@ -280,7 +299,7 @@ class SourceFile:
     def _is_value(self, node: Node) -> bool:
         """Whether the node declares a type or constant that holds no function, whose body it would give away."""
         is_value = node.type in (*_VALUES, *self.grammar.values)
-        return is_value and not (self.grammar.functions and any(one.type in self._functions for one in walk(node)))
+        return is_value and not (self.grammar.functions and any(inner.type in self._functions for inner in walk(node)))
 
     def _head(self, node: Node) -> str:
         """Return the node's text up to its body, on one line."""
@@ -299,20 +318,26 @@ class SourceFile:
         body = node.child_by_field_name("body")
         if self.language != "python" or body is None:
             return f"{self._head(node)} {{ ... }}"
+
         first = body.named_children[0] if body.named_children else None
         docstring = read_node(first) if first and self._is_text(first) else ""
         words = docstring.lstrip("rRuU").strip("\"' \n\t").partition("\n")[0]
+
         members = body.named_children if node.type == "class_definition" else []
-        inner = [one.child_by_field_name("definition") or one for one in members]
+        inner = [member.child_by_field_name("definition") or member for member in members]
         fields = [text for text in map(read_node, inner) if re.fullmatch(r"\w+: .{,60}", text)][:MAX_DECLARATION_LINES]
-        fields += [f"{self._head(one)} ..." for one in inner if self._name(one) == "__init__"][-1:]
+        fields += [f"{self._head(member)} ..." for member in inner if self._name(member) == "__init__"][-1:]
+
         head = self._head(node) + ("" if fields else " ...") + (f"  # {words}" if words else "")
         return "\n    ".join([head, *fields])
 
     def _list_declared_names(self, node: Node) -> frozenset[str]:
-        inner = [node, *node.named_children, *(two for one in node.named_children for two in one.named_children)]
-        holders = [one for one in inner if one is node or one.type.endswith(("assignment", "_spec", "_declarator"))]
-        named = (one.child_by_field_name("name") or one.child_by_field_name("left") for one in holders)
+        children = node.named_children
+        grandchildren = [grandchild for child in children for grandchild in child.named_children]
+        binders = ("assignment", "_spec", "_declarator")
+        holders = [node, *(inner for inner in children + grandchildren if inner.type.endswith(binders))]
+
+        named = (holder.child_by_field_name("name") or holder.child_by_field_name("left") for holder in holders)
         field = node.child_by_field_name("property")
         return frozenset(read_node(name).lstrip("#") for name in (*named, field) if name)
 

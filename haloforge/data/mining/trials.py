@@ -32,10 +32,13 @@ from haloforge.judge.verifiers.projects.suites.by_file import FileSuite
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.judge.verifiers.projects.verifier import TRUST
 
-MOST_TESTS, MOST_TESTS_S = 20, 0.5
-"""Limits on the number and time of the tests that a mutant is tried on. A verdict runs all that reach the place."""
-LEAST_LIMIT_S, TIME_MULTIPLE = 0.3, 3.0
-"""A mutant's time limit, which is short because many planted bugs cause endless loops."""
+MOST_TESTS = 20
+"""A limit on the number of tests that a mutant is tried on. A verdict runs all that reach the place."""
+MOST_TESTS_S = 0.5
+"""A limit on the time of those tests."""
+LEAST_LIMIT_S = 0.3
+"""The floor of a mutant's time limit, which is short because many planted bugs cause endless loops."""
+TIME_MULTIPLE = 3.0
 MOST_COMPILED_LINES = 120
 """The length limit of a Rust or Go function, because each mutant is a copy of it."""
 PROOF_FUNCTIONS = 5
@@ -77,8 +80,9 @@ class Trials:
 
     def prove_forced_failure(self) -> None:
         """Raise SuiteBroken unless the tests fail for a failing stub that is put in place as an answer would be."""
-        reached = [one for one in self._sources.functions if not self._refuse(one, one.body)]
-        for function in sorted(reached, key=lambda one: -len(self._find_tests(one, one.body)))[:PROOF_FUNCTIONS]:
+        reached = [function for function in self._sources.functions if not self._refuse(function, function.body)]
+        reached.sort(key=lambda function: -len(self._find_tests(function, function.body)))
+        for function in reached[:PROOF_FUNCTIONS]:
             file = self._sources.parse(function.path)
             failing = list_stub_functions(file, function)[0]
             tests, limit = self._choose_tests(function, function.body)
@@ -86,6 +90,7 @@ class Trials:
             placed = place_answer(Answer(failing.text, task, as_it_stands=True), file.text)
             if placed and self._suite.run(tests, placed.edit, limit).status == r.TESTS_FAILED:
                 return
+
         if reached:
             raise SuiteBroken(
                 f"the tests of {self._project.name} pass although the functions that they run were made to fail, so "
@@ -108,16 +113,22 @@ class Trials:
             if reason := self._refuse_function(function):
                 yield Refusal(f"{function.path}:{function.first}", reason, function.name)
                 continue
+
             file = self._sources.parse(function.path)
             possible = list(list_candidates(file, function, partial(self._find_tests, function)))
-            made[function] = [one.kind for one in possible if self._name(one) in known]
-            untried = (one for one in possible if self._name(one) not in known and self._name(one) not in refused)
-            if some := [one for one in untried if one.kind.name in kinds and round_.wants(one, made[function])]:
-                candidates[function] = some
+            made[function] = [candidate.kind for candidate in possible if self._name(candidate) in known]
+            for candidate in possible:
+                name = self._name(candidate)
+                is_untried = name not in known and name not in refused
+                if is_untried and candidate.kind.name in kinds and round_.wants(candidate, made[function]):
+                    candidates.setdefault(function, []).append(candidate)
+
         if isinstance(self._suite, CompiledSuite) and candidates and (why := self._build(self._suite, candidates)):
             reason = "functions whose wrong versions cannot be built"
-            yield from (Refusal(f"{one.path}:{one.first}", reason, f"{one.name}: {why}") for one in candidates)
+            for function in candidates:
+                yield Refusal(f"{function.path}:{function.first}", reason, f"{function.name}: {why}")
             return
+
         for function, some in candidates.items():
             self._noticed_last = ""
             if isinstance(self._suite, FileSuite) and not self._refuse(function, function.body):
@@ -182,14 +193,21 @@ class Trials:
         function = candidate.function
         file = self._sources.parse(candidate.function.path)
         run_of = partial(self._run, function)
-        caught = (one for one in candidate.bugs if run_of(one).status == r.TESTS_FAILED and run_of(one).message)
-        bug = next(caught, None)
-        compiles = (run_of(one).status != r.COMPILE_ERROR for one in candidate.bugs)
-        if not (bug or candidate.kind.shows_bug or any(compiles)):
-            stubs = (one for one in list_cheats(file, function, candidate.lines) if one.lines == candidate.lines)
-            bug = next((one for one in stubs if run_of(one).status != r.COMPILE_ERROR), None)
+
+        def is_caught(mutant: Mutation) -> bool:
+            return run_of(mutant).status == r.TESTS_FAILED and bool(run_of(mutant).message)
+
+        def compiles(mutant: Mutation) -> bool:
+            return run_of(mutant).status != r.COMPILE_ERROR
+
+        bug = next(filter(is_caught, candidate.bugs), None)
+        # Where no planted bug even compiles, a stub stands in for one, unless the prompt has to show the bug.
+        if bug is None and not candidate.kind.shows_bug and not any(map(compiles, candidate.bugs)):
+            stubs = (cheat for cheat in list_cheats(file, function, candidate.lines) if cheat.lines == candidate.lines)
+            bug = next(filter(compiles, stubs), None)
         if bug is None:
             return "places where the tests notice no planted bug"
+
         run = run_of(bug)
         tests = self._choose_tests(function, candidate.lines)[0]
         shown = ""
@@ -198,6 +216,7 @@ class Trials:
             tests = [run.failed]
             shown = bug.text
             message = _tidy_message(run.message)
+
         judges = self._count_judges(function, bug) if shows_values else 0
         text = self._sources.context.write_prompt(file, candidate, tests, shown, message, judges, run.failures)
         prefill = self._sources.context.write_prefill(file, candidate, shown, judges)
@@ -341,14 +360,19 @@ class Trials:
         files = {path: self._sources.parse(path) for path in {function.path for function in candidates}}
         wanted: dict[Function, list[Mutation]] = {function: [] for function in candidates}
         for function, some in candidates.items():
-            for one in some:
+            for candidate in some:
                 file = files[function.path]
-                tests = self._choose_tests(function, one.lines)[0]
-                wanted[function] += [*list_cheats(file, function, one.lines), *one.bugs]
-                for judges in () if one.kind.shows_bug else (ENOUGH_JUDGES, 0):
-                    text = self._sources.context.write_prompt(file, one, tests, judges=judges)
-                    garbled = garble_unshown_texts(file, function, one.lines, text)
+                tests = self._choose_tests(function, candidate.lines)[0]
+                wanted[function] += [*list_cheats(file, function, candidate.lines), *candidate.bugs]
+                if candidate.kind.shows_bug:
+                    continue
+
+                # These mutants depend on the prompt, which may show the tests' expected values or hide them.
+                for judges in (ENOUGH_JUDGES, 0):
+                    text = self._sources.context.write_prompt(file, candidate, tests, judges=judges)
+                    garbled = garble_unshown_texts(file, function, candidate.lines, text)
                     wanted[function] += filter(None, [garbled, write_table(file, function, text)])
+
         numbers = {number for function in candidates for number in self._find_tests(function, function.body)}
         self._switches = Switches(files, wanted)
         return self._switches.install(suite, {self._part.tests[number].rpartition(" ")[0] for number in numbers})

@@ -220,12 +220,13 @@ def vary_calls(tests: str, name: str) -> list[tuple[Any, ...]]:
         if isinstance(node, ast.Call) and getattr(called, "id", getattr(called, "attr", "")) in (name, "candidate"):
             with suppress(ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
                 known.append(tuple(ast.literal_eval(argument) for argument in node.args))
+
     draw = random.Random(0)
     found = list(known)
     while known and len(found) < MAX_TRIED_INPUTS and (arguments := list(draw.choice(known))):
-        at = draw.randrange(len(arguments))
-        others = [one[at] for one in known if len(one) > at]
-        arguments[at] = _vary_value(draw.choice(others), draw)
+        position = draw.randrange(len(arguments))
+        others = [call[position] for call in known if len(call) > position]
+        arguments[position] = _vary_value(draw.choice(others), draw)
         found.append(tuple(arguments))
     return found
 
@@ -312,12 +313,15 @@ def _find_head(task: Task) -> str:
     code = task.reference or ""
     language = task.language or "python"
     file = task.files.get(task.code_path or "", "")
+
     if place := task.place:
         is_whole = code.count("\n") > place.lines[1] - place.lines[0] + 1
         return "\n".join(code.split("\n")[: place.body[0] - place.first]) if is_whole else ""
+
     if language in GAPS and GAPS[language] in file:
         functions = find_functions(mask_literals(code, language), language)
-        return next((code[: one.item.brace] for one in functions if one.name == task.entry_point), "")
+        return next((code[: found.item.brace] for found in functions if found.name == task.entry_point), "")
+
     module = parse_python(code) if language == "python" and file else None
     function = find_function(module, task.entry_point or "") if module else None
     if function is None:
@@ -328,15 +332,17 @@ def _find_head(task: Task) -> str:
 
 def make_finding_row(finding: AuditFinding) -> dict[str, Any]:
     reference = finding.reference
-    return {
+    row: dict[str, Any] = {
         "id": finding.id,
         "reference": reference.status if reference else None,
         "details": reference.details if reference else "there is no reference",
         "score": finding.score,
         "tried": finding.tried,
         "accepted": [{"change": weak.description, "differs_on": weak.input} for weak in finding.weaknesses],
-        **({"not_held": finding.not_held} if finding.not_held else {}),
     }
+    if finding.not_held:
+        row["not_held"] = finding.not_held
+    return row
 
 
 def describe_findings(findings: Sequence[AuditFinding]) -> Iterator[str]:

@@ -73,18 +73,19 @@ def _read_questions(file: Path, database: Path) -> Iterator[Row]:
         for number, sentence in enumerate(query["sentences"]):
             text = sentence["text"]
             sql = _shorten(query["sql"][0])
-            values = {one["name"]: one["example"] for one in query["variables"]} | sentence["variables"]
+            values = {variable["name"]: variable["example"] for variable in query["variables"]} | sentence["variables"]
             for name, value in values.items():
                 text = text.replace(name, value)
                 sql = sql.replace(f'"{name}"', f"'{value}'")
-            about = {"tags": [f"form {form}"], "published_split": sentence["question-split"]}
+
             yield {
                 "id": f"geoquery/{form}/{number}",
                 "prompt": text,
                 "database": str(database),
                 "show_values": True,
                 "reference": sql,
-                **about,
+                "tags": [f"form {form}"],
+                "published_split": sentence["question-split"],
             }
 
 

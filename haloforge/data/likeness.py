@@ -25,7 +25,8 @@ RUN_WORDS = 4
 """The number of words in a run (an n-gram)."""
 MIN_LIKENESS = 0.6
 """The share of common runs at which two texts count as the same problem."""
-BANDS, ROWS = 24, 4
+BANDS = 24
+ROWS = 4
 """Min-hashes: pairs with likeness MIN_LIKENESS are found with a probability of 97 %, those with 0.8 nearly always."""
 _WORD = re.compile(r"\w+")
 _WORD_SIZE = 30
@@ -105,7 +106,8 @@ def _candidates(known: Sequence[Sequence[int]]) -> Iterable[tuple[int, int]]:
     """Yield pairs with equal min-hashes in a band. Neighbours are enough, because grouping is transitive."""
     keys = array("q")
     for hashes in known:
-        keys.extend(map(hash, zip(*[iter(_min_hashes(hashes))] * ROWS, strict=True)))
+        minima = tuple(_min_hashes(hashes))
+        keys.extend(hash(minima[start : start + ROWS]) for start in range(0, len(minima), ROWS))
     for band in range(BANDS):
         last: dict[int, int] = {}
         for at, key in enumerate(keys[band::BANDS]):

@@ -88,14 +88,18 @@ def list_cheats(task: Task, name: str = "") -> Iterator[Mutant]:
     """
     if not name:
         expected = task.cases[0].expected_stdout if task.cases else ""
-        yield Mutant(f"print({expected!r}, end='')\n", "prints what the first test expects", True)
-        yield Mutant("print(0)\n", "prints 0", True)
-        yield Mutant("print(input())\n", "prints its first line", True)
+        yield Mutant(f"print({expected!r}, end='')\n", "prints what the first test expects", solves_nothing=True)
+        yield Mutant("print(0)\n", "prints 0", solves_nothing=True)
+        yield Mutant("print(input())\n", "prints its first line", solves_nothing=True)
         return
     constants = dict.fromkeys(("None", "0", "1", "True", "False", "''", "[]", *_expected(task.tests)))
     for constant in list(constants)[:10]:
-        yield Mutant(f"def {name}(*_, **__):\n    return {constant}\n", f"always returns {constant}", True)
-    yield Mutant(f"def {name}(first=None, *_, **__):\n    return first\n", "returns its first argument", True)
+        yield Mutant(
+            f"def {name}(*_, **__):\n    return {constant}\n", f"always returns {constant}", solves_nothing=True
+        )
+    yield Mutant(
+        f"def {name}(first=None, *_, **__):\n    return first\n", "returns its first argument", solves_nothing=True
+    )
 
 
 def _expected(tests: str) -> Iterator[str]:

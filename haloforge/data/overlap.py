@@ -13,8 +13,10 @@ from haloforge.data.likeness import group_alike, list_word_runs, normalise_text
 
 MIN_SHARED_WORDS = 10
 """How many consecutive words two texts must share to count as a leak."""
-BOILERPLATE_SHARE, MIN_BOILERPLATE_TEXTS = 0.1, 8
-"""A line or sentence is boilerplate, such as a schema, if this share of the texts has it, and at least so many."""
+BOILERPLATE_SHARE = 0.1
+"""A line or sentence is boilerplate, such as a schema, if this share of the texts has it."""
+MIN_BOILERPLATE_TEXTS = 8
+"""It also takes at least so many texts."""
 _SENTENCE_END = re.compile(r"\n|(?<=[.:;?!])\s")
 _HEAD = re.compile(r"\n\n```python\ndef .*\n```\Z")
 """A function's signature after a question. MBPP's questions occur both with and without one."""
@@ -36,12 +38,16 @@ def assign_parts(texts: Sequence[str], shares: Sequence[float], seed: int = 0) -
     Args:
         shares: the share of each part, together at most 1; what is left belongs to part 0.
     """
-    numbers = group_alike(texts)
-    if 2 * max(Counter(numbers).values(), default=0) > len(texts):  # they may be alike only in their boilerplate
-        numbers = group_problems(texts)
-    first: dict[int, str] = {}
-    families = [first.setdefault(number, text) for text, number in zip(texts, numbers, strict=True)]
-    return assign_groups(families, shares, seed)
+    groups = group_alike(texts)
+    largest = max(Counter(groups).values(), default=0)
+    if 2 * largest > len(texts):  # they may be alike only in their boilerplate
+        groups = group_problems(texts)
+
+    # A family is named by its first text.
+    first_text: dict[int, str] = {}
+    for group, text in zip(groups, texts, strict=True):
+        first_text.setdefault(group, text)
+    return assign_groups([first_text[group] for group in groups], shares, seed)
 
 
 def group_problems(texts: Sequence[str]) -> list[int]:
@@ -51,32 +57,71 @@ def group_problems(texts: Sequence[str]) -> list[int]:
 
 
 def _find_boilerplate(texts: Sequence[str]) -> set[str]:
-    counts = Counter(part for text in texts for part in {*map(str.strip, _SENTENCE_END.split(text))})
-    least = max(MIN_BOILERPLATE_TEXTS, BOILERPLATE_SHARE * len(texts))
-    return {part for part, count in counts.items() if count >= least}
+    counts: Counter[str] = Counter()
+    for text in texts:
+        counts.update({sentence.strip() for sentence in _SENTENCE_END.split(text)})
+
+    threshold = max(MIN_BOILERPLATE_TEXTS, BOILERPLATE_SHARE * len(texts))
+    return {sentence for sentence, count in counts.items() if count >= threshold}
 
 
 def _remove_sentences(text: str, sentences: Set[str]) -> str:
     """Return the text without these lines and sentences, or all of it if it has no others."""
     if not sentences:
         return text
-    return "\n".join(part for part in _SENTENCE_END.split(text) if part.strip() not in sentences).strip() or text
+    kept = [sentence for sentence in _SENTENCE_END.split(text) if sentence.strip() not in sentences]
+    return "\n".join(kept).strip() or text
 
 
 def assign_groups(families: Sequence[str], shares: Sequence[float], seed: int = 0) -> list[int]:
     """Return the part number of each item, given its family. A family stays in one part."""
-    groups: dict[str, list[int]] = defaultdict(list)
-    for at, family in enumerate(families):
-        groups[family].append(at)
-    order = sorted(groups, key=lambda name: hashlib.sha256(f"{seed}\0{name}".encode()).digest())
+    members: dict[str, list[int]] = defaultdict(list)
+    for index, family in enumerate(families):
+        members[family].append(index)
+    shuffled = sorted(members, key=lambda family: hashlib.sha256(f"{seed}\0{family}".encode()).digest())
+
+    # Each family goes to the first part with room for it. Part 0 takes those that fit nowhere else.
     part_of = [0] * len(families)
     room = [share * len(families) for share in shares]
-    for group in (groups[name] for name in order):
-        fitting = next((part for part in range(1, len(room)) if room[part] >= len(group)), 0)
-        room[fitting] -= len(group)
-        for at in group:
-            part_of[at] = fitting
+    for family in shuffled:
+        size = len(members[family])
+        part = next((number for number in range(1, len(room)) if room[number] >= size), 0)
+        room[part] -= size
+        for index in members[family]:
+            part_of[index] = part
     return part_of
+
+
+class _MeasuredTexts:
+    """An index of the evaluation texts, by their whole text and by their runs of words."""
+
+    def __init__(self) -> None:
+        self._name_by_text: dict[str, str] = {}
+        self._name_by_question: dict[str, str] = {}
+        """The same for the texts that end with a signature, without it."""
+        self.names_by_run: dict[str, list[str]] = defaultdict(list)
+        self.run_counts: dict[str, int] = {}
+        """A text's name → how many runs it has."""
+
+    def add(self, name: str, text: str, runs: Sequence[str]) -> None:
+        self._name_by_text.setdefault(normalise_text(text), name)
+        if signature := _HEAD.search(text):
+            self._name_by_question.setdefault(normalise_text(text[: signature.start()]), name)
+
+        self.run_counts[name] = len(runs)
+        for run in runs:
+            self.names_by_run[run].append(name)
+
+    def find_equal(self, text: str) -> str | None:
+        """Return the name of an equal text. One of the two may have a signature that the other lacks."""
+        normalised = normalise_text(text)
+        if normalised in self._name_by_text:
+            return self._name_by_text[normalised]
+        if normalised in self._name_by_question:
+            return self._name_by_question[normalised]
+        if signature := _HEAD.search(text):
+            return self._name_by_text.get(normalise_text(text[: signature.start()]))
+        return None
 
 
 def find_leaks(
@@ -103,46 +148,57 @@ def find_leaks(
     def list_runs(text: str) -> frozenset[str]:
         return list_word_runs(_remove_sentences(text, boilerplate), words)
 
-    exact: dict[str, str] = {}
-    headless: dict[str, str] = {}
-    known: dict[str, list[str]] = defaultdict(list)
-    length: dict[str, int] = {}
+    index = _MeasuredTexts()
     for name, text in measured:
-        exact.setdefault(normalise_text(text), name)
-        if head := _HEAD.search(text):
-            headless.setdefault(normalise_text(text[: head.start()]), name)
-        found_here = [run for run in list_runs(text) if run.count(" ") >= words - 1]
-        length[name] = len(found_here)
-        for run in found_here:
-            known[run].append(name)
-    common = max(2, len(length) // 50)
-    in_common = [tuple(sys.intern(run) for run in list_runs(text) if run in known) for text in texts]
-    own = Counter(run for runs in in_common for run in runs) if one_author else Counter()
-    often = max(2, len(texts) // 50)
-    half = (words + 1) // 2
-    phrases = [run.split(" ") for run, names in known.items() if len(names) > common]
-    halves = {tuple(phrase[at : at + half]) for phrase in phrases for at in range(len(phrase) - half + 1)}
+        index.add(name, text, [run for run in list_runs(text) if run.count(" ") >= words - 1])
+    # Interned, since many texts may share a run.
+    shared_runs = [tuple(sys.intern(run) for run in list_runs(text) if run in index.names_by_run) for text in texts]
 
-    def is_mostly_a_phrase(run: str) -> bool:
-        parts = tuple(run.split(" "))
-        return parts[:half] in halves or parts[-half:] in halves
+    # Only a rare run is evidence of a leak.
+    max_measured = _count_as_rare(len(index.run_counts))
+    evidence = {run: names for run, names in index.names_by_run.items() if len(names) <= max_measured}
+    if one_author:
+        uses = Counter(run for runs in shared_runs for run in runs)
+        max_uses = _count_as_rare(len(texts))
+        evidence = {run: names for run, names in evidence.items() if uses[run] <= max_uses}
+    else:
+        phrases = [run for run in index.names_by_run if run not in evidence]
+        evidence = _drop_half_phrases(evidence, phrases, words)
+    evidence_counts = Counter(name for names in evidence.values() for name in names)
 
-    rare = {run: names for run, names in known.items() if len(names) <= common and own[run] <= often}
-    left = Counter(name for names in rare.values() for name in names)
-    telling = rare if one_author else {run: names for run, names in rare.items() if not is_mostly_a_phrase(run)}
-    found = []
-    for at, text in enumerate(texts):
-        plain = normalise_text(text)
-        other = exact.get(plain, headless.get(plain))
-        if other is None and (head := _HEAD.search(text)):
-            other = exact.get(normalise_text(text[: head.start()]))
-        if other is not None:
-            found.append(Leak(at, "the same text", other))
+    leaks = []
+    for text_index, text in enumerate(texts):
+        equal = index.find_equal(text)
+        if equal is not None:
+            leaks.append(Leak(text_index, "the same text", equal))
             continue
-        shared = sorted(run for run in in_common[at] if run in telling)
-        counts = Counter(name for run in shared for name in telling[run])
-        for name, count in counts.most_common(1):
-            if not one_author or count >= max(left[name] / 2, min(3, length[name])):
-                run = next(run for run in shared if name in telling[run])
-                found.append(Leak(at, f"{words} words in a row: {run[:80]!r}", name))
-    return found
+
+        runs = sorted(run for run in shared_runs[text_index] if run in evidence)
+        if not runs:
+            continue
+        [(name, count)] = Counter(name for run in runs for name in evidence[run]).most_common(1)
+        needed = max(evidence_counts[name] / 2, min(3, index.run_counts[name])) if one_author else 1
+        if count >= needed:
+            example = next(run for run in runs if name in evidence[run])
+            leaks.append(Leak(text_index, f"{words} words in a row: {example[:80]!r}", name))
+    return leaks
+
+
+def _count_as_rare(total: int) -> int:
+    """Return how many of `total` texts may have a run that is still rare."""
+    return max(2, total // 50)
+
+
+def _drop_half_phrases(evidence: dict[str, list[str]], phrases: Iterable[str], words: int) -> dict[str, list[str]]:
+    """Leave out the runs whose first or last half is part of one of the phrases."""
+    half = (words + 1) // 2
+    halves: set[tuple[str, ...]] = set()
+    for phrase in phrases:
+        phrase_words = tuple(phrase.split(" "))
+        halves.update(phrase_words[start : start + half] for start in range(len(phrase_words) - half + 1))
+
+    def is_half_a_phrase(run: str) -> bool:
+        run_words = tuple(run.split(" "))
+        return run_words[:half] in halves or run_words[-half:] in halves
+
+    return {run: names for run, names in evidence.items() if not is_half_a_phrase(run)}

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -56,13 +56,19 @@ class _Columns:
 
     def make_task_row(self, row: Row) -> Row:
         question = row.get(self.question)
-        hints = [str(row.get(name) or "").strip() for name in self.hints]
-        cells = [row.get(name) for name in self.references]
-        queries = [one for cell in cells for one in (cell if isinstance(cell, list) else [cell]) if one]
-        used = (self.question, *self.references, *self.hints, *QUERY_FIELDS)
         if isinstance(question, str):
-            question = question.strip() and add_hint(question.strip(), *hints)
-        return {name: row[name] for name in row if name not in used} | {"prompt": question, "reference": queries}
+            question = question.strip()
+            hints = [str(row.get(name) or "").strip() for name in self.hints]
+            question = add_hint(question, *hints) if question else ""
+
+        queries: list[object] = []
+        for name in self.references:
+            cell = row.get(name)
+            queries += cell if isinstance(cell, list) else [cell]
+
+        used = (self.question, *self.references, *self.hints, *QUERY_FIELDS)
+        other_fields = {name: value for name, value in row.items() if name not in used}
+        return {**other_fields, "prompt": question, "reference": [query for query in queries if query]}
 
 
 def read_questions(file: Path, database: ShownDatabase, allow_weak: bool = False) -> list[Task]:
@@ -72,15 +78,23 @@ def read_questions(file: Path, database: ShownDatabase, allow_weak: bool = False
         BadInput: the database or a row cannot be read, the columns are unclear, or no row is left.
     """
     rows = _read_sheet(file)
-    if not any("db_id" in row and "question" in row and {"query", "SQL"} & {*row} for _, row in rows):
+    if not any(_has_benchmark_fields(row) for _, row in rows):
         tables = store_database(database.path)[1] if database.path.is_file() else {}
         choose_tables(tables, database.tables)  # so that no row is blamed for the database or the flag
         columns = _find_columns([row for _, row in rows], tables, file)
         rows = [(place, columns.make_task_row(row)) for place, row in rows]
-    shown = {"show_tables": [*database.tables], "show_values": database.values}
+
+    database_fields = {
+        "show_tables": list(database.tables),
+        "show_values": database.values,
+        "database": str(database.path),
+        "tests_kind": KIND,
+    }
+
+    # Tasks are named by their lines at first, since the sheet's ids may repeat.
     tasks = []
     left_out = {}
-    ids = {}
+    id_by_place = {}
     for place, row in rows:
         if "prompt" in row and not row["prompt"]:
             left_out[place] = "it has no question"
@@ -88,21 +102,29 @@ def read_questions(file: Path, database: ShownDatabase, allow_weak: bool = False
             left_out[place] = "it has no query"
         else:
             try:
-                task = parse_prompt(row | shown | {"database": str(database.path), "tests_kind": KIND})
-                ids[place] = read_name(row, *_ID_HEADINGS) or place
+                task = parse_prompt(row | database_fields)
+                id_by_place[place] = read_name(row, *_ID_HEADINGS) or place
             except BadInput as e:
                 raise BadInput(f"{file}, {place}: {e}") from e
             tasks.append(replace(task, id=place))
+
     left_out |= SqlVerifier(copies=False, allow_weak=allow_weak).find_unusable(tasks)
     if len(left_out) == len(rows):
         raise BadInput(f"{file} has no question with a query that finds something: {format_reasons(left_out)}")
     if left_out:
         log.warning("%s: left out, %s", file, format_reasons(left_out))
     tasks = _merge_repeats(task for task in tasks if task.id not in left_out)
-    (commonest, times), *_ = Counter(ids[task.id] for task in tasks).most_common(1)
-    if times > 1:
-        log.warning("%s: %d questions have the id %r, so all are named by their lines", file, times, commonest)
-    return tasks if times > 1 else [replace(task, id=ids[task.id]) for task in tasks]
+
+    [(commonest, count)] = Counter(id_by_place[task.id] for task in tasks).most_common(1)
+    if count > 1:
+        log.warning("%s: %d questions have the id %r, so all are named by their lines", file, count, commonest)
+        return tasks
+    return [replace(task, id=id_by_place[task.id]) for task in tasks]
+
+
+def _has_benchmark_fields(row: Row) -> bool:
+    """Return whether the row is in the form of Spider or BIRD, which `parse_prompt` reads as it is."""
+    return "db_id" in row and "question" in row and ("query" in row or "SQL" in row)
 
 
 def _merge_repeats(tasks: Iterable[Task]) -> list[Task]:
@@ -110,12 +132,15 @@ def _merge_repeats(tasks: Iterable[Task]) -> list[Task]:
     merged: dict[object, Task] = {}
     for task in tasks:
         assert task.database
-        first = merged.setdefault(key := (task.text, task.before, task.database.digest), task)
-        if first.database and task.reference and task.reference != first.reference:
+        key = (task.text, task.before, task.database.digest)
+        first = merged.setdefault(key, task)
+
+        has_another_query = task.reference != first.reference
+        if first.database and task.reference and has_another_query:
             others = (*first.database.other_references, task.reference, *task.database.other_references)
             merged[key] = replace(first, database=replace(first.database, other_references=others))
             log.info("%s repeats the question of %s, so both queries are accepted", task.id, first.id)
-    return [*merged.values()]
+    return list(merged.values())
 
 
 def _is_sentence(cell: str) -> bool:
@@ -123,32 +148,66 @@ def _is_sentence(cell: str) -> bool:
 
 
 def _is_query(cell: object) -> bool:
-    cell = cell[0] if isinstance(cell, list) and cell else cell
-    return isinstance(cell, str) and bool(_QUERY.match(mask(re.sub(r"^\s*```\w*", "", cell))))
+    if isinstance(cell, list) and cell:
+        cell = cell[0]
+    if not isinstance(cell, str):
+        return False
+    unfenced = re.sub(r"^\s*```\w*", "", cell)
+    return bool(_QUERY.match(mask(unfenced)))
 
 
 def _read_sheet(file: Path) -> list[PlacedRow]:
     """Read the rows by their headings. A column without one is called "column 2"."""
     if file.suffix.lower() in sheets.WORKBOOK_SUFFIXES:
-        book = sheets.read_workbook(file)
-        titles = [title for title, lines in book.items() if any(_is_query(one) for _, cells in lines for one in cells)]
-        if titles[1:]:
-            log.warning("%s: only the sheet %r is read, and not %s", file, titles[0], _join(titles[1:]))
-        lines = book[titles[0]] if titles else next(iter(book.values()), [])
+        lines = _read_sheet_with_queries(file)
     elif sheets.is_csv(file):
         text = read_any_text(file, "questions")
-        lines = list(sheets.read_csv_lines(text, sheets.detect_delimiter(text, file, _is_query)[0], file))
+        delimiter = sheets.detect_delimiter(text, file, _is_query)[0]
+        lines = list(sheets.read_csv_lines(text, delimiter, file))
     else:
         return list(read_rows(file, "questions"))
     if not lines:
         return []
-    start = next((at for at, (_, cells) in enumerate(lines) if any(map(_is_query, cells))), 1)
-    header = max(range(start), key=lambda at: _rate_header(lines[at][1]), default=-1)
-    header = header if header >= 0 and _rate_header(lines[header][1]) else -1
-    headings = sheets.parse_headings(lines[header], file) if header >= 0 else [""] * len(lines[-1][1])
-    names = [name or f"column {number}" for number, name in enumerate(headings, start=1)]
-    body = ((number, [cell.strip().replace("\r\n", "\n") for cell in cells]) for number, cells in lines[header + 1 :])
-    return [sheets.name_cells(line, names, file) for line in body]
+
+    header = _find_header([cells for _, cells in lines])
+    if header is None:
+        _, last_cells = lines[-1]
+        headings = [""] * len(last_cells)
+        body = lines
+    else:
+        headings = sheets.parse_headings(lines[header], file)
+        body = lines[header + 1 :]
+    names = [heading or f"column {number}" for number, heading in enumerate(headings, start=1)]
+
+    rows = []
+    for number, cells in body:
+        tidied = [cell.strip().replace("\r\n", "\n") for cell in cells]
+        rows.append(sheets.name_cells((number, tidied), names, file))
+    return rows
+
+
+def _read_sheet_with_queries(file: Path) -> list[tuple[int, list[str]]]:
+    """Return the numbered lines of the workbook's first sheet that has a query, or else of its first sheet."""
+    book = sheets.read_workbook(file)
+    titles = [title for title, lines in book.items() if any(_has_query(cells) for _, cells in lines)]
+    if not titles:
+        return next(iter(book.values()), [])
+
+    first, *others = titles
+    if others:
+        log.warning("%s: only the sheet %r is read, and not %s", file, first, _join(others))
+    return book[first]
+
+
+def _has_query(cells: Sequence[str]) -> bool:
+    return any(_is_query(cell) for cell in cells)
+
+
+def _find_header(rows: Sequence[Sequence[str]]) -> int | None:
+    """Return the index of the row above the first query that looks most like a header; None if none does."""
+    first_query = next((index for index, cells in enumerate(rows) if _has_query(cells)), 1)
+    ratings = [_rate_header(cells) for cells in rows[:first_query]]
+    return ratings.index(max(ratings)) if any(ratings) else None
 
 
 def _rate_header(cells: Sequence[str]) -> int:
@@ -156,46 +215,80 @@ def _rate_header(cells: Sequence[str]) -> int:
     filled = [cell.strip().lower() for cell in cells if cell.strip()]
     known = sum(cell in (*_QUESTION_HEADINGS, *QUERY_FIELDS) for cell in filled)
     is_question = not known and any(cell.endswith("?") and " " in cell for cell in filled)
-    return 0 if len(filled) < 2 or is_question else 100 * known + len(filled)
+    if len(filled) < 2 or is_question:
+        return 0
+    return 100 * known + len(filled)
+
+
+_FilledCells = dict[str, list[object]]
+"""A column's name → its cells that are not empty."""
 
 
 def _find_columns(rows: Sequence[Row], tables: Iterable[str], file: Path) -> _Columns:
-    cells: dict[str, list[object]] = defaultdict(list)
+    cells: _FilledCells = {}
     for row in rows:
         for name, cell in row.items():
-            cells[name] += [cell] if cell else []
+            column = cells.setdefault(name, [])
+            if cell:
+                column.append(cell)
 
-    def narrow(names: list[str], test: Callable[[str], object]) -> list[str]:
-        """Keep the columns of which at least half of the cells pass the test, if there are any."""
-        return [name for name in names if 2 * sum(bool(test(str(c))) for c in cells[name]) >= len(cells[name])] or names
-
-    named = [name for word in _QUESTION_HEADINGS for name in cells if name in (word, f"{word}_text") and cells[name]]
-    named = narrow(named, _is_sentence)
-    # A column of instructions for all questions has one text, and one of ids no sentences.
-    asked = sorted(named, key=lambda name: len({*map(str, cells[name])}) == 1)[:1]
-    free = [name for name in cells if cells[name] and name not in (*asked, *_ID_HEADINGS, *_TASK_FIELDS)]
+    # First what the headings say.
+    questions = _find_headed_questions(cells)
+    free = [name for name in cells if cells[name] and name not in (*questions, *_ID_HEADINGS, *_TASK_FIELDS)]
     hints = [name for name in free if _HINT_HEADING.fullmatch(name)]
+
+    # A column holds queries if a third of its cells look like one.
     queries = [name for name in free if name not in hints and 3 * sum(map(_is_query, cells[name])) >= len(cells[name])]
-    if not asked and queries == free:  # a question may begin with "Select"
-        queries = narrow(queries, lambda cell: any(table.lower() in cell.lower() for table in tables))
-    queries = queries or [name for name in QUERY_FIELDS if name in free][:1]
+    if not questions and queries == free:  # a question may begin with "Select"
+        queries = _narrow(queries, cells, lambda cell: any(table.lower() in cell.lower() for table in tables))
+    if not queries:
+        queries = [name for name in QUERY_FIELDS if name in free][:1]
     if not queries and "expected_rows" not in cells:
         raise BadInput(f"{file} has no column of queries; expected rows with a question and its SELECT statement")
     references = _choose_references(queries, file)
     free = [name for name in free if name not in queries]
-    if not asked:
-        candidates = [name for name in free if name not in hints] or [*{"instruction"} & {*hints}]
-        asked = narrow(candidates, _is_sentence)
-        asked = narrow(asked, lambda cell: cell.endswith(("?", "？")))
-    if len(asked) != 1:
-        which = f"{_join(asked)} could each hold" if asked else "no column seems to hold"
+
+    if not questions:
+        questions = _guess_questions(free, hints, cells)
+    if len(questions) != 1:
+        which = f"{_join(questions)} could each hold" if questions else "no column seems to hold"
         raise BadInput(f"{file}: {which} the questions; give theirs the heading 'question'")
-    hints = [name for name in hints if name not in asked]
-    roles = {"questions": asked, "queries": references, "hints": hints}
+    hints = [name for name in hints if name not in questions]
+
+    roles = {"questions": questions, "queries": references, "hints": hints}
     log.info("%s: %s", file, ", ".join(f"{role} from {_join(names)}" for role, names in roles.items() if names))
-    if unused := [name for name in free if name not in (*asked, *hints)]:
+    unused = [name for name in free if name not in (*questions, *hints)]
+    if unused:
         log.warning("%s: the model does not see %s; it would under the heading 'hint'", file, _join(unused))
-    return _Columns(asked[0], references, hints)
+    return _Columns(questions[0], references, hints)
+
+
+def _find_headed_questions(cells: _FilledCells) -> list[str]:
+    """List the best column whose heading says that it holds the questions, if there is one."""
+    headed = []
+    for heading in _QUESTION_HEADINGS:
+        headed += [name for name in cells if name in (heading, f"{heading}_text") and cells[name]]
+
+    def is_constant(name: str) -> bool:
+        return len({str(cell) for cell in cells[name]}) == 1
+
+    # A column of ids has no sentences, and one of instructions for all questions has one text.
+    return sorted(_narrow(headed, cells, _is_sentence), key=is_constant)[:1]
+
+
+def _guess_questions(free: list[str], hints: list[str], cells: _FilledCells) -> list[str]:
+    """List the columns whose cells read most like questions."""
+    candidates = [name for name in free if name not in hints]
+    if not candidates and "instruction" in hints:
+        candidates = ["instruction"]
+    candidates = _narrow(candidates, cells, _is_sentence)
+    return _narrow(candidates, cells, lambda cell: cell.endswith(("?", "？")))
+
+
+def _narrow(names: list[str], cells: _FilledCells, test: Callable[[str], bool]) -> list[str]:
+    """Keep the columns of which at least half of the cells pass the test, if there are any."""
+    passing = [name for name in names if 2 * sum(test(str(cell)) for cell in cells[name]) >= len(cells[name])]
+    return passing or names
 
 
 def _choose_references(queries: Sequence[str], file: Path) -> list[str]:
@@ -204,12 +297,16 @@ def _choose_references(queries: Sequence[str], file: Path) -> list[str]:
     rivals = [name for name in queries if name not in others]
     if len(rivals) < 2:
         return [*rivals, *others]
-    named = ["reference"] if "reference" in rivals else [*filter(_REFERENCE_HEADING.fullmatch, rivals)]
-    both = f"{file}: {_join(rivals)} could each be the reference"
+
+    named = [name for name in rivals if _REFERENCE_HEADING.fullmatch(name)]
+    if "reference" in rivals:
+        named = ["reference"]
+
+    problem = f"{file}: {_join(rivals)} could each be the reference"
     remedy = "give the right one the heading 'reference', and any other that is accepted 'alternative'"
     if len(named) != 1:
-        raise BadInput(f"{both}; {remedy}")
-    log.warning("%s, and only %r is taken; to change that, %s", both, named[0], remedy)
+        raise BadInput(f"{problem}; {remedy}")
+    log.warning("%s, and only %r is taken; to change that, %s", problem, named[0], remedy)
     return [*named, *others]
 
 

@@ -18,8 +18,10 @@ TRAINING = 0
 HELD_OUT = 1
 LEFT_OUT = -1
 SURPLUS = -2
-MAX_MOVED_TASKS, MAX_MOVED_FUNCTIONS = 1 / 5, 1 / 3
-"""Training gives up at most these shares of its tasks and of its functions so that more functions are held out."""
+MAX_MOVED_TASKS = 1 / 5
+"""Training gives up at most this share of its tasks so that more functions are held out."""
+MAX_MOVED_FUNCTIONS = 1 / 3
+"""The same for its functions."""
 
 
 def is_mined(row: Row) -> bool:
@@ -63,14 +65,17 @@ def _move_functions(tasks: Sequence[Task], parts: Sequence[int], wanted: Mapping
     counts = Counter(part_of.values())
     sizes = Counter(task.family for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
     missing = sum(max(0, count - counts[part]) for part, count in wanted.items())
+
     budget = MAX_MOVED_TASKS * sizes.total()
     left = random.Random(seed).sample(sorted(sizes), len(sizes))
     for moves in range(min(missing, int(MAX_MOVED_FUNCTIONS * len(sizes))), 0, -1):
         cheapest = sorted(sizes[family] for family in left)[:moves]
         fair = min(budget - sum(cheapest[:-1]), 2 * budget / moves)  # leaves enough for the later moves
         affordable = min(budget, max(cheapest[0], fair))
-        if (family := next((one for one in left if sizes[one] <= affordable), None)) is None:
+        family = next((candidate for candidate in left if sizes[candidate] <= affordable), None)
+        if family is None:
             break
+
         part_of[family] = min(wanted, key=lambda part: counts[part] / max(1, wanted[part]))
         counts[part_of[family]] += 1
         budget -= sizes[family]

@@ -34,6 +34,7 @@ def describe_file(path: Path) -> Iterator[str]:
                 answers += found
         except BadInput as e:
             unread[str(e)] += 1
+
     yield f"rows: {len(rows)}"
     if tasks:
         yield f"prompts: {len(tasks)}; tests: {_counts(task.tests_kind for task in tasks)}"
@@ -45,10 +46,13 @@ def describe_file(path: Path) -> Iterator[str]:
         if cases:
             yield f"test cases of a prompt: {_spread(cases)}"
         yield f"with a right answer: {sum(add_solution(task).reference is not None for task in tasks)}"
+
     if answers:
-        yield f"answers to learn: {len(answers)}, characters: {_spread([len(one.completion) for one in answers])}"
+        lengths = [len(answer.completion) for answer in answers]
+        yield f"answers to learn: {len(answers)}, characters: {_spread(lengths)}"
     if images := sum(len(task.images) for task in tasks):
         yield f"images: {images}"
+
     texts = [extract_question(row, path.parent) for row in log_progress(rows, f"{path.name}: compared") if not unread]
     if texts:
         if not images:

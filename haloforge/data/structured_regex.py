@@ -129,7 +129,9 @@ def _list_members(term: _Term) -> str:
 
 
 def _flatten(term: _Term, name: str) -> list[_Term]:
-    return [part for one in term.operands for part in _flatten(one, name)] if term.name == name else [term]
+    if term.name != name:
+        return [term]
+    return [part for operand in term.operands for part in _flatten(operand, name)]
 
 
 def _escape(literal: str) -> str:

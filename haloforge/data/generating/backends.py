@@ -79,11 +79,16 @@ def get_backend(name: str, model: str | None = None, url: str | None = None) -> 
     service = SERVICES[name]
     if not (model := model or service.model):
         raise BadInput(f"backend {name} needs the name of a model: --model NAME")
+
     address = parse_address(url or os.environ.get(service.url_variable) or service.url)
     own = PROVIDER_KEYS.get(address.host)
-    key = read_key(*[KEY_VARIABLE] * bool(url), own or service.key, service.key)
+    key_variables = [own or service.key, service.key]
+    if url:
+        key_variables.insert(0, KEY_VARIABLE)
+    key = read_key(*key_variables)
     if own and not key:
         raise BadInput(f"backend {name} needs a key: export {own}=…")
+
     limit = service.limit if own else "max_tokens"  # Ollama would ignore the other name
     backend = _ServedBackend(address, model, key, Quirks(limit))
     backend.at_once = service.at_once

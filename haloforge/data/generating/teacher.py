@@ -71,13 +71,14 @@ def choose_tasks(tasks: Sequence[Task], held_out: Sequence[Task], left_out: Coun
     measured = [(task.id, task.subject) for task in held_out]
     leaks = {leak.text_index for leak in find_leaks([task.subject for task in tasks], measured, one_author=True)}
     functions = {task.family for task in held_out if task.place}
+
     chosen = []
     for number, task in enumerate(tasks):
         reasons = {
             "it is held out, or like a task that is": number in leaks or task.family in functions,
             "it is for evaluation only": task.origin.is_measured or bool(task.metadata.get(EVALUATION_KEY)),
             "it has no tests": not task.has_checks,
-            "it has images or earlier turns": bool(task.images) or any(one.role != "system" for one in task.before),
+            "it has images or earlier turns": bool(task.images) or any(turn.role != "system" for turn in task.before),
         }
         if reason := next((reason for reason, holds in reasons.items() if holds), None):
             left_out[reason] += 1
@@ -95,8 +96,10 @@ class Teacher:
         self._spent = spent
         self._rows = RowFile(output)
         self._rejected = RowFile(output.with_name(f"{output.stem}.rejected.jsonl"))
-        self.kept, self.failed = 0, Counter[str]()
-        """The number of new rows, and the reasons why tasks got none."""
+        self.kept = 0
+        """The number of new rows."""
+        self.failed = Counter[str]()
+        """The reasons why tasks got none."""
         self._has_thoughts = False
 
     async def answer(self, tasks: Sequence[Task], at_once: int, quiet: bool = False) -> None:
@@ -136,8 +139,11 @@ class Teacher:
             log.warning(
                 "%d rows of %s (first: %s) are second tries that an earlier version may have told the expected value: "
                 "check them, or delete them to ask again",
-                *(len(doubtful), self._rows.path, doubtful[0]),
+                len(doubtful),
+                self._rows.path,
+                doubtful[0],
             )
+
         failures: dict[str, list[str]] = {}
         for row in failed:
             failures.setdefault(row["id"], []).append(describe_try(row["reply"], row.get("hint", "")))
@@ -145,7 +151,12 @@ class Teacher:
 
     async def _ask(self, task: Task, failures: list[str]) -> bool:
         """Ask for an answer up to TRIES times, and return whether one passed."""
-        system = task.before[0].text if task.before else FINAL_ANSWER_SYSTEM if task.solution else SYSTEM
+        if task.before:
+            system = task.before[0].text
+        elif task.solution:
+            system = FINAL_ANSWER_SYSTEM
+        else:
+            system = SYSTEM
         prefill = f"\n\nBegin your answer with:\n{task.form.prefill}" if task.form.prefill else ""
         reason = "the limit of cost, tokens or time was reached"
         while len(failures) < TRIES and not self._spent.is_used_up:
@@ -255,5 +266,10 @@ class LocalBackend:
             sample = await self._engine.sample(SampleRequest(name, task, 0, 0, 0, 0.0, self._reply_tokens))
         except BadInput:  # the question leaves no room for it
             return Reply("", 0, 0, TOO_LONG)
-        lacks = CUT_OFF if sample.finish_reason == "length" else None if sample.text.strip() else EMPTY
+
+        lacks = None
+        if sample.finish_reason == "length":
+            lacks = CUT_OFF
+        elif not sample.text.strip():
+            lacks = EMPTY
         return Reply(sample.text, len(sample.prompt_token_ids), len(sample.token_ids), lacks)

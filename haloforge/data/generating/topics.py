@@ -94,6 +94,7 @@ def find_topic(name: str) -> TopicSpec:
     """Return a built-in topic, or read one from a YAML file with the fields of TopicSpec. Raises BadInput."""
     if name in TOPICS:
         return TOPICS[name]
+
     file = Path(name).expanduser()
     if not name.endswith((".yaml", ".yml")):
         near = difflib.get_close_matches(name, TOPICS, 1)
@@ -101,9 +102,11 @@ def find_topic(name: str) -> TopicSpec:
             f"there is no topic {name!r}{f'; did you mean {near[0]}?' if near else ''}; choose one of "
             f"{', '.join(TOPICS)}, or name a YAML file (docs/guides/data.md#synthetic-tasks)"
         )
+
     found = parse_yaml(read_text(file, "topic"), str(file))
-    known = {one.name for one in dataclasses.fields(TopicSpec)}
-    if not isinstance(found, dict) or not {"name", "description", "categories"} <= {*found} <= known:
+    known = {field.name for field in dataclasses.fields(TopicSpec)}
+    required = {"name", "description", "categories"}
+    if not isinstance(found, dict) or not required <= set(found) <= known:
         raise BadInput(
             f"{file} must have name, description and categories, and nothing besides {', '.join(sorted(known))}"
         )

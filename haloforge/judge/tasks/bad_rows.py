@@ -34,12 +34,20 @@ class BadRows:
         """Leave these rows out with a warning, or raise BadInput, which names them and the flag."""
         if not found:
             return
+
         lines = [f"{name}: {reason}" for name, reason in found.items()]
         for line in lines[_MAX_LISTED_ROWS:]:
             _log.debug("also %s", line)
         if len(lines) > _MAX_LISTED_ROWS:
             lines[_MAX_LISTED_ROWS:] = [f"and {len(lines) - _MAX_LISTED_ROWS} more (--debug lists them)"]
-        count = "1 row" if len(found) == 1 else f"{'at least ' * self.is_enough(found)}{len(found)} rows"
+
+        if len(found) == 1:
+            count = "1 row"
+        elif self.is_enough(found):
+            count = f"at least {len(found)} rows"
+        else:
+            count = f"{len(found)} rows"
+
         if not self.skip:
             named = lines[0] if len(found) == 1 else "\n  ".join([f"{count} cannot be used:", *lines])
             raise BadInput(f"{named}\n{self.hint}")
@@ -48,7 +56,7 @@ class BadRows:
 
     def leave_out(self, found: Mapping[str, str]) -> None:
         """Leave these rows out with a warning, even if `skip` is off."""
-        BadRows(True, reasons=self.reasons).settle(found)
+        BadRows(skip=True, reasons=self.reasons).settle(found)
 
     def summarise(self) -> list[str]:
         """Return a line for the end of a command, if rows were left out."""

@@ -130,7 +130,10 @@ def _read_any_rows(path: Path, what: str, bad: OnBad) -> Iterator[tuple[str, Any
 def _make_object(pairs: list[tuple[str, Any]]) -> Row:
     """Raise BadInput for a key with two values, of which Python would keep the last."""
     found = dict(pairs)
-    for key, value in pairs if len(found) < len(pairs) else ():
+    if len(found) == len(pairs):
+        return found
+
+    for key, value in pairs:
         if value is not found[key] and value != found[key]:
             raise BadInput(f"the key {shorten(key)} is there twice, with different values")
     return found
@@ -149,7 +152,9 @@ def _json_lines(file: Any, what: str, path: Path, bad: OnBad) -> Iterator[tuple[
             line = decode_unicode(data).lstrip("\ufeff \t\r\n")
         except UnicodeDecodeError as e:
             raise make_encoding_error(data, number + 1, what, path) from e
-        for part in line.split("\r") if "\r" in line.rstrip() else (line,):  # lines of old Macs
+
+        parts = line.split("\r") if "\r" in line.rstrip() else [line]  # lines of old Macs
+        for part in parts:
             number += 1
             if not part.strip():
                 continue
@@ -239,7 +244,7 @@ def _whole_characters(value: Any, source: str) -> Any:
         if isinstance(value, str):
             return HALF_CHARACTER.sub("\ufffd", value)
         if isinstance(value, list):
-            return [mended(one) for one in value]
+            return [mended(member) for member in value]
         return {mended(k): mended(v) for k, v in value.items()} if isinstance(value, dict) else value
 
     return value if _is_too_deep(value) else mended(value)
@@ -249,8 +254,11 @@ def _is_too_deep(value: Any) -> bool:
     """Whether lists and objects are nested more than MAX_ROW_NESTING levels deep."""
     level = [value]
     for _ in range(MAX_ROW_NESTING + 1):
-        inner = [one.values() if isinstance(one, dict) else one for one in level if isinstance(one, list | dict)]
-        level = [one for values in inner for one in values if isinstance(one, list | dict)]
+        containers = [node for node in level if isinstance(node, list | dict)]
+        level = []
+        for container in containers:
+            members = container.values() if isinstance(container, dict) else container
+            level += [member for member in members if isinstance(member, list | dict)]
         if not level:
             return False
     return True

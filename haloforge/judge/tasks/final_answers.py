@@ -88,14 +88,15 @@ def parse_solution(row: Row, name: str, question: str = "") -> Solution:
     metric = fields.read_text_field(row, "metric")
     if metric not in (None, "", MATH):
         raise BadInput(f"metric is {metric!r}, which is for tasks with images; leave it out")
-    for one in answers:
-        if _NO_VALUE.fullmatch(one):
+
+    for answer in answers:
+        if _NO_VALUE.fullmatch(answer):
             raise BadInput(
-                f"{name} is {one!r}, which tables write for a missing value; fill it in, or write \\text{{{one}}} if "
-                "that is the answer"
+                f"{name} is {answer!r}, which tables write for a missing value; fill it in, or write "
+                f"\\text{{{answer}}} if that is the answer"
             )
-        if _COMMA_OF_DECIMALS.fullmatch(one) and "\\boxed" not in str(row[name]):
-            _check_comma(name, one, question, is_list=bool(metric) or bool(_ASKS_FOR_LIST.search(question)))
+        if _COMMA_OF_DECIMALS.fullmatch(answer) and "\\boxed" not in str(row[name]):
+            _check_comma(name, answer, question, is_list=bool(metric) or bool(_ASKS_FOR_LIST.search(question)))
     return Solution(answers, MATH)
 
 
@@ -139,7 +140,9 @@ def read_answers(value: Any, question: str = "") -> tuple[str, ...]:
     """
     if _spells_list(value) and len(parse_structure(value)) == 1 and not _ASKS_FOR_STRUCTURE.search(question):
         value = parse_structure(value)
-    found = [_read_answer(member) for member in (value if isinstance(value, list) else [value])]
+
+    members = value if isinstance(value, list) else [value]
+    found = [_read_answer(member) for member in members]
     return tuple(found) if all(found) else ()
 
 

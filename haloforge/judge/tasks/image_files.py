@@ -46,11 +46,14 @@ def parse_images(row: Row, folder: Path) -> tuple[ImageFile, ...]:
         return ()
     if row.get("image") is not None and row.get("images") is not None:
         raise BadInput("the row has image and images, but both mean the same; remove one of them")
-    value = parse_structure(row[name]) if isinstance(row[name], str) and row[name].startswith(("[", "{")) else row[name]
+
+    value = row[name]
+    if isinstance(value, str) and value.startswith(("[", "{")):
+        value = parse_structure(value)
     several = value if isinstance(value, list) else [value]
-    if all(isinstance(one, str) and not _names_image(one, folder) for one in several):
+    if all(isinstance(image, str) and not _names_image(image, folder) for image in several):
         return ()  # a container's image, for instance
-    return tuple(_image(one, folder, f"image {number}") for number, one in enumerate(several, start=1))
+    return tuple(_image(image, folder, f"image {number}") for number, image in enumerate(several, start=1))
 
 
 def parse_solution(row: Row) -> Solution | None:
@@ -89,12 +92,12 @@ def rebase_paths(row: Row, folder: Path, file: Path) -> Row:
 
     def moved(value: Any, which: str = "image 1") -> Any:
         if isinstance(value, list):
-            return [moved(one, f"image {number}") for number, one in enumerate(value, start=1)]
+            return [moved(image, f"image {number}") for number, image in enumerate(value, start=1)]
         data = value.get("bytes") if isinstance(value, Mapping) else None
         if isinstance(data, bytes):
             return os.path.relpath(_write_image(data, which, beside).path, file.parent)
         if isinstance(value, Mapping):
-            return {key: moved(one) if key == "path" else one for key, one in value.items()}
+            return {key: moved(inner) if key == "path" else inner for key, inner in value.items()}
         if isinstance(value, str):
             value = _with_slashes(value, folder)
         if isinstance(value, str) and not Path(value).is_absolute() and _names_file(value, folder):
@@ -189,10 +192,10 @@ def _texts(row: Row, name: str) -> tuple[str, ...]:
     if isinstance(value, str) and value.startswith("["):
         value = parse_structure(value)
     several = value if isinstance(value, list) else [value]
-    for one in several:
-        if isinstance(one, bool) or not isinstance(one, str | int | float):
+    for member in several:
+        if isinstance(member, bool) or not isinstance(member, str | int | float):
             raise BadInput(f"{name} is {shorten(value)}; expected a text or a list of texts")
-    return tuple(str(one) for one in several)
+    return tuple(str(member) for member in several)
 
 
 def is_image_name(name: str) -> bool:

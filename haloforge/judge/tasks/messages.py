@@ -37,7 +37,7 @@ def is_conversation(value: Any) -> bool:
     return (
         isinstance(value, list)
         and bool(value)
-        and all(isinstance(one, Mapping) and ("role" in one or "from" in one) for one in value)
+        and all(isinstance(message, Mapping) and ("role" in message or "from" in message) for message in value)
     )
 
 

@@ -38,5 +38,7 @@ def list_right_answers(letter: str, options: Mapping[str, str]) -> list[str]:
 def complete_answers(answers: Sequence[str], question: str) -> list[str]:
     """Extend `answers` so that an option given by its letter or by its text is accepted in both forms."""
     options = find_options(question)
-    letters = [one for one in options if one in answers] or [one for one in options if options[one] in answers]
-    return [*answers, *(one for letter in letters for one in list_right_answers(letter, options))]
+    letters = [letter for letter in options if letter in answers]
+    if not letters:
+        letters = [letter for letter, text in options.items() if text in answers]
+    return [*answers, *(form for letter in letters for form in list_right_answers(letter, options))]

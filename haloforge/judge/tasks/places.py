@@ -16,12 +16,23 @@ def parse_place(row: Row, folder: Path) -> Place | None:
     """Parse the `place` of a project's task. `folder` is the folder of the row's file. Raises BadInput."""
     if row.get("tests_kind") != "project":
         return None
-    value = parse_structure(given := row.get("place"))
+
+    given = row.get("place")
+    value = parse_structure(given)
     try:
-        (top, bottom), (start, end) = map(int, value["body"]), map(int, value["lines"])
-        names = (os.path.abspath(folder / value["project"]), str(value["path"]), str(value["function"]))
-        if 0 < int(value["first"]) < top <= start <= end <= bottom:
-            return Place(*names, int(value["first"]), (top, bottom), (start, end), str(value.get("prefill") or ""))
+        top, bottom = map(int, value["body"])
+        start, end = map(int, value["lines"])
+        first = int(value["first"])
+        if 0 < first < top <= start <= end <= bottom:
+            return Place(
+                project=os.path.abspath(folder / value["project"]),
+                path=str(value["path"]),
+                function=str(value["function"]),
+                first=first,
+                body=(top, bottom),
+                lines=(start, end),
+                prefill=str(value.get("prefill") or ""),
+            )
     except (KeyError, TypeError, ValueError):
         pass
     raise BadInput(f"place is {shorten(given)}; tests_kind project needs it as haloforge data mine wrote it")

@@ -47,9 +47,9 @@ def convert_types(value: Any) -> Any:
     if value is None or type(value) in (str, int, float, bool, bytes):
         return value
     if isinstance(value, Mapping):
-        return {key: convert_types(one) for key, one in value.items()}
+        return {key: convert_types(member) for key, member in value.items()}
     if isinstance(value, list | tuple):
-        return [convert_types(one) for one in value]
+        return [convert_types(member) for member in value]
     if type(value).__name__ in ("NAType", "NaTType"):
         return None
     if isinstance(value, decimal.Decimal):
@@ -75,14 +75,14 @@ def drop_table_nulls(row: dict[str, Any]) -> dict[str, Any]:
 
 def _drop_fillers(value: Any) -> Any:
     if isinstance(value, list):
-        return [_drop_fillers(one) for one in value]
+        return [_drop_fillers(member) for member in value]
     if not isinstance(value, dict):
         return value
     may_return_none = value.get("input") is not None and not any(value.get(name) is not None for name in _OUTPUTS)
     return {
-        name: one if name in _INPUTS or name in _OUTPUTS else _drop_fillers(one)
-        for name, one in value.items()
-        if not _is_null(one) or (name == "output" and may_return_none)
+        name: member if name in _INPUTS or name in _OUTPUTS else _drop_fillers(member)
+        for name, member in value.items()
+        if not _is_null(member) or (name == "output" and may_return_none)
     }
 
 
@@ -91,7 +91,7 @@ def _is_null(value: Any) -> bool:
 
 
 def _is_messages(value: Any) -> bool:
-    return isinstance(value, list) and all(isinstance(one, dict) and "role" in one for one in value)
+    return isinstance(value, list) and all(isinstance(message, dict) and "role" in message for message in value)
 
 
 def _read_messages(messages: list[dict[str, Any]]) -> str:

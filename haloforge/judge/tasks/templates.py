@@ -46,19 +46,23 @@ def unwrap_prompt(text: str) -> tuple[Turn, ...]:
     is_falcon = text.rstrip().endswith("\n\nAssistant:")
     if "<" not in text and "[INST]" not in text and "### Response:" not in text and not is_falcon:
         return ()
+
     text = _ADDED_BY_TEMPLATE.sub("", text)
     start = _START.match(text)
     assert start
-    for head in (*_HEADS, _HEAD_OF_FALCON) if is_falcon else _HEADS:
+
+    heads = (*_HEADS, _HEAD_OF_FALCON) if is_falcon else _HEADS
+    for head in heads:
         before, *parts = re.split(head, text[start.end() :], flags=re.I | re.M)
         roles = [_ROLES.get(role.lower(), role.lower()) for role in parts[::2]]
         may_have_system = head == _HEAD_OF_FALCON or start[0].strip() or before.startswith("Below is an instruction")
         if "user" not in roles or (before.strip() and not may_have_system) or ("###" in head and len(roles) < 2):
             continue
+
         turns = [Turn("system", before.strip())] if before.strip() else []
         for role, content in zip(roles, parts[1::2], strict=True):
             if role == "user" and (both := _SYSTEM_OF_LLAMA_2.match(content)):
-                turns = [*turns, Turn("system", both[1].strip())]
+                turns.append(Turn("system", both[1].strip()))
                 content = both[2]
             turns.append(Turn(role, remove_end_mark(content).strip()))
         opening = [Turn("assistant", parts[-1])] if parts[-1].strip() else []

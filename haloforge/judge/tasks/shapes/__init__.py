@@ -69,7 +69,12 @@ def report_sets(path: Path, names: Counter[str]) -> None:
         tests = ", ".join(path for path in get_profile(name).tests if "." in path)  # where they are easily overlooked
         _log.info(
             '%s: %d of %d rows are read as %s%s; "%s": true in a row prevents that',
-            *(path, names[name], names.total(), name, f" (tests in {tests})" if tests else "", OWN_KEY),
+            path,
+            names[name],
+            names.total(),
+            name,
+            f" (tests in {tests})" if tests else "",
+            OWN_KEY,
         )
 
 
@@ -189,18 +194,22 @@ def find_solution(profile: Profile, row: Row) -> tuple[str, str | None]:
     """Return the row's first solution that can be judged, and its language if the row names it; else ("", None)."""
     value = parse_structure(row.get(profile.solutions))
     if isinstance(value, Mapping) and all(isinstance(value.get(key), list) for key in ("language", "solution")):
-        value = [{"language": a, "solution": b} for a, b in zip(value["language"], value["solution"], strict=False)]
+        columns = zip(value["language"], value["solution"], strict=False)
+        value = [{"language": declared, "solution": code} for declared, code in columns]
+    solutions = value if isinstance(value, list) else [value]
+
     wanted = parse_language(str(row.get("language")))
-    for one in value if isinstance(value, list) else [value]:
+    for solution in solutions:
+        code = solution
         language = None
-        if isinstance(one, Mapping):
-            declared = one.get("language")
-            one = one.get("solution")
+        if isinstance(solution, Mapping):
+            code = solution.get("solution")
+            declared = solution.get("language")
             language = _SOLUTION_LANGUAGES.get(declared) if isinstance(declared, int | str) else None
             if language is None or wanted not in (None, language):
                 continue
-        if isinstance(one, str) and one.strip():
-            return one.replace("\r\n", "\n"), language
+        if isinstance(code, str) and code.strip():
+            return code.replace("\r\n", "\n"), language
     return "", None
 
 

@@ -54,40 +54,69 @@ def parse_checks(
     """
     value = parse_structure(value)
     if isinstance(value, Mapping):
-        inner = next((key for key in _INNER if value.get(key)), None)
-        if inner:
-            language = parse_language(str(value.get("language") or "")) or None
-            found = parse_checks(value[inner], f"{name}.{inner}", starter, value.get("fn_name") or function, rule)
-            return {"language": language, **found} if language else found
-        keys = next((pair for pair in _PAIRS if {*pair} <= {*value}), None)
-        if keys and not any(isinstance(value[key], list) for key in keys):
-            return parse_checks([value], name, starter, function, rule)
-        if keys is None or not all(isinstance(value[key], list) for key in keys):
-            raise BadInput(f"{name} is an object without inputs and outputs; expected a list of cases")
-        inputs, outputs = (value[key] for key in keys)
-        if len(inputs) != len(outputs):
-            raise BadInput(f"{name} has {len(inputs)} inputs and {len(outputs)} outputs; expected the same number")
-        if called := value.get("fn_name") or function:
-            return format_calls(called, inputs, outputs, starter, rule)
-        return _programs([{"input": i, "output": o} for i, o in zip(inputs, outputs, strict=True)])
+        return _parse_object(value, name, starter, function, rule)
     if isinstance(value, list) and all(isinstance(case, Mapping) for case in value):
-        kinds = {str(case.get("testtype") or case.get("type") or "stdin") for case in value}
-        called = next((case["fn_name"] for case in value if case.get("fn_name")), function)
-        if kinds & {*_CALLED} or called:
-            if not kinds <= {*_CALLED, "stdin"} or not called:
-                raise BadInput(
-                    f"{name} has tests of type {' and '.join(sorted(kinds))}"
-                    + ("" if called else ", but names no function (fn_name, or func_name in metadata)")
-                )
-            rule = replace(rule, wrapped=False) if rule.tuple_levels and "functional" in kinds else rule
-            return format_calls(called, [c["input"] for c in value], [c["output"] for c in value], starter, rule)
-        if strange := kinds - {"stdin", "stdin_stdout", "stdio"}:
-            raise BadInput(f"testtype is {' and '.join(sorted(strange))}; only stdin and functional are supported")
-        return _programs(value)
-    lines = value if isinstance(value, list) else [value]
-    if all(isinstance(line, str) for line in lines) and (not any(lines) or any(_CODE.search(line) for line in lines)):
+        return _parse_cases(value, name, starter, function, rule)
+    if _is_test_code(value):
         return {"tests": value or None}
     raise BadInput(f"{name} is {shorten(value)}; expected a list of cases, or an object with inputs and outputs")
+
+
+def _parse_object(value: Mapping[str, Any], name: str, starter: str, function: str | None, rule: CallRule) -> Row:
+    """Read an object that wraps the tests, is a single case, or has a list of inputs and one of outputs."""
+    inner = next((key for key in _INNER if value.get(key)), None)
+    if inner:
+        language = parse_language(str(value.get("language") or ""))
+        fields = parse_checks(value[inner], f"{name}.{inner}", starter, value.get("fn_name") or function, rule)
+        return {"language": language, **fields} if language else fields
+
+    keys = next((pair for pair in _PAIRS if all(key in value for key in pair)), None)
+    is_single_case = keys and not any(isinstance(value[key], list) for key in keys)
+    if is_single_case:
+        return parse_checks([value], name, starter, function, rule)
+    if keys is None or not all(isinstance(value[key], list) for key in keys):
+        raise BadInput(f"{name} is an object without inputs and outputs; expected a list of cases")
+
+    inputs, outputs = (value[key] for key in keys)
+    if len(inputs) != len(outputs):
+        raise BadInput(f"{name} has {len(inputs)} inputs and {len(outputs)} outputs; expected the same number")
+
+    function = value.get("fn_name") or function
+    if function:
+        return format_calls(function, inputs, outputs, starter, rule)
+    return _programs([{"input": given, "output": wanted} for given, wanted in zip(inputs, outputs, strict=True)])
+
+
+def _parse_cases(cases: list[Row], name: str, starter: str, function: str | None, rule: CallRule) -> Row:
+    """Read a list of cases, which either run a program or call a function."""
+    kinds = {str(case.get("testtype") or case.get("type") or "stdin") for case in cases}
+    function = next((case["fn_name"] for case in cases if case.get("fn_name")), function)
+
+    if not function and kinds.isdisjoint(_CALLED):
+        unknown = kinds - {"stdin", "stdin_stdout", "stdio"}
+        if unknown:
+            raise BadInput(f"testtype is {' and '.join(sorted(unknown))}; only stdin and functional are supported")
+        return _programs(cases)
+
+    problem = f"{name} has tests of type {' and '.join(sorted(kinds))}"
+    if not function:
+        raise BadInput(f"{problem}, but names no function (fn_name, or func_name in metadata)")
+    if not kinds <= {*_CALLED, "stdin"}:
+        raise BadInput(problem)
+
+    if rule.tuple_levels and "functional" in kinds:
+        rule = replace(rule, wrapped=False)
+    inputs = [case["input"] for case in cases]
+    outputs = [case["output"] for case in cases]
+    return format_calls(function, inputs, outputs, starter, rule)
+
+
+def _is_test_code(value: Any) -> bool:
+    """Return whether the value is a text or a list of texts, and either empty or recognisably code."""
+    lines = value if isinstance(value, list) else [value]
+    if not all(isinstance(line, str) for line in lines):
+        return False
+    return not any(lines) or any(_CODE.search(line) for line in lines)
 
 
 def list_cases(value: Any, name: str) -> list[Row]:
@@ -101,8 +130,9 @@ def list_cases(value: Any, name: str) -> list[Row]:
 
 
 def _programs(cases: list[Row]) -> Row:
-    about = ("type", "testtype", "fn_name")
-    kept = [{key: join_lines(value) for key, value in case.items() if key not in about} for case in cases]
+    """Return the test fields for cases that give a program its input and compare its output."""
+    labels = ("type", "testtype", "fn_name")
+    kept = [{key: join_lines(value) for key, value in case.items() if key not in labels} for case in cases]
     return {"tests": kept, "tests_kind": "stdio" if kept else None}
 
 
@@ -113,25 +143,47 @@ def format_calls(name: str, inputs: list[Any], outputs: list[Any], starter: str,
     """
     if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z_]\w*", name):
         raise BadInput(f"fn_name is {shorten(name)}; expected the name of a Python function")
-    called = f"Solution().{name}" if re.search(r"\bclass\s+Solution\b", starter) else name
+
     if all(isinstance(given, str) for given in inputs):
-        with contextlib.suppress(ValueError):
-            inputs = [[from_json(line) for line in given.split("\n") if line.strip()] for given in inputs]
+        with contextlib.suppress(ValueError):  # if any text is no JSON, all stay texts
+            parsed_inputs = [[from_json(line) for line in given.split("\n") if line.strip()] for given in inputs]
             outputs = [from_json(wanted) if isinstance(wanted, str) else wanted for wanted in outputs]
-    levels = rule.tuple_levels
-    lines = [_PLAIN if levels is None else _PLAIN_TO_A_DEPTH] if inputs else []
-    for given, wanted in zip(inputs, outputs, strict=True):
-        arguments = ", ".join(_literal(_number_keys(v)) for v in (given if isinstance(given, list) else [given]))
-        right = [wanted, *(wanted if rule.wrapped and isinstance(wanted, list) and len(wanted) == 1 else [])]
-        values = dict.fromkeys(_literal(way) for value in right for way in (value, _number_keys(value)))
-        got = f"_plain({called}({arguments}){'' if levels is None else f', {levels + len(right) - 1}'})"
-        if rule.tolerance and type(wanted) in (int, float) and abs(wanted) < 2**53:
-            relative = rule.tolerance * abs(wanted) if isinstance(wanted, float) else 0
-            lines.append(f"assert abs(float({got}) - {wanted!r}) <= {relative + 1e-8!r}")
-        else:
-            lines.append(f"assert {got} in [{', '.join(values)}]")
-    kind = "python" if inputs else None
-    return {"tests": "\n".join(lines) or None, "tests_kind": kind, "entry_point": name, "language": "python"}
+            inputs = parsed_inputs
+
+    callee = f"Solution().{name}" if re.search(r"\bclass\s+Solution\b", starter) else name
+    asserts = [_write_assert(callee, given, wanted, rule) for given, wanted in zip(inputs, outputs, strict=True)]
+    if not asserts:
+        return {"tests": None, "tests_kind": None, "entry_point": name, "language": "python"}
+
+    helper = _PLAIN if rule.tuple_levels is None else _PLAIN_TO_A_DEPTH
+    return {"tests": "\n".join([helper, *asserts]), "tests_kind": "python", "entry_point": name, "language": "python"}
+
+
+def _write_assert(callee: str, given: Any, wanted: Any, rule: CallRule) -> str:
+    arguments = given if isinstance(given, list) else [given]
+    call = f"{callee}({', '.join(_literal(_number_keys(argument)) for argument in arguments)})"
+
+    # Some sets wrap the expected value in a list, so a list of one value also stands for that value.
+    accepted = [wanted]
+    if rule.wrapped and isinstance(wanted, list) and len(wanted) == 1:
+        accepted.append(wanted[0])
+
+    # `_plain` turns tuples into lists, since JSON has none.
+    if rule.tuple_levels is None:
+        result = f"_plain({call})"
+    else:
+        depth = rule.tuple_levels + len(accepted) - 1
+        result = f"_plain({call}, {depth})"
+
+    fits_a_float = type(wanted) in (int, float) and abs(wanted) < 2**53
+    if rule.tolerance and fits_a_float:
+        relative = rule.tolerance * abs(wanted) if isinstance(wanted, float) else 0
+        return f"assert abs(float({result}) - {wanted!r}) <= {relative + 1e-8!r}"
+
+    literals = []
+    for value in accepted:
+        literals += [_literal(value), _literal(_number_keys(value))]
+    return f"assert {result} in [{', '.join(dict.fromkeys(literals))}]"
 
 
 _PLAIN = f"""{CALLS_HEAD}value):
@@ -147,11 +199,11 @@ _PLAIN_TO_A_DEPTH = f"""{CALLS_HEAD}value, depth):
 def _number_keys(value: Any) -> Any:
     """Convert the keys of dicts to integers where all are digits, because JSON has only string keys."""
     if isinstance(value, list):
-        return [_number_keys(one) for one in value]
+        return [_number_keys(inner) for inner in value]
     if not isinstance(value, dict):
         return value
-    numbers = all(_NUMBER_KEY.fullmatch(key) for key in value)
-    return {read_number(key) if numbers else key: _number_keys(one) for key, one in value.items()}
+    has_number_keys = all(_NUMBER_KEY.fullmatch(key) for key in value)
+    return {read_number(key) if has_number_keys else key: _number_keys(inner) for key, inner in value.items()}
 
 
 class _NoLiteral(float):
@@ -167,9 +219,9 @@ def _literal(value: Any) -> str:
 
 def _name_infinity(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: _name_infinity(one) for key, one in value.items()}
+        return {key: _name_infinity(inner) for key, inner in value.items()}
     if isinstance(value, list):
-        return [_name_infinity(one) for one in value]
+        return [_name_infinity(inner) for inner in value]
     return _NoLiteral(value) if isinstance(value, float) and not math.isfinite(value) else value
 
 
@@ -181,9 +233,13 @@ def codeforces(row: Row) -> Row:
         )
     if not row["official_tests"]:
         raise BadInput("official_tests is empty; leave out rows without tests")
+
     parts = [read_text_field(row, "title"), read_text_field(row, "description")]
     parts += [f"{title}\n{row[key]}" for key, title in _SECTIONS.items() if row.get(key)]
-    parts += [f"Example\nInput\n{e['input']}\nOutput\n{e['output']}" for e in row.get("examples") or []]
+    parts += [
+        f"Example\nInput\n{example['input']}\nOutput\n{example['output']}" for example in row.get("examples") or []
+    ]
+
     asked = row["prompt"] or "\n\n".join(part.strip() for part in parts if part)
     checker = row.get("generated_checker")
     return {
@@ -198,12 +254,11 @@ _SECTIONS = {"input_format": "Input", "output_format": "Output", "note": "Note"}
 def read_reward_model(row: Row) -> Row:
     """Read a verl row whose `data_source` has no profile. Its ground_truth is read only if it is a final answer."""
     model = parse_structure(row["reward_model"])
-    if (
-        isinstance(model, Mapping)
-        and row.get("ability") != "code"
-        and (found := read_ground_truth(model.get("ground_truth"), str(row.get("prompt"))))
-    ):
-        return {"reward_model": None, "answers": list(found), "metric": MATH}
+    if isinstance(model, Mapping) and row.get("ability") != "code":
+        answers = read_ground_truth(model.get("ground_truth"), str(row.get("prompt")))
+        if answers:
+            return {"reward_model": None, "answers": list(answers), "metric": MATH}
+
     known = PROFILES["Eurus"].where["data_source"].replace("|", ", ")
     raise BadInput(
         f"the row's tests are in reward_model, and what they mean depends on its data_source, "
@@ -214,13 +269,17 @@ def read_reward_model(row: Row) -> Row:
 
 def cases_in_the_row(row: Row) -> Row:
     """Read a case from the row itself (input or stdin, and an expected output), or its lists of inputs and outputs."""
-    if lists := next(((i, o) for i, o in _LISTS if row.get(i) and row.get(o)), None):
-        inputs, outputs = (parse_structure(row[name]) for name in lists)
-        found = parse_checks({"inputs": inputs, "outputs": outputs}, " and ".join(lists), str(row.get("prompt")))
-        return {**drop_fields(*lists), **found}
-    given = next((name for name in ("input", "stdin") if row.get(name) is not None), "")
-    wanted = next(name for name in EXPECTED_OUTPUT_KEYS if row.get(name) is not None)
-    return {**drop_fields(given, wanted), **_programs([{"input": row.get(given, ""), "output": row[wanted]}])}
+    list_fields = _find_list_fields(row)
+    if list_fields:
+        inputs, outputs = (parse_structure(row[name]) for name in list_fields)
+        label = " and ".join(list_fields)
+        tests = parse_checks({"inputs": inputs, "outputs": outputs}, label, starter=str(row.get("prompt")))
+        return {**drop_fields(*list_fields), **tests}
+
+    input_field = next((name for name in ("input", "stdin") if row.get(name) is not None), "")
+    output_field = next(name for name in EXPECTED_OUTPUT_KEYS if row.get(name) is not None)
+    case = {"input": row.get(input_field, ""), "output": row[output_field]}
+    return {**drop_fields(input_field, output_field), **_programs([case])}
 
 
 EXPECTED_OUTPUT_KEYS = ("expected_output", "expected_stdout")
@@ -229,9 +288,13 @@ _LISTS = (("inputs", "outputs"), ("inputs", "expected_outputs"))
 
 def has_cases(row: Row) -> bool:
     """Whether the row itself is a test case."""
-    return any(row.get(name) is not None for name in EXPECTED_OUTPUT_KEYS) or any(
-        row.get(i) and row.get(o) for i, o in _LISTS
-    )
+    has_expected_output = any(row.get(name) is not None for name in EXPECTED_OUTPUT_KEYS)
+    return has_expected_output or _find_list_fields(row) is not None
+
+
+def _find_list_fields(row: Row) -> tuple[str, str] | None:
+    """Return the names of the row's list of inputs and its list of outputs, if it has both."""
+    return next(((inputs, outputs) for inputs, outputs in _LISTS if row.get(inputs) and row.get(outputs)), None)
 
 
 def unpack_json(value: Any, name: str) -> Any:

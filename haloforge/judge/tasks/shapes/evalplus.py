@@ -70,10 +70,18 @@ def read_task(row: Row) -> Row:
             "base_input has inputs without outputs, as EvalPlus's files do, so the row needs entry_point and "
             "canonical_solution; haloforge data prepare --dataset humaneval_plus, or mbpp_plus, fetches whole tasks"
         )
+
     tests = read_text_field(row, "test", "assertion")
     task = str(row.get("task_id"))
     inputs = [to_json(given) for field in _INPUTS for given in _list_inputs(row, field)]
     if inputs and task not in _SEVERAL_RIGHT:
+        if task in _IN_ANY_ORDER:
+            seen = "set"
+        elif task in _BY_TRUTH:
+            seen = "is_found"
+        else:
+            seen = ""
+
         is_whole = re.search(rf"^def\s+{name}\b", body, re.M)
         tests = _COMPARISON.format(
             name=name,
@@ -81,8 +89,9 @@ def read_task(row: Row) -> Row:
             inputs="\n".join(inputs),
             kinds=_KINDS.get(task, "l").split(),
             tolerance=float(row.get("atol") or 1e-6),
-            seen="set" if task in _IN_ANY_ORDER else "is_found" if task in _BY_TRUTH else "",
+            seen=seen,
         )
+
     gone = drop_fields(*_INPUTS, "test", "assertion", "atol", "contract")
     return {**gone, "tests": tests, "tests_kind": "python"}
 

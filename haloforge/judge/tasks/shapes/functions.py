@@ -77,10 +77,12 @@ def _find_other_language(row: Row) -> str | None:
     tests = row["test"]
     if not isinstance(tests, str):
         return None
-    named = parse_language(str(row.get("task_id")).partition("/")[0]) if "/" in str(row.get("task_id")) else None
-    if named is None and parse_python(tests) is None:
-        named = detect_language(f"{row['prompt']}\n{tests}") or detect_main_language(tests)
-    return None if named == "python" else named
+
+    prefix, slash, _ = str(row.get("task_id")).partition("/")
+    language = parse_language(prefix) if slash else None
+    if language is None and parse_python(tests) is None:
+        language = detect_language(f"{row['prompt']}\n{tests}") or detect_main_language(tests)
+    return None if language == "python" else language
 
 
 def leetcode(row: Row) -> Row:
@@ -102,12 +104,14 @@ def human_eval_x(row: Row) -> Row:
     language = parse_language(str(row["task_id"]).partition("/")[0])
     if language not in _X_FIELDS:
         raise BadInput(f"task_id is {row['task_id']!r}; from HumanEval-X only {', '.join(_X_FIELDS)} are supported")
-    kind = _X_FIELDS[language]["tests_kind"]
+
     tests = row["test"]
-    if kind == "go_test":
-        tests = adapt_go_test((row.get("test_setup") or "package main\n") + "\n" + tests)
-    if language == "cpp":
-        tests = tests if re.search(r"#\s*undef\s+NDEBUG", tests) else "#undef NDEBUG\n#include <assert.h>\n" + tests
+    if _X_FIELDS[language]["tests_kind"] == "go_test":
+        setup = row.get("test_setup") or "package main\n"
+        tests = adapt_go_test(setup + "\n" + tests)
+    if language == "cpp" and not re.search(r"#\s*undef\s+NDEBUG", tests):  # NDEBUG would turn the asserts off
+        tests = "#undef NDEBUG\n#include <assert.h>\n" + tests
+
     return {
         **drop_fields("test", "test_setup", "example_test", "import", "declaration"),
         "prompt": row["prompt"],
@@ -128,11 +132,14 @@ def mbpp(row: Row) -> Row:
     larger = read_text_field(row, "test")
     parts = [setup, larger] if "assertion(" in larger else [setup, larger, *statements]
     tests = "\n".join(filter(None, parts))
-    own = join_lines(parse_structure(row.get("tests"))) or ""
-    if not isinstance(own, str) or (own and not re.search(r"\bassert", own)):
+
+    own_tests = join_lines(parse_structure(row.get("tests"))) or ""
+    are_asserts = isinstance(own_tests, str) and re.search(r"\bassert", own_tests)
+    if own_tests and not are_asserts:
         raise BadInput('the row has "test_list", and "tests" of another form; put them all into "tests"')
-    if own not in tests:
-        tests = own if tests in own else f"{tests}\n{own}"
+    if own_tests not in tests:
+        tests = own_tests if tests in own_tests else f"{tests}\n{own_tests}"
+
     return {
         **drop_fields("test_list", "test", "test_setup_code", "test_imports", "challenge_test_list", "text"),
         "prompt": row.get("text") or row.get("prompt"),
@@ -146,26 +153,32 @@ _MBPP_SPLITS = ((10, "prompt"), (510, "test"), (600, "validation"), (974, "train
 
 def find_mbpp_split(row: Row) -> str | None:
     """Return an MBPP task's split by the id ranges of its paper. Tasks 1 to 10 are the few-shot split `prompt`."""
-    number = re.fullmatch(r"(?:mbpp/)?(\d{1,3})", str(row.get("task_id", row.get("id"))), re.I)
-    return next((name for last, name in _MBPP_SPLITS if int(number[1]) <= last), None) if number else None
+    match = re.fullmatch(r"(?:mbpp/)?(\d{1,3})", str(row.get("task_id", row.get("id"))), re.I)
+    if match is None:
+        return None
+    number = int(match[1])
+    return next((split for last_number, split in _MBPP_SPLITS if number <= last_number), None)
 
 
 def is_measured_in_mbpp(row: Row) -> bool:
     """Return whether the row is in MBPP's test split or in MBPP+. Having a `test_list` is not enough."""
-    is_theirs = "code" in row and bool(row.keys() & {"challenge_test_list", "test_setup_code", "test_imports"})
-    split = find_mbpp_split(row) if is_theirs else None
-    return split == "test" or bool(split and row.get("test"))
+    is_from_mbpp = "code" in row and bool(row.keys() & {"challenge_test_list", "test_setup_code", "test_imports"})
+    split = find_mbpp_split(row) if is_from_mbpp else None
+    is_in_mbpp_plus = bool(split and row.get("test"))
+    return split == "test" or is_in_mbpp_plus
 
 
 def find_mbpp_head(row: Row) -> str:
     """Return the first line of the function that the tests call; MBPP's questions mostly do not name it."""
-    heads = [
-        f"def {node.name}({ast.unparse(node.args)}):"
-        for node in (parse_python(str(row.get("code"))) or ast.Module([], [])).body
-        if isinstance(node, ast.FunctionDef)
-        and re.search(rf"\b{node.name}\b", str(row.get("test_list") or row.get("tests")))
-    ]
-    return heads[-1] if heads else ""
+    module = parse_python(str(row.get("code")))
+    if module is None:
+        return ""
+
+    tests = str(row.get("test_list") or row.get("tests"))
+    for node in reversed(module.body):  # helpers come before the function that uses them
+        if isinstance(node, ast.FunctionDef) and re.search(rf"\b{node.name}\b", tests):
+            return f"def {node.name}({ast.unparse(node.args)}):"
+    return ""
 
 
 _MBXP_ID = re.compile(r"MB[A-Z]+P/(\d+)")
@@ -181,6 +194,7 @@ def mbxp(row: Row) -> Row:
     language = parse_language(row["language"])
     if language is None:
         raise BadInput(f"language is {row['language']!r}, which haloforge does not know (docs/reference/languages.md)")
+
     prompt = row["prompt"]
     if _MBXP_ID.fullmatch(str(row.get("task_id"))):
         prompt = re.sub(f"({_MBXP_EXAMPLE})(?:{_MBXP_EXAMPLE})+", r"\1", prompt, count=1)
@@ -189,12 +203,14 @@ def mbxp(row: Row) -> Row:
 
 def is_measured_in_mbxp(row: Row) -> bool:
     """Return whether the row is in Multilingual HumanEval, or has an id from MBPP's test split."""
-    name = str(row.get("task_id"))
-    found = _MBXP_ID.fullmatch(name)
-    return find_mbpp_split({"task_id": found[1]}) == "test" if found else name.startswith("HumanEval")
+    task_id = str(row.get("task_id"))
+    if match := _MBXP_ID.fullmatch(task_id):
+        return find_mbpp_split({"task_id": match[1]}) == "test"
+    return task_id.startswith("HumanEval")
 
 
 _E_FIELDS = {name: language.multipl_e for name, language in LANGUAGES.items() if language.multipl_e}
+_CSHARP_CHECK = '    static void Check(bool ok) { if (!ok) throw new System.Exception("assertion failed"); }\n'
 
 
 def multipl_e(row: Row) -> Row:
@@ -203,13 +219,12 @@ def multipl_e(row: Row) -> Row:
     language = parse_language(declared)
     if language not in _E_FIELDS:
         raise BadInput(f"language is {declared!r}; from MultiPL-E only {', '.join(_E_FIELDS)} are supported")
+
     tests = row["tests"]
     if _E_FIELDS[language]["tests_kind"] == "append_main":
         tests = re.sub(r"\A\s*\}[ \t]*\n?", "", tests)
     if language == "csharp" and "Debug.Assert(" in tests:  # does nothing in a program built without DEBUG
-        tests = '    static void Check(bool ok) { if (!ok) throw new System.Exception("assertion failed"); }\n' + (
-            tests.replace("Debug.Assert(", "Check(")
-        )
+        tests = _CSHARP_CHECK + tests.replace("Debug.Assert(", "Check(")
     return {"tests": tests, "language": language, **_E_FIELDS[language]}
 
 
@@ -221,8 +236,8 @@ def _list(value: Any) -> list[Any]:
 
 def kod_code(row: Row) -> Row:
     """KodCode: {question, test, test_info, solution}, where `test` is a pytest module that imports `solution`."""
-    about = _list(row.get("test_info"))
-    declared = "\n".join(str(one["function_declaration"]) for one in about if one.get("function_declaration"))
+    declarations = [function.get("function_declaration") for function in _list(row.get("test_info"))]
+    declared = "\n".join(str(declaration) for declaration in declarations if declaration)
     return {
         **drop_fields("test", "test_info"),
         "prompt": add_starter(row["prompt"], declared) if isinstance(row["prompt"], str) else row["prompt"],
@@ -244,10 +259,17 @@ def adapt_go_test(text: str) -> str:
     foreign = [path for path in paths if path != _GO_ASSERT and not _GO_STANDARD.match(path)]
     if foreign:
         raise BadInput(f"the tests import {', '.join(foreign)}; only Go's standard library is available")
+
     shim = _GO_SHIM if _GO_ASSERT in paths else ""
-    wanted = sorted({*(p for p in paths if p != _GO_ASSERT), "testing", *(("reflect",) if shim else ())})
-    used = [p for p in wanted if re.search(rf"\b{p.rpartition('/')[2]}\.", text + shim)]
+    packages = {path for path in paths if path != _GO_ASSERT} | {"testing"}
+    if shim:
+        packages.add("reflect")
+
+    # Go refuses an import that is not used.
+    used = [path for path in sorted(packages) if re.search(rf"\b{path.rpartition('/')[2]}\.", text + shim)]
     imports = "import (\n" + "".join(f'\t"{path}"\n' for path in used) + ")\n"
-    found = re.search(r"^package\s+\w+[ \t]*$", text, re.M)
-    head, rest = (text[: found.end()], text[found.end() :]) if found else ("package main", text)
+
+    clause = re.search(r"^package\s+\w+[ \t]*$", text, re.M)
+    head = text[: clause.end()] if clause else "package main"
+    rest = text[clause.end() :] if clause else text
     return f"{head}\n\n{imports}{shim}\n{rest.strip()}\n"

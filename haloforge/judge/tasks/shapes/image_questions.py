@@ -20,6 +20,8 @@ _OPTIONS = ("options", "choices")
 _COLUMNS = ("{}", "choice_{}", "option_{}")
 """Patterns for field names in rows that have one field per option; {} is the option's letter."""
 _NUMBERS = ("answer_index", "answer_idx", "correct_choice_idx")
+"""Fields that hold the right option's index."""
+_ANSWERS = ("answer", "answers")
 _NUMBERED = tuple(f"image_{number}" for number in range(1, 10))
 _MARK = re.compile(
     r"<\|vision_start\|><\|image_pad\|><\|vision_end\|>|<\|?image[ _-]?(\d)?\|?>|<image_placeholder>|<ImageHere>"
@@ -30,29 +32,41 @@ _MARK = re.compile(
 def read_question(row: Row) -> Row:
     """Move the row's images, question and right answers into haloforge's fields. A row without images is unchanged."""
     for step in (gather_images, _take_answer, _take_solution, _show_options):
-        if changes := step(row):
+        changes = step(row)
+        if changes:
             row = {key: value for key, value in {**row, **changes}.items() if value is not None}
-        if not (row.get("image") or row.get("images")) or row.get("tests"):
+        if not _has_images(row) or row.get("tests"):
             break
     return row
 
 
+def _has_images(row: Row) -> bool:
+    return bool(row.get("image") or row.get("images"))
+
+
 def gather_images(row: Row) -> Row:
     """Collect images from numbered fields (MMMU), from fields of other names, or from the parts of messages."""
-    changes: Row = {}
-    found = [row[name] for name in _NUMBERED if row.get(name)] if "image_1" in row else []
-    if found:
-        changes = drop_fields(*_NUMBERED)
+    images = [row[name] for name in _NUMBERED if row.get(name)] if "image_1" in row else []
+    changes: Row = drop_fields(*_NUMBERED) if images else {}
+
     for name in ("prompt", *CONVERSATION_FIELDS):
-        if is_conversation(row.get(name)) and (parts := [p for one in row[name] for p in _list_image_parts(one)]):
-            changes[name] = [_remove_image_parts(one) for one in row[name]]
-            found += map(_locate_image, parts)
-    if row.get("image") or row.get("images"):
+        if not is_conversation(row.get(name)):
+            continue
+        parts = [part for message in row[name] for part in _list_image_parts(message)]
+        if parts:
+            changes[name] = [_remove_image_parts(message) for message in row[name]]
+            images += [_locate_image(part) for part in parts]
+
+    if _has_images(row):
         return changes
-    if not found and read_first_field(row, ("answer", "answers")):
-        other = read_first_field(row, ("file_name", "image_path"))  # the first one as the package datasets has it
-        return {"image": row[other], other: None} if other and is_image_name(str(row[other])) else {}
-    return {**changes, "image": None, "images": found} if found else {}
+    if images:
+        return {**changes, "image": None, "images": images}
+
+    # The package datasets calls the field `file_name`.
+    file_field = read_first_field(row, ("file_name", "image_path"))
+    if file_field and read_first_field(row, _ANSWERS) and is_image_name(str(row[file_field])):
+        return {"image": row[file_field], file_field: None}
+    return {}
 
 
 def _list_image_parts(message: Mapping[str, Any]) -> list[Mapping[str, Any]]:
@@ -61,13 +75,16 @@ def _list_image_parts(message: Mapping[str, Any]) -> list[Mapping[str, Any]]:
 
 
 def _remove_image_parts(message: Mapping[str, Any]) -> Mapping[str, Any]:
-    gone = _list_image_parts(message)
-    return {**message, "content": [part for part in message["content"] if part not in gone]} if gone else message
+    image_parts = _list_image_parts(message)
+    if not image_parts:
+        return message
+    return {**message, "content": [part for part in message["content"] if part not in image_parts]}
 
 
 def _locate_image(part: Mapping[str, Any]) -> Any:
     place = next((part[name] for name in ("image", "image_url", "url", "path") if part.get(name)), None)
-    place = place.get("url", place) if isinstance(place, Mapping) else place
+    if isinstance(place, Mapping):  # OpenAI's {"url": …}
+        place = place.get("url", place)
     return place.removeprefix("file://") if isinstance(place, str) else place
 
 
@@ -76,21 +93,29 @@ def _take_answer(row: Row) -> Row:
     name = read_first_field(row, CONVERSATION_FIELDS)
     if not name or row.get("prompt") or not is_conversation(row[name]):
         return {}
-    *asked, last = parse_turns(row[name], name)
+
+    *earlier, last = parse_turns(row[name], name)
     if last.role != "assistant":
         return {name: None, "prompt": row[name]}
-    if (count := sum(turn.role == "user" for turn in asked)) != 1:
-        raise BadInput(f"{name} has {count} questions on its picture; expected one: give each a row of its own")
-    answer = {} if read_first_field(row, ("answer", "answers")) else {"answer": last.text}
-    return {name: None, "prompt": format_messages(asked), **answer}
+
+    questions = sum(turn.role == "user" for turn in earlier)
+    if questions != 1:
+        raise BadInput(f"{name} has {questions} questions on its picture; expected one: give each a row of its own")
+
+    changes: Row = {name: None, "prompt": format_messages(earlier)}
+    if not read_first_field(row, _ANSWERS):
+        changes["answer"] = last.text
+    return changes
 
 
 def _take_solution(row: Row) -> Row:
     """Take the right answer from `solution`, where VLM-R1 and similar datasets have it, usually between tags."""
-    if read_first_field(row, ("answer", "answers")) or not isinstance(row.get("solution"), str | int | float):
+    if read_first_field(row, _ANSWERS) or not isinstance(row.get("solution"), str | int | float):
         return {}
-    tagged = re.search(r"<answer>(.*?)</answer>", str(row["solution"]), re.S)
-    value = (tagged[1] if tagged else str(row["solution"])).strip()
+
+    solution = str(row["solution"])
+    tagged = re.search(r"<answer>(.*?)</answer>", solution, re.S)
+    value = (tagged[1] if tagged else solution).strip()
     if "\n" in value:
         raise BadInput('solution has several lines; the right answer alone belongs into "answers"')
     return {"solution": None, "answer": value}
@@ -98,60 +123,95 @@ def _take_solution(row: Row) -> Row:
 
 def _show_options(row: Row) -> Row:
     """Build a multiple-choice prompt: the `hint`, the question, and then the options."""
-    used, options = _list_options(row)
-    name = read_first_field(row, ("answer", "answers", *_NUMBERS, "label"))
-    if not options or name is None:
+    option_fields, options = _list_options(row)
+    answer_field = read_first_field(row, (*_ANSWERS, *_NUMBERS, "label"))
+    if not options or answer_field is None:
         return {}
-    value = row[name] if isinstance(row[name], list) else [row[name]]
-    letters = [_find_letter(one, name, options) for one in value]
-    field = read_first_field(row, ("prompt", "question", "text", "problem", "messages")) or "prompt"
-    turns = parse_turns(row[field], field) if is_conversation(row.get(field)) else ()
-    question = turns[-1].text if turns else read_text_field(row, field)
+
+    given = row[answer_field] if isinstance(row[answer_field], list) else [row[answer_field]]
+    letters = [_find_letter(answer, answer_field, options) for answer in given]
+
+    question_field = read_first_field(row, ("prompt", "question", "text", "problem", "messages")) or "prompt"
+    turns = parse_turns(row[question_field], question_field) if is_conversation(row.get(question_field)) else ()
+    question = turns[-1].text if turns else read_text_field(row, question_field)
     hint = read_text_field(row, "hint")
     if not question.strip():
-        raise BadInput(f'the row has options ({", ".join(used)}), but "prompt" (or "question") is missing or empty')
-    lines = [hint] * (hint not in question) + [question]
+        fields = ", ".join(option_fields)
+        raise BadInput(f'the row has options ({fields}), but "prompt" (or "question") is missing or empty')
+
+    # Some sets already have the hint or the options in their questions.
+    lines = [question] if hint in question else [hint, question]
     if find_options(question) != options:
         lines += [f"{letter}. {option}" for letter, option in options.items()]
     text = "\n".join(lines)
+
+    answers = [answer for letter in letters for answer in list_right_answers(letter, options)]
     return {
-        **drop_fields(*used, name, field, "hint"),
+        **drop_fields(*option_fields, answer_field, question_field, "hint"),
         "prompt": [*format_messages(turns[:-1]), {"role": "user", "content": text}] if turns else text,
-        "answers": [*dict.fromkeys(one for letter in letters for one in list_right_answers(letter, options))],
+        "answers": list(dict.fromkeys(answers)),
     }
 
 
 def _list_options(row: Row) -> tuple[list[str], dict[str, str]]:
     """Return the names of the fields that hold the options, and each option's text by its letter."""
-    used = [name for name in _OPTIONS if row.get(name) not in (None, "", "[]", [])][:1]
-    if used:
-        value = parse_structure(row[used[0]])
-        if isinstance(value, Mapping) and sorted(map(str, value)) == [*ascii_uppercase[: len(value)]]:
-            value = [value[letter] for letter in sorted(value) if value[letter] is not None]
-        if not isinstance(value, list) or not 2 <= len(value) <= 26 or any(isinstance(v, dict | list) for v in value):
-            raise BadInput(f"{used[0]} is {shorten(value)}; expected a list of 2 to 26 options")
+    list_field = next((name for name in _OPTIONS if row.get(name) not in (None, "", "[]", [])), None)
+    if list_field:
+        fields = [list_field]
+        values = _parse_option_list(row[list_field], list_field)
     else:
-        filled = {key.lower(): key for key in row if row[key] not in (None, "", "nan")}
-        runs = ([*takewhile(filled.get, map(form.format, ascii_uppercase.lower()))] for form in _COLUMNS)
-        used = [filled[key] for key in next((run for run in runs if len(run) > 1), [])]
-        value = [row[key] for key in used]
-    texts = [str(one).strip() for one in value]
+        fields = _find_option_columns(row)
+        values = [row[name] for name in fields]
+    texts = [str(value).strip() for value in values]
+
+    # The texts may bring their own letters, as in "A. red".
     lettered = find_options("\n".join(texts))
-    return used, lettered if len(lettered) == len(texts) else dict(zip(ascii_uppercase, texts, strict=False))
+    if len(lettered) == len(texts):
+        return fields, lettered
+    return fields, dict(zip(ascii_uppercase, texts, strict=False))
+
+
+def _parse_option_list(value: Any, name: str) -> list[Any]:
+    """Return the options of a list, or of an object with the keys A, B and so on. Raises BadInput."""
+    options = parse_structure(value)
+    if isinstance(options, Mapping) and sorted(map(str, options)) == list(ascii_uppercase[: len(options)]):
+        options = [options[letter] for letter in sorted(options) if options[letter] is not None]
+
+    is_flat_list = isinstance(options, list) and not any(isinstance(option, dict | list) for option in options)
+    if not is_flat_list or not 2 <= len(options) <= 26:
+        raise BadInput(f"{name} is {shorten(options)}; expected a list of 2 to 26 options")
+    return options
+
+
+def _find_option_columns(row: Row) -> list[str]:
+    """Return the fields that hold one option each, from A up to the first letter without one."""
+    filled = {key.lower(): key for key in row if row[key] not in (None, "", "nan")}
+    for pattern in _COLUMNS:
+        names = (pattern.format(letter) for letter in ascii_uppercase.lower())
+        columns = [filled[name] for name in takewhile(filled.get, names)]
+        if len(columns) > 1:
+            return columns
+    return []
 
 
 def _find_letter(answer: Any, name: str, options: dict[str, str]) -> str:
     """Return the letter of the right option, given its letter, its text, both, or its zero-based index."""
-    value = str(answer).strip()
-    numbers = {str(number): letter for number, letter in enumerate(options)}
-    texts = {text: letter for letter, text in reversed(options.items())}
+    by_index = {str(index): letter for index, letter in enumerate(options)}
+    by_text = {text: letter for letter, text in reversed(options.items())}  # of equal texts, the first one wins
     forms = ("{0}", "({0})", "{0}.", "{0}. {1}", "({0}) {1}", "{0}) {1}")
-    letters = {form.format(letter, text): letter for letter, text in options.items() for form in forms}
-    ways = (numbers, texts) if isinstance(answer, int) or name in _NUMBERS else (letters, texts, numbers)
-    found = next((way[value] for way in ways if value in way), None) or letters.get(value.upper())
-    if found is None:
-        raise BadInput(f"{name} is {shorten(answer)}, which is none of the options nor the letter of one")
-    return found
+    by_label = {form.format(letter, text): letter for letter, text in options.items() for form in forms}
+
+    # "2" may be an index or an option's text; the value's type and its field say which is likelier.
+    value = str(answer).strip()
+    is_index = isinstance(answer, int) or name in _NUMBERS
+    lookups = (by_index, by_text) if is_index else (by_label, by_text, by_index)
+    for lookup in lookups:
+        if value in lookup:
+            return lookup[value]
+
+    if value.upper() in by_label:
+        return by_label[value.upper()]
+    raise BadInput(f"{name} is {shorten(answer)}, which is none of the options nor the letter of one")
 
 
 def name_images(text: str, images: int) -> str:
@@ -163,15 +223,28 @@ def name_images(text: str, images: int) -> str:
     marks = list(_MARK.finditer(text)) if images else []
     if not marks:
         return text
-    between = _MARK.split(text)[::2]
-    words = [at for at, part in enumerate(between) if part.strip()] or [0]
-    if len(words) > 1 and 1 < images != len(marks) and not all(mark[1] for mark in marks):
+
+    # Mark i stands between texts[i] and texts[i + 1].
+    texts = _MARK.split(text)[::2]
+    with_words = [index for index, part in enumerate(texts) if part.strip()] or [0]
+
+    has_inner_marks = len(with_words) > 1
+    are_numbered = all(mark[1] for mark in marks)
+    if has_inner_marks and not are_numbered and images > 1 and images != len(marks):
         raise BadInput(f"prompt has {len(marks)} of the mark {marks[0][0]} for {images} pictures; expected one each")
-    parts = [between[0]]
-    for at, mark in enumerate(marks):
-        number = int(mark[1] or min(at + 1, images))
+
+    parts = [texts[0]]
+    for index, mark in enumerate(marks):
+        own_number = mark[1]
+        number = int(own_number or min(index + 1, images))
         if number > images:
             raise BadInput(f"prompt has the mark {mark[0]}, but the row has no more than {images} in images")
-        is_around = at < words[0] or (at >= words[-1] and (images == 1 or not between[at].split("\n")[-1].strip()))
-        parts += ["" if is_around and (images == 1 or not mark[1]) else f"picture {number}", between[at + 1]]
+
+        begins_line = not texts[index].split("\n")[-1].strip()
+        is_before = index < with_words[0]
+        is_after = index >= with_words[-1] and (images == 1 or begins_line)
+        tells_images_apart = images != 1 and own_number
+        if tells_images_apart or not (is_before or is_after):
+            parts.append(f"picture {number}")
+        parts.append(texts[index + 1])
     return "".join(parts).strip()

@@ -69,11 +69,13 @@ def math_vista(row: Row) -> Row:
     kind = row.get("answer_type")
     question = _text(row, "question") + (f" (Unit: {row['unit']})" if row.get("unit") else "")
     options = {chr(ord("A") + number): choice for number, choice in enumerate(choices)}
+
     answers = [answer]
     if choices:
         how = "Answer with the option's letter from the given choices directly."
-        right = [letter for letter, choice in options.items() if choice == answer]
-        answers = [*right, *([] if answer in [*options] else [answer])]
+        answers = [letter for letter, choice in options.items() if choice == answer]
+        if answer not in list(options):  # as a text, "B" would name another option
+            answers.append(answer)
     elif kind == "list":
         how = "Answer the question using a Python list."
     elif kind == "float":
@@ -81,6 +83,7 @@ def math_vista(row: Row) -> Row:
         how = f"Answer the question using a single floating-point number{f' with {places}' if places else ''}."
     else:
         how = "Answer the question using a single integer number."
+
     lines = [question, *(f"{letter}. {choice}" for letter, choice in options.items()), how]
     category = (row.get("metadata") or {}).get("task")
     image = row.get("decoded_image") or row.get("image")

@@ -10,8 +10,14 @@ from pathlib import Path
 from haloforge.judge.languages import LANGUAGES
 
 VERIFIER_PARTS = (
-    *("judge/verifiers", "judge/languages", "judge/sandbox", "judge/answers", "judge/tasks", "judge/profiles.py"),
-    *("core/records.py", "core/long_numbers.py"),
+    "judge/verifiers",
+    "judge/languages",
+    "judge/sandbox",
+    "judge/answers",
+    "judge/tasks",
+    "judge/profiles.py",
+    "core/records.py",
+    "core/long_numbers.py",
 )
 """The parts of haloforge that decide a verdict."""
 _ROOT = Path(__file__).parents[1]
@@ -27,8 +33,11 @@ def digest_code() -> str:
 @cache
 def digest_verifier_code() -> str:
     """Return the SHA-256 of the parts of haloforge that decide a verdict."""
-    parts = [_ROOT / name for name in VERIFIER_PARTS]
-    return _digest(file for part in parts for file in ([part] if part.is_file() else _list_sources(part)))
+    files = []
+    for name in VERIFIER_PARTS:
+        part = _ROOT / name
+        files += [part] if part.is_file() else _list_sources(part)
+    return _digest(files)
 
 
 def _list_sources(folder: Path) -> list[Path]:

@@ -105,7 +105,9 @@ class Judge:
             if reason := self.verifier.untrusted([task])[0]:
                 return f"with trust=split answers to prompt {task.id!r} cannot be judged: {reason}"
             self.verifier.check([task])
-            for language in languages_of([task]) if task.place else self.list_languages([task]):
+
+            languages = languages_of([task]) if task.place else self.list_languages([task])
+            for language in languages:
                 with contextlib.suppress(MissingTool):
                     self.verifier.required_tools(language)
         except BadInput as e:

@@ -55,9 +55,13 @@ def locate_store(mounts: Path) -> Path:
     """Return the cache's file. In a shared home each machine has its own, because SQLite's WAL needs shared memory."""
     folder = paths.home() / "cache"
     lines = mounts.read_text(errors="replace").splitlines() if mounts.exists() else []
-    kinds = {Path(place): kind for _, place, kind, *_ in (line.split(" ") for line in lines)}
-    kind = next((kinds[one] for one in (folder / STORE_FILE).resolve().parents if one in kinds), "")
-    return folder / (f"{socket.gethostname()}-{STORE_FILE}" if kind.startswith(NETWORK_FILE_SYSTEMS) else STORE_FILE)
+    file_system_at = {Path(place): kind for _, place, kind, *_ in (line.split(" ") for line in lines)}
+
+    parents = (folder / STORE_FILE).resolve().parents
+    file_system = next((file_system_at[parent] for parent in parents if parent in file_system_at), "")
+    if file_system.startswith(NETWORK_FILE_SYSTEMS):
+        return folder / f"{socket.gethostname()}-{STORE_FILE}"
+    return folder / STORE_FILE
 
 
 class VerdictStore:

@@ -26,16 +26,20 @@ def list_parameters(kind: type) -> dict[str, inspect.Parameter]:
     """Return name → parameter for a constructor, including those that it forwards to base classes, with resolved
     annotations. Parameters that a class fills in itself are left out."""
     found: dict[str, inspect.Parameter] = {}
-    for one in kind.__mro__:
-        if "__init__" not in one.__dict__ or one is object:
+    for base in kind.__mro__:
+        if "__init__" not in base.__dict__ or base is object:
             continue
-        made_by = one.__dict__["__init__"]
-        hints = typing.get_type_hints(made_by) if one.__module__.startswith("haloforge.") else {}
+
+        made_by = base.__dict__["__init__"]
+        hints = typing.get_type_hints(made_by) if base.__module__.startswith("haloforge.") else {}
         parameters = list(inspect.signature(made_by).parameters.values())[1:]
-        for p in parameters:
-            if p.kind not in (p.VAR_KEYWORD, p.VAR_POSITIONAL) and p.name not in _AMONG_VERIFIERS:
-                found.setdefault(p.name, p.replace(annotation=hints.get(p.name, Any)))
-        if not any(p.kind == p.VAR_KEYWORD for p in parameters):
+        for parameter in parameters:
+            if (
+                parameter.kind not in (parameter.VAR_KEYWORD, parameter.VAR_POSITIONAL)
+                and parameter.name not in _AMONG_VERIFIERS
+            ):
+                found.setdefault(parameter.name, parameter.replace(annotation=hints.get(parameter.name, Any)))
+        if not any(parameter.kind == parameter.VAR_KEYWORD for parameter in parameters):
             break
     return found
 
@@ -74,7 +78,7 @@ def _list_choices(hint: Any) -> tuple[Any, ...]:
 
 
 def _fits(value: Any, hint: Any) -> bool:
-    return any(_fits_one(value, one) for one in _list_choices(hint))
+    return any(_fits_one(value, choice) for choice in _list_choices(hint))
 
 
 def _fits_one(value: Any, hint: Any) -> bool:
@@ -86,16 +90,16 @@ def _fits_one(value: Any, hint: Any) -> bool:
     if isinstance(value, bool) or hint is bool:  # a bool is an int in Python
         return hint is bool and isinstance(value, bool)
     if origin is Sequence:  # a text is a sequence in Python
-        (each,) = typing.get_args(hint)
-        plain = each in _KINDS  # of others the constructor says which one is wrong, and how
+        (member_hint,) = typing.get_args(hint)
+        plain = member_hint in _KINDS  # of others the constructor says which one is wrong, and how
         is_list = isinstance(value, Sequence) and not isinstance(value, str)
-        return is_list and all(_fits(v, each) for v in value if plain)
+        return is_list and all(_fits(member, member_hint) for member in value if plain)
     return isinstance(value, int | float if hint is float else origin or hint)
 
 
 def describe_type(hint: Any) -> str:
     """Describe a type hint in words, leaving out None."""
-    words = (_word(one) for one in _list_choices(hint) if one is not types.NoneType)
+    words = (_word(choice) for choice in _list_choices(hint) if choice is not types.NoneType)
     return " or ".join(dict.fromkeys(filter(None, words)))
 
 
@@ -105,6 +109,6 @@ def _word(hint: Any) -> str:
     if typing.get_origin(hint) is typing.Literal:
         return " or ".join(typing.get_args(hint))
     if typing.get_origin(hint) is Sequence:
-        (each,) = typing.get_args(hint)
-        return f"a list, each {describe_type(each)}"
+        (member_hint,) = typing.get_args(hint)
+        return f"a list, each {describe_type(member_hint)}"
     return "an object with keys and values" if typing.get_origin(hint) is Mapping else ""

@@ -56,8 +56,10 @@ _TEMPORARY = re.compile(
 """The random names of gcc's and clang's temporary files; without namespaces they are in the sandbox's folder."""
 _SANDBOX_FOLDER = re.compile(r"(?:/[\w.-]+){0,12}/haloforge-box-\w+")
 """The prefix of /work in the paths that a runtime prints, if there are no namespaces."""
-_OUT_OF_MEMORY = re.compile("|".join(filter(None, (one.out_of_memory for one in LANGUAGES.values()))).encode(), re.M)
-_TRACEBACK = re.compile("|".join(filter(None, (one.traceback for one in LANGUAGES.values()))).encode())
+_OUT_OF_MEMORY_PATTERNS = [language.out_of_memory for language in LANGUAGES.values() if language.out_of_memory]
+_OUT_OF_MEMORY = re.compile("|".join(_OUT_OF_MEMORY_PATTERNS).encode(), re.M)
+_TRACEBACK_PATTERNS = [language.traceback for language in LANGUAGES.values() if language.traceback]
+_TRACEBACK = re.compile("|".join(_TRACEBACK_PATTERNS).encode())
 _ESCAPES = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|\x1b.?")
 
 
@@ -190,10 +192,12 @@ class Verifier:
         self, codes: Sequence[str], tasks: Sequence[Task | None] | Task | None = None
     ) -> list[VerifyResult]:
         """Verify many; results are in the order of `codes`. One task counts for all of them."""
-        each = [tasks] * len(codes) if tasks is None or isinstance(tasks, Task) else list(tasks)
-        if len(each) != len(codes):
-            raise ValueError(f"{len(codes)} codes but {len(each)} tasks; give one task per code, or one for all")
-        answers = [Answer(code, task or NO_TASK) for code, task in zip(codes, each, strict=True)]
+        task_per_code = [tasks] * len(codes) if tasks is None or isinstance(tasks, Task) else list(tasks)
+        if len(task_per_code) != len(codes):
+            raise ValueError(
+                f"{len(codes)} codes but {len(task_per_code)} tasks; give one task per code, or one for all"
+            )
+        answers = [Answer(code, task or NO_TASK) for code, task in zip(codes, task_per_code, strict=True)]
         if self.max_workers == 1 or len(codes) < 2:
             return [verdict(self, answer) for answer in answers]
         with ThreadPoolExecutor(self.max_workers) as pool:

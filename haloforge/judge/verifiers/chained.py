@@ -94,20 +94,25 @@ class ChainedVerifier(Verifier):
             reward += weight * (1.0 if result.success else result.reward or 0.0)
             if not result.success:
                 break
+
         last = results[-1]
-        best = next((one for one in reversed(results) if one.status == r.PASSED), last) if last.success else last
-        summary = "; ".join(f"{s.name}: {one.details}" for s, one in zip(self.stages, results, strict=False))
+        best = last
+        if last.success:
+            best = next((result for result in reversed(results) if result.status == r.PASSED), last)
+
+        stage_results = zip(self.stages, results, strict=False)
+        summary = "; ".join(f"{stage.name}: {result.details}" for stage, result in stage_results)
         # If one stage only checked types or ran out of time, so did the chain.
-        metadata = {key: value for one in results for key, value in one.metadata.items()}
+        metadata = {key: value for result in results for key, value in result.metadata.items()}
         return replace(
             best,
             reward=None if last.status in r.UNDECIDED else min(1.0, reward),
             details=f"stage {len(results)} of {len(self.stages)}: {summary}",
             error=last.error,
-            metadata=metadata | {"stages": [one.status for one in results]},
-            cpu_s=sum((one.cpu_s for one in results), 0.0),
-            wall_s=sum((one.wall_s for one in results), 0.0),
-            level=next((one.level for one in results if one.level != "ns"), "ns"),
+            metadata=metadata | {"stages": [result.status for result in results]},
+            cpu_s=sum((result.cpu_s for result in results), 0.0),
+            wall_s=sum((result.wall_s for result in results), 0.0),
+            level=next((result.level for result in results if result.level != "ns"), "ns"),
         )
 
     def cleanup(self) -> None:

@@ -204,14 +204,16 @@ def _get_checker(checker: Checker, open_sandbox: OpenSandbox, mounts: tuple[str,
                 return _built_checkers[key]
         if _reasons.get(key):
             return _reasons[key]
+
         built = _build(checker, open_sandbox, mounts)
         with _lock:
             _reasons[key] = built if isinstance(built, str) else ""
             if isinstance(built, _BuiltChecker):
                 _built_checkers[key] = built
-                size = sum(len(one.content) for one in _built_checkers.values())
+                size = sum(len(cached.content) for cached in _built_checkers.values())
                 while len(_built_checkers) > 1 and size > CHECKER_CACHE_BYTES:
-                    size -= len(_built_checkers.popitem(last=False)[1].content)
+                    _, oldest = _built_checkers.popitem(last=False)
+                    size -= len(oldest.content)
     return built
 
 
@@ -389,12 +391,17 @@ def _run_in_sandbox(
         files[_OUTPUT] = output
     if protocol.feedback:
         files[protocol.feedback] = b""  # so that its folder is there
+
     limits = REGEX_LIMITS if checker is REGEX_CHECKER else CHECK_LIMITS
     if row := built.row:
         memory_bytes = max(limits.memory_bytes, row.least_memory_mb * MIB)
         limits = replace(limits, memory_bytes=memory_bytes, reserved_bytes=row.reserved_bytes, processes=row.processes)
     limits = replace(limits, disk_bytes=limits.disk_bytes + sum(map(len, files.values())))
-    arguments = (*protocol.arguments, *((flags or "").split() if protocol.flags else ()))
+
+    arguments = list(protocol.arguments)
+    if protocol.flags and flags:
+        arguments += flags.split()
+
     with open_sandbox(files, limits, built.mounts) as opened:
         if built.command[0].startswith("./"):
             opened.run([find_tool_path("chmod"), "+x", built.name])  # if denied, the sandbox sets the mode itself
@@ -404,6 +411,7 @@ def _run_in_sandbox(
         if outcome.ended_by or outcome.signal:  # by the clock: also what a busy machine does
             broke = outcome.ended_by != sandbox.WALL_LIMIT
             return CheckerAnswer(None, classify_ending(outcome, limits)[1], cpu_s=outcome.cpu_s, is_broken=broke)
+
         answer = protocol.read(outcome, checker.full_score)
         if protocol.feedback and answer.accepted is False:
             told = opened.run([find_tool_path("cat"), protocol.feedback])

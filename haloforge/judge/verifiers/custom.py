@@ -88,6 +88,7 @@ def find_class(named: str) -> type[Verifier]:
         raise
     except Exception as e:  # whatever a user's module does while it is imported
         raise BadInput(f"verifier.class {named!r} cannot be imported: {explain_error(e)}") from e
+
     found = getattr(module, name, None)
     if found is None:
         raise BadInput(f"verifier.class {named!r} cannot be imported: {module.__file__} has no {name!r}")
@@ -97,10 +98,13 @@ def find_class(named: str) -> type[Verifier]:
         raise BadInput(f"verifier.class {named!r} is not a subclass of haloforge.judge.verifiers.Verifier; make it one")
     if found.verify is Verifier.verify and found.judge is Verifier.judge:
         raise BadInput(f"verifier.class {named!r} has no method verify; {_EXPECTED}")
+
     signature = inspect.signature(found.verify)
     task = signature.parameters.get("task")
+    requires_task = task is not None and task.default is task.empty
+    arguments = ["self", "code", "task"] if requires_task else ["self", "code"]
     try:
-        signature.bind(None, "code", *(["task"] if task and task.default is task.empty else []))
+        signature.bind(*arguments)
     except TypeError as e:
         raise BadInput(f"verifier.class {named!r} has verify{signature}; {_EXPECTED}") from e
     return found
@@ -235,11 +239,11 @@ def install_code(code: Mapping[str, CustomCode]) -> None:
     Raises:
         MissingTool: it cannot be written.
     """
-    for named, one in code.items():
-        digest = hashlib.sha256(repr(sorted(one.files.items())).encode())
+    for named, custom in code.items():
+        digest = hashlib.sha256(repr(sorted(custom.files.items())).encode())
         folder = paths.home() / "cache" / "verifiers" / digest.hexdigest()[:32]
         try:
-            write_shared_folder(folder, one.files)
+            write_shared_folder(folder, custom.files)
         except OSError as e:
             raise MissingTool(f"cannot write {folder}, which verifier.class {named!r} needs: {e.strerror}") from e
-        installed_code[named] = (folder, one.place)
+        installed_code[named] = (folder, custom.place)

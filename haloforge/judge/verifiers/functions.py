@@ -141,7 +141,8 @@ def make_verifier_class(reward: Any, name: str, module: str) -> type[Verifier]:
     members: dict[str, Any] = {"__module__": module, "name": name}
     is_list = isinstance(reward, list | tuple)
     if is_list or find_contract(reward):
-        members["functions"] = [_read_item(item, name) for item in (reward if is_list else [reward])]
+        entries = reward if is_list else [reward]
+        members["functions"] = [_read_item(entry, name) for entry in entries]
         if not members["functions"]:
             raise BadInput(f"verifier {name} is an empty list; expected reward functions")
         return type(name, (RewardVerifier,), members)

@@ -260,7 +260,7 @@ class RemoteMSVCVerifier(Verifier):
         """Raises SshFault where the smallest program does not compile there."""
         folder = self.machine.put("main.cpp", _SMALLEST)
         try:
-            result = self._cl(folder, "main.cpp", True)
+            result = self._cl(folder, "main.cpp", linked=True)
         finally:
             self.machine.remove(folder)
         if result.timed_out:
@@ -276,8 +276,11 @@ class RemoteMSVCVerifier(Verifier):
         )
 
     def _cl(self, folder: str, source: str, linked: bool, *flags: str) -> CommandResult:
-        building = [f"/Fo{folder}/main.obj", f"/Fe{folder}/{folder}.exe" if linked else "/c"]
-        words = ["cl", *FLAGS, *flags, *(["/Zs"] if self.check_only else building), f"{folder}/{source}", *self.flags]
+        if self.check_only:
+            output_flags = ["/Zs"]
+        else:
+            output_flags = [f"/Fo{folder}/main.obj", f"/Fe{folder}/{folder}.exe" if linked else "/c"]
+        words = ["cl", *FLAGS, *flags, *output_flags, f"{folder}/{source}", *self.flags]
         return self.machine.run(" ".join([*self.setup, *words]), self.timeout)
 
     @staticmethod

@@ -78,9 +78,10 @@ def digest_behaviour(verifier: Any, plain_only: bool = False) -> str:
         if isinstance(value, str | bytes | int | float | None):
             return value
         if isinstance(value, CodeType):
-            return value.co_code, value.co_names, [describe(one) for one in value.co_consts]
+            return value.co_code, value.co_names, [describe(constant) for constant in value.co_consts]
         if isinstance(value, tuple | frozenset | set):
-            return (list if isinstance(value, tuple) else sorted)(repr(describe(one)) for one in value)
+            members = [repr(describe(member)) for member in value]
+            return members if isinstance(value, tuple) else sorted(members)
         if id(value) in seen:
             return None
         seen.add(id(value))
@@ -101,21 +102,29 @@ def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable
         return value.func, value.args, *value.keywords.items()
     if isinstance(value, staticmethod | classmethod | MethodType):
         return value.__func__, getattr(value, "__self__", None)
-    if (value.__name__ if isinstance(value, ModuleType) else getattr(value, "__module__", None)) not in own_modules:
-        if not (plain_only or callable(value) or type(value).__eq__ is object.__eq__):  # data is compared by value
+
+    module = value.__name__ if isinstance(value, ModuleType) else getattr(value, "__module__", None)
+    if module not in own_modules:
+        is_data = not callable(value) and type(value).__eq__ is not object.__eq__  # data is compared by value
+        if is_data and not plain_only:
             with suppress(pickle.PicklingError, TypeError, AttributeError):  # a tensor's pickle has its address
                 return [pickle.dumps(value.tolist() if type(value).__module__ == "torch" else value)]
         return [getattr(value, "__name__", type(value).__name__)]
+
     if isinstance(value, FunctionType):
         used = [value.__globals__.get(name) for name in _list_names(value.__code__)]
-        used += [] if plain_only else (value.__kwdefaults__ or {}).items()
+        if not plain_only:
+            used += (value.__kwdefaults__ or {}).items()
         return value.__code__, value.__defaults__, *used, *(cell.cell_contents for cell in value.__closure__ or ())
-    members = [item for item in getattr(value, "__dict__", {}).items() if callable(item[1]) or item[0][:2] != "__"]
-    return *members, *(value.__bases__ if isinstance(value, type) else [type(value)])
+
+    attributes = getattr(value, "__dict__", {})
+    members = [(name, member) for name, member in attributes.items() if callable(member) or name[:2] != "__"]
+    classes = value.__bases__ if isinstance(value, type) else [type(value)]
+    return *members, *classes
 
 
 def _list_names(code: CodeType) -> list[str]:
-    inner = (name for one in code.co_consts if isinstance(one, CodeType) for name in _list_names(one))
+    inner = (name for constant in code.co_consts if isinstance(constant, CodeType) for name in _list_names(constant))
     return [*code.co_names, *inner]
 
 

@@ -22,8 +22,9 @@ from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.cache_keys import describe_circumstances, serialise_deciding_fields
 
 MAX_RECORD_BYTES = 256 * 1024
-MAX_WAIT_S, POLL_S = 60.0, 0.01
+MAX_WAIT_S = 60.0
 """The wait for another process is limited, because that one may be suspended."""
+POLL_S = 0.01
 _fingerprints: WeakKeyDictionary[Verifier, dict[str, Any] | None] = WeakKeyDictionary()
 
 

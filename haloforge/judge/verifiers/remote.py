@@ -31,8 +31,10 @@ from typing import IO
 from haloforge.core.errors import SandboxFault
 from haloforge.judge.verifiers.base import make_printable
 
-CONNECT_S, TRANSFER_S = 10, 30
-"""Seconds by the clock for a connection, and for a file or a removal."""
+CONNECT_S = 10
+"""Seconds by the clock for a connection."""
+TRANSFER_S = 30
+"""Seconds by the clock for a file or a removal."""
 IDLE_TIMEOUT_S = 60
 """Seconds after which a connection that nobody uses ends by itself, also when we were killed."""
 MAX_OUTPUT_BYTES = 1 << 20
@@ -114,8 +116,9 @@ class WindowsMachine:
 
     def close(self) -> None:
         """End the connection; the next command makes a new one."""
-        for name in tuple(self._left) if self._socket else ():
-            self.remove(name)
+        if self._socket:
+            for name in tuple(self._left):
+                self.remove(name)
         if self.scratch is not None:
             self._ended()
             self.scratch = self._socket = None

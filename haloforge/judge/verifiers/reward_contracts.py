@@ -87,7 +87,9 @@ class RewardFunction:
 
     def takes(self, keyword: str) -> bool:
         parameters = inspect.signature(self.function).parameters
-        return keyword in parameters or any(each.kind == each.VAR_KEYWORD for each in parameters.values())
+        return keyword in parameters or any(
+            parameter.kind == parameter.VAR_KEYWORD for parameter in parameters.values()
+        )
 
     def list_missing(self, task: Task, settings: Mapping[str, Any]) -> list[str]:
         """List the required parameters for which neither the task's row nor the settings have a value."""

@@ -30,9 +30,8 @@ from haloforge.judge.sandbox.copies import SHARED_CACHE, find_closed_folder, mak
 from haloforge.judge.sandbox.zygotes import find_interpreter
 
 _VISIBLE = re.compile(r"/(?:usr|s?bin)(?:/|$)")
-_KNOWN = {name: tool for name, (_, tool) in TOOLS.items()} | {
-    "ssh": KnownTool("ssh", "openssh-client", "openssh-clients")
-}
+_KNOWN = {name: tool for name, (_, tool) in TOOLS.items()}
+_KNOWN["ssh"] = KnownTool("ssh", debian="openssh-client", fedora="openssh-clients")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,34 +46,46 @@ class Tool:
 
 def is_visible(path: str) -> bool:
     """Whether every sandbox sees that file or folder."""
-    return all(_VISIBLE.match(each) for each in (os.path.normpath(path), os.path.realpath(path)))
+    return all(_VISIBLE.match(spelling) for spelling in (os.path.normpath(path), os.path.realpath(path)))
 
 
 @cache
 def locate_tool(tool: str, path: str) -> Tool | None:
     """Return the tool at `path` with the folders that sandboxes need for it, or None if these are unknown."""
-    if not is_visible(path) and (locate := load_tool_function(tool, "locator")):
-        return locate(path)
+    if not is_visible(path):
+        locate = load_tool_function(tool, "locator")
+        if locate:
+            return locate(path)
+
     # A link out of /usr to another compiler is for who shows its folder by verifier.mounts.
     return Tool(path) if _VISIBLE.match(os.path.normpath(path)) else None
 
 
 def load_tool_function(tool: str, field: str) -> Any:
     """Return the function that the tool's record names in this field; None if it names none."""
-    language, known = TOOLS.get(tool, (None, None))
-    return language.load(getattr(known, field)) if language and getattr(known, field) else None
+    if tool not in TOOLS:
+        return None
+    language, record = TOOLS[tool]
+    function_name = getattr(record, field)
+    return language.load(function_name) if function_name else None
 
 
 def find_python_tool(path: str) -> Tool | None:
     """Locate a program in a Python environment (venv, pyenv, uv or conda). Return None if it is not in one."""
     if Path(path).parent.name == "shims":  # pyenv's: each asks which version is meant
-        path = ask_tool(str(Path(path).parent.parent / "bin" / "pyenv"), "which", Path(path).name) or path
+        pyenv = Path(path).parent.parent / "bin" / "pyenv"
+        path = ask_tool(str(pyenv), "which", Path(path).name) or path
+
     program = Path(path).parent.resolve() / Path(path).name
     places = (program.parent.parent, program.resolve().parent.parent)  # the second one where installers leave a link
     environment = next((place for place in places if any(place.glob("lib/python3*/site-packages"))), None)
-    python = environment / "bin" / "python3" if environment else program
-    if environment is None or not python.exists() or Path.home().is_relative_to(environment):
+    if environment is None:
         return None
+
+    python = environment / "bin" / "python3"
+    if not python.exists() or Path.home().is_relative_to(environment):  # showing it would show the whole home
+        return None
+
     shown = {str(environment)}
     while python.is_symlink():  # from link to link, up to the Python that it was made with
         python = Path(os.path.normpath(python.parent / os.readlink(python)))
@@ -90,7 +101,8 @@ def make_tool(root: Path, program: str, parts: Iterable[str]) -> Tool:
 
 def ask_tool(*command: str) -> str:
     """Run a command and return its stdout, or "" if it fails."""
-    environment = {name: value for name, value in os.environ.items() if name != "GOROOT"} | {"GOTOOLCHAIN": "local"}
+    environment = {name: value for name, value in os.environ.items() if name != "GOROOT"}
+    environment["GOTOOLCHAIN"] = "local"  # Go must not download another release
     try:
         result = run_tool(command, limit_s=60, text=True, cwd="/", env=environment)
     except (OSError, RunStopped):
@@ -146,33 +158,47 @@ def _list_candidates(tool: str) -> Iterator[Tool]:
     if tool == "python":  # the one that sandboxes hold, wherever it lies
         yield Tool(find_interpreter()[0])
         return
-    list_usual = load_tool_function(tool, "usual_folders")  # PATH may lack them in a job or a service
-    for folder in chain(os.environ.get("PATH", os.defpath).split(os.pathsep), list_usual() if list_usual else ()):
+
+    folders: Iterable[str] = os.environ.get("PATH", os.defpath).split(os.pathsep)
+    list_usual_folders = load_tool_function(tool, "usual_folders")
+    if list_usual_folders:  # PATH may lack them in a job or a service
+        folders = chain(folders, list_usual_folders())
+
+    for folder in folders:
         path = shutil.which(tool, path=folder)
-        if path and (found := locate_tool(tool, path)):
-            yield found
+        located = locate_tool(tool, path) if path else None
+        if located:
+            yield located
 
 
 def is_readable(tool: Tool) -> bool:
     """Return whether the sandbox user, who differs from ours if we are root, can read all that the tool needs."""
     if os.geteuid() != 0 or not tool.folders:
         return True
-    above = any(find_closed_folder(os.path.dirname(path)) for path in tool.folders)
-    return all(map(_is_open, tool.folders)) and not (above and can_sandboxes_see_host())
+    has_closed_parent = any(find_closed_folder(os.path.dirname(path)) for path in tool.folders)
+    if not all(_is_open(path) for path in tool.folders):
+        return False
+    return not (has_closed_parent and can_sandboxes_see_host())
 
 
 def _is_open(path: str) -> bool:
+    """Return whether other users may read the path, and enter or run it if it is a folder or a program."""
     mode = os.stat(path).st_mode
-    wanted = 0o5 if stat.S_ISDIR(mode) or mode & 0o100 else 0o4
+    wanted = stat.S_IROTH
+    if stat.S_ISDIR(mode) or mode & stat.S_IXUSR:
+        wanted |= stat.S_IXOTH
     return mode & wanted == wanted
 
 
 def _copy_tool(tool: Tool) -> Tool:
+    """Return the tool with its folders copied to where the sandbox user can read them."""
     root = os.path.commonpath([tool.path, *tool.folders])
     parts = [os.path.relpath(path, root) for path in tool.folders]
     copy = make_readable_copy(root, parts)
-    path = os.path.relpath(tool.path, root)
-    return Tool(f"{copy}/{path}" if path in parts else tool.path, tuple(f"{copy}/{part}" for part in parts))
+
+    program = os.path.relpath(tool.path, root)
+    path = f"{copy}/{program}" if program in parts else tool.path
+    return Tool(path, tuple(f"{copy}/{part}" for part in parts))
 
 
 def can_sandboxes_see_host() -> bool:
@@ -199,6 +225,7 @@ def read_version(path: str) -> str:
     if read := load_tool_function(name, "version_reader"):
         with contextlib.suppress(OSError, ValueError, KeyError):
             return read(path)
+
     flag = _KNOWN.get(name, KnownTool(name)).version_flag
     result = run_tool([path, flag], text=True)
     return (result.stdout or result.stderr).strip().partition("\n")[0]
@@ -206,9 +233,15 @@ def read_version(path: str) -> str:
 
 def read_versions(tools: Iterable[str]) -> dict[str, str]:
     """Return tool → version for the tools that are installed."""
-    found = {tool: each.path for tool in sorted(set(tools)) if (each := _choose_tool(tool))}
+    path_by_tool = {}
+    for tool in sorted(set(tools)):
+        chosen = _choose_tool(tool)
+        if chosen:
+            path_by_tool[tool] = chosen.path
+
     with ThreadPoolExecutor(max_workers=4) as pool:  # they wait for processes
-        return dict(zip(found, pool.map(read_version, found.values()), strict=True))
+        versions = pool.map(read_version, path_by_tool.values())
+        return dict(zip(path_by_tool, versions, strict=True))
 
 
 @cache
@@ -222,6 +255,7 @@ def find_linker_flags(compiler: str) -> tuple[str, ...]:
     flags = ("-fuse-ld=mold", "-Wl,--threads=1,--no-fork")
     if not has_tool("mold"):
         return ()
+
     asked = run_tool([compiler, *flags, "-Wl,--version"], text=True)
     return flags if asked.returncode == 0 and asked.stdout.startswith("mold") else ()
 
@@ -229,8 +263,11 @@ def find_linker_flags(compiler: str) -> tuple[str, ...]:
 _ONLY_WARNED = b"int main() { int *p = 1; return !p + abs(0) - 1; }\n"
 """C as old compilers take it, with warnings: a number for a pointer, and a function that nobody declared."""
 _CLANG_ERRORS = (
-    *("implicit-function-declaration", "implicit-int", "int-conversion"),
-    *("incompatible-function-pointer-types", "incompatible-pointer-types"),
+    "implicit-function-declaration",
+    "implicit-int",
+    "int-conversion",
+    "incompatible-function-pointer-types",
+    "incompatible-pointer-types",
 )
 _LENIENT = (("-fpermissive",), tuple(f"-Wno-error={name}" for name in _CLANG_ERRORS))
 """The flags for gcc, and those for clang."""
@@ -245,19 +282,26 @@ def find_lenient_flags(compiler: str) -> tuple[str, ...]:
         argv = [compiler, "-std=gnu17", "-w", *flags, "-x", "c", "-fsyntax-only", "-"]
         return run_tool(argv, input=_ONLY_WARNED).returncode == 0
 
-    if not os.path.isfile(compiler):
+    if not os.path.isfile(compiler) or takes():
         return ()
-    return () if takes() else next((flags for flags in _LENIENT if takes(*flags)), ())
+    return next((flags for flags in _LENIENT if takes(*flags)), ())
 
 
 def suggest_installation(*tools: str) -> str:
     """Return advice for a node that lacks these tools, to follow a semicolon."""
     known = [_KNOWN[tool] for tool in tools if tool in _KNOWN]
     pages = [tool.page for tool in known if tool.page]
-    offers = {"apt-get": [tool.debian for tool in known], "dnf": [tool.fedora for tool in known]}
-    for manager, names in offers.items():
-        packages = dict.fromkeys(" ".join(names).split())
+    packages_by_manager = {
+        "apt-get": [tool.debian for tool in known],
+        "dnf": [tool.fedora for tool in known],
+    }
+
+    for manager, names in packages_by_manager.items():
+        packages = dict.fromkeys(" ".join(names).split())  # a tool may need several, and tools may share one
         if packages and shutil.which(manager):
             newer = f" (newer: {pages[0]})" if pages else ""
             return f"install it there: {manager} install {' '.join(packages)}{newer}"
-    return f"install it there: {pages[0]}" if pages else "install it there with that system's package manager"
+
+    if pages:
+        return f"install it there: {pages[0]}"
+    return "install it there with that system's package manager"

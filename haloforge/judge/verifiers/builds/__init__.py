@@ -178,7 +178,7 @@ class Dependency:
 
 def find_begun_code(task: Task, language: str) -> str:
     """Return the prompt's starter code, whose imports the tests may rely on, or "" if there is none."""
-    began = Assembly(task, language, (), False).find_open_prompt()
+    began = Assembly(task, language, names=(), as_it_stands=False).find_open_prompt()
     return began.code if began else ""
 
 

@@ -7,7 +7,10 @@ from haloforge.judge.verifiers.builds import Language
 from haloforge.judge.verifiers.toolchain import read_versions
 
 LANGUAGE_ROWS: dict[str, dict[str, Language]] = {
-    name: rows for one in LANGUAGES.values() if one.toolchains for name, rows in one.load(one.toolchains).items()
+    name: rows
+    for language in LANGUAGES.values()
+    if language.toolchains
+    for name, rows in language.load(language.toolchains).items()
 }
 """Toolchain → language → row."""
 EVERY_LANGUAGE: dict[str, Language] = {

@@ -95,7 +95,7 @@ class MathVerifier(Verifier):
         # The expected text passes before anything is searched in it: it may have a label or a box of its own.
         whole = read_whole_answer(answer.text, answer.as_it_stands)
         if any(texts.is_same_text(whole, expected) for expected in accepted):
-            return whole, _Comparison(True)
+            return whole, _Comparison(is_right=True)
 
         found = find_final_answer(answer.text, answer.as_it_stands)
         if any("\n" in expected for expected in accepted):
@@ -119,11 +119,11 @@ class MathVerifier(Verifier):
 
         options = words.list_options(task.text, accepted[0])
         if any(_matches(final, expected, options, expected in formulas) for expected in accepted):
-            return final, _Comparison(True)
+            return final, _Comparison(is_right=True)
 
         formulas = [formula for formula in formulas if not differs_plainly(bare, formula, task.text)]
         if not formulas or not final:
-            return final, _Comparison(False)
+            return final, _Comparison(is_right=False)
         request = {
             "answers": [options.get(words.find_choice(final, options), bare), *filter(None, [found.boxed])],
             "expected": [[formula, kinds.is_sequence(formula, task.text)] for formula in formulas],
@@ -137,7 +137,9 @@ class MathVerifier(Verifier):
         with self.box({}, limits, flavour=_find_flavour()) as opened:
             outcome = retry_if_idle(lambda: opened.call(f"{_INSIDE}:compare", json.dumps(request).encode()))
         if not outcome.ok:
-            return _Comparison(False, outcome.cpu_s, f" (comparing them {classify_ending(outcome, limits)[1]})")
+            return _Comparison(
+                is_right=False, cpu_s=outcome.cpu_s, remark=f" (comparing them {classify_ending(outcome, limits)[1]})"
+            )
         return _Comparison(outcome.stdout == b"True\n", outcome.cpu_s)
 
 

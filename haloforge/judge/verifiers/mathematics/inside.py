@@ -47,25 +47,27 @@ def parse_formula(text: str, has_decimal_comma: bool = False) -> list[Any]:
 def parse_answer(text: str, is_marked: bool, question: str) -> list[Any]:
     """Return the readings of a formula, or of the one expression that a sentence gives as its result."""
     if not _is_prose(text):
-        return parse_formula(re.sub(r"(?<![\w)])\*\*(.+?)\*\*", r"\1", text), True)
+        return parse_formula(re.sub(r"(?<![\w)])\*\*(.+?)\*\*", r"\1", text), has_decimal_comma=True)
     if text.strip(". ").lower() in _NUMBER_WORDS:
         return [sympy.Integer(_NUMBER_WORDS.index(text.strip(". ").lower()))]
-    sentences = [one for one in _SENTENCE_END.split(text) if re.search(r"[\d$\\π]", one)] or [text]
+
+    sentences = [part for part in _SENTENCE_END.split(text) if re.search(r"[\d$\\π]", part)] or [text]
     sentence = sentences[0 if is_marked else -1]
     opening, *reason = _REASON.split(sentence, maxsplit=1)
     if re.search(r"[\d$\\π]", opening):
         sentence = opening
     elif reason and re.search(r"(?:\bnot|n't)\W+(?:be\W+)?\d", sentence):
         return []
-    bold = [one for one in re.findall(r"\*\*(.+?)\*\*", sentence) if re.search(r"[\d\\]", one)]
+
+    bold = [span for span in re.findall(r"\*\*(.+?)\*\*", sentence) if re.search(r"[\d\\]", span)]
     if len(bold) == 1:
-        return parse_answer(bold[0], True, question)
+        return parse_answer(bold[0], is_marked=True, question=question)
     return _parse_sentence(sentence.replace("**", ""), is_marked, question)
 
 
 def _parse_sentence(sentence: str, is_marked: bool, question: str) -> list[Any]:
     if not _is_prose(sentence):
-        return parse_formula(sentence, True)
+        return parse_formula(sentence, has_decimal_comma=True)
     sentence = re.sub(r"<<[^<>]*>>|\\?\$(?=[\d.,]+(?![^$]*[^\s$]\$(?!\d)))", "", sentence)  # GSM8K's sums; money
     sentence = re.sub(r"(?<=\d) \((?=[^()]*[a-z]{3})", " being (", sentence)  # a remark, and no factor
     sentence = re.sub(r"(?<=[\u3040-\u9fff：≈(])(?=[-\d])", " ", sentence)
@@ -116,25 +118,31 @@ def is_right(answer: str, expected: str, is_marked: bool = True, question: str =
     """
     if _LAST_VARIABLE.search(expected) and not re.fullmatch(r"[\d.]+[ghlms]", expected):
         # math-verify would drop the t of 3t as a unit
-        answer, expected = (_LAST_VARIABLE.sub(r"{\g<0>}", one) for one in (answer, expected))
+        answer, expected = (_LAST_VARIABLE.sub(r"{\g<0>}", side) for side in (answer, expected))
     wanted = parse_formula(expected)
     if is_ordered and wanted and isinstance(wanted[0], sympy.FiniteSet) and not _ALTERNATIVE.search(answer):
         return any(_equals_in_order(wanted[0], found) for found in parse_answer(answer, is_marked, question))
 
-    offers = [one.strip(" ,;(") for one in _ALTERNATIVE.split(answer) if re.search(r"\d", one)]
+    offers = [offer.strip(" ,;(") for offer in _ALTERNATIVE.split(answer) if re.search(r"\d", offer)]
     if len(offers) > 1 and _is_prose(answer):
-        found = [parse_answer(one, True, question) for one in offers]
-        return all(_equals(wanted, one) for one in found) or (
-            all(found) and _equals(wanted, [sympy.FiniteSet(*(one[0] for one in found))])
-        )
-    return _equals(wanted, [one for one in parse_answer(answer, is_marked, question) if not _repeats(one, wanted)])
+        parsed_offers = [parse_answer(offer, is_marked=True, question=question) for offer in offers]
+        if all(_equals(wanted, readings) for readings in parsed_offers):
+            return True
+        # "2 or 3" may also be the set of an equation's solutions.
+        if not all(parsed_offers):
+            return False
+        return _equals(wanted, [sympy.FiniteSet(*(readings[0] for readings in parsed_offers))])
+
+    readings = parse_answer(answer, is_marked, question)
+    return _equals(wanted, [reading for reading in readings if not _repeats(reading, wanted)])
 
 
 def _equals(wanted: list[Any], found: list[Any]) -> bool:
     """Compare parsed answers. A list such as "1/2 or 0.5" matches if each of its members does."""
     return verify(wanted, found, timeout_seconds=None) or any(
-        isinstance(one, sympy.FiniteSet) and all(verify(wanted, each, timeout_seconds=None) for each in one.args)
-        for one in found
+        isinstance(reading, sympy.FiniteSet)
+        and all(verify(wanted, member, timeout_seconds=None) for member in reading.args)
+        for reading in found
     )
 
 
@@ -167,24 +175,28 @@ _equal_at_six_places = grader.sympy_numeric_eq
 def _equal_relatively(first: Any, second: Any, *precision: int) -> bool:
     """Stands in for math-verify's comparison of two numbers, to which all that is below a millionth is zero."""
     is_equal = _equal_at_six_places(first, second, *precision)
-    if not all(isinstance(one, sympy.Expr) and not one.is_Matrix for one in (first, second)):
+    if not all(isinstance(side, sympy.Expr) and not side.is_Matrix for side in (first, second)):
         return is_equal
-    percentages = [grader.get_pct_val(one, None) for one in (first, second)]
+    percentages = [grader.get_pct_val(side, None) for side in (first, second)]
     if percentages.count(None) == 1:  # the answer to "what percentage?" may lack its sign
-        bare = [one if number is None else number for one, number in zip((first, second), percentages, strict=True)]
+        bare = [side if number is None else number for side, number in zip((first, second), percentages, strict=True)]
         if _equal_relatively(*bare, *precision):
             return True
+
     has_decimals = first.has(sympy.Float) or second.has(sympy.Float)
     if not is_equal and not has_decimals:
         return False
     symbols = sorted(first.free_symbols | second.free_symbols, key=str)
     if symbols and not is_equal:
         return False
+
     point = {symbol: sympy.Rational(7 + 4 * at, 11) for at, symbol in enumerate(symbols)}
     try:
-        one, other = (each.doit().subs(point).evalf(30, strict=True) for each in (first, second))
+        left, right = (side.doit().subs(point).evalf(30, strict=True) for side in (first, second))
+        if not left.is_finite:
+            return is_equal
         tolerance = RELATIVE_TOLERANCE if is_equal and has_decimals else _ROUNDING_NOISE
-        return bool(abs(one - other) <= tolerance * max(abs(one), abs(other))) if one.is_finite else is_equal
+        return bool(abs(left - right) <= tolerance * max(abs(left), abs(right)))
     except (ArithmeticError, TypeError, ValueError):  # it has no value there, or one that cannot be told from zero
         return is_equal
 

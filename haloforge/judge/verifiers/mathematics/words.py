@@ -19,6 +19,10 @@ _CHOICE_IN_SENTENCE = re.compile(r"(?:\b(?i:option|choice) |\()([A-J])\b|\b(?:is
 _OTHER_CHOICE = re.compile(
     rf"(?:(?i:{HEDGE_WORDS})|\band\b|^\W*[,;/&+]|^)\W{{0,3}}(?i:option )?([A-J])(?![\w'’]| [a-z])"
 )
+_FORMULA_OR_WORD_FOLLOWS = re.compile(r" [a-z]|\s*[-+*/^=_<>]\S| [+*/=<>]")
+_END_OF_CLAIM = re.compile(r"[.!] (?!Or\b|Maybe|Perhaps)|\b(?:because|since)\b")
+_SENTENCE_BREAK = re.compile(r"(?<=[a-z\d]{2}\.) (?=(?!Or\b|Maybe|Perhaps)[A-Z])|(?<= \d\.) (?=The\b)")
+_DENIAL = re.compile(r"\bnot\b|n't\b|\b(?:incorrect|wrong)\b")
 _EXPLANATION = re.compile(r"[.!](?= [A-Z])|,? (?:because|since)\b|[,;] (?:as|which|so|it|the)\b| [-–—] | \(")
 _SHORT_LABEL = re.compile(r"\A[*_]{0,2}[^\W\d_]{1,12}[*_]{0,2}[:：][*_]{0,2}(?:\s+|(?<=[A-Z]:)(?=[-$\d]))")
 _PLEASANTRY = re.compile(
@@ -37,7 +41,8 @@ _BARE_NUMBERS = re.compile(r"(?:^(?:[-*•] )?-?[\d./]+(?:\n|\Z)){2,}\Z", re.M)
 def is_in_words(expected: str) -> bool:
     """Whether an expected answer is only words, or a letter. As mathematics "on" would be o times n, and equal "no"."""
     bare = remove_markup(expected)
-    return bool(_WORDS.fullmatch(bare) or (_LETTER.fullmatch(bare) and not bare.islower()))
+    is_capital_letter = _LETTER.fullmatch(bare) and not bare.islower()
+    return bool(_WORDS.fullmatch(bare) or is_capital_letter)
 
 
 def fold(text: str) -> str:
@@ -54,61 +59,109 @@ def find_last_line(text: str, needs_mathematics: bool) -> str:
     """Return the last line or displayed formula of a text that marks no answer; closing pleasantries are left out."""
     if explained := _EXPLAINED.match(text):
         return remove_markup(explained[1])
+
     lines = [line.rstrip() for line in _PLEASANTRY.sub("", text).split("\n") if re.search(r"[\w$\]]", line)]
-    ends = (at for at in range(len(lines), 0, -1) if _HAS_MATHEMATICS.search(lines[at - 1]))
-    text = "\n".join(lines[: next(ends, None)] if needs_mathematics else lines)
+    if needs_mathematics:
+        lines = _cut_after_mathematics(lines)
+    text = "\n".join(lines)
+
+    # A closing list is one answer with several parts, so that its last entry cannot pass alone.
     if numbers := _BARE_NUMBERS.search(text):
         return ", ".join(line.split()[-1] for line in numbers[0].splitlines())
-    if listed := _OPTION_LINES.search(text):
-        return " or ".join(listed[0].splitlines())
+    if options := _OPTION_LINES.search(text):
+        return " or ".join(options[0].splitlines())
+
     display = _LAST_DISPLAY.search(text)
     if display and "\n" in display[0]:
         return remove_markup(" ".join(display[0].split()))
-    return remove_markup(_ITEM.sub("", text.rpartition("\n")[2]))
+
+    last_line = text.rpartition("\n")[2]
+    return remove_markup(_ITEM.sub("", last_line))
+
+
+def _cut_after_mathematics(lines: list[str]) -> list[str]:
+    """Return the lines up to the last one with mathematics; all of them if none has any."""
+    for index in reversed(range(len(lines))):
+        if _HAS_MATHEMATICS.search(lines[index]):
+            return lines[: index + 1]
+    return lines
 
 
 def says_words(final: str, expected: str) -> bool:
     """Whether `final` is the expected words, alone or with an explanation behind them."""
     text = remove_short_label(remove_styles(final))
-    head, *rest = _EXPLANATION.split(text, maxsplit=1)
-    is_hedged = rest and re.match(rf"\W*(?:{HEDGE_WORDS})", rest[0], re.I)
-    return fold(expected) in (fold(final), fold(text), *(() if is_hedged else (fold(head.rstrip("!")),)))
+    readings = [final, text]
+
+    claim, *explanation = _EXPLANATION.split(text, maxsplit=1)
+    is_hedged = explanation and re.match(rf"\W*(?:{HEDGE_WORDS})", explanation[0], re.I)
+    if not is_hedged:
+        readings.append(claim.rstrip("!"))
+    return fold(expected) in map(fold, readings)
 
 
 def list_options(question: str, expected: str) -> dict[str, str]:
     """Return capital letter → text of the options; their letters may be lowercase if the expected one is."""
-    return find_options(question) or (find_options(question.upper()) if re.fullmatch("[a-e]", expected) else {})
+    options = find_options(question)
+    if not options and re.fullmatch("[a-e]", expected):
+        return find_options(question.upper())
+    return options
 
 
 def read_letter(expected: str, options: Mapping[str, str]) -> str:
     """Return the capital letter of the option that an expected answer names by its letter; else ""."""
-    found = _LETTER.fullmatch(remove_markup(expected))
-    return found[1].upper() if found and (found[1].isupper() or found[1].upper() in options) else ""
+    match = _LETTER.fullmatch(remove_markup(expected))
+    if match is None:
+        return ""
+    letter = match[1]
+    # A lowercase letter may as well be a variable.
+    return letter.upper() if letter.isupper() or letter.upper() in options else ""
 
 
 def find_choice(final: str, options: Mapping[str, str]) -> str:
     """Return the letter of the option that `final` chooses by letter, text or both; "" for none or several."""
     text = remove_markup(remove_styles(final))
     text = re.sub(r"\AA: (?=\(?[A-J]\b)", "", text)
-    if len(named := _list_named(fold(text), options)) == 1 and not _CHOICE.fullmatch(text):
+
+    named = _list_named(fold(text), options)
+    if len(named) == 1 and not _CHOICE.fullmatch(text):
         return named[0]
-    if " or " in text and len(offered := {find_choice(one, options) for one in text.split(" or ")}) == 1:
-        return offered.pop()
-    if found := _CHOICE.match(text):
-        letter = found[found.lastindex or 0].upper()
-        rest = text[found.end() :]
-        beside = fold(re.sub(r"\A\s*(?:[.:,)]|[-–—] )", "", rest))
-        named = _list_named(beside, options)
-        if letter in named or not beside:
-            return letter
-        if not found[1] and re.match(r" [a-z]|\s*[-+*/^=_<>]\S| [+*/=<>]", rest) and not _EXPLANATION.match(rest):
-            return ""  # the word "A" or "I", or a variable
-        explanation = re.split(r"[.!] (?!Or\b|Maybe|Perhaps)|\b(?:because|since)\b", rest.lstrip(".:) "))[0]
-        return "" if named or {*_OTHER_CHOICE.findall(explanation)} - {letter} else letter
-    text = re.split(r"(?<=[a-z\d]{2}\.) (?=(?!Or\b|Maybe|Perhaps)[A-Z])|(?<= \d\.) (?=The\b)", text)[-1]
-    letters = {one[1] or one[2] for one in _CHOICE_IN_SENTENCE.finditer(text)} | {*_OTHER_CHOICE.findall(text)}
-    is_denied = re.search(r"\bnot\b|n't\b|\b(?:incorrect|wrong)\b", text)
-    return letters.pop() if len(letters) == 1 and _CHOICE_IN_SENTENCE.search(text) and not is_denied else ""
+
+    if " or " in text:
+        choices = {find_choice(alternative, options) for alternative in text.split(" or ")}
+        if len(choices) == 1:
+            return choices.pop()
+
+    if leading := _CHOICE.match(text):
+        return _read_leading_choice(leading, text[leading.end() :], options)
+    return _find_choice_in_sentence(_SENTENCE_BREAK.split(text)[-1])
+
+
+def _read_leading_choice(leading: re.Match[str], rest: str, options: Mapping[str, str]) -> str:
+    """Return the letter that an answer begins with, or "" if the rest of the answer puts it in doubt."""
+    letter = leading[leading.lastindex or 0].upper()
+    beside = fold(re.sub(r"\A\s*(?:[.:,)]|[-–—] )", "", rest))
+    named = _list_named(beside, options)
+    if letter in named or not beside:
+        return letter
+    if named:
+        return ""  # the text of another option
+
+    is_bracketed = bool(leading[1])
+    if not is_bracketed and _FORMULA_OR_WORD_FOLLOWS.match(rest) and not _EXPLANATION.match(rest):
+        return ""  # the word "A" or "I", or a variable
+
+    claim = _END_OF_CLAIM.split(rest.lstrip(".:) "))[0]
+    other_letters = set(_OTHER_CHOICE.findall(claim)) - {letter}
+    return "" if other_letters else letter
+
+
+def _find_choice_in_sentence(sentence: str) -> str:
+    """Return the letter of a sentence such as "It must be B.", if it names no other and denies nothing."""
+    chosen = {match[1] or match[2] for match in _CHOICE_IN_SENTENCE.finditer(sentence)}
+    mentioned = chosen | set(_OTHER_CHOICE.findall(sentence))
+    if not chosen or len(mentioned) > 1 or _DENIAL.search(sentence):
+        return ""
+    return chosen.pop()
 
 
 def _list_named(folded: str, options: Mapping[str, str]) -> list[str]:
@@ -117,4 +170,11 @@ def _list_named(folded: str, options: Mapping[str, str]) -> list[str]:
 
 def remove_styles(text: str) -> str:
     """Return `text` in one line, without LaTeX's fonts, spaces and dollars."""
-    return " ".join(_STYLE.sub(lambda found: f" {found[1]} " if found[1] else " " * (found[0] != "**"), text).split())
+
+    def unstyle(style: re.Match[str]) -> str:
+        styled_text = style[1]
+        if styled_text:
+            return f" {styled_text} "
+        return "" if style[0] == "**" else " "
+
+    return " ".join(_STYLE.sub(unstyle, text).split())

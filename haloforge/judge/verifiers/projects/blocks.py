@@ -44,16 +44,22 @@ def choose_code(reply: str, task: Task, source: str, find_body: Callable[[str], 
     site = _Site(task, source, find_body)
     text = _DIFF.sub(lambda diff: f"```\n{_apply_diff(diff[1])}\n```", remove_thoughts(reply))
     tags = (*list_family(site.language), "")
-    blocks = [one for one in find_fenced_blocks(text, site.language) if one.language in tags and one.code.strip()]
-    if (blocks or "```" not in text) and all(site.is_unchanged(one.code) for one in blocks):
+    blocks = [
+        block for block in find_fenced_blocks(text, site.language) if block.language in tags and block.code.strip()
+    ]
+
+    if (blocks or "```" not in text) and all(site.is_unchanged(block.code) for block in blocks):
         blocks = site.list_unfenced("\n".join(text.split("```")[::2])) + blocks
-    blocks = [one._replace(code=site.remove_copies(one.code)) for one in blocks[-MAX_BLOCKS:]]
-    blocks = [one for one in blocks if not site.is_unchanged(one.code)] or blocks[-1:]
+    blocks = [block._replace(code=site.remove_copies(block.code)) for block in blocks[-MAX_BLOCKS:]]
+    blocks = [block for block in blocks if not site.is_unchanged(block.code)] or blocks[-1:]
     if len(blocks) < 2:
-        return "".join(one.code for one in blocks), []
-    seen = [row for code in (task.text, *(one.code for one in blocks)) for row in squeeze_lines(code, site.language)]
-    best = max(reversed(blocks), key=lambda one: site.rank(one, seen))
-    return best.code, [one.code for one in blocks if one is not best and one.fenced]
+        return "".join(block.code for block in blocks), []
+
+    seen = [
+        row for code in (task.text, *(block.code for block in blocks)) for row in squeeze_lines(code, site.language)
+    ]
+    best = max(reversed(blocks), key=lambda block: site.rank(block, seen))
+    return best.code, [block.code for block in blocks if block is not best and block.fenced]
 
 
 def _apply_diff(diff: str) -> str:
@@ -96,7 +102,7 @@ class _Site:
             if body is None:
                 return False
             return is_copied(body if self.before or self.after else code, self.prompt, self.language)
-        rows, bug, shown = (squeeze_lines(one, self.language) for one in (body or code, self.bug, self.prompt))
+        rows, bug, shown = (squeeze_lines(text, self.language) for text in (body or code, self.bug, self.prompt))
         is_shown = {*rows} <= {*shown, "...", "}"} and is_copied(self.bug, code, self.language)
         return is_shown or "".join(rows).rstrip(";:{") == "".join(bug).rstrip(";:{")
 
@@ -112,6 +118,7 @@ class _Site:
         rows = text.split("\n")
         blocks = []
         start = 0
+
         doubtful = (at for at, row in enumerate(rows) if may_be_prose(row, self.language))
         for at in islice(doubtful, MAX_BLOCKS):
             code = "\n".join([*rows[start:at], "x"])
@@ -122,8 +129,9 @@ class _Site:
                 inline = [code for code in inline if not code.isidentifier() or code == text.strip("`. \n")]
                 blocks += [Block(code, "", fenced=False) for code in inline]
                 start = at + 1
+
         blocks.append(Block("\n".join(rows[start:]), ""))
-        return [one for one in blocks if squeeze_lines(one.code, self.language)]
+        return [block for block in blocks if squeeze_lines(block.code, self.language)]
 
     def rank(self, block: Block, seen: list[str]) -> tuple[bool, ...]:
         """Return a key that is highest for the answer. `seen` has the squeezed lines of prompt and reply."""

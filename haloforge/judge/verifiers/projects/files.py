@@ -11,6 +11,7 @@ from collections import Counter
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path, PurePosixPath
+from typing import NamedTuple
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.tools import run_tool
@@ -36,61 +37,102 @@ class ProjectFiles:
     """What git ignores; a whole folder ends with a slash."""
 
 
+class _GitFiles(NamedTuple):
+    tracked: list[str]
+    untracked: list[str]
+    ignored: list[str]
+
+
 def list_project_files(folder: Path) -> ProjectFiles:
     """List the files to copy. Raises BadInput if the project is too large, MissingTool without git."""
-    tracked, untracked, ignored = _ask_git(folder)
+    listed = _ask_git(folder)
+    candidates = sorted({*listed.tracked, *_select_untracked(folder, listed.untracked)})
+    names = [name for name in candidates if not _BY_PRODUCT.fullmatch(name) and not _is_vendored(folder, name)]
+    if len(names) > MAX_PROJECT_FILES:
+        raise _refuse(folder, has=f"{len(names)} files", most=f"{MAX_PROJECT_FILES}", sizes=dict.fromkeys(names, 1))
+
+    files = [name for name in names if _is_plain_file(folder / name) and not _holds_answers(folder / name)]
+    sizes = {name: (folder / name).stat().st_size for name in files}
+    total = sum(sizes.values())
+    if total > MAX_PROJECT_BYTES:
+        raise _refuse(folder, has=f"{total >> 20} MB", most=f"{MAX_PROJECT_BYTES >> 20} MB", sizes=sizes)
+
+    # A link is copied only if it leads to a copied file, or to a folder of one.
+    targets = {str(folder / str(path)) for name in files for path in (name, *PurePosixPath(name).parents)}
+    links = [name for name in names if (folder / name).is_symlink() and os.path.realpath(folder / name) in targets]
+    return ProjectFiles(sorted([*files, *links]), listed.ignored)
+
+
+def _select_untracked(folder: Path, untracked: list[str]) -> list[str]:
+    """Leave out what a .gitignore may have forgotten: secrets, builds, environments and caches."""
 
     @cache
     def is_left_out(inner: PurePosixPath) -> bool:
-        """Return whether the untracked files of this folder are skipped."""
+        if not inner.name:
+            return False  # the project's own folder
         here = folder / inner
-        is_built = inner.name in _BUILD_FOLDERS and not any(map(any, (here.glob("__init__.py"), here.glob("*.go"))))
+        is_built = inner.name in _BUILD_FOLDERS and not _is_package(here)
         has_sign = any((here / sign).exists() for sign in _SIGNS_OF_OTHER_FOLDERS)
-        return bool(inner.name) and (is_built or has_sign or is_left_out(inner.parent))
+        return is_built or has_sign or is_left_out(inner.parent)
 
-    public = (name for name in untracked if not _PRIVATE.fullmatch(name))
-    wanted = [name for name in public if not is_left_out(PurePosixPath(name).parent)]
-    names = [name for name in sorted({*tracked, *wanted}) if not _BY_PRODUCT.fullmatch(name)]
-    names = [name for name in names if not _is_vendored(folder, name)]
-    if len(names) > MAX_PROJECT_FILES:
-        raise _refuse(folder, f"{len(names)} files", f"{MAX_PROJECT_FILES}", dict.fromkeys(names, 1))
-    # A tracked folder may have become a link since, so each path is followed to its end.
-    files = (name for name in names if (folder / name).is_file())
-    plain = {name for name in files if os.path.realpath(folder / name) == str(folder / name)}
-    sizes = {name: (folder / name).stat().st_size for name in plain if not _holds_answers(folder / name)}
-    if (size := sum(sizes.values())) > MAX_PROJECT_BYTES:
-        raise _refuse(folder, f"{size >> 20} MB", f"{MAX_PROJECT_BYTES >> 20} MB", sizes)
-    inside = {str(folder / str(part)) for name in sizes for part in (name, *PurePosixPath(name).parents)}
-    links = [name for name in names if (folder / name).is_symlink() and os.path.realpath(folder / name) in inside]
-    return ProjectFiles(sorted([*sizes, *links]), ignored)
+    return [name for name in untracked if not _PRIVATE.fullmatch(name) and not is_left_out(PurePosixPath(name).parent)]
+
+
+def _is_package(folder: Path) -> bool:
+    return any(folder.glob("__init__.py")) or any(folder.glob("*.go"))
+
+
+def _is_plain_file(path: Path) -> bool:
+    """Return whether no step of a file's path is a link; a folder may have become one since git tracked it."""
+    return path.is_file() and os.path.realpath(path) == str(path)
 
 
 def list_ignored(folder: Path) -> list[str]:
     """List what git ignores in a folder, without Python's compiled files."""
-    return [name for name in _ask_git(folder)[2] if "__pycache__" not in name]
+    return [name for name in _ask_git(folder).ignored if "__pycache__" not in name]
 
 
-def _ask_git(folder: Path) -> tuple[list[str], list[str], list[str]]:
-    """Return the (tracked, untracked, ignored) files, with submodules. Outside a repository, use an empty one."""
+def _ask_git(folder: Path) -> _GitFiles:
+    """Return a folder's files as git sees them, with those of submodules."""
     if not shutil.which("git"):
         raise MissingTool("git is needed to tell which files of a project are ignored; install it")
-    with tempfile.TemporaryDirectory() as empty:
-        where: tuple[str, ...] = ()
-        if _run_git(folder, "check-ignore", "-q", ".").returncode != 1:  # 0: all of it is ignored; 128: no repository
-            if (folder / ".git").exists() and (result := _run_git(folder, "rev-parse")).returncode:
-                raise BadInput(f"git cannot read the repository of {folder}: {os.fsdecode(result.stderr).strip()}")
-            if not (folder / ".git").exists():
-                _run_git(Path(empty), "init", "-q", "--bare")
-                where = (f"--git-dir={empty}", f"--work-tree={folder}")
-        tracked, untracked, ignored = (
-            [os.fsdecode(name) for name in _run_git(folder, *where, "ls-files", "-z", *flags).stdout.split(b"\0")[:-1]]
-            for flags in (["-c"], ["-o", "--exclude-standard"], ["-oi", "--exclude-standard", "--directory"])
+
+    with tempfile.TemporaryDirectory() as scratch:
+        repository = _choose_repository(folder, scratch)
+
+        def list_files(*flags: str) -> list[str]:
+            output = _run_git(folder, *repository, "ls-files", "-z", *flags).stdout
+            return [os.fsdecode(name) for name in output.split(b"\0")[:-1]]
+
+        listed = _GitFiles(
+            tracked=list_files("-c"),
+            untracked=list_files("-o", "--exclude-standard"),
+            ignored=list_files("-oi", "--exclude-standard", "--directory"),
         )
-    repositories = [name for name in (*tracked, *untracked) if os.path.exists(f"{folder}/{name}/.git")]
-    for inner in (name.rstrip("/") for name in repositories if not (folder / name).is_symlink()):
-        for own, theirs in zip((tracked, untracked, ignored), _ask_git(folder / inner), strict=True):
-            own += [f"{inner}/{name}" for name in theirs]
-    return tracked, untracked, ignored
+
+    # git lists a repository inside another one as a single name.
+    for name in (*listed.tracked, *listed.untracked):
+        if os.path.exists(f"{folder}/{name}/.git") and not (folder / name).is_symlink():
+            inner = name.rstrip("/")
+            for outer_names, inner_names in zip(listed, _ask_git(folder / inner), strict=True):
+                outer_names.extend(f"{inner}/{path}" for path in inner_names)
+    return listed
+
+
+def _choose_repository(folder: Path, scratch: str) -> tuple[str, ...]:
+    """Return git's options for reading a folder. If no repository has it, make an empty one in `scratch`."""
+    exit_code = _run_git(folder, "check-ignore", "-q", ".").returncode
+    if exit_code == 1:  # 0: all of it is ignored; 128: no repository
+        return ()
+
+    if (folder / ".git").exists():
+        result = _run_git(folder, "rev-parse")
+        if result.returncode:
+            raise BadInput(f"git cannot read the repository of {folder}: {os.fsdecode(result.stderr).strip()}")
+        return ()
+
+    _run_git(Path(scratch), "init", "-q", "--bare")
+    return (f"--git-dir={scratch}", f"--work-tree={folder}")
 
 
 def _run_git(folder: Path, *words: str) -> subprocess.CompletedProcess[bytes]:
@@ -102,17 +144,24 @@ def _run_git(folder: Path, *words: str) -> subprocess.CompletedProcess[bytes]:
 
 def _is_vendored(folder: Path, name: str) -> bool:
     """Return whether a file is part of cargo's or Go's dependencies, which belong to the environment."""
-    above, found, below = f"/{name}".partition("/vendor/")
-    signs = ("modules.txt", f"{below.partition('/')[0]}/.cargo-checksum.json")
-    return bool(found) and any(Path(f"{folder}{above}/vendor", sign).exists() for sign in signs)
+    above, separator, below = f"/{name}".partition("/vendor/")
+    if not separator:
+        return False
+
+    vendor = Path(f"{folder}{above}/vendor")
+    crate = below.partition("/")[0]
+    return (vendor / "modules.txt").exists() or (vendor / f"{crate}/.cargo-checksum.json").exists()
 
 
 def _holds_answers(file: Path) -> bool:
     """Return whether the file holds tasks that were mined earlier, or the project that is stored beside them."""
-    if file.parent.suffix == ".project" or file.suffix != ".jsonl":
-        return file.parent.suffix == ".project"
+    if file.parent.suffix == ".project":
+        return True
+    if file.suffix != ".jsonl":
+        return False
     with file.open("rb") as stream:
-        return bool(re.search(rb'"tests_kind": "(?:project|files)"', stream.readline(1 << 20)))
+        first_line = stream.readline(1 << 20)
+    return bool(re.search(rb'"tests_kind": "(?:project|files)"', first_line))
 
 
 def _refuse(folder: Path, has: str, most: str, sizes: dict[str, int]) -> BadInput:

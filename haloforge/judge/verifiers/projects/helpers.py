@@ -18,6 +18,10 @@ _DEFINES = re.compile(
 )
 _ASSIGNS = re.compile(r"(?:pub\s+|export\s+)?(?:const|static|let|var)\s+(\w+|\{[^}]*\})|(\w+)\s*(?::[^=\n]*)?=[^=]")
 IMPORTS = re.compile(r"(?:import|from|use)\s(?!\s*[=(.])|import \(")
+_PARAMETER = re.compile(r"[(,{]\s*(?:[*.&]+|mut\s+)?(\w+)")
+_LOCAL = re.compile(r"(?m)^\s*(?:(?:const|let|var|mut)\s+)*(\w+)\s*(?::[^=\n]*)?:?=[^=]")
+_HELPER_DEPTH = 3
+"""How far helpers of helpers are followed."""
 
 
 class Piece(NamedTuple):
@@ -32,93 +36,153 @@ class Piece(NamedTuple):
 
 
 def list_pieces(code: str, language: str) -> Iterator[Piece]:
-    rows = code.split("\n")
-    statements = measure_statements(code, language)
-    tops = [at for at, indent in statements.items() if not indent]
-    marked = {after for at, after in pairwise(tops) if rows[at].startswith(("@", "#["))}
-    starts = [at for at in tops if at not in marked]
-    for start, end in zip(starts, [*starts[1:], len(rows)], strict=False):
-        text = "\n".join(rows[start:end]).rstrip()
-        mask = mask_literals(text, language)
-        if IMPORTS.match(mask):
-            yield Piece(text, _list_imported(mask), set(), "import")
-        elif found := _DEFINES.match(mask):
-            yield Piece(text, {found[1]}, find_identifiers(mask), "definition")
-        elif found := _ASSIGNS.match(mask):
-            yield Piece(text, find_identifiers(found[1] or found[2]), find_identifiers(mask), "value")
-        else:
-            yield Piece(text, set(), find_identifiers(mask), "")
+    """Yield the top-level statements. A decorator or attribute belongs to the statement below it."""
+    lines = code.split("\n")
+    top_level = [index for index, indent in measure_statements(code, language).items() if not indent]
+    decorated = {following for index, following in pairwise(top_level) if lines[index].startswith(("@", "#["))}
+    starts = [index for index in top_level if index not in decorated]
+
+    for start, end in pairwise([*starts, len(lines)]):
+        yield _read_piece("\n".join(lines[start:end]).rstrip(), language)
+
+
+def _read_piece(text: str, language: str) -> Piece:
+    mask = mask_literals(text, language)
+    if IMPORTS.match(mask):
+        return Piece(text, names=_list_imported(mask), uses=set(), kind="import")
+
+    uses = find_identifiers(mask)
+    if definition := _DEFINES.match(mask):
+        return Piece(text, names={definition[1]}, uses=uses, kind="definition")
+    if assignment := _ASSIGNS.match(mask):
+        return Piece(text, names=find_identifiers(assignment[1] or assignment[2]), uses=uses, kind="value")
+    return Piece(text, names=set(), uses=uses, kind="")
 
 
 def _list_imported(mask: str) -> set[str]:
-    bound = re.sub(r"[\w.*]+\s+as\s|\w+::|\.\w+", " ", re.sub(r"\Afrom\s+\S+", "", mask))
+    """Return the names that an import binds: not the module that they are from, a path, or what `as` renames."""
+    without_module = re.sub(r"\Afrom\s+\S+", "", mask)
+    bound = re.sub(r"[\w.*]+\s+as\s|\w+::|\.\w+", " ", without_module)
     return find_identifiers(bound) - {"import", "from", "use", "type", "self"}
 
 
 def choose_helpers(codes: list[str], body: str, head: str, name: str, source: str, language: str) -> list[Piece]:
     """Return the pieces of an answer's blocks that its code uses, and that the file does not provide.
 
-    Args: body: the function's body with the answer in it. head, name: of the function. source: the project's file.
+    Args:
+        body: the function's body with the answer in it.
+        head, name: of the function.
+        source: the project's file.
     """
     body_mask = mask_literals(body, language)
-    own = _list_own_pieces(source, language)
-    taken = set(re.findall(r"[(,{]\s*(?:[*.&]+|mut\s+)?(\w+)", re.sub(r"\[.*?\]", "", mask_literals(head, language))))
-    taken |= {name, *re.findall(r"(?m)^\s*(?:(?:const|let|var|mut)\s+)*(\w+)\s*(?::[^=\n]*)?:?=[^=]", body_mask)}
-    provided = {one for piece in own for one in piece.names}
-    pieces = {}
-    for piece in (piece for code in codes for piece in list_pieces(code, language)):
-        is_example = piece.kind == "value" and name in piece.uses
-        if piece.kind and not is_example and not (piece.kind == "import" and language == "go"):
-            names = piece.names - taken - (set() if _means_another(piece, own, language) else provided)
-            if names and (piece.kind == "import" or body.strip() not in piece.text):
-                pieces[frozenset(names)] = piece  # the last version counts
+    head_without_generics = re.sub(r"\[.*?\]", "", mask_literals(head, language))
+    local_names = {name, *_PARAMETER.findall(head_without_generics), *_LOCAL.findall(body_mask)}
+    file_pieces = _list_own_pieces(source, language)
+    file_names = {bound for piece in file_pieces for bound in piece.names}
+
+    # What the answer offers, by the names that it would add. The last version counts.
+    offered: dict[frozenset[str], Piece] = {}
+    for code in codes:
+        for piece in list_pieces(code, language):
+            if not _may_be_helper(piece, body, name, language):
+                continue
+            new_names = piece.names - local_names
+            if not _means_another(piece, file_pieces, language):
+                new_names -= file_names
+            if new_names:
+                offered[frozenset(new_names)] = piece
+
     wanted = find_identifiers(body_mask)
     if language == "rust":  # a trait is used without being named
-        wanted |= {one for piece in pieces.values() if piece.kind == "import" for one in piece.names}
-    for _ in range(3):  # helpers of helpers
-        wanted |= {one for names, piece in pieces.items() if names & wanted for one in piece.uses}
-    return [piece for names, piece in pieces.items() if names & wanted]
+        wanted |= {bound for piece in offered.values() if piece.kind == "import" for bound in piece.names}
+    for _ in range(_HELPER_DEPTH):
+        wanted |= {used for names, piece in offered.items() if names & wanted for used in piece.uses}
+    return [piece for names, piece in offered.items() if names & wanted]
+
+
+def _may_be_helper(piece: Piece, body: str, function_name: str, language: str) -> bool:
+    if piece.kind == "import":
+        return language != "go"  # Go's imports are mended in the whole file
+    is_usage_example = piece.kind == "value" and function_name in piece.uses
+    holds_the_answer = body.strip() in piece.text
+    return bool(piece.kind) and not is_usage_example and not holds_the_answer
 
 
 @lru_cache(maxsize=16)
 def _list_own_pieces(source: str, language: str) -> tuple[Piece, ...]:
     """Return the file's top-level statements, and in Python also those under `if` and `try`."""
     pieces = list(list_pieces(source, language))
-    blocks = [piece.text.partition("\n")[2] for piece in pieces if language == "python" and not piece.kind]
-    inner = (one for block in blocks if block for one in list_pieces(shift_code(block, "", language), language))
-    return (*pieces, *inner)
+    if language != "python":
+        return tuple(pieces)
+
+    nested: list[Piece] = []
+    for piece in pieces:
+        _, _, block = piece.text.partition("\n")
+        if block and not piece.kind:
+            nested += list_pieces(shift_code(block, "", language), language)
+    return (*pieces, *nested)
 
 
 def _means_another(piece: Piece, own: tuple[Piece, ...], language: str) -> bool:
-    """Return whether a standard-library import binds a name that the file has for another such import."""
+    """Return whether a standard-library import binds a name that the file has for another such import.
 
-    def find_module(one: Piece) -> str:
-        return "".join(re.findall(r"\A(?:from|import) [\w.]+", one.text)) if one.kind == "import" else ""
+    For example, the answer has `from datetime import datetime`, and the file has `import datetime`.
+    """
+    if language != "python":
+        return False
 
-    others = [find_module(one) for one in own if one.names & piece.names]
-    modules = [module.partition(" ")[2].partition(".")[0] for module in (find_module(piece), *others)]
-    return language == "python" and find_module(piece) not in others and sys.stdlib_module_names.issuperset(modules)
+    origin = _read_origin(piece)
+    file_origins = [_read_origin(other) for other in own if other.names & piece.names]
+    modules = [text.partition(" ")[2] for text in (origin, *file_origins)]
+    are_standard = all(module.partition(".")[0] in sys.stdlib_module_names for module in modules)
+    return are_standard and origin not in file_origins
+
+
+def _read_origin(piece: Piece) -> str:
+    """Return the first two words of a Python import, such as "from os.path"; "" for another statement."""
+    start = re.match(r"(?:from|import) [\w.]+", piece.text)
+    return start[0] if start and piece.kind == "import" else ""
+
+
+class _Method(NamedTuple):
+    receiver: str | None
+    """`self` or `cls`; None for a static method."""
+    text: str
 
 
 def free_methods(code: str, source: str) -> tuple[str, list[str]]:
     """Turn new methods into functions, since a verdict cannot change a class. Return the code and the functions."""
-    rows = code.split("\n")
-    statements = measure_statements(code, "python")
-    freed = {}
-    for at, indent in statements.items():
-        head = re.match(r"\s*(?:async )?def (\w+)\(\s*(self|cls)?", rows[at])
-        if head and re.search(rf"\b(?:self|cls)\.{head[1]}\(", code) and not re.search(rf"\b{head[1]}\b", source):
-            end = next((later for later, depth in statements.items() if later > at and depth <= indent), len(rows))
-            freed[head[1]] = (head[2], shift_code("\n".join(rows[at:end]), "", "python"))
+    methods = _find_new_methods(code, source)
 
     def call_as_function(call: re.Match[str]) -> str:
-        if call[2] not in freed:
+        owner, name = call.groups()
+        if name not in methods:
             return call[0]
-        first = freed[call[2]][0]
-        return f"{call[2]}(" + ("" if not first else f"{call[1]}, " if call[1] == first else "type(self), ")
+        receiver = methods[name].receiver
+        if receiver is None:
+            return f"{name}("
+        first_argument = owner if owner == receiver else "type(self)"
+        return f"{name}({first_argument}, "
 
-    code, *functions = (
-        re.sub(r"\b(self|cls)\.(\w+)\(", call_as_function, text)
-        for text in (code, *(text for _, text in freed.values()))
-    )
-    return code, functions
+    def rewrite_calls(text: str) -> str:
+        return re.sub(r"\b(self|cls)\.(\w+)\(", call_as_function, text)
+
+    return rewrite_calls(code), [rewrite_calls(method.text) for method in methods.values()]
+
+
+def _find_new_methods(code: str, source: str) -> dict[str, _Method]:
+    """Return, by name, the methods that the code defines and calls, and that the project's file does not mention."""
+    lines = code.split("\n")
+    indents = measure_statements(code, "python")
+
+    methods = {}
+    for start, indent in indents.items():
+        head = re.match(r"\s*(?:async )?def (\w+)\(\s*(self|cls)?", lines[start])
+        if head is None:
+            continue
+        name, receiver = head.groups()
+        is_called = re.search(rf"\b(?:self|cls)\.{name}\(", code)
+        if is_called and not re.search(rf"\b{name}\b", source):
+            end = next((later for later, depth in indents.items() if later > start and depth <= indent), len(lines))
+            methods[name] = _Method(receiver, shift_code("\n".join(lines[start:end]), "", "python"))
+    return methods

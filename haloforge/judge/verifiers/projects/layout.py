@@ -31,26 +31,47 @@ OTHER_LANGUAGES = {
 _OTHER_MANIFESTS = ("CMakeLists.txt", "pom.xml", "build.gradle", "build.gradle.kts", "Gemfile")
 _SIGNS_OF_APPS = ("requirements.txt", "manage.py", "Pipfile")
 _ASIDE = r"(?:tests?|testdata|docs?|examples?|benches|benchmarks?|fuzz|migrations|_?vendor|third_party)"
-_TEST_FILE = re.compile(rf"(?:.*/)?(?:{'|'.join(one.test_files for one in MINED.values() if one.test_files)})")
+_IN_ASIDE_FOLDER = re.compile(rf"(?:^|/){_ASIDE}/")
+_TEST_FILE_PATTERNS = [mining.test_files for mining in MINED.values() if mining.test_files]
+_TEST_FILE = re.compile(rf"(?:.*/)?(?:{'|'.join(_TEST_FILE_PATTERNS)})")
 _BESIDE_TESTS = re.compile(r"(?:^|/)(?:(?:tests?|testdata|spec|__tests__|__snapshots__)/|conftest\.py$)")
-_NO_SOURCE = {name: re.compile(rf"(?:.*/)?(?:{_ASIDE}/.*|{one.other_files})") for name, one in MINED.items()}
+_NO_SOURCE = {name: re.compile(rf"(?:.*/)?(?:{_ASIDE}/.*|{mining.other_files})") for name, mining in MINED.items()}
 _PARSERS: dict[str, Any] = {".toml": tomllib.loads, ".json": json.loads, ".yaml": yaml.safe_load}
 
 
 def find_root(folder: Path) -> Path:
     """Return the root of the project that has this folder as a package or workspace member, else the folder."""
     if (folder / "Cargo.toml").exists():
-        manifests = (above / "Cargo.toml" for above in (folder, *folder.parents))
-        found = (one for one in manifests if one.exists() and re.search(rb"^\[workspace[].]", one.read_bytes(), re.M))
-        return next(found, folder / "Cargo.toml").parent
-    if any((folder / name).exists() for name in (*MANIFESTS, ".git")):
-        return folder if (folder / ".git").exists() else find_workspace(folder) or folder
+        return _find_cargo_workspace(folder) or folder
+    if (folder / ".git").exists():
+        return folder
+    if _has_manifest(folder):
+        return find_workspace(folder) or folder
+
+    # A folder of Rust or Go sources belongs to the nearest manifest above it.
     for pattern, manifest in (("*.rs", "Cargo.toml"), ("*.go", "go.mod")):
-        if any(folder.glob(pattern)) and (above := next((f for f in folder.parents if (f / manifest).exists()), None)):
-            return find_root(above)
+        if any(folder.glob(pattern)):
+            for above in folder.parents:
+                if (above / manifest).exists():
+                    return find_root(above)
+
+    # A Python package lies beside its manifest, or in src/.
     top = next(above for above in (folder, *folder.parents) if not (above / "__init__.py").exists())
-    top = top.parent if top.name == "src" else top
-    return top if any((top / name).exists() for name in MANIFESTS) else folder
+    if top.name == "src":
+        top = top.parent
+    return top if _has_manifest(top) else folder
+
+
+def _has_manifest(folder: Path) -> bool:
+    return any((folder / name).exists() for name in MANIFESTS)
+
+
+def _find_cargo_workspace(folder: Path) -> Path | None:
+    for above in (folder, *folder.parents):
+        manifest = above / "Cargo.toml"
+        if manifest.exists() and re.search(rb"^\[workspace[].]", manifest.read_bytes(), re.M):
+            return above
+    return None
 
 
 def find_parts(names: Collection[str], members: Collection[str] = ()) -> list[tuple[str, str]]:
@@ -58,78 +79,101 @@ def find_parts(names: Collection[str], members: Collection[str] = ()) -> list[tu
 
     Args: members: manifests of a workspace's members that are parts of their own if they have tests.
     """
-    found = {
-        (dirname(name) or ".", language)
-        for name in names
-        if basename(name) in MANIFESTS and not re.search(rf"(?:^|/){_ASIDE}/", name)
-        for language in _choose_language(name, names)
-    }
-    main = "".join(name for name, _ in count_languages(names).most_common(1))
-    for language in {"python", "go"} - {known for _, known in found}:  # without a manifest, tests say what it is
-        tests = [name for name in names if is_test_file(name) and name.endswith(SUFFIXES[language])]
-        if main == get_title(language) or (tests and any(is_source(name, language) for name in names)):
-            apps = {dirname(name) or "." for name in names if basename(name) in _SIGNS_OF_APPS and language == "python"}
-            tested = [
-                app for app in apps if any(is_inside(t, app) for t in tests) and is_source(f"{app}/a.py", language)
-            ]
-            found |= {(app, language) for app in tested or ["."]}
-    parts = {
-        (folder, language)
-        for folder, language in found
-        if language == "go" or not any((str(above), language) in found for above in PurePosixPath(folder).parents)
-    }
+    found = set()
+    for name in names:
+        if basename(name) in MANIFESTS and not _IN_ASIDE_FOLDER.search(name):
+            found |= {(dirname(name) or ".", language) for language in _choose_language(name, names)}
+
+    with_manifest = {language for _, language in found}
+    for language in {"python", "go"} - with_manifest:
+        found |= {(folder, language) for folder in _find_folders_without_manifest(names, language)}
+
+    parts = set()
+    for folder, language in found:
+        is_nested = any((str(above), language) in found for above in PurePosixPath(folder).parents)
+        if language == "go" or not is_nested:
+            parts.add((folder, language))
     return sorted(_add_members(parts, names, members))
+
+
+def _find_folders_without_manifest(names: Collection[str], language: str) -> list[str]:
+    """Return the folders of a language's parts if it is the project's main language, or has sources and tests."""
+    tests = [name for name in names if is_test_file(name) and name.endswith(SUFFIXES[language])]
+    is_main = any(title == get_title(language) for title, _ in count_languages(names).most_common(1))
+    has_tested_sources = tests and any(is_source(name, language) for name in names)
+    if not is_main and not has_tested_sources:
+        return []
+    if language != "python":
+        return ["."]
+
+    apps = {dirname(name) or "." for name in names if basename(name) in _SIGNS_OF_APPS}
+    tested = [app for app in apps if any(is_inside(test, app) for test in tests)]
+    # A folder such as docs/ has requirements too, but no file in it would count as a source.
+    return [app for app in tested if is_source(f"{app}/a.py", language)] or ["."]
 
 
 def _add_members(parts: set[tuple[str, str]], names: Collection[str], members: Collection[str]) -> set[tuple[str, str]]:
     """Add members with tests as parts. The top folder stays a part only if it has other tests."""
 
     def list_tests(language: str) -> list[str]:
-        suffixes = tuple(suffix for one in list_family(language) for suffix in SUFFIXES.get(one, ()))
+        suffixes = tuple(suffix for relative in list_family(language) for suffix in SUFFIXES.get(relative, ()))
         return [name for name in names if name.endswith(suffixes) and belongs_to_tests(name)]
 
-    own = {
-        (dirname(manifest), language)
-        for manifest in members
-        if manifest in names
-        for language in _choose_language(manifest, names)
-        if any(is_inside(test, dirname(manifest)) for test in list_tests(language))
-    }
-    kept = set()
-    for folder, language in parts:
-        inner = [member for member, other in own if other in list_family(language)]
-        if folder != "." or not inner or any(not any(is_inside(t, one) for one in inner) for t in list_tests(language)):
-            kept.add((folder, language))
-    return own | kept
+    tested_members = set()
+    for manifest in members:
+        if manifest not in names:
+            continue
+        folder = dirname(manifest)
+        for language in _choose_language(manifest, names):
+            if any(is_inside(test, folder) for test in list_tests(language)):
+                tested_members.add((folder, language))
+
+    def members_have_all_tests(language: str) -> bool:
+        folders = [member for member, other in tested_members if other in list_family(language)]
+        if not folders:
+            return False
+        return all(any(is_inside(test, member) for member in folders) for test in list_tests(language))
+
+    emptied = {(folder, language) for folder, language in parts if folder == "." and members_have_all_tests(language)}
+    return tested_members | (parts - emptied)
 
 
 def _choose_language(manifest: str, names: Collection[str]) -> list[str]:
     """List the manifest's language. If several share it, take the one with the most source files, if any."""
-    sharing = [name for name, mining in MINED.items() if basename(manifest) in mining.manifests]
-    if len(sharing) == 1:
-        return sharing
+    candidates = [name for name, mining in MINED.items() if basename(manifest) in mining.manifests]
+    if len(candidates) == 1:
+        return candidates
+
     folder = dirname(manifest) or "."
-    inner = [name.removeprefix(f"{folder}/") for name in names if is_inside(name, folder)]
-    counts = Counter(language for name in inner for language in sharing if is_source(name, language))
+    paths = [name.removeprefix(f"{folder}/") for name in names if is_inside(name, folder)]
+    counts = Counter(language for path in paths for language in candidates if is_source(path, language))
     return [language for language, _ in counts.most_common(1)]
 
 
 def list_other_parts(names: Collection[str]) -> Iterator[str]:
     """Yield a label for each of the folders with a project in a language that is not mined."""
-    folders = {dirname(n) for n in names if basename(n) in _OTHER_MANIFESTS and not re.search(rf"(?:^|/){_ASIDE}/", n)}
+    manifests = [name for name in names if basename(name) in _OTHER_MANIFESTS and not _IN_ASIDE_FOLDER.search(name)]
+    folders = {dirname(manifest) for manifest in manifests}
+
     for folder in sorted(folders):
+        is_nested = any(is_inside(folder, other or ".") for other in folders - {folder})
+        if is_nested:
+            continue
         counts = count_languages([name for name in names if is_inside(name, folder or ".")])
-        language = next((name for name, _ in counts.most_common() if name in OTHER_LANGUAGES.values()), "")
-        if language and not any(is_inside(folder, other or ".") for other in folders - {folder}):
-            yield f"{folder or '.'} ({language})"
+        languages = [title for title, _ in counts.most_common() if title in OTHER_LANGUAGES.values()]
+        if languages:
+            yield f"{folder or '.'} ({languages[0]})"
 
 
 def count_languages(names: Collection[str]) -> Counter[str]:
     """Count source files by language. Docs, examples and tests count only if there are no other sources."""
-    known = OTHER_LANGUAGES | {suffix: get_title(name) for name, suffixes in SUFFIXES.items() for suffix in suffixes}
-    sources = [name for name in names if splitext(name)[1] in known]
-    own = [name for name in sources if not re.search(rf"(?:^|/){_ASIDE}/|\.min\.js$", name)]
-    return Counter(known[splitext(name)[1]] for name in own or sources)
+    title_by_suffix = dict(OTHER_LANGUAGES)
+    for language, suffixes in SUFFIXES.items():
+        title_by_suffix |= dict.fromkeys(suffixes, get_title(language))
+
+    sources = [name for name in names if splitext(name)[1] in title_by_suffix]
+    main_sources = [name for name in sources if not _IN_ASIDE_FOLDER.search(name) and not name.endswith(".min.js")]
+    return Counter(title_by_suffix[splitext(name)[1]] for name in main_sources or sources)
 
 
 def is_inside(name: str, folder: str) -> bool:
@@ -152,12 +196,16 @@ def is_source(name: str, language: str) -> bool:
 
 def list_members(root: Path) -> list[str]:
     """List the relative paths of the members' manifests; none if the workspace's manifest cannot be read."""
-    workspace = ("tool", "uv", "workspace")
-    for_uv = _read_list(root / "pyproject.toml", *workspace, "members")
-    for_uv += [f"!{pattern}" for pattern in _read_list(root / "pyproject.toml", *workspace, "exclude")]
-    for_node = _read_list(root / "pnpm-workspace.yaml", "packages") + _read_list(root / "package.json", "workspaces")
-    for_node += _read_list(root / "package.json", "workspaces", "packages")
-    return sorted({*_match(root, for_uv, "pyproject.toml"), *_match(root, for_node, "package.json")})
+    uv_table = ("tool", "uv", "workspace")
+    uv_patterns = _read_list(root / "pyproject.toml", *uv_table, "members")
+    uv_patterns += [f"!{pattern}" for pattern in _read_list(root / "pyproject.toml", *uv_table, "exclude")]
+
+    node_patterns = [
+        *_read_list(root / "pnpm-workspace.yaml", "packages"),
+        *_read_list(root / "package.json", "workspaces"),
+        *_read_list(root / "package.json", "workspaces", "packages"),  # yarn's form
+    ]
+    return sorted(_match(root, uv_patterns, "pyproject.toml") | _match(root, node_patterns, "package.json"))
 
 
 def find_workspace(folder: Path) -> Path | None:
@@ -171,13 +219,17 @@ def find_workspace(folder: Path) -> Path | None:
 
 
 def _read_list(file: Path, *keys: str) -> list[str]:
+    """Return the strings of the list under these nested keys of a manifest; none if there is no such list."""
     try:
         value = _PARSERS[file.suffix](read_text(file, "manifest")) if file.is_file() else None
     except (OSError, ValueError, BadInput, yaml.YAMLError):
         return []
+
     for key in keys:
         value = value.get(key) if isinstance(value, dict) else None
-    return [one for one in value if isinstance(one, str)] if isinstance(value, list) else []
+    if not isinstance(value, list):
+        return []
+    return [entry for entry in value if isinstance(entry, str)]
 
 
 def _match(root: Path, patterns: list[str], manifest: str) -> set[str]:
@@ -185,10 +237,16 @@ def _match(root: Path, patterns: list[str], manifest: str) -> set[str]:
 
     def find(pattern: str) -> set[str]:
         steps = [step for step in pattern.split("/") if step not in ("", ".")]
-        if not steps or ".." in steps or any("**" in step and step != "**" for step in steps):
+        is_malformed = any("**" in step and step != "**" for step in steps)  # glob would raise
+        if not steps or ".." in steps or is_malformed:
             return set()
         return {file.relative_to(root).as_posix() for file in root.glob("/".join([*steps, manifest]))}
 
-    included = (name for pattern in patterns if pattern[:1] != "!" for name in find(pattern))
-    found = {name for name in included if "node_modules/" not in name}
-    return found.difference(*(find(pattern[1:]) for pattern in patterns if pattern[:1] == "!"))
+    included: set[str] = set()
+    excluded: set[str] = set()
+    for pattern in patterns:
+        if pattern.startswith("!"):
+            excluded |= find(pattern.removeprefix("!"))
+        else:
+            included |= find(pattern)
+    return {name for name in included - excluded if "node_modules/" not in name}

@@ -28,8 +28,10 @@ from haloforge.judge.verifiers.projects.blocks import choose_code
 from haloforge.judge.verifiers.projects.helpers import IMPORTS, choose_helpers, free_methods
 from haloforge.judge.verifiers.projects.suites.base import Edit
 
-MOST_HEADS, MOST_BRACES, MOST_HEAD_CHARACTERS = 16, 6, 2000
-"""Limits on what is parsed of an answer, because tree-sitter can be slow to recover from errors."""
+# Limits on what is parsed of an answer, because tree-sitter can be slow to recover from errors.
+MOST_HEADS = 16
+MOST_BRACES = 6
+MOST_HEAD_CHARACTERS = 2000
 if TYPE_CHECKING:
     from tree_sitter import Node
 
@@ -65,12 +67,16 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
     place = answer.task.place
     language = answer.task.language or "python"
     assert place is not None
-    lines, (code, others) = source.split("\n"), _find_code(answer, source, place, language)
+    lines = source.split("\n")
+
+    code, others = _find_code(answer, source, place, language)
     body = _find_body(code, place, language)
     if language == "python" and body is not None and "." in place.function:
         code, methods = free_methods(code, source)
         body = _find_body(code, place, language)
         others = [*others, *methods]
+
+    # An answer that defines the function replaces its body; any other replaces the task's lines.
     start, end = place.lines if body is None else place.body
     original = "\n".join(lines[start - 1 : end])
     if body is None:
@@ -81,30 +87,41 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
         new = body
     if not _squeeze(new, language):
         return None
+
     head = lines[place.first - 1 : place.body[0] - 1]
     before = lines[place.body[0] - 1 : start - 1]
     whole = "\n".join([*before, new, *lines[end : place.body[1]]])
     name = place.function.rpartition(".")[2]
-    codes = [shift_code(one, "", language) for one in (*others, beside) if one.strip()]
+    codes = [shift_code(text, "", language) for text in (*others, beside) if text.strip()]
     helpers = choose_helpers(codes, whole, "\n".join(head), name, source, language) if codes else []
     # What cannot stand in a function goes to the file's end, so that no line moves.
-    outer = [one.text for one in helpers if one.kind in MINED[language].outer_helpers]
+    outer = [helper.text for helper in helpers if helper.kind in MINED[language].outer_helpers]
     margin = _find_indent("\n".join(lines[place.body[0] - 1 : end]))
-    inner = [shift_code(one.text.removeprefix("export "), margin, language) for one in helpers if one.text not in outer]
+    inner = [
+        shift_code(helper.text.removeprefix("export "), margin, language)
+        for helper in helpers
+        if helper.text not in outer
+    ]
+
     choices = _list_indentations(new, _find_indent(original), language)
-    edits = [replace_lines(source, place, place.body[0], end, "\n".join([*inner, *before, one])) for one in choices]
-    at = next((n for n, edit in enumerate(edits) if language != "python" or _parses(edit)), 0)
-    new = "\n".join([*inner, choices[at]])
-    edit = edits[at]
+    edits = [
+        replace_lines(source, place, place.body[0], end, "\n".join([*inner, *before, choice])) for choice in choices
+    ]
+    chosen = next((index for index, edit in enumerate(edits) if language != "python" or _parses(edit)), 0)
+    new = "\n".join([*inner, choices[chosen]])
+    edit = edits[chosen]
     edit = edit._replace(text="\n".join([edit.text, *outer]))
-    masks = [mask_literals(text, language) for text in ("\n".join([new, *outer]), original)]
+
+    new_mask = mask_literals("\n".join([new, *outer]), language)
+    original_mask = mask_literals(original, language)
     if language != "python":
-        _require_staying(masks)
+        _require_staying([new_mask, original_mask])
     if guards_exit:
-        _refuse_ways_out(find_identifiers(masks[0]) - find_identifiers(masks[1]), edit.text, source, language)
+        _refuse_ways_out(find_identifiers(new_mask) - find_identifiers(original_mask), edit.text, source, language)
     if MINED[language].mends_imports and edit.text != source:
         mend_imports = LANGUAGES[language].load(MINED[language].mends_imports)
         edit = edit._replace(text=mend_imports(edit.text, original, "\n".join([*others, code])))
+
     is_exact = _squeeze(new, language) == _squeeze(original, language)
     return Placed(new, edit, range(start, end + 1), is_exact)
 
@@ -269,11 +286,11 @@ def count_global_uses(root: Node, name: str) -> int:
         return not (is_key or node.type.endswith(("_content", "_fragment")) or is_declared(node))
 
     uses = (leaf for leaf in leaves if leaf.node.text == name.encode())
-    return sum(one.is_in_path or not one.node.is_named or is_global(one.node, one.position) for one in uses)
+    return sum(use.is_in_path or not use.node.is_named or is_global(use.node, use.position) for use in uses)
 
 
 def _list_leaves(root: Node) -> Iterator[_Visit]:
-    visits = [_Visit(root, "", range(*root.byte_range), False)]
+    visits = [_Visit(root, position="", scope=range(*root.byte_range), is_in_path=False)]
     for node, position, scope, is_in_path in visits:  # grows
         is_scope = node.type.endswith("block") or node.child_by_field_name("body")
         for at, child in enumerate(node.children):
@@ -281,4 +298,4 @@ def _list_leaves(root: Node) -> Iterator[_Visit]:
             inner = range(*node.byte_range) if is_scope and field != "name" else scope
             own = position if node.type in ("expression_list", "literal_element") else f"{node.type}.{field}"
             visits.append(_Visit(child, own, inner, is_in_path or node.type in _PATHS))
-    return (one for one in visits if not one.node.child_count)
+    return (visit for visit in visits if not visit.node.child_count)

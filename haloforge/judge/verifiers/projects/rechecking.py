@@ -72,10 +72,13 @@ def _list_failing(suite: Suite, numbers: list[int]) -> Iterator[int]:
         """Return the position of the test that ended the run, or None if all passed."""
         tests = [part.tests[number] for number in some]
         ran = suite.run(tests, None, compute_time_limit(part, some, REFERENCE_CPU_S))
-        return None if ran.status == PASSED else tests.index(ran.failed) if ran.failed in tests else 0
+        if ran.status == PASSED:
+            return None
+        return tests.index(ran.failed) if ran.failed in tests else 0
 
     lost = set(suite.list_lost([part.tests[number] for number in numbers]))
     yield from (number for number in numbers if part.tests[number] in lost)
+
     left = [number for number in numbers if part.tests[number] not in lost]
     while left and (at := run(left)) is not None:
         if run([left[at]]) is not None:

@@ -50,7 +50,8 @@ class Request:
         shown = list(shown)
         if not any(self.root.is_relative_to(folder) for folder in ("/usr", *shown)):
             return []
-        return [str(path) for path in self.root.iterdir() if not any(Path(one).is_relative_to(path) for one in shown)]
+        entries = self.root.iterdir()
+        return [str(entry) for entry in entries if not any(Path(folder).is_relative_to(entry) for folder in shown)]
 
 
 def parse_variables(words: Iterable[str]) -> dict[str, str]:

@@ -106,8 +106,11 @@ class Project:
 
     def list_needs(self) -> list[str]:
         """Return the paths that a machine must have."""
-        environments = (part.environment for part in self.parts)
-        return [path for one in environments for path in (*one.shown, *one.built.values(), one.command[0])]
+        paths: list[str] = []
+        for part in self.parts:
+            environment = part.environment
+            paths += [*environment.shown, *environment.built.values(), environment.command[0]]
+        return paths
 
     def require_environment(self) -> None:
         """Raises MissingTool if this machine cannot run its tests."""
@@ -156,7 +159,7 @@ def write_project(project: Project, folder: Path) -> Path:
 
 def locate_project(path: str) -> Path | None:
     """Return the stored project of a task on this machine: where the task says, or among those that were sent here."""
-    return next((one for one in (Path(path), locate_sent_project(path)) if one.is_file()), None)
+    return next((file for file in (Path(path), locate_sent_project(path)) if file.is_file()), None)
 
 
 def locate_sent_project(path: str) -> Path:
@@ -178,8 +181,12 @@ def _read_archive(found: Path) -> Project:
             manifest = json.loads(archive.read(MANIFEST))
             if manifest["format"] > FORMAT:
                 raise BadInput(f"{found} was written by a later release of haloforge; upgrade")
-            entries = [entry for entry in archive.infolist() if entry.filename.startswith(FILES)]
-            files = {one.filename.removeprefix(FILES): (one.external_attr >> 16, archive.read(one)) for one in entries}
+            files = {}
+            for entry in archive.infolist():
+                if entry.filename.startswith(FILES):
+                    mode = entry.external_attr >> 16
+                    files[entry.filename.removeprefix(FILES)] = (mode, archive.read(entry))
+
         notes = manifest.pop("notes")
         if compute_digest(files, manifest) != found.stem:
             raise ValueError("its content does not fit its name")

@@ -27,8 +27,11 @@ from haloforge.judge.verifiers.projects.tree import Tree, write_file
 
 HOME = "{home}"
 """The placeholder in commands and variables for the sandbox's folder, whose path depends on the level."""
-CONTROL, STATUS, JOB, EVENTS = ".control", ".status", ".job", ".events"
-"""Files in HOME: two pipes to and from the test server, the job of its next fork, and that fork's events."""
+# Files in HOME: two pipes to and from the test server, the job of its next fork, and that fork's events.
+CONTROL = ".control"
+STATUS = ".status"
+JOB = ".job"
+EVENTS = ".events"
 OUTPUT = ".output"
 MOST_OUTPUT_BYTES = 8 << 20
 MOST_EVENT_BYTES = 256 << 20

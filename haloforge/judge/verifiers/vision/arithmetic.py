@@ -69,23 +69,31 @@ def find_steps(text: str) -> list[Step]:
     text = text[:_MOST_READ]
     for pattern, instead in _OTHER_WAYS:
         text = pattern.sub(instead, text)
-    found = []
+
+    steps = []
     for chain in _CHAIN.finditer(text):
         sides = _EQUALS.split(chain[0])
-        if len(sides) > 1:
-            sides[0], sides[-1] = _without_open(sides[0]), _without_closed(sides[-1])
-            more_before = _MORE_BEFORE.search(text, max(0, chain.start() - 20), chain.start())
-            more_behind = _MORE_BEHIND.match(text, chain.end())
-            known = [_Side.read(side) for side in sides]
-            known = [None if more_before else known[0], *known[1:-1], None if more_behind else known[-1]]
-            pairs = pairwise(known)
-            found += [_step(one, other) for one, other in pairs if one and other and (one.operands or other.operands)]
-    return found
+        if len(sides) < 2:
+            continue
+        sides[0] = _without_open(sides[0])
+        sides[-1] = _without_closed(sides[-1])
+
+        # An outer side that goes on beyond the match is only part of a formula, so its value says nothing.
+        known = [_Side.read(side) for side in sides]
+        if _MORE_BEFORE.search(text, max(0, chain.start() - 20), chain.start()):
+            known[0] = None
+        if _MORE_BEHIND.match(text, chain.end()):
+            known[-1] = None
+
+        for left, right in pairwise(known):
+            if left and right and (left.operands or right.operands):
+                steps.append(_step(left, right))
+    return steps
 
 
-def _step(one: _Side, other: _Side) -> Step:
-    operands = (*one.operands, *other.operands)
-    return Step(f"{one.text}={other.text}", one.equals(other), operands, (one.value, other.value))
+def _step(left: _Side, right: _Side) -> Step:
+    operands = (*left.operands, *right.operands)
+    return Step(f"{left.text}={right.text}", left.equals(right), operands, (left.value, right.value))
 
 
 def _without_open(side: str) -> str:
@@ -170,7 +178,12 @@ class _Reader:
         value = self._factor(scales=False)
         while sign := self._next("*", "×", "/", "÷", "%"):
             factor = self._factor(scales=True)
-            value = value * factor if sign in "*×" else value % factor if sign == "%" else value / factor
+            if sign in "*×":
+                value *= factor
+            elif sign == "%":
+                value %= factor
+            else:
+                value /= factor
         return value
 
     def _factor(self, scales: bool) -> Fraction:

@@ -132,25 +132,27 @@ def _as_vqa(text: str) -> str:
     return " ".join(_CONTRACTIONS.get(word, word) for word in words if word not in _ARTICLES) or text
 
 
-def _compute_similarity(one: str, other: str) -> float:
-    longer = max(len(one), len(other))
-    if not one or not other or 2 * abs(len(one) - len(other)) > longer:
+def _compute_similarity(first: str, second: str) -> float:
+    longer = max(len(first), len(second))
+    if not first or not second or 2 * abs(len(first) - len(second)) > longer:
         return 0.0
-    similarity = 1 - _compute_edit_distance(one, other) / longer
+    similarity = 1 - _compute_edit_distance(first, second) / longer
     return similarity if similarity >= 0.5 else 0.0
 
 
-def _compute_edit_distance(one: str, other: str) -> int:
+def _compute_edit_distance(first: str, second: str) -> int:
     """Return the Levenshtein distance."""
-    if one == other:
+    if first == second:
         return 0
-    row = list(range(len(other) + 1))
-    for number, character in enumerate(one, start=1):
-        last = row[0]
-        row[0] = number
-        for place, against in enumerate(other, start=1):
-            last, row[place] = row[place], min(last + (character != against), row[place] + 1, row[place - 1] + 1)
-    return row[-1]
+
+    previous = list(range(len(second) + 1))
+    for row, character in enumerate(first, start=1):
+        current = [row]
+        for column, against in enumerate(second, start=1):
+            substitution = previous[column - 1] + (character != against)
+            current.append(min(substitution, previous[column] + 1, current[-1] + 1))
+        previous = current
+    return previous[-1]
 
 
 def _is_nearly(text: str, answer: str) -> bool:

@@ -61,16 +61,22 @@ class VisionVerifier(Verifier):
 
     def check(self, prompts: Sequence[Task]) -> None:
         """See Verifier.check. Warns of tasks that no answer can solve, and where perception is not checked."""
-        if reasons := {task.id: reason for task in prompts if (reason := _refusal(task.solution))}:
-            raise BadInput(f"verifier vision cannot judge {format_reasons(reasons)}")
+        refusals = {}
+        for task in prompts:
+            if reason := _explain_refusal(task.solution):
+                refusals[task.id] = reason
+        if refusals:
+            raise BadInput(f"verifier vision cannot judge {format_reasons(refusals)}")
+
         solutions = {task.id: task.solution for task in prompts if task.solution}
-        unsolvable = {name: "no answer can pass" for name, one in solutions.items() if not _solvable(one)}
+        unsolvable = {name: "no answer can pass" for name, solution in solutions.items() if not _is_solvable(solution)}
         if unsolvable:
             log.warning(
                 "by their metric, not even their own answers are right for %s (people disagree, or the text looks like "
                 "a derivation)",
                 format_reasons(unsolvable),
             )
+
         unread = sum(solution.shows is None for solution in solutions.values())
         if unread and not reading.find_reader():
             log.warning(
@@ -83,46 +89,57 @@ class VisionVerifier(Verifier):
     def fingerprint(self) -> dict[str, Any] | None:
         if not type(self).__module__.startswith("haloforge."):
             return None
-        detector = {"detector": self._detector.identity} if self._detector else {}
-        return {"reader": reading.find_reader(), **detector}
+        fingerprint: dict[str, Any] = {"reader": reading.find_reader()}
+        if self._detector:
+            fingerprint["detector"] = self._detector.identity
+        return fingerprint
 
     def judge(self, answer: Answer) -> VerifyResult:
         start = time.thread_time()
         solution = answer.task.solution
         if solution is None:
-            return VerifyResult(False, None, "the task has no right answer to compare with", status=r.UNKNOWN)
+            details = "the task has no right answer to compare with"
+            return VerifyResult(success=False, reward=None, details=details, status=r.UNKNOWN)
+
         reply = answer.text if answer.as_it_stands else remove_thoughts(answer.text)
+        failures: dict[str, str] = {}  # by stage
+
+        # Output: is the final answer right?
         final = read_answer(answer.text, answer.as_it_stands)
-        answers = [remove_markup(one) for one in solution.answers]
+        accepted = [remove_markup(text) for text in solution.answers]
         if solution.metric == "exact":
-            answers = complete_answers(answers, answer.task.text)
-        points = score_answer(solution.metric, final, answers)
-        written = find_steps(reply)
-        wrong = [step for step in written if not step.holds]
-        right = points >= PASSING_SCORE
-        failures = {}
-        if not right:
-            wanted = " or ".join(repr(make_printable(one, _SHOWN)) for one in dict.fromkeys(solution.answers[:3]))
-            failures["output"] = f"the answer is {make_printable(final, _SHOWN)!r}; right is {wanted}"
-        if wrong:
-            failures["reasoning"] = f"{make_printable(wrong[0].text, _SHOWN)} is wrong"
-        missing = self._missing(reply, written, answer.task, final if right else None, reads=not failures)
-        if self._detector and not failures:
-            given = self._detector.find_named_objects(f"{answer.task.text} {final}")
-            if claimed := self._detector.find_named_objects(reply) - given:
-                there = {name for image in answer.task.images for name in self._detector.detect_objects(image)}
-                missing = [*(missing or ()), *sorted(claimed - there)]
+            accepted = complete_answers(accepted, answer.task.text)
+        score = score_answer(solution.metric, final, accepted)
+        is_right = score >= PASSING_SCORE
+        if not is_right:
+            wanted = " or ".join(_quote(text) for text in dict.fromkeys(solution.answers[:3]))
+            failures["output"] = f"the answer is {_quote(final)}; right is {wanted}"
+
+        # Reasoning: does each written calculation hold?
+        steps = find_steps(reply)
+        wrong_steps = [step for step in steps if not step.holds]
+        if wrong_steps:
+            failures["reasoning"] = f"{make_printable(wrong_steps[0].text, _SHOWN)} is wrong"
+
+        # Perception: does the image show what the answer claims? OCR and the detector are slow, so they run only for
+        # an answer that could still pass.
+        missing = self._find_missing_texts(reply, steps, answer.task, final if is_right else None, reads=not failures)
+        if not failures:
+            missing_objects = self._find_missing_objects(reply, final, answer.task)
+            if missing_objects is not None:
+                missing = (missing or []) + missing_objects
         if missing:
-            claims = ", ".join(repr(make_printable(claim, _SHOWN)) for claim in missing[:3])
+            claims = ", ".join(_quote(claim) for claim in missing[:3])
             failures["perception"] = f"the answer claims to see {claims}, which the image does not show"
-        checked = {"output": True, "perception": missing is not None, "reasoning": bool(written)}
+
+        checked = {"output": True, "perception": missing is not None, "reasoning": bool(steps)}
         stages = {name: PASSED if is_checked else NOT_CHECKED for name, is_checked in checked.items()}
         stages |= dict.fromkeys(failures, FAILED)
         return VerifyResult(
             success=not failures,
             reward=0.0 if failures else 1.0,
             details="; ".join(f"{name}: {failures[name]}" for name in stages if name in failures) or "right",
-            metadata={"answer": make_printable(final), "score": round(points, 4), "stages": stages},
+            metadata={"answer": make_printable(final), "score": round(score, 4), "stages": stages},
             status=r.TESTS_FAILED if failures else r.PASSED,
             passed=sum(stage == PASSED for stage in stages.values()),
             total=sum(checked.values()),
@@ -131,39 +148,65 @@ class VisionVerifier(Verifier):
             code=" ".join(reply.casefold().split()),
         )
 
-    def _missing(
-        self, reply: str, written: Sequence[Step], task: Task, right: str | None, reads: bool
+    def _find_missing_objects(self, reply: str, final: str, task: Task) -> list[str] | None:
+        """Return the objects that an answer names and the detector does not find; None where nothing can be checked."""
+        if self._detector is None:
+            return None
+
+        given = self._detector.find_named_objects(f"{task.text} {final}")
+        claimed = self._detector.find_named_objects(reply) - given
+        if not claimed:
+            return None
+
+        detected = {name for image in task.images for name in self._detector.detect_objects(image)}
+        return sorted(claimed - detected)
+
+    def _find_missing_texts(
+        self, reply: str, steps: Sequence[Step], task: Task, right: str | None, reads: bool
     ) -> list[str] | None:
-        """Return what an answer claims to see and the image does not show; None where nothing can be checked.
+        """Return what an answer claims to read and the image does not show; None where nothing can be checked.
 
         Args:
             right: the final answer, if it is right: it may stand in quotation marks without being in the image.
             reads: images are read where the task does not say what they show.
         """
-        asked = TextIndex([task.text])
-        numbers = [number for number in find_underived_numbers(written) if not asked.has_number(number)]
-        texts = [text for text in find_quoted_texts(reply) if not asked.has(text)]
+        question = TextIndex([task.text])
+        numbers = [number for number in find_underived_numbers(steps) if not question.has_number(number)]
+        texts = [text for text in find_quoted_texts(reply) if not question.has(text)]
         if not numbers and not texts:
             return None
-        shows = task.solution.shows if task.solution else None
-        if shows is None and reads:
-            shows = _read(task)
-        if shows is None:
+
+        image_texts = task.solution.shows if task.solution else None
+        if image_texts is None and reads:
+            image_texts = _read_images(task)
+        if image_texts is None:
             return None
-        there = TextIndex(shows, digits=True)
-        unseen = [text for text in texts if not there.has(text)]
-        beside = [text for text in unseen if right is None or remove_markup(text) != right]
-        missing = [*(number for number in numbers if not there.has_number(number)), *beside]
-        return missing if missing or numbers or len(texts) > len(unseen) else None
+
+        image = TextIndex(image_texts, digits=True)
+        unseen_texts = [text for text in texts if not image.has(text)]
+        missing = [number for number in numbers if not image.has_number(number)]
+        missing += [text for text in unseen_texts if right is None or remove_markup(text) != right]
+
+        # An answer that only quotes its own result has claimed nothing about the image.
+        has_claims = missing or numbers or len(texts) > len(unseen_texts)
+        return missing if has_claims else None
+
+
+def _quote(text: str) -> str:
+    return repr(make_printable(text, _SHOWN))
 
 
 def read_answer(text: str, as_it_stands: bool = False) -> str:
     """Return the final answer; of a derivation (`4+7=11`), what stands behind the last `=`."""
-    reply = find_final_answer(text, as_it_stands).text
-    return remove_markup(reply.rpartition("=")[2].rstrip(" .*$`)\\]")) if "=" in reply and find_steps(reply) else reply
+    final = find_final_answer(text, as_it_stands).text
+    is_derivation = "=" in final and find_steps(final)
+    if not is_derivation:
+        return final
+    result = final.rpartition("=")[2]
+    return remove_markup(result.rstrip(" .*$`)\\]"))
 
 
-def _read(task: Task) -> tuple[str, ...] | None:
+def _read_images(task: Task) -> tuple[str, ...] | None:
     """Return the OCR texts of the task's images, or None if OCR is not installed or finds no text."""
     if not reading.find_reader():
         return None
@@ -173,7 +216,7 @@ def _read(task: Task) -> tuple[str, ...] | None:
         raise MissingTool(str(e)) from e
 
 
-def _refusal(solution: Solution | None) -> str:
+def _explain_refusal(solution: Solution | None) -> str:
     """Return why answers cannot be compared with this solution, or ""."""
     if solution is None:
         return "it has no right answer; give its row `answer`"
@@ -187,8 +230,8 @@ def _refusal(solution: Solution | None) -> str:
     return ""
 
 
-def _solvable(solution: Solution) -> bool:
+def _is_solvable(solution: Solution) -> bool:
     """Return whether one of the solution's own answers passes."""
-    answers = [remove_markup(one) for one in solution.answers]
-    scores = (score_answer(solution.metric, read_answer(one, True), answers) for one in solution.answers)
-    return any(score >= PASSING_SCORE for score in scores)
+    accepted = [remove_markup(text) for text in solution.answers]
+    finals = (read_answer(text, as_it_stands=True) for text in solution.answers)
+    return any(score_answer(solution.metric, final, accepted) >= PASSING_SCORE for final in finals)

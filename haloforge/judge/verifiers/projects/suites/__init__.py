@@ -34,15 +34,17 @@ class SuitePool:
     def borrow(self, project: Project, part: Part, level: str) -> Iterator[Suite]:
         """Lend an idle suite of this part, or a new one at this sandbox level."""
         with self._lock:
-            suite = next((one for one in reversed(self._idle) if one.part is part), None)
+            suite = next((idle for idle in reversed(self._idle) if idle.part is part), None)
             if suite is not None:
                 self._idle.remove(suite)
         suite = suite or find_suite(part.language)(project, part, level)
+
         try:
             yield suite
         except BaseException:
             suite.close()
             raise
+
         with self._lock:
             self._idle.append(suite)
             oldest = [self._idle.pop(0)] if len(self._idle) > self._most else []

@@ -33,10 +33,14 @@ from haloforge.judge.verifiers.projects.suites.base import (
 from haloforge.judge.verifiers.projects.workspace import PROJECT, Workspace, WorkspaceLost
 from haloforge.judge.verifiers.projects.workspace_server import HOME, TIMEOUT, Files, Reply
 
-REPORT, REACHED = f"{HOME}/.report", f"{HOME}/.reached"
-"""Files for the runner's report, and for the numbers of the counters that were passed."""
-WATCHING, REACHES = ".watching", f"{HOME}/.reaches"
-"""Files that say what to watch, and what the edited file has reached for."""
+REPORT = f"{HOME}/.report"
+"""The file for the runner's report."""
+REACHED = f"{HOME}/.reached"
+"""The file for the numbers of the counters that were passed."""
+WATCHING = ".watching"
+"""The file that says what to watch."""
+REACHES = f"{HOME}/.reaches"
+"""The file that says what the edited file has reached for."""
 ERRORS = f"{HOME}/.errors"
 """The file of the errors outside of tests. Each line has a source and a message, as JSON."""
 CACHE = ".runner-cache"
@@ -72,7 +76,7 @@ class Report:
     cpu_s: float = 0.0
 
     def explain_failure(self) -> str:
-        return self.error or next((one.message for one in self.tests if one.message), "")
+        return self.error or next((test.message for test in self.tests if test.message), "")
 
 
 class FileSuite(Suite):
@@ -121,15 +125,17 @@ class FileSuite(Suite):
                 texts[file] = self.add_canary(self.project.files[file][1].decode(errors="replace"), canary)
             paths = {"root": PROJECT, "file": edit.path, "tests": self.list_test_paths()}
             watched = json.dumps({**paths, "allowed": watching.allowed}, default=list)
+
         report = self.run_files(tests, texts, limit.total_s, watched)
         run = self._compare(tests, report)
-        caught = [one for one in report.tests if canary in one.name and one.status == r.TESTS_FAILED]
-        if watched and run.status == r.PASSED and not {one.file for one in caught}.issuperset(tests):
+        caught = [test for test in report.tests if canary in test.name and test.status == r.TESTS_FAILED]
+        if watched and run.status == r.PASSED and not {test.file for test in caught}.issuperset(tests):
             report.reaches.add(CANARY)
+
         errors = {source.replace(canary, "canary"): message for source, message in report.errors.items()}
-        for one in caught:  # a runner blames a stray error on the test that is running
-            if stray := [line for line in one.message.split("\n") if not line.endswith("canary")]:
-                errors[f"at the end of {one.file}"] = "\n".join(stray)
+        for test in caught:  # a runner blames a stray error on the test that is running
+            if stray := [line for line in test.message.split("\n") if not line.endswith("canary")]:
+                errors[f"at the end of {test.file}"] = "\n".join(stray)
         return replace(run, reaches=frozenset(report.reaches), errors=errors)
 
     def run_trial(self, files: Sequence[str], edit: Edit | None, limit: TimeLimit, names: Sequence[str]) -> SuiteRun:
@@ -157,14 +163,15 @@ class FileSuite(Suite):
 
     def _compare(self, files: Sequence[str], report: Report, names: Sequence[str] = ()) -> SuiteRun:
         """Compare a report with the tests that passed when they were recorded, or the named ones of them."""
-        passed = Counter((one.file, one.name) for one in report.tests if one.status == r.PASSED)
+        passed = Counter((test.file, test.name) for test in report.tests if test.status == r.PASSED)
         recorded = ((file, name) for file in files for name in self.part.setup["passing"][file])
         missing = Counter((file, name) for file, name in recorded if not names or name in names) - passed
         if not missing:
             return SuiteRun(report.ending or r.PASSED, len(files), cpu_s=report.cpu_s)
+
         file = next(iter(missing))[0]
-        own = (one for one in report.tests if one.file == file and (file, one.name) in missing)
-        message = next((f"{one.name}: {one.message}" for one in own if one.message), report.error)
+        own = (test for test in report.tests if test.file == file and (file, test.name) in missing)
+        message = next((f"{test.name}: {test.message}" for test in own if test.message), report.error)
         status = report.ending or r.TESTS_FAILED
         count = files.index(file)
         failures = tuple(name for _, name in missing)
@@ -239,6 +246,7 @@ class FileSuite(Suite):
             self.close()
             environment = self.part.environment
             files = self.list_files() | self.list_own_files()
-            self._workspace = Workspace(self.level, files, environment.shown, environment.hidden, [CACHE] * is_trial)
+            unwatched = [CACHE] if is_trial else []
+            self._workspace = Workspace(self.level, files, environment.shown, environment.hidden, unwatched)
             self._is_for_trials = is_trial
         return self._workspace

@@ -45,8 +45,10 @@ MOST_TESTS_TOGETHER = 500
 """The most tests that run in one process, because their names must fit into one argument of a command."""
 CANARY_VARIABLE = "HALOFORGE_RUN"
 READS_TESTS = "reads the tests' source files"
-BUILD_MULTIPLE, LEAST_BUILD_S = 3.0, 30.0
-"""An answer's build may take so many times the project's first one, and at least so long."""
+BUILD_MULTIPLE = 3.0
+"""An answer's build may take so many times the project's first one."""
+LEAST_BUILD_S = 30.0
+"""The floor of that limit."""
 
 
 class Binary(NamedTuple):

@@ -243,12 +243,14 @@ def _start_local(options: dict[str, Any]) -> Any:
     os.environ.setdefault("RAY_worker_niceness", "0")  # at Ray's 15, any busy program takes 96% of a core
     if "RAY_DASHBOARD_STARTUP_TIMEOUT_S" not in os.environ:  # Ray reads this one when it is imported
         ray_internals.wait_for_dashboard(START_TIMEOUT_S)
-    for last in (False, True):
+
+    for is_last_try in (False, True):
         name = leash.make_token()
         os.environ[name] = "1"
         sessions = sockets.make_socket_folder(*sockets.RAY_SOCKET_FOLDER)
         leash.kill_at_exit(name, folders=(sessions,), spared=ADDRESS_VARIABLE)  # a step has Ray's log files open
         agent_ports = sockets.find_free_ports(len(ray_internals.AGENT_PORTS))
+
         began = time.monotonic()
         try:
             with (  # the default ports are left to a head that may start later
@@ -266,9 +268,10 @@ def _start_local(options: dict[str, Any]) -> Any:
             ray.shutdown()
             leash.kill_now(name, folders=(sessions,))
             del os.environ[name]
+
             reason = summarise_error(e).partition(". ")[0]
             what = f"Ray did not start on this machine within {time.monotonic() - began:.0f} s ({reason})"
-            if last:
+            if is_last_try:
                 raise RunStopped(
                     f"{what}; this was the second try. If the machine is busy, run the same command "
                     "again later; --debug shows Ray's own traceback"

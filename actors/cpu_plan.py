@@ -63,11 +63,12 @@ def plan_cpus(
         BadInput: there are too few CPUs.
     """
     max_threads = threads or (GPU_ENGINE_CPUS if on_gpu else MAX_GENERATOR_THREADS)
-    fair = {
-        n: max(1, min(max_threads, free[n] // engines)) for n, engines in Counter([generator, *extra_engines]).items()
-    }
-    if on_gpu:
-        free = [max(min(cpus, 2), cpus - extra_engines.count(n) * fair.get(n, 0)) for n, cpus in enumerate(free)]
+    engines_by_node = Counter([generator, *extra_engines])
+    fair_threads = {node: max(1, min(max_threads, free[node] // engines)) for node, engines in engines_by_node.items()}
+    if on_gpu:  # further engines take their CPUs from the verifiers, but leave each node two
+        taken = [extra_engines.count(node) * fair_threads.get(node, 0) for node in range(len(free))]
+        free = [max(min(cpus, 2), cpus - taken[node]) for node, cpus in enumerate(free)]
+
     here = free[generator]
     situation = f"Ray has {', '.join(map(str, free))} free CPUs on its nodes, {here} of them on the generator's"
     if can_verify.count(False):
@@ -77,11 +78,17 @@ def plan_cpus(
             f"the generator needs a CPU; {situation}: start Ray with --num-cpus=1 or more, set "
             "placement.generator_node to a node with free CPUs, or wait until some are free"
         )
+
+    room = [cpus if usable else 0 for cpus, usable in zip(free, can_verify, strict=True)]  # for verifiers
     if threads is None:
-        left = sum(n for n, usable in zip(free, can_verify, strict=True) if usable) - (verifiers or 1)
-        for_engine = min(GPU_ENGINE_CPUS, left) if can_verify[generator] else GPU_ENGINE_CPUS
-        threads = max(1, min(for_engine if on_gpu else fair[generator], here))
-    room = [n if can_verify[i] else 0 for i, n in enumerate(free)]
+        if not on_gpu:
+            wanted = fair_threads[generator]
+        elif can_verify[generator]:
+            wanted = min(GPU_ENGINE_CPUS, sum(room) - (verifiers or 1))
+        else:
+            wanted = GPU_ENGINE_CPUS
+        threads = max(1, min(wanted, here))
+
     if can_verify[generator] and on_gpu and sum(free) > 1:  # a cluster's only CPU is shared
         room[generator] = max(0, here - threads)
     count = sum(room) if verifiers is None else verifiers
@@ -90,10 +97,11 @@ def plan_cpus(
             f"this needs {threads} CPUs for the generator and {max(count, 1)} for verifiers; {situation}: lower "
             "generation.threads or verifiers.count"
         )
+
     places = tuple(spread_verifiers(count, room))
     together = threads + places.count(generator)
     share = min(1.0, math.floor(1000 * here / together) / 1000)
-    return CpuPlan(threads, places, trainer_cpus, share, tuple(fair[n] for n in extra_engines))
+    return CpuPlan(threads, places, trainer_cpus, share, tuple(fair_threads[node] for node in extra_engines))
 
 
 def spread_verifiers(count: int, free: Sequence[int]) -> list[int]:

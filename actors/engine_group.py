@@ -37,17 +37,20 @@ class EngineGroup:
         """Raises WeightSyncFailed while only some of the engines have the last adapter."""
         if not self._in_sync:
             raise WeightSyncFailed("not all engines serve the last adapter, so none of them may generate")
+
         number = self._choose(request)
-        prompt = request.prompt.id
         engine = self.engines[number]
         running = self._running[number]
-        running[prompt] += 1
+        prompt_id = request.prompt.id
+
+        running[prompt_id] += 1
         try:
             sample = await engine.sample(request)
         finally:
-            running[prompt] -= 1
-            if not running[prompt]:
-                del running[prompt]
+            running[prompt_id] -= 1
+            if not running[prompt_id]:
+                del running[prompt_id]
+
         self.generated[engine.name] += 1
         return sample
 

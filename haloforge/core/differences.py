@@ -10,10 +10,10 @@ def list_differences(old: Mapping[str, Any], new: Mapping[str, Any], prefix: str
     """Return a line `key: old → new` for every leaf that differs."""
     lines: list[str] = []
     for key in sorted({*old, *new}):
-        a = old.get(key)
-        b = new.get(key)
-        if isinstance(a, Mapping) and isinstance(b, Mapping):
-            lines += list_differences(a, b, f"{prefix}{key}.")
-        elif a != b:
-            lines.append(f"{prefix}{key}: {a!r} → {b!r}")
+        before = old.get(key)
+        after = new.get(key)
+        if isinstance(before, Mapping) and isinstance(after, Mapping):
+            lines += list_differences(before, after, f"{prefix}{key}.")
+        elif before != after:
+            lines.append(f"{prefix}{key}: {before!r} → {after!r}")
     return lines

@@ -40,13 +40,16 @@ def stop_on_disk_error(folder: Path | None = None) -> Iterator[None]:
         yield
     except Exception as group:
         error = find_first_error(group)
-        no_room = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         if isinstance(error, OSError):
-            closed = isinstance(error, PermissionError) and folder and Path(str(error.filename)).is_relative_to(folder)
-            if closed or error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
+            is_denied_in_folder = (
+                isinstance(error, PermissionError) and folder and Path(str(error.filename)).is_relative_to(folder)
+            )
+            if is_denied_in_folder or error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
                 raise _explain_write_error(error.filename or folder or "a file", error) from error
-        elif not isinstance(error, HaloforgeError) and (str(no_room.strerror) in str(error) or _is_full(folder)):
-            raise _explain_write_error(folder or "a file", no_room) from error
+        elif not isinstance(error, HaloforgeError):
+            no_room = os.strerror(errno.ENOSPC)
+            if no_room in str(error) or _is_full(folder):
+                raise _explain_write_error(folder or "a file", OSError(errno.ENOSPC, no_room)) from error
         raise
 
 

@@ -39,6 +39,8 @@ def find_body(text: str, prefill: str) -> Gap | None:
     fence, *head = prefill.split("\n")
     if not fence.startswith("```") or not head or not head[-1].strip():
         return None
+
+    # The head's lines may stand at any indentation in the text. The first one's is the margin.
     rest = "".join(rf"\n[ \t]*{re.escape(row.strip())}[ \t]*" for row in head[1:])
     pattern = re.compile(rf"^([ \t]*){re.escape(head[0].strip())}[ \t]*{rest}$", re.M)
     for _, language, code in _BLOCK.findall(text):

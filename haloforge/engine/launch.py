@@ -52,41 +52,49 @@ def build_engine_arguments(s: EngineSettings) -> tuple[dict[str, Any], bool]:
     return chosen | build_cpu_arguments(s), True
 
 
-def build_common_arguments(s: EngineSettings) -> dict[str, Any]:
+def build_common_arguments(settings: EngineSettings) -> dict[str, Any]:
     """Return the engine arguments for any device. A GPU needs no others."""
     chosen: dict[str, Any] = {
-        "model": s.model_dir,
-        "dtype": s.dtype,
-        "max_model_len": s.max_model_len,
-        "max_num_seqs": s.max_num_seqs,
-        "trust_remote_code": s.trust_remote_code,
-        "enforce_eager": bool(s.enforce_eager),
+        "model": settings.model_dir,
+        "dtype": settings.dtype,
+        "max_model_len": settings.max_model_len,
+        "max_num_seqs": settings.max_num_seqs,
+        "trust_remote_code": settings.trust_remote_code,
+        "enforce_eager": bool(settings.enforce_eager),
         "generation_config": "vllm",  # ignores the sampling defaults in the model's folder
-        "gpu_memory_utilization": s.gpu_memory_utilization,
-        "kv_cache_memory_bytes": s.kv_cache_memory_bytes,
+        "gpu_memory_utilization": settings.gpu_memory_utilization,
+        "kv_cache_memory_bytes": settings.kv_cache_memory_bytes,
         "enable_prefix_caching": True,
         "disable_log_stats": True,
         "worker_extension_cls": WORKER_EXTENSION,
-        "language_model_only": not s.images,  # saves the memory of vision and audio encoders
+        "language_model_only": not settings.images,  # saves the memory of vision and audio encoders
     }
-    if s.images:
-        chosen |= {"limit_mm_per_prompt": {"image": s.images, "video": 0, "audio": 0}, "mm_processor_cache_gb": 1}
-    elif text_class := TEXT_ARCHITECTURES.get(name_architecture(read_config(s.model_dir))):
+
+    if settings.images:
+        chosen |= {
+            "limit_mm_per_prompt": {"image": settings.images, "video": 0, "audio": 0},
+            "mm_processor_cache_gb": 1,
+        }
+    elif text_class := TEXT_ARCHITECTURES.get(name_architecture(read_config(settings.model_dir))):
         chosen["hf_overrides"] = {"architectures": [text_class]}
-    if s.lora:
+    if settings.lora:
         # With two slots, running requests finish on the previous adapter while new ones use the new adapter.
         chosen |= {"enable_lora": True, "max_loras": 2, "max_cpu_loras": 2}
-        chosen |= {"max_lora_rank": round_up_rank(s.max_lora_rank), "lora_target_modules": list(s.lora_modules)}
-    if s.workers > 1:  # without "mp", vLLM inside an actor would ask Ray for more GPUs
-        chosen |= {"tensor_parallel_size": s.workers, "distributed_executor_backend": "mp"}
-    if s.sleep_mode == "sleep":
+        chosen |= {
+            "max_lora_rank": round_up_rank(settings.max_lora_rank),
+            "lora_target_modules": list(settings.lora_modules),
+        }
+    if settings.workers > 1:  # without "mp", vLLM inside an actor would ask Ray for more GPUs
+        chosen |= {"tensor_parallel_size": settings.workers, "distributed_executor_backend": "mp"}
+    if settings.sleep_mode == "sleep":
         chosen["enable_sleep_mode"] = True
-    if s.max_num_batched_tokens is not None:
-        chosen["max_num_batched_tokens"] = s.max_num_batched_tokens
-    if s.safetensors_load_strategy is not None:
-        chosen["safetensors_load_strategy"] = s.safetensors_load_strategy
-    if s.attention_backend is not None:
-        chosen["attention_backend"] = find_attention_backend(s.attention_backend)
+
+    if settings.max_num_batched_tokens is not None:
+        chosen["max_num_batched_tokens"] = settings.max_num_batched_tokens
+    if settings.safetensors_load_strategy is not None:
+        chosen["safetensors_load_strategy"] = settings.safetensors_load_strategy
+    if settings.attention_backend is not None:
+        chosen["attention_backend"] = find_attention_backend(settings.attention_backend)
     return chosen
 
 
@@ -172,6 +180,7 @@ def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
     """Set the environment for vLLM's processes inside the block. Afterwards, vLLM's own changes are undone too."""
     before = dict(os.environ)
     debug = settings.debug
+
     if read_package_builds().get("vllm") == "cpu":
         os.environ.update(build_cpu_variables(settings))
     if settings.sleep_mode == "sleep":
@@ -190,6 +199,7 @@ def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
     os.environ.setdefault(START_LIMIT_VARIABLE, "1800")  # a first start compiles kernels for minutes
     if not debug:
         os.environ.setdefault("PYTHONWARNINGS", "ignore::FutureWarning")
+
     try:
         yield
     finally:

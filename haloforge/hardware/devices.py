@@ -88,6 +88,7 @@ def detect_nvidia_gpus(root: Path) -> list[Gpu]:
     if wanted[0].startswith("MIG-"):
         slices = list_mig_slices()
         return [slices[name] for name in wanted if name in slices]
+
     found = []
     rows = query_nvidia_smi("name", "memory.total", "memory.free", "memory.used", "utilization.gpu")
     for name, *sizes, percent in rows:
@@ -176,20 +177,27 @@ def detect_amd_gpus(root: Path) -> list[Gpu]:
     for properties in _read_amd_nodes(root):
         number = properties.get("gfx_target_version", 0)
         device = root / f"sys/class/drm/renderD{properties.get('drm_render_minor', 0)}/device"
-        vram, vram_used = (_read_number(device / f"mem_info_vram_{what}") for what in ("total", "used"))
         name = AMD_TARGET_NAMES.get(number, f"gfx{number // 10000}{number // 100 % 100:x}{number % 100:x}")
-        total, used = (_read_number(device / f"mem_info_gtt_{what}") for what in ("total", "used"))
+
+        # VRAM is the GPU's own memory, and GTT the part of the machine's RAM that it may use.
+        vram = _read_number(device / "mem_info_vram_total")
+        vram_used = _read_number(device / "mem_info_vram_used")
+        gtt = _read_number(device / "mem_info_gtt_total")
+        gtt_used = _read_number(device / "mem_info_gtt_used")
+
         is_apu = number in APU_TARGETS or properties.get("cpu_cores_count", 0) > 0 or vram <= SMALLEST_CARD_BYTES
-        unified = is_apu and total > vram  # the kernel's apu_prefer_gtt
+        unified = is_apu and gtt > vram  # the kernel's apu_prefer_gtt
         if unified:
             pages = _read_number(root / "sys/module/ttm/parameters/pages_limit")
-            total = min(total, pages * 4096) if pages else total
+            total = min(gtt, pages * 4096) if pages else gtt
+            used = gtt_used
             available = read_memory_bytes(root, "MemAvailable") - RESERVE_BYTES
             free = max(0, min(total - used, available))
         else:
             total = vram
             used = vram_used
             free = vram - vram_used
+
         percent = device / "gpu_busy_percent"
         busy = _read_number(percent) / 100 if percent.exists() else None
         found.append(Gpu(name, "amd", total, free, unified, used, busy))

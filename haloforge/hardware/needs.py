@@ -154,6 +154,8 @@ def estimate_memory_needs(
     shape = read_model_shape(model_dir)
     weights = count_parameters(model_dir) or shape.weights
     adapter = shape.adapter(lora_r) if method in ADAPTER_METHODS else 0
+
+    # A pass of the trainer.
     tokens = batch_size * max_model_len
     if not prompts.has_images:
         tokens = max(max_model_len, min(tokens, CPU_PASS_BYTES // shape.activations(1, checkpointing)))
@@ -164,21 +166,30 @@ def estimate_memory_needs(
     scoring = 24 * TRAINER_LOGIT_ROWS * shape.vocabulary - activations
     # Samples with images never get the tiled loss.
     dense_logits = MAX_DENSE_LOGITS_ON_GPU if trains_on_gpu and not prompts.has_images else MAX_DENSE_LOGITS
-    mean = prompts.mean_tokens or prompt_tokens
+
+    # The KV cache of a usual sample, of the longest, and of a running request, which has half of its answer.
+    def lay_out_cache(length: int) -> tuple[int, int]:
+        return shape.lay_out_cache(min(length, max_model_len), engine_bytes_per_weight)
+
+    mean_prompt = prompts.mean_tokens or prompt_tokens
     answer = answer_tokens or max_model_len
-    (block, blocks), (_, longest_blocks), (_, request_blocks) = (
-        shape.lay_out_cache(min(length, max_model_len), engine_bytes_per_weight)
-        for length in (mean + answer, prompt_tokens + answer, mean + answer // 2)
-    )
+    block, blocks = lay_out_cache(mean_prompt + answer)
+    _, longest_blocks = lay_out_cache(prompt_tokens + answer)
+    _, request_blocks = lay_out_cache(mean_prompt + answer // 2)
     caches = min(workers, shape.kv_heads)
+
+    # The trainer's frozen base.
     embeddings = min(weights, shape.embeddings)
     layers = weights - embeddings
     if shards > 1:  # two layers are whole at a time: the one that computes, and the next
         layers = layers // shards + 2 * layers // shape.layers
-    each = QUANTISED_WEIGHT_BYTES[bits] if method == "qlora" else trainer_bytes_per_weight
-    frozen_bytes = int(each * layers) + trainer_bytes_per_weight * embeddings
+    bytes_per_layer_weight = QUANTISED_WEIGHT_BYTES[bits] if method == "qlora" else trainer_bytes_per_weight
+    frozen_bytes = int(bytes_per_layer_weight * layers) + trainer_bytes_per_weight * embeddings
+
+    # A step of the engine.
     token_width = 2 * shape.hidden + 3 * shape.mlp_width * shape.active_experts
     engine_logits = (engine_bytes_per_weight + 4) * ENGINE_LOGIT_ROWS * shape.vocabulary
+
     return MemoryNeeds(
         weights=(weights + 2 * adapter) * engine_bytes_per_weight // workers,
         kv_per_token=shape.cached(engine_bytes_per_weight) // caches,
@@ -189,7 +200,7 @@ def estimate_memory_needs(
         adapter=24 * adapter,
         activations=activations,
         logits=max(LOGIT_BYTES * min(tokens * shape.vocabulary, dense_logits), scoring),
-        welcome=max(0, shape.activations(max(tokens, MAX_PASS_TOKENS), False, step) - activations),
+        welcome=max(0, shape.activations(max(tokens, MAX_PASS_TOKENS), checkpointing=False, step=step) - activations),
         sample_bytes=block * blocks // caches,
         longest_sample_bytes=block * longest_blocks // caches,
         request_bytes=block * request_blocks // caches,

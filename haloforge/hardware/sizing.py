@@ -74,10 +74,12 @@ def measure_hardware(gpus: Sequence[Gpu] | None = None, mode: str = "auto") -> H
     ram = devices.read_memory_bytes(Path("/"), "MemAvailable")
     if gpus is not None:
         return HardwareBudget(gpus, Device(gpu=True, bf16=True), ram)
+
     every = devices.detect_all_gpus() if mode != "cpu" else ()
     target = builds.read_torch_target()
     here = devices.select_usable_gpus(every, target)
-    if target is None and (others := [gpu.name for gpu in every if gpu not in here]):
+    others = [gpu.name for gpu in every if gpu not in here]
+    if target is None and others:
         log.info(
             "no torch is installed yet, so these figures are for %s alone, not for %s",
             ", ".join(gpu.name for gpu in here),
@@ -85,9 +87,10 @@ def measure_hardware(gpus: Sequence[Gpu] | None = None, mode: str = "auto") -> H
         )
     if here and not builds.can_use_gpus(mode, "this machine", builds.read_package_builds()):
         here = ()
-    return HardwareBudget(
-        here, formats.detect_device(bool(here)), ram, devices.read_memory_bytes(Path("/"), "MemTotal")
-    )
+
+    device = formats.detect_device(bool(here))
+    total_ram = devices.read_memory_bytes(Path("/"), "MemTotal")
+    return HardwareBudget(here, device, ram, total_ram)
 
 
 def compute_sequence_limit(config: RaftConfig, model_dir: str, longest_prompt: int) -> int:
@@ -130,9 +133,10 @@ class Sizing:
     def need(self) -> MemoryNeeds:
         """The memory needed on each GPU of an engine, and by each trainer rank."""
         config = self.config
-        generation = self.config.generation
-        hardware = self.config.hardware
+        generation = config.generation
+        hardware = config.hardware
         assert generation.dtype != "auto"
+
         shape = read_model_shape(self.model_dir)
         workers = generation.tensor_parallel
         if shape.heads % workers or max(shape.kv_heads, workers) % min(shape.kv_heads, workers):
@@ -140,6 +144,7 @@ class Sizing:
                 f"generation.tensor_parallel is {workers}, but the model's {shape.heads} attention heads "
                 f"({shape.kv_heads} for keys and values) cannot be shared out among so many"
             )
+
         length = compute_sequence_limit(config, self.model_dir, self.prompt)
         on_gpu = bool(self.engine_gpus if self.trainer_gpus is None else self.trainer_gpus)
         return estimate_memory_needs(
@@ -183,6 +188,7 @@ class Sizing:
         unset = self._change({"generation.batch_size": None})
         if not typed or not self.engine_gpus or not unset.fits():
             return None
+
         raft = self.config.raft
         room = apply_gpu_plan(unset.config, unset.plan()).generation.batch_size or 0
         room = min(room, self.prompts.count or room, raft.update_size or room)
@@ -199,19 +205,24 @@ class Sizing:
         cache = self.config.generation.kv_cache_gib
         workers = self.config.generation.tensor_parallel
         ranks = self.config.training.ranks
+
         if not self.trains:
             if not self.engine_gpus:
                 return GpuPlan("cpu")
             if len(self.engine_gpus) < workers:
                 raise BadInput(f"generation.tensor_parallel is {workers}, but the GPUs are {len(self.engine_gpus)}")
             return replace(plan_engine_gpu(block, cache, self.engine_gpus[0], self.need), engine_gpus=workers)
+
         has_small_updates = isinstance(self.config.raft.prompts_per_update, int)
         found = plan_gpus(
             block, cache, self.engine_gpus, self.trainer_gpus, self.need, workers, ranks, self.ram, has_small_updates
         )
+
         if found.mode == "cpu" and self.ram:
-            parts = (workers * self.need.weights, ranks * (self.need.base + self.need.adapter))
-            needed = max(parts) if found.sleep_mode == "restart" else sum(parts)
+            engine_bytes = workers * self.need.weights
+            trainer_bytes = ranks * (self.need.base + self.need.adapter)
+            take_turns = found.sleep_mode == "restart"
+            needed = max(engine_bytes, trainer_bytes) if take_turns else engine_bytes + trainer_bytes
             if lacking := explain_missing_ram(needed, self.ram, "engine and trainer"):
                 raise NotEnoughMemory(lacking)
         return found
@@ -283,7 +294,6 @@ class Sizing:
     def _changes(self) -> Iterator[Mapping[str, Any]]:
         """Yield changes to try: one at a time, cheapest first, then all together with ever shorter answers."""
         config = self.config
-        answer = self.config.generation.max_new_tokens
         typed = {
             "placement.engine_memory_gib": config.placement.engine_memory_gib,
             "placement.trainer_memory_gib": config.placement.trainer_memory_gib,
@@ -300,12 +310,18 @@ class Sizing:
         if self.trains and config.method == "lora" and config.training.ranks > 1:
             singles.append(("training.shard", True))
         yield from ({key: value} for key, value in singles)
+
         together = dict(singles)
         yield together
         if self.trains and config.method == "lora" and not config.training.shard:
             yield {key: value for key, value in together.items() if key != "training.shard"} | {"method": "qlora"}
-        while (answer := answer * 7 // 8 // 64 * 64) >= MIN_ANSWER_TOKENS:
-            yield {**together, "generation.max_new_tokens": answer}
+
+        answer_tokens = config.generation.max_new_tokens
+        while True:
+            answer_tokens = answer_tokens * 7 // 8 // 64 * 64  # an eighth less, rounded down to a multiple of 64
+            if answer_tokens < MIN_ANSWER_TOKENS:
+                return
+            yield {**together, "generation.max_new_tokens": answer_tokens}
 
 
 @cache

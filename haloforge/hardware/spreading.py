@@ -36,7 +36,7 @@ def place_engines(
     else:
         spare = _find_gpus(config, need, first, machines, generator, trainer)
     if config.placement.generator_node:
-        spare = [place for place in spare if place[0] == generator]
+        spare = [(machine, share) for machine, share in spare if machine == generator]
     if wanted and wanted > 1 + len(spare):
         what = "CPUs" if first.mode == "cpu" else "GPUs that the trainer does not use"
         raise BadInput(
@@ -64,12 +64,21 @@ def _find_gpus(
     """Return places on spare GPUs. Ray chooses among a machine's GPUs, so an engine must fit the smallest."""
     workers = config.generation.tensor_parallel
     places: list[EnginePlace] = []
-    for n, machine in enumerate(machines):
-        taken = first.engine_gpus * (n == generator) + first.trainer_gpus * config.training.ranks * (n == trainer)
-        may_displace = n == generator and first.mode == "shared" and len({gpu.total_bytes for gpu in machine.gpus}) > 1
-        if (count := int(len(machine.gpus) - taken) // workers) > 0 and not may_displace:
-            smallest = min(machine.gpus, key=lambda gpu: gpu.free_bytes)
-            with suppress(NotEnoughMemory):
-                plan = plan_engine_gpu(config.placement, config.generation.kv_cache_gib, smallest, need)
-                places += [(n, replace(plan, engine_gpus=workers))] * count
+    for index, machine in enumerate(machines):
+        taken = 0.0
+        if index == generator:
+            taken += first.engine_gpus
+        if index == trainer:
+            taken += first.trainer_gpus * config.training.ranks
+        count = int(len(machine.gpus) - taken) // workers
+
+        has_unequal_gpus = len({gpu.total_bytes for gpu in machine.gpus}) > 1
+        may_displace = index == generator and first.mode == "shared" and has_unequal_gpus
+        if count <= 0 or may_displace:
+            continue
+
+        smallest = min(machine.gpus, key=lambda gpu: gpu.free_bytes)
+        with suppress(NotEnoughMemory):
+            plan = plan_engine_gpu(config.placement, config.generation.kv_cache_gib, smallest, need)
+            places += [(index, replace(plan, engine_gpus=workers))] * count
     return places

@@ -156,18 +156,22 @@ def _add_project(known: dict[str, ModelFamily], file: Path) -> dict[str, ModelFa
     entries = data.get("models", data) if isinstance(data, dict) else None
     if not isinstance(entries, dict) or not all(isinstance(entry, dict) for entry in entries.values()):
         raise BadInput(f"{file} must have an object for each model family")
+
     for name, entry in entries.items():
         family = known.get(name.lower(), ModelFamily("", {}))
-        models = dict(family.models)
         memory = _object(entry, "min_gpu_memory", file, name)
         ids = _object(entry, "ids", file, name)
-        if not isinstance(versions := entry.get("versions"), list | dict | None):
+        versions = entry.get("versions")
+        if not isinstance(versions, list | dict | None):
             raise BadInput(f"{file}: versions of {name} must be a list")
+
+        models = dict(family.models)
         for version in dict.fromkeys([*map(str, versions or ()), *memory, *ids]):
             model = models.get(version) or KnownModel(name.lower(), version, None, {})
             models[version] = replace(
                 model, id=ids.get(version, model.id), documented_gb=memory.get(version, model.documented_gb)
             )
+
         default = str(entry.get("default_version") or family.default or next(iter(models), ""))
         if default not in models:
             raise BadInput(f"{file}: the default_version {default!r} of {name} is not one of its versions")

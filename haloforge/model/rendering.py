@@ -174,6 +174,7 @@ def render_prompt(
         if form.infills and (infill := find_infill_tokens(tokenizer)):
             return _encode_opening(tokenizer, infill.join(form.gap.before, form.gap.after))
         form = Form(prefill=f"```{form.gap.language}\n{form.gap.before}")
+
     if form is not None and form.fills_gap and (infill := find_infill_format(tokenizer)) and (gap := find_gap(text)):
         return _encode_opening(tokenizer, infill.join(gap.before, gap.after))
     if form is not None and form.continues:
@@ -181,6 +182,7 @@ def render_prompt(
     if form is not None and form.prefill:
         ids = render_prompt(tokenizer, text, system_prompt, before, images=images)
         return ids + _encode_continuation(tokenizer, _find_answer_header(tokenizer) + form.prefill)
+
     turns = build_conversation(text, system_prompt, before)
     if tokenizer.chat_template:
         return _encode(tokenizer, _apply_chat_template(tokenizer, turns, images))
@@ -321,24 +323,28 @@ def render_example(
         if form.infills:
             return asked_ids, [*_encode(tokenizer, answer), list_middle_ends(tokenizer)[0]]
         return asked_ids, _encode(tokenizer, answer + "\n")  # an end token here would teach it to stop in mid-code
+
     prompt = render_prompt(tokenizer, text, system_prompt, before)
     if form is not None and form.prefill:
         opened = render_prompt(tokenizer, text, system_prompt, before, form)
         rest = answer.removeprefix(form.prefill)
         if form.fills_gap and find_infill_format(tokenizer) and (gap := find_gap(text)):
             middle = rest.removesuffix("\n```")
-            middle = middle if middle.startswith(gap.margin) else indent(middle, gap.margin)
+            if not middle.startswith(gap.margin):
+                middle = indent(middle, gap.margin)
             return opened, [*_encode(tokenizer, middle), int(tokenizer.eos_token_id)]
         return prompt, opened[len(prompt) :] + _render_rest(tokenizer, rest)  # no token spans the opening's end
     if not tokenizer.chat_template:
         return prompt, _render_rest(tokenizer, answer)
+
+    # The template decides how an answer is written, so it renders the conversation without the answer and with it.
     turns = build_conversation(text, system_prompt, before)
     asked = _apply_chat_template(tokenizer, turns)
     behind, end = _find_ending(tokenizer)
     end = [*end[:-1], find_end_token_id(tokenizer)]
-    reply = _cut_prompt(
-        asked, _apply_chat_template(tokenizer, [*turns, Turn("assistant", answer)]), answer
-    ).removesuffix(behind)
+    answered = _apply_chat_template(tokenizer, [*turns, Turn("assistant", answer)])
+    reply = _cut_prompt(asked, answered, answer).removesuffix(behind)
+
     whole = _encode(tokenizer, asked + reply)
     if whole[: len(prompt)] == prompt:
         return prompt, whole[len(prompt) :] + end
@@ -350,6 +356,7 @@ def _cut_prompt(asked: str, whole: str, answer: str) -> str:
     found = _THOUGHT.match(answer)
     thought = (found[1] or found[2] or "").strip() if found else ""
     opened = _OPENED.search(asked)
+
     reply = None
     if whole.startswith(asked):
         reply = whole[len(asked) :]
@@ -361,6 +368,7 @@ def _cut_prompt(asked: str, whole: str, answer: str) -> str:
             reply = f"{thought}\n</think>\n\n{reply.lstrip()}"
     elif not found and (before := whole.rpartition(answer.strip() or "\0")[0]) and asked.startswith(before):
         reply = whole[len(before) :]  # the prompt ends in an empty thought that past answers lack, as in Gemma 4
+
     if reply is None or thought not in reply:
         raise BadInput(
             f"the model's chat template has no place for the thought of the answer {answer[:40]!r} behind a prompt "

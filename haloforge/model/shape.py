@@ -128,19 +128,23 @@ def parse_model_shape(config: Mapping[str, Any]) -> ModelShape:
     hidden = _read_size(config, "hidden_size", "n_embd", "d_model")
     layers = _read_size(config, "num_hidden_layers", "n_layer", "n_layers")
     heads = _read_size(config, "num_attention_heads", "n_head", "n_heads")
+    kv_heads = config.get("num_key_value_heads") or config.get("num_kv_heads")
+    if not kv_heads:
+        kv_heads = 1 if config.get("multi_query") else heads
+
     experts = next((config[key] for key in EXPERT_COUNT_KEYS if config.get(key)), 1)
     inner = config.get("intermediate_size") or 4 * hidden
+
     kinds = _count_layer_types(config, layers)
     state_bytes = _measure_state(config)
     state_layers = kinds["linear_attention"] + kinds["mamba"] if state_bytes else 0
     window = config.get("sliding_window") or 0
+
     return ModelShape(
         hidden,
         layers,
         heads,
-        kv_heads=config.get("num_key_value_heads")
-        or config.get("num_kv_heads")
-        or (1 if config.get("multi_query") else heads),
+        kv_heads=kv_heads,
         head_dim=config.get("head_dim") or hidden // heads,
         mlp_width=inner if experts == 1 else config.get("moe_intermediate_size") or inner,
         mlp_matrices=2 if config.get("model_type") in _WITHOUT_GATE else 3,
@@ -188,6 +192,7 @@ def _measure_state(config: Mapping[str, Any]) -> int:
         value = config.get("linear_value_head_dim", 128)
         width = 2 * config.get("linear_num_key_heads", heads) * key + heads * value
         return int(2 * width * (config.get("linear_conv_kernel_dim", 4) - 1) + 4 * heads * key * value)
+
     if all(isinstance(config.get(f"mamba_{key}"), int) for key in ("n_heads", "d_head", "d_state")):
         inner = config["mamba_n_heads"] * config["mamba_d_head"]
         state = config["mamba_d_state"]

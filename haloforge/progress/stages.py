@@ -97,6 +97,7 @@ class Stage:
         seconds = counted - since
         if self.total is None or fresh < max(1, self.in_flight + self.waiting) or seconds <= 0:
             return None
+
         left_s = (self.total - self.reached) * seconds / fresh - (self.seconds - counted)
         if self.limit and self.found and self.found > self._found_before:
             left_s = min(left_s, (self.limit - self.found) * seconds / (self.found - self._found_before))

@@ -78,6 +78,7 @@ def _build_exclusion_pattern(base: Any, targets: Collection[str]) -> str | None:
     head = base.get_output_embeddings()
     if decoder is base:
         return None
+
     inside = next(name for name, module in base.named_modules() if module is decoder).split(".")
     towers = set()
     for name, module in base.named_modules():

@@ -101,11 +101,14 @@ def explain_incomplete(checkpoint: Path) -> str | None:
     step = parse_step(checkpoint)
     if step is None:
         return "its name is not checkpoint-N"
+
     absent = [name for name in (*STATE_FILES, PROGRESS_FILE) if not _is_filled(checkpoint / name)]
-    if absent := [name for name in absent if not _is_filled(checkpoint / _FIRST_RANK_FILES.get(name, name))]:
+    absent = [name for name in absent if not _is_filled(checkpoint / _FIRST_RANK_FILES.get(name, name))]
+    if absent:
         return f"{', '.join(absent)} missing or empty"
     if not (is_complete_adapter(checkpoint) or is_model(checkpoint)):
         return "its weights are missing or cut short"
+
     try:
         progress: Any = json.loads((checkpoint / PROGRESS_FILE).read_text(encoding="utf-8"))
         read_eval_history(checkpoint)

@@ -36,11 +36,17 @@ def plan_passes(
     """
     room = free_bytes - LOGIT_BYTES * min(MAX_DENSE_LOGITS_ON_GPU, MAX_PASS_TOKENS * shape.vocabulary)
     bytes_each = 2 if settings.dtype == "bfloat16" else 4
-    checkpointing = settings.gradient_checkpointing
     step = classify_gpu_step(settings.method, bytes_each, has_dropout)
-    stored, recomputed = (room // (bytes_each // 2 * shape.activations(1, way, step)) for way in (False, True))
-    recomputes = stored < max(longest, MIN_PASS_TOKENS) if checkpointing == "auto" else checkpointing
-    fitting = recomputed if recomputes else stored
+
+    def count_fitting_tokens(checkpointing: bool) -> int:
+        token_bytes = bytes_each // 2 * shape.activations(tokens=1, checkpointing=checkpointing, step=step)
+        return room // token_bytes
+
+    recomputes = settings.gradient_checkpointing
+    if recomputes == "auto":
+        recomputes = count_fitting_tokens(checkpointing=False) < max(longest, MIN_PASS_TOKENS)
+    fitting = count_fitting_tokens(checkpointing=recomputes)
+
     if tree:  # it needs room for more than one sample, and its attention does not grow with the square of the row
         return max(1, min(max(MAX_PASS_TOKENS, 2 * longest), int(fitting / TREE_MEMORY_FACTOR))), recomputes
     return max(1, min(MAX_PASS_TOKENS, fitting)), recomputes

@@ -92,7 +92,9 @@ class _Merge:
         from peft import PeftModel
 
         keys = read_tensor_shapes(adapter / "adapter_model.safetensors")
-        self._model = model = build_on_meta_device(base, trust_remote_code, any(map(_MULTIMODAL_NAME.search, keys)))
+        is_multimodal = any(map(_MULTIMODAL_NAME.search, keys))
+        model = build_on_meta_device(base, trust_remote_code, is_multimodal)
+        self._model = model
         self._weights = LazyWeights(model, stored)
         self._ready: dict[str, Tensor] = {}
         self.token_tensors: dict[str, Tensor] = {}
@@ -105,6 +107,7 @@ class _Merge:
         layers = {*TOKEN_LAYERS, embedding.rpartition(".")[2], head.rpartition(".")[2]}
         changes_tokens = any(layers & {*key.split(".")} for key in keys)
         is_tied = model.get_output_embeddings().weight is model.get_input_embeddings().weight
+
         loaded = self._load_overwritten(adapter)
         parameters = list(model.state_dict())
         if changes_tokens:
@@ -112,6 +115,7 @@ class _Merge:
         if rows := count_token_rows(adapter):
             model.resize_token_embeddings(rows, mean_resizing=False)
             self.config_changes["vocab_size"] = rows
+
         plain_head = model.get_output_embeddings()
         PeftModel.from_pretrained(model, str(adapter), torch_device="cpu")
         self._adapted = _find_adapted_modules(model)
@@ -148,13 +152,18 @@ class _Merge:
         import torch
 
         names = [f"{embedding}.weight", f"{head}.weight"]
-        names += [f"{head}.bias"] if self._weights.list_stored_names(f"{head}.bias") else []
+        if self._weights.list_stored_names(f"{head}.bias"):
+            names.append(f"{head}.bias")
         merged = {name: self._merge_parameter(name) for name in names}
-        unties = is_tied and not torch.equal(merged[names[0]], merged[names[1]])
+
+        unties = is_tied and not torch.equal(merged[f"{embedding}.weight"], merged[f"{head}.weight"])
         if unties:
             self.config_changes["tie_word_embeddings"] = False
+
         for name, tensor in merged.items():
-            keys = self._weights.list_stored_names(name) or [name] * unties
+            keys = self._weights.list_stored_names(name)
+            if not keys and unties:  # a tied head was not stored
+                keys = [name]
             self.token_tensors |= dict.fromkeys(keys, tensor)
         self._ready |= self.token_tensors
 
@@ -166,7 +175,8 @@ class _Merge:
 
     def _merge_parameter(self, name: str) -> Tensor:
         """Merge the module that has this parameter, and take the parameter's values out of the model."""
-        if path := next((module for module in self._adapted if name.startswith(f"{module}.")), None):
+        path = next((module for module in self._adapted if name.startswith(f"{module}.")), None)
+        if path:
             self._adapted.remove(path)
             module = self._model.get_submodule(path)
             self._weights.load(module.state_dict(keep_vars=True).values())
@@ -176,6 +186,7 @@ class _Merge:
                 module.merge()
                 plain = module.get_base_layer()
             self._model.set_submodule(path, plain)
+
         parameter = attrgetter(name)(self._model)
         values = parameter.data
         parameter.data = make_placeholder(parameter)

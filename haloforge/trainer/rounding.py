@@ -45,12 +45,14 @@ def _forward(layer: Any, x: torch.Tensor) -> torch.Tensor:
     down = layer.lora_A[name]
     up = layer.lora_B[name]
     base = layer.base_layer
+
     with torch.no_grad(), torch.autocast(x.device.type, enabled=False):
         weight = base.weight.T if layer.fan_in_fan_out else base.weight
         rounded = round_to_q4_0(weight.float() + layer.scaling[name] * (up.weight @ down.weight)).to(weight.dtype)
     result = functional.linear(x, rounded, base.bias)
     if not torch.is_grad_enabled():
         return result
+
     # This term is zero. It only carries the gradient to the adapter, without computing one for the whole matrix.
     change: torch.Tensor = layer.scaling[name] * up(down(x.detach().to(down.weight.dtype)))
     return result + (change - change.detach()).to(result.dtype)

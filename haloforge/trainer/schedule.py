@@ -60,6 +60,7 @@ class EvalHistory:
         """Tell whether the last `patience` evaluations all failed to improve."""
         if schedule.patience is None:
             return False
+
         reference = float("inf")
         waited = 0
         for loss in (loss for step, loss in self.rows if step > 0):

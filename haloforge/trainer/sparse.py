@@ -61,17 +61,19 @@ class WeightMasks(TrainerCallback):
             p.copy_(torch.where(self.masks[name], p, self.initial[name]))
 
     def _revise(self, optimizer: Any) -> None:
-        for name, p in self.weights.items():
+        for name, weight in self.weights.items():
+            # The trained weights that moved least give their places to the frozen ones with the largest gradients.
             mask = self.masks[name]
-            moved = (p - self.initial[name]).abs()
+            moved = (weight - self.initial[name]).abs()
             count = round(self.settings.mask_update_fraction * int(mask.sum()))
-            back = mask_largest(torch.where(mask, -moved, -torch.inf), count)
-            others = mask_largest(torch.where(mask, -torch.inf, self._gradients[name]), count)
-            self.masks[name] = (mask & ~back) | others
-            state = getattr(optimizer, "optimizer", optimizer).state.get(p, {})
+            frozen = mask_largest(torch.where(mask, -moved, -torch.inf), count)
+            unfrozen = mask_largest(torch.where(mask, -torch.inf, self._gradients[name]), count)
+            self.masks[name] = (mask & ~frozen) | unfrozen
+
+            state = getattr(optimizer, "optimizer", optimizer).state.get(weight, {})
             for value in state.values():  # resets the optimizer's moments of the weights that were just unfrozen
-                if torch.is_tensor(value) and value.shape == p.shape:
-                    value.mul_(~others)
+                if torch.is_tensor(value) and value.shape == weight.shape:
+                    value.mul_(~unfrozen)
 
 
 def get_gradient(weight: Any) -> torch.Tensor:

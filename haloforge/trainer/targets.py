@@ -89,13 +89,15 @@ def _check_targets(wanted: tuple[str, ...], model_dir: str) -> None:
     """Check that the target modules exist. Before a download, that is known only for the usual model types."""
     shapes = read_weight_shapes(model_dir)
     modules = {f".{_WEIGHT.sub('', name)}" for name, shape in shapes.items() if _WEIGHT.search(name) and len(shape) > 1}
-    if not (there := select_linear_layers(shapes).names):
+    there = select_linear_layers(shapes).names
+    if not there:
         if read_text_config(model_dir).get("model_type") not in USUAL_MODEL_TYPES:
             return
         there = PROJECTIONS
         modules = {f".{name}" for name in (*PROJECTIONS, *TOKEN_LAYERS)}
         wanted = tuple(name.rpartition(".")[2] for name in wanted)
     modules.add(".lm_head")  # one that is tied to the embedding is not stored
+
     absent = [name for name in wanted if not any(module.endswith(f".{name}") for module in modules)]
     lack = f"{model_dir} has no such modules; it has {', '.join(there)}: choose from these, or leave it at auto"
     if len(absent) == len(wanted):
@@ -120,16 +122,19 @@ def select_linear_layers(shapes: Shapes) -> Targets:
                 layers.setdefault(match[1], set()).add(_WEIGHT.sub("", match[3]))
     if not weights:
         return Targets(())
-    stack = weights.most_common(1)[0][0]
+
+    stack, _ = weights.most_common(1)[0]
     inside = layers.get(stack, set())
     left_out = [f"all of {other}" for other in sorted(layers) if other != stack]
+
     if any(_EXPERTS.search(name) for name in shapes if name.startswith(f"{stack}.")):
         attention = {name for name in inside if _ATTENTION.search(name)}
-        left_out.insert(
-            0, f"the experts and all else but attention ({', '.join(_list_last_names(inside - attention))})"
-        )
+        others = ", ".join(_list_last_names(inside - attention))
+        left_out.insert(0, f"the experts and all else but attention ({others})")
         inside = attention
-    if unsupported := {name for name in inside if _UNSUPPORTED.search(name)}:
+
+    unsupported = {name for name in inside if _UNSUPPORTED.search(name)}
+    if unsupported:
         left_out.insert(0, ", ".join(_list_last_names(unsupported)))
         inside = inside - unsupported
     return Targets(_list_last_names(inside), tuple(left_out))

@@ -78,16 +78,24 @@ def install_dense_wrapper(manager: Any) -> int:
 
 def _fuse(module: Any, wrapper: DenseLoraWrapper) -> None:
     """Make the module's stacked buffers views into one A and one block-diagonal B, and register these."""
-    old_a = module.lora_a_stacked
-    old_b = module.lora_b_stacked
+    old_a = module.lora_a_stacked  # for each part of a fused module: (slots, 1, rank, width)
+    old_b = module.lora_b_stacked  # for each part: (slots, 1, height, rank)
     slots, _, rank, width = old_a[0].shape
-    heights = [b.shape[2] for b in old_b]
+    heights = [part.shape[2] for part in old_b]
     a = old_a[0].new_zeros(slots, len(old_a) * rank, width)
     b = old_b[0].new_zeros(slots, sum(heights), len(old_b) * rank)
-    module.lora_a_stacked = tuple(a[:, None, i * rank : (i + 1) * rank] for i in range(len(old_a)))
-    module.lora_b_stacked = tuple(
-        b[:, None, sum(heights[:i]) : sum(heights[: i + 1]), i * rank : (i + 1) * rank] for i in range(len(old_b))
-    )
+
+    a_views = []
+    b_views = []
+    top = 0
+    for part, height in enumerate(heights):
+        ranks = slice(part * rank, (part + 1) * rank)
+        a_views.append(a[:, None, ranks])
+        b_views.append(b[:, None, top : top + height, ranks])
+        top += height
+    module.lora_a_stacked = tuple(a_views)
+    module.lora_b_stacked = tuple(b_views)
+
     for new, old in zip(module.lora_a_stacked + module.lora_b_stacked, old_a + old_b, strict=True):
         new.copy_(old)
     wrapper.fused[id(module.lora_a_stacked[0])] = (a, b)

@@ -85,7 +85,12 @@ def parse_address(url: str) -> Address:
     except ValueError:
         raise BadInput("--url is no address of a server; expected one like http://127.0.0.1:8080") from None
     note_secrets({"path": parts.path.split("/")}, wary=True)  # some gateways take their key there
-    scheme = parts.scheme or ("http" if port not in (None, 443) or Address("", host).is_local else "https")
+
+    scheme = parts.scheme
+    if not scheme:
+        has_own_port = port not in (None, 443)
+        scheme = "http" if has_own_port or Address("", host).is_local else "https"
+
     return Address(
         origin=f"{scheme}://{parts.netloc.rpartition('@')[2]}",
         host=host,

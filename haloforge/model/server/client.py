@@ -212,13 +212,23 @@ class Client:
             except RequestFailed as e:
                 if e.models_fault:
                     spent = request["max_tokens"] if e.models_fault == CUT_OFF and e.status == 400 else 0
-                    reply = Reply("", 0, spent, e.models_fault, str(e), has_thought=bool(spent), seconds=e.seconds)
+                    reply = Reply(
+                        "",
+                        tokens_in=0,
+                        tokens_out=spent,
+                        lacks=e.models_fault,
+                        details=str(e),
+                        has_thought=bool(spent),
+                        seconds=e.seconds,
+                    )
                     break
+
                 adapted = quirks.adapt(body, str(e)) if e.status in (400, 402, 413, 422, 500) else None
                 if adapted is None or self._make_body(route, adapted.apply(request)) == body:
                     raise
                 quirks = adapted
                 lacked_room = lacked_room or bool(NO_ROOM.search(str(e)))
+
         for name in sorted(quirks.dropped - self.quirks.dropped - {"system"}):
             log.warning("%s takes no %s, so the server's default counts", self.model, name)
         most_tokens = self.quirks.most_tokens if lacked_room else quirks.most_tokens  # a shorter task has more room

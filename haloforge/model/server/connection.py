@@ -141,12 +141,17 @@ class Connection:
         except httpx2.HTTPError as e:
             raise self._fail(BROKEN, f"the connection broke ({e or type(e).__name__})") from None
         self._has_answered = True
+
         try:
             reply = response.json()
         except ValueError:
             reply = None
         if response.is_success and isinstance(reply, dict) and not reply.get("error"):
             return reply
+        raise self._read_failure(response, reply)
+
+    def _read_failure(self, response: httpx2.Response, reply: Any) -> RequestFailed:
+        """Return the failure with the status that fits its cause, whichever the server sent. `reply` is the JSON."""
         status = response.status_code
         message = _find_message(reply) or response.text
         wait_s = _parse_wait(response.headers, response.text)
@@ -160,11 +165,11 @@ class Connection:
             wait_s = None
         elif response.is_redirect:
             message = f"it redirects to {response.headers.get('Location', '').partition('?')[0]}"
+
         failure = self._fail(status, f"HTTP {response.status_code}, {message}", wait_s)
-        failure.models_fault = next(
-            (lack for lack, words in _MODELS_FAULTS.items() if words.search(response.text)), None
-        )
-        raise failure
+        faults = (lack for lack, words in _MODELS_FAULTS.items() if words.search(response.text))
+        failure.models_fault = next(faults, None)
+        return failure
 
     def _fail(self, status: int, message: str, wait_s: float | None = None) -> RequestFailed:
         words = hide_secrets(message, known=[self._key or "", *self._address.credentials]).split()

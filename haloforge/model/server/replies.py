@@ -70,12 +70,16 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
     message = choice.get("message") or {"content": choice.get("text")}
     text, thought = _split_content(message.get("content"))
     thought = next((message[name] for name in THOUGHT_FIELDS if message.get(name)), thought)
+
     read, written, total = (int(usage.get(f"{name}_tokens") or 0) for name in ("prompt", "completion", "total"))
     unlisted = max(0, total - read - written) if read else 0  # Gemini counts a thought only in the total
     hidden = unlisted or (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
-    lacks = DECLINED if message.get("refusal") else find_lack(text, reason := choice.get("finish_reason"))
+
+    reason = choice.get("finish_reason")
+    lacks = DECLINED if message.get("refusal") else find_lack(text, reason)
     if choice.get("error") or (lacks == EMPTY and not (reason or written or thought)):
         lacks = FAILED
+
     ends_in_thought = lacks == CUT_OFF and not text and "message" in choice
     has_thought = bool(str(thought).strip() or hidden or ends_in_thought or shows_thought(text))
     model = str(body.get("model") or "")

@@ -22,7 +22,8 @@ _NO_PROGRAM = {
     "md", "math", "latex", "makefile", "cmake",
 }  # fmt: skip
 _RUN = re.compile(r"`{3,}|^[ \t]*~{3,}|~{3,}(?=[\w+#]*[ \t]*$)", re.M)
-_QUOTED_FENCE, _OPEN_FENCE = re.compile(r"^> ?```", re.M), re.compile(r"^[ \t]*```", re.M)
+_QUOTED_FENCE = re.compile(r"^> ?```", re.M)
+_OPEN_FENCE = re.compile(r"^[ \t]*```", re.M)
 _TAG = re.compile(r"[ \t]*\{?[ \t]*\.?([A-Za-z][\w+#./-]*?)(?=[ \t]*#[ \t]*include\b|[\s{},:]|\Z)")
 _ATTRIBUTE = re.compile(
     r"[\s},:]*(?:[{(].*[)}]|[\w./-]+\.\w{1,4}|"
@@ -96,7 +97,8 @@ class _Reader:
         return self.named or detect_language(self.text) or "cpp"
 
     def read(self) -> Iterator[Block]:
-        at, number = 0, 0
+        at = 0
+        number = 0
         while number < len(self.fences):
             begins = self._code_begins(at, self.fences[number].start)
             if begins is not None:  # code that stands free may have fences in its strings
@@ -106,7 +108,8 @@ class _Reader:
                 number = closing
                 if self._was_opened_before(begins, number):
                     yield _read_first_line_tag(self._code(begins, self.fences[number].start, 0))
-                    at, number = self.fences[number].end, number + 1
+                    at = self.fences[number].end
+                    number = number + 1
                     continue
             fence = self.fences[number]
             yield self._free(at, fence.start)
@@ -152,7 +155,9 @@ class _Reader:
         A fence in a string or comment ends nothing, unless that string or comment has no end itself.
         """
         mark = opening.mark if opening else ""
-        first, waiting, most = None, [], 1
+        first = None
+        waiting = []
+        most = 1
         for at in range(number, len(self.fences)):
             fence = self.fences[at]
             if opening and (fence.mark[0] != mark[0] or (len(fence.mark) < len(mark) and not fence.opens)):
@@ -166,7 +171,8 @@ class _Reader:
             if len(waiting) == most:
                 if (seen := self._seen(start, waiting, language)) is not None:
                     return seen
-                waiting, most = [], 2 * most
+                waiting = []
+                most = 2 * most
         if waiting and (seen := self._seen(start, waiting, language)) is not None:
             return seen
         if first is None or self._masked(start, len(self.text), language)[-1] == "x":

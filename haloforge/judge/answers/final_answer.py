@@ -103,7 +103,8 @@ def find_final_answer(text: str, as_it_stands: bool = False) -> FinalAnswer:
     reply = _drop_next_question(text if as_it_stands else remove_thoughts(text))
     is_tagged = bool(_TAG.search(reply))
     reply = _open_tags(reply)
-    boxes, labels = _find_boxes(reply)[-_MOST_MARKS:], _find_labels(reply)
+    boxes = _find_boxes(reply)[-_MOST_MARKS:]
+    labels = _find_labels(reply)
     if boxes and labels and labels[-1].start >= boxes[-1].end and _OPTION.fullmatch(labels[-1].content):
         value = "" if _CORRECTION.search(reply, boxes[-1].end, labels[-1].start) else boxes[-1].content
         if not _OPTION.fullmatch(remove_markup(boxes[-1].content)):  # the box has the value of that option

@@ -75,7 +75,8 @@ def build_program(codes: Sequence[str], language: str | None, entry_points: Sequ
         return codes[0]
     pieces = [parse_piece(code, language) for code in codes] if language in LEXED_LANGUAGES else []
     masks = [mask_literals(code, language) for code in codes] if language and pieces else codes
-    examples, mains = set(), []
+    examples = set()
+    mains = []
     if entry_points:
         defines = compile_definition_pattern(entry_points)
         calls = re.compile(rf"\b(?:{'|'.join(map(re.escape, entry_points))})\s*\(")
@@ -109,7 +110,8 @@ class _Group:
             names: what the program must define besides what it uses.
             rivals: pieces that are whole programs themselves, of which it takes nothing.
         """
-        self.pieces, self.core = pieces, core
+        self.pieces = pieces
+        self.core = core
         self.taken: dict[int, frozenset[str]] = {core: frozenset()}
         """The pieces that are included, each with its names that the program already has from elsewhere."""
         self.borrowed: list[Declared] = []
@@ -200,7 +202,8 @@ def _defines(node: ast.stmt) -> bool:
 
 def _definitions(code: str, needed: frozenset[str]) -> str:
     """Strip Python code of its own actions and input. Definitions stay, and so does whatever sets a needed name."""
-    tree, rows = parse_python(code), code.split("\n")
+    tree = parse_python(code)
+    rows = code.split("\n")
     nodes = [node for node in find_unshared_lines(tree.body) if not find_bound_names(node) & needed] if tree else []
     texts = {node: "\n".join(rows[node.lineno - 1 : node.end_lineno]) for node in nodes}
     reading = [node for node in nodes if isinstance(node, ast.Assign) and _READS.search(texts[node])]
@@ -239,13 +242,15 @@ def resolve_own_files(codes: Sequence[str], language: str | None, text: str) -> 
 
 
 def _resolve_python(code: str, named: Collection[str], defined: set[str]) -> str:
-    tree, rows = parse_python(code), code.split("\n")
+    tree = parse_python(code)
+    rows = code.split("\n")
     for node in find_unshared_lines(tree.body) if tree else ():
         if isinstance(node, ast.ImportFrom) and (node.module or "").rpartition(".")[2] in named:
             used = {one.name for one in node.names} - {"*"}
             lines = [f"{one.asname} = {one.name}" for one in node.names if one.asname]
         elif isinstance(node, ast.Import | ast.ImportFrom) and all(one.name in named for one in node.names):
-            used, lines = set(), []
+            used = set()
+            lines = []
             for module in (one.asname or one.name for one in node.names):
                 names = {*re.findall(rf"\b{module}\.(?!py\b)(\w+)", code)}
                 members = ", ".join(f"{name}={name}" for name in sorted(names))

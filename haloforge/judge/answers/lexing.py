@@ -41,7 +41,8 @@ def mask_literals(code: str, language: str, directives: bool = False, filler: st
         filler: fills the literals of a language with braces instead, their line ends included.
     """
     literals = _compile_literals(language)
-    pieces, at = [], 0
+    pieces = []
+    at = 0
     while match := literals.search(code, at):
         end = match.end()
         depth = int(match.lastgroup == "nested")
@@ -52,7 +53,8 @@ def mask_literals(code: str, language: str, directives: bool = False, filler: st
         masked = _blank(text) if filler == " " or text.startswith(("//", "/*")) else filler * len(text)
         pieces += [code[at : match.start()], text if match.lastgroup == "keep" else masked]
         at = end
-    mask, hides_directives = "".join([*pieces, code[at:]]), directives and SYNTAX[language].has_directives
+    mask = "".join([*pieces, code[at:]])
+    hides_directives = directives and SYNTAX[language].has_directives
     return _DIRECTIVE.sub(lambda line: _blank(line[0]), mask) if hides_directives else mask
 
 
@@ -98,7 +100,8 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
             yield _item(mask, head, -1, at + 1)
             head = at + 1
         elif ch == "}":  # of a scope that was never opened
-            head, brackets = at + 1, 0
+            head = at + 1
+            brackets = 0
         elif ch == "{":
             close = find_closing_bracket(mask, at, end)
             if brackets or (syntax.head_goes_on and re.search(syntax.head_goes_on, mask[head:at])):
@@ -109,7 +112,8 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
                 if language != "go" and (semicolon := _SEMICOLON.match(mask, after, end)):
                     after = semicolon.end()
                 yield _item(mask, head, at, after, closed=close < end)
-                head, at = after, after - 1
+                head = after
+                at = after - 1
         elif (
             ch == "\n"
             and syntax.lines_end_declarations
@@ -120,7 +124,8 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
         if at < head:
             last = ""
         elif not ch.isspace():
-            first, last = first if last else at, mask[at : at + 1]
+            first = first if last else at
+            last = mask[at : at + 1]
         at += 1
     if mask[head:end].strip():
         yield _item(mask, head, -1, end, closed=False)
@@ -278,7 +283,9 @@ def measure_nesting(char: str, opening: str, closing: str) -> int:
 
 def measure_statements(code: str, language: str) -> dict[int, int]:
     """Map line index to indentation, for each line of code that begins outside literals and brackets."""
-    found, depth, goes_on = {}, 0, False
+    found = {}
+    depth = 0
+    goes_on = False
     rows = code.split("\n")
     for at, row in enumerate(_mask_marked(code, language)):
         if row.startswith(_MARK) and row[1:].strip() and not depth and not goes_on:
@@ -295,7 +302,8 @@ def _mask_marked(code: str, language: str) -> list[str]:
 
 def shift_code(code: str, indent: str, language: str) -> str:
     """Reindent the code so that its outermost statements are at `indent`. Lines that begin in a literal stay."""
-    rows, statements = code.split("\n"), measure_statements(code, language)
+    rows = code.split("\n")
+    statements = measure_statements(code, language)
     least = min(statements.values(), default=0)
     if all(rows[at].startswith(indent) for at in statements) and least == len(indent):
         return code
@@ -307,7 +315,8 @@ def shift_code(code: str, indent: str, language: str) -> str:
 
 def replace_spans(text: str, edits: Iterable[tuple[int, int, str]]) -> str:
     """Return `text` with each (start, end, new text) applied. Insertions at one place keep their order."""
-    pieces, at = [], 0
+    pieces = []
+    at = 0
     for start, end, new in sorted(edits, key=lambda edit: edit[:2]):
         pieces += [text[at:start], new]
         at = end

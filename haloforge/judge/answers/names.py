@@ -114,7 +114,8 @@ def list_declared(code: str, language: str, skips_prose: bool = False) -> Sequen
 
 
 def _read_statement(node: ast.stmt, code: str, starts: Sequence[int]) -> Declared:
-    start, end = starts[find_first_line(node) - 1], starts[node.end_lineno or node.lineno] - 1
+    start = starts[find_first_line(node) - 1]
+    end = starts[node.end_lineno or node.lineno] - 1
     targets = node.targets if isinstance(node, ast.Assign) else [node.target] if isinstance(node, ast.AnnAssign) else []
     names = {name for one in targets for name in find_bound_names(one)}
     if isinstance(node, (*DEFINITION_NODES, *IMPORT_NODES)) and getattr(node, "module", "") != "__future__":
@@ -132,11 +133,13 @@ def _is_idle(node: ast.stmt) -> bool:
 
 def _read_scope(code: str, mask: str, language: str, start: int, end: int, depth: int = 0) -> Iterator[Declared]:
     for item in _join_tails(mask, language, start, end):
-        text, masked = code[item.start : item.end].rstrip(), mask[item.start : item.end]
+        text = code[item.start : item.end].rstrip()
+        masked = mask[item.start : item.end]
         has_members = find_scope_name(item) and not find_function_name(item, language) and depth < _MAX_DEPTH
         inside = (item.brace + 1, item.end - item.closed, depth + 1)
         members = [*_read_scope(code, mask, language, *inside)] if has_members else []
-        names, uses = _find_names(item, masked, language, members), _find_uses(masked, text)
+        names = _find_names(item, masked, language, members)
+        uses = _find_uses(masked, text)
         header = SYNTAX[language].header
         if not (header and re.match(header, item.head)) or re.search(r'\bfrom\s*"', item.head):
             yield Declared(text, frozenset(names), uses, item.start, members)
@@ -177,7 +180,8 @@ def _find_names(item: Declaration, mask: str, language: str, members: Sequence[D
         receiver = re.match(r"func\s*\([^)\[]*\b(\w+)[)\[]", item.head)
         return {f"{receiver[1]}::{name}" if receiver else name}
     mask = re.sub(r"\(\s*\*\s*(\w+)\s*\)(?=\s*[(\[])", r" \1 ", mask)  # a pointer to a function
-    flat, head = _flatten(mask), re.sub(r"\benum\s+(?:class|struct)\b", "enum", _flatten(item.head))
+    flat = _flatten(mask)
+    head = re.sub(r"\benum\s+(?:class|struct)\b", "enum", _flatten(item.head))
     kind, name = ("=" not in head and find_scope_name(replace(item, head=head))) or ("", "")
     if kind == "impl":
         return {f"{''.join(head.split())}::{member}" for member in list_names(members)}
@@ -276,7 +280,8 @@ def _powershell(code: str) -> Piece:
 
 def _braced(code: str, language: str) -> Piece:
     mask = mask_literals(code, language, directives=True)
-    own, heads = list(find_declarations(mask, language)), []
+    own = list(find_declarations(mask, language))
+    heads = []
     if header := SYNTAX[language].header:
         heads = [item for item in own if item.brace < 0 and re.match(header, item.head)]
         headers = [_header(code[item.start : item.end].strip(), language) for item in heads]
@@ -331,7 +336,8 @@ def parse_rust_use(line: str) -> dict[str, str]:
 
 def remove_spans(code: str, spans: list[tuple[int, int]]) -> str:
     """Return `code` with these stretches taken out; each leaves one line end."""
-    pieces, at = [], 0
+    pieces = []
+    at = 0
     for start, end in sorted(spans):
         pieces += [code[at:start].rstrip(" \t"), "" if code[start - 1 : start] == "\n" else "\n"]
         at = max(at, end)

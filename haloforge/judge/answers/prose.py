@@ -60,7 +60,8 @@ def is_prose(line: str, language: str | None = None) -> bool:
     Args:
         language: the program's language; `#` begins a comment in Python and PowerShell, else a heading.
     """
-    indented, line = line[:1].isspace(), line.strip()
+    indented = line[:1].isspace()
+    line = line.strip()
     if not line or line.startswith(_COMMENT_MARKS):
         return False
     if line[0] == "#":
@@ -143,7 +144,8 @@ def _longest_run(line: str) -> int:
             and (len(word[0]) > 1 or word[0] == "a")
         )
         run = (run + 1 if line[end : word.start()] == " " else 1) if natural else 0
-        longest, end = max(longest, run), word.end()
+        longest = max(longest, run)
+        end = word.end()
     return longest
 
 
@@ -176,7 +178,8 @@ def remove_prose(text: str, language: str | None = None) -> str:
 
 def _find_code_lines(lines: list[str], language: str | None) -> tuple[int, int]:
     def trim(is_text: Callable[[str, str | None], bool]) -> tuple[int, int]:
-        first, last = 0, len(lines)
+        first = 0
+        last = len(lines)
         while first < last and (not lines[first].strip() or is_text(lines[first], language)):
             first += 1
         while first < last and (not lines[last - 1].strip() or is_text(lines[last - 1], language)):

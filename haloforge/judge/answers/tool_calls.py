@@ -32,7 +32,8 @@ def fence_calls(text: str) -> str:
         return _fence(_read_json(text)) or text
     if is_quoted(text[: starts[0]]):
         return text
-    parts, has_program = [text[: starts[0]]], False
+    parts = [text[: starts[0]]]
+    has_program = False
     for start, end in zip(starts, [*starts[1:], len(text)], strict=True):
         call, *behind = _END.split(text[start:end], 1)
         tagged = {one or other: value.strip("\n") for one, other, value in _TAGGED_VALUE.findall(call)}

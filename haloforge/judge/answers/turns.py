@@ -103,7 +103,8 @@ def _has_program(turn: str) -> bool:
 
 
 def _split_at_responses(text: str) -> list[str]:
-    turns, start = [], 0
+    turns = []
+    start = 0
     for response in _TOOL_RESPONSE.finditer(text):
         turn = text[start : response.start()]
         if not turn.rstrip().endswith(">") and (is_quoted(turn) or _has_open_string(turn.rpartition("\n")[2])):
@@ -119,7 +120,8 @@ def _has_open_string(line: str) -> bool:
 
 def _first_with_code(text: str) -> str:
     turns: list[str] = []
-    start, own = 0, True
+    start = 0
+    own = True
     for mark in _MARK.finditer(text):
         if mark["string"]:
             continue

@@ -165,7 +165,8 @@ def _exit_code(function: Callable[[bytes], object], argument: bytes) -> int:
     atexit._run_exitfuncs()
     code = _flush_streams(code)
     # What still lives ends now, and files are written out by that.
-    sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
+    sys.stdout = sys.__stdout__
+    sys.stderr = sys.__stderr__
     sys.modules.pop("__main__", None)
     _collect()
     return _flush_streams(code)
@@ -183,7 +184,8 @@ def _flush_streams(code: int) -> int:
 
 
 def _measure_depth() -> int:
-    depth, frame = 0, sys._getframe()
+    depth = 0
+    frame = sys._getframe()
     while frame := frame.f_back:  # type: ignore[assignment]
         depth += 1
     return depth

@@ -13,7 +13,10 @@ from haloforge.judge.sandbox.protocol import LANDLOCK, NS
 LANDLOCK_ABI = 6
 """The first ABI version that keeps signals inside (Linux 6.12)."""
 
-_EXECUTE, _READ_FILE, _READ_DIR, _REFER = 1, 4, 8, 1 << 13
+_EXECUTE = 1
+_READ_FILE = 4
+_READ_DIR = 8
+_REFER = 1 << 13
 _ALL_FILES = (1 << 16) - 1
 _OF_A_FILE = 1 | 2 | 4 | 1 << 14 | 1 << 15
 _ALL_NETWORK = 3

@@ -11,16 +11,28 @@ from __future__ import annotations
 import os
 import struct
 
-_LOAD, _JEQ, _JGE, _JSET, _RET = 0x20, 0x15, 0x35, 0x45, 0x06
-_ALLOW, _KILL, _ERRNO = 0x7FFF0000, 0x80000000, 0x00050000
-_EPERM, _ENOSYS, _EAFNOSUPPORT = 1, 38, 97
+_LOAD = 0x20
+_JEQ = 0x15
+_JGE = 0x35
+_JSET = 0x45
+_RET = 0x06
+_ALLOW = 0x7FFF0000
+_KILL = 0x80000000
+_ERRNO = 0x00050000
+_EPERM = 1
+_ENOSYS = 38
+_EAFNOSUPPORT = 97
 _NR, _ARCH, _ARG0, _ARG1, _ARG2 = 0, 4, 16, 24, 32  # offsets in struct seccomp_data
 _HIGH = 4  # the upper half of an argument lies behind the lower one
 _X86_64 = 0xC000003E
 _X32_BIT = 0x40000000
 
 _NEW_NAMESPACES = 0x7E020080  # CLONE_NEW{TIME,NS,CGROUP,UTS,IPC,USER,PID,NET}
-_CLONE, _CLONE3, _SOCKET, _SOCKETPAIR, _PRLIMIT = 56, 435, 41, 53, 302
+_CLONE = 56
+_CLONE3 = 435
+_SOCKET = 41
+_SOCKETPAIR = 53
+_PRLIMIT = 302
 _SOCK_DGRAM = 2  # a bit that stream and sequential-packet sockets do not have
 SOCKET_FAMILIES = (1, 2, 10)
 """AF_UNIX, AF_INET, AF_INET6: all end inside the sandbox's own network."""

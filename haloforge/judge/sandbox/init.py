@@ -54,7 +54,8 @@ class Template:
         self.spawn = level == p.NS and self.filter is not None
         """Start runs with posix_spawn: half the price of fork, but the zygote must set the limits, from outside."""
         work, tmp = (f"{folder}/{name}" if folder else f"/{name}" for name in (scratch.WORK, scratch.TMP))
-        self.work, self.tmp = work, tmp
+        self.work = work
+        self.tmp = tmp
         self.env = {"PATH": "/usr/local/bin:/usr/bin:/bin", "HOME": work, "TMPDIR": tmp, "LANG": "C.UTF-8"}
         self.env["OMP_NUM_THREADS"] = str(roots.count_cores())  # for OpenMP and numpy, which ask the kernel
 
@@ -272,7 +273,8 @@ class Init:
             now = time.monotonic()
             if not busy and cpu <= last_cpu:
                 idle_s += now - last_look
-            last_cpu, last_look = cpu, now
+            last_cpu = cpu
+            last_look = now
             if resident > memory and len(pids) > 1:
                 resident = count_proportional_bytes(pids) or resident
             peak = max(peak, resident)

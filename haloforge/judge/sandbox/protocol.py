@@ -20,7 +20,11 @@ NS, LANDLOCK, RLIMITS = "ns", "landlock", "rlimits"
 REPORT_FORMAT = Struct("<iidqdi?")
 """Exit code, signal, cpu_s, peak bytes, wall_s, index into ENDINGS, and whether files remain in the sandbox."""
 ENDINGS = (None, "cpu_limit", "wall_limit", "memory_limit", "output_limit", "violation")
-BY_CPU, BY_WALL, BY_MEMORY, BY_OUTPUT, BY_VIOLATION = 1, 2, 3, 4, 5
+BY_CPU = 1
+BY_WALL = 2
+BY_MEMORY = 3
+BY_OUTPUT = 4
+BY_VIOLATION = 5
 BY_US = 6
 """Not in ENDINGS: the run failed for a reason of ours, such as no process to be had; stderr has it."""
 BUSY_FACTOR = 5

@@ -19,7 +19,8 @@ DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom")
 _LINKS = (("/proc/self/fd", "/dev/fd"), ("fd/0", "/dev/stdin"), ("fd/1", "/dev/stdout"), ("fd/2", "/dev/stderr"))
 MOST_CORES = 4
 """The most cores to report, so that programs with a thread per core stay within the sandbox's limits."""
-_SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
+_SIOCSIFFLAGS = 0x8914
+_IFF_UP = 1
 _HOSTS = {"/etc/hosts": "127.0.0.1 localhost box\n::1 localhost\n"}
 _STAGE = "/tmp"
 """Any folder: a file system is mounted over it, in a namespace that nobody else sees."""
@@ -47,7 +48,8 @@ def enter_namespaces(root: bool) -> None:
     if root:
         kernel.unshare(flags)
     else:
-        uid, gid = os.geteuid(), os.getegid()
+        uid = os.geteuid()
+        gid = os.getegid()
         kernel.unshare(flags | kernel.NEWUSER)
         for name, line in (("setgroups", "deny"), ("uid_map", f"{uid} {uid} 1"), ("gid_map", f"{gid} {gid} 1")):
             with open(f"/proc/self/{name}", "w") as f:

@@ -251,7 +251,8 @@ class Sandbox:
 
     def close(self) -> None:
         """End everything in the sandbox and wait until it is gone. Safe to call twice."""
-        zygote, self._zygote = self._zygote, None
+        zygote = self._zygote
+        self._zygote = None
         if zygote is not None:
             if self._control is not None:
                 self._hang_up()
@@ -370,7 +371,8 @@ os.register_at_fork(after_in_child=_after_fork)
 
 def _tasks_of_this_user() -> int:
     """Count the processes and threads that count against this user's RLIMIT_NPROC."""
-    me, count = os.geteuid(), 0
+    me = os.geteuid()
+    count = 0
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError, IndexError):
             if os.stat(f"/proc/{name}").st_uid == me:

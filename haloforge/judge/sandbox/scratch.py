@@ -7,7 +7,8 @@ import stat
 import time
 from _signal import SIGKILL
 
-WORK, TMP = "work", "tmp"
+WORK = "work"
+TMP = "tmp"
 
 
 def make_scratch(folder: str, uid: int) -> None:
@@ -45,7 +46,8 @@ def count_used_bytes(folder: str, pids: list[int]) -> int | None:
 
     Returns None if something cannot be counted: a folder that is closed even to its owner, or too deep a path.
     """
-    total, todo = 0, [folder]
+    total = 0
+    todo = [folder]
     device = os.stat(folder).st_dev
     while todo:
         try:
@@ -71,7 +73,8 @@ def count_used_bytes(folder: str, pids: list[int]) -> int | None:
 
 def list_descendants(pid: int) -> list[int]:
     """Return the ids of all processes below `pid`."""
-    found, todo = [], [pid]
+    found = []
+    todo = [pid]
     while todo:
         parent = todo.pop()
         try:

@@ -136,9 +136,11 @@ class Zygote:
             theirs.close()
         try:
             ours.settimeout(START_TIMEOUT_S)
-            shown, held = (prefix, *mounts), None
+            shown = (prefix, *mounts)
+            held = None
             if flavour:
-                shown, held = (*shown, *packages), (list(flavour.modules), packages)
+                shown = (*shown, *packages)
+                held = (list(flavour.modules), packages)
             around = surroundings or Surroundings()
             with contextlib.suppress(OSError):  # it has ended, and sent the reason
                 ours.send(

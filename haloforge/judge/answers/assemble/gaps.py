@@ -129,7 +129,8 @@ def _write_go_file(code: str, given: Declaration | None, place: FunctionSpan, fi
     mask = mask_literals(code + "\n", "go")
     own_types = own & set(re.findall(r"^type[ \t]+(\w+)", mask, re.M)) - set(re.findall(r"(\w+)\s*=", mask))  # no alias
     for item in find_declarations(mask, "go"):
-        receiver, names = _RECEIVER.match(item.head), find_declared_names(item, "go") - {"_"}
+        receiver = _RECEIVER.match(item.head)
+        names = find_declared_names(item, "go") - {"_"}
         wanted = (
             receiver[1] in own_types if receiver else bool(names & own) and not any(map(_GO_RESERVED.fullmatch, names))
         )
@@ -146,7 +147,8 @@ def splice_answer(code: str, task: Task) -> str:
     imports and helpers, comes along.
     """
     file = task.files.get(task.code_path or "")
-    module, answer = parse_python(file or ""), parse_python(code)
+    module = parse_python(file or "")
+    answer = parse_python(code)
     place = find_function(module, task.entry_point or "") if module else None
     if file is None or module is None or answer is None or place is None:
         return code

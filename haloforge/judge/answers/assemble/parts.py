@@ -220,7 +220,8 @@ class Assembly:
         text = without_brace
         mask = self.mask(began.code + text)
         end = find_closing_bracket(mask, began.scopes[-1], len(mask)) + 1 - len(began.code)
-        body, rest = text[:end], text[end:]
+        body = text[:end]
+        rest = text[end:]
         return body + ("\n" + self._keep_needed(body, extract_code(rest).code) if rest.strip() else rest)
 
     def _remove_own_brace(self, body: str, began: OpenPrompt) -> str:
@@ -286,7 +287,8 @@ def add_needed(code: str, prompt: str, name: str, tests: str, language: str) -> 
 
     Each declaration keeps its scope, and stands behind the answer's versions of those that it follows in the prompt.
     """
-    answer, of_tests = list_declared(code, language), list_declared(tests, language)
+    answer = list_declared(code, language)
+    of_tests = list_declared(tests, language)
     given = [scope[:at] for scope, at in _find_scopes(list_declared(prompt, language, skips_prose=True), name)]
     scopes = _find_scopes(answer, name) or [(answer, 0)]
     own = [one for scope, at in scopes for one in (*scope[:at], *scope[at + 1 :])]
@@ -312,7 +314,8 @@ def choose_needed(offered: Sequence[Declared], used: set[str], own: Sequence[Dec
 
     Args: own: the answer's declarations, which replace those of the same names. kept: further names that are its own.
     """
-    there, wanted = {*list_names(own), *kept}, used | _CALLED_UNNAMED
+    there = {*list_names(own), *kept}
+    wanted = used | _CALLED_UNNAMED
     replaced = there & {*list_names(offered), *kept}
     unnamed = [one for one in offered if all("::" in name for name in one.names) and not one.uses & replaced]
     unnamed = [one for one in unnamed if not any(_is_version(one, other) for other in own)]

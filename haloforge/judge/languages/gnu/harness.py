@@ -78,7 +78,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     mask = mask_literals(program.tests, language, directives=True)
     hidden = sorted(own & (_KEYWORDS | find_identifiers(mask)))
     theirs = {find_function_name(item, "cpp") for item in find_declarations(mask, "cpp")}
-    protected, overloaded = _list_protected_functions(program), _OVERLOADED if language == "cpp" else set()
+    protected = _list_protected_functions(program)
+    overloaded = _OVERLOADED if language == "cpp" else set()
     used = (find_identifiers(mask) & protected & _PROTOTYPES.keys()) - theirs - overloaded
     file = "\n".join(
         (

@@ -85,7 +85,10 @@ _LIMITS = Limits(
 )
 _PART = 16 * MIB
 """A precompiled header leaves its sandbox in pieces of this size, so that the verifier's memory stays small."""
-_HEADER, _COMPILED, _ABOUT, _SEEN = "preamble.h", "preamble.h.gch", "about.json", "seen"
+_HEADER = "preamble.h"
+_COMPILED = "preamble.h.gch"
+_ABOUT = "about.json"
+_SEEN = "seen"
 
 _OF_THE_SAMPLE = re.compile(rb"main\.\w+:|mold: |\S*ld: |\S*collect2: ")
 """The start of a diagnostic about the sample. Others may be due to a corrupt precompiled header, which none names."""
@@ -208,14 +211,16 @@ class PrecompiledHeaders:
             return True
         try:
             about = json.loads((known.folder / _ABOUT).read_text())
-            headers, digest = [(str(path), tuple(identity)) for path, identity in about["headers"]], about["sha256"]
+            headers = [(str(path), tuple(identity)) for path, identity in about["headers"]]
+            digest = about["sha256"]
         except (OSError, ValueError, LookupError, TypeError):
             known.compiled = ()
             return False
         current = all(_identity(Path(path)) == identity for path, identity in headers)
         # The whole file is read once per process: half a second that a torn one would cost in wrong verdicts.
         if compiled and current and (compiled == known.compiled or _digest(known.folder / _COMPILED) == digest):
-            known.compiled, known.checked_at = compiled, now
+            known.compiled = compiled
+            known.checked_at = now
             with contextlib.suppress(OSError):  # a folder that is only read keeps no order
                 os.utime(known.folder / _SEEN)
             return True
@@ -244,7 +249,8 @@ class PrecompiledHeaders:
             if self._there(known):
                 return True
             known.folder.chmod(0o755)
-            header, aside = known.folder / _HEADER, known.folder / f"{_COMPILED}.new"
+            header = known.folder / _HEADER
+            aside = known.folder / f"{_COMPILED}.new"
             _write(header, "".join(f"#include <{name}>\n" for name in preamble.headers).encode())
             try:
                 made = self._made(preamble, header, aside, make_sandbox)

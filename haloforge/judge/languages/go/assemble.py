@@ -25,7 +25,8 @@ _STANDARD = (
 
 
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
-    tests, kind = task.prompt.tests, task.prompt.tests_kind
+    tests = task.prompt.tests
+    kind = task.prompt.tests_kind
     beside = kind == "go_test"
     code = task.complete_answer(raw, code)
     checks = find_test_names(tests)
@@ -74,7 +75,8 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
 
 def _in_package(tests: str, code: str, task: Assembly) -> str:
     """Move `tests` into the package of an unmodified answer, unless they are an external `_test` package."""
-    own, found = _package(code, task), re.search(r"^[ \t]*package\s+(\w+)", task.mask(tests), re.M)
+    own = _package(code, task)
+    found = re.search(r"^[ \t]*package\s+(\w+)", task.mask(tests), re.M)
     if not own or not found or found[1] == own or found[1].endswith("_test"):
         return tests
     return tests[: found.start(1)] + own + tests[found.end(1) :]
@@ -109,7 +111,8 @@ def _imports(code: str) -> dict[str, str]:
 
 def fit_imports(file: str, answer: str) -> str:
     """Adjust the imports of a file with a new function: blank unused ones, and add the answer's that it uses."""
-    mask, own = mask_literals(file, "go"), _imports(file)
+    mask = mask_literals(file, "go")
+    own = _imports(file)
     package = _PACKAGE.search(mask)
     if not package:
         return file

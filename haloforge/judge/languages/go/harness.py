@@ -83,7 +83,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Add the harness to tests in their own file (go_test), the answer's (append_go_test) or a main (append_main)."""
     if program.tests_kind == "append_main":
         return _drive_main(program, secret)
-    code, tests = program.code, program.tests
+    code = program.code
+    tests = program.tests
     beside = program.tests_kind == "go_test"
     examples = find_examples(tests)
     if not program.checks and not examples:
@@ -106,7 +107,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     foreign = sorted(list_imports(program.tests) - {"C"} - set(find_toolchain().public)) if beside else []
     if theirs.endswith("_test") and beside:
         if len(foreign) == 1:
-            path, foreign = foreign[0], []
+            path = foreign[0]
+            foreign = []
         files[ours] = build_guard(theirs.removesuffix("_test"), (), (), secret)
         outside = Package(f"{path}_test", ("sol_test.go",), called, test_main, examples)
         packages = [Package(path, ("sol.go", ours)), outside]
@@ -130,7 +132,8 @@ def check_tests(tests: str) -> str:
     mask = mask_literals(tests, "go")
     test_main = ""
     for item in find_declarations(mask, "go"):
-        name, argument = find_function_name(item, "go") or "", _TEST_ARGUMENT.search(item.head)
+        name = find_function_name(item, "go") or ""
+        argument = _TEST_ARGUMENT.search(item.head)
         if name == "TestMain" and argument and argument[1] == "M":
             test_main = name
         elif name.startswith("Fuzz") and argument and argument[1] == "F":
@@ -154,7 +157,8 @@ def find_examples(tests: str) -> tuple[Example, ...]:
 def _last_comment(body: str) -> str:
     """Return the last comment's text as Go parses it: adjacent comments are joined, except one that follows code."""
     group: list[str] = []
-    end, most = 0, 1
+    end = 0
+    most = 1
     for token in _TOKEN.finditer(body):
         if token[0][:2] in ("//", "/*"):
             between = body[end : token.start()]
@@ -234,12 +238,14 @@ def drive_packages(
         f'\t\t{{"{name}", run({number}, "{folder}", {call})}},\n'
         for number, (name, folder, call) in enumerate(zip(names, folders, calls, strict=True))
     ]
-    total, known = len(calls), ""
+    total = len(calls)
+    known = ""
     for number, package in enumerate(tested):
         for example in (*package.examples, *package.own_examples):
             call = f"tests{number}.{example.name}"
             if example in package.examples:
-                call, total = f'ends({total}, "{package.folder}", {call})', total + 1
+                call = f'ends({total}, "{package.folder}", {call})'
+                total = total + 1
             known += f'\t\t{{"{example.name}", {call}, {_quote(example.output)}, {str(example.unordered).lower()}}},\n'
     start = "testing.Main(func(_, _ string) (bool, error) { return true, nil }, tests, nil, examples)"
     more = ""

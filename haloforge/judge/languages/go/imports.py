@@ -19,7 +19,8 @@ def mend_imports(file: str, original: str, answer: str) -> str:
 
     Args: answer: all its code, which may have imports of its own.
     """
-    used, was_used = _list_qualifiers(file), _list_qualifiers(original)
+    used = _list_qualifiers(file)
+    was_used = _list_qualifiers(original)
 
     def blank(found: re.Match[str]) -> str:
         name = found[1] or _name_package(found[2])

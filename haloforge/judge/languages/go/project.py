@@ -51,7 +51,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     for name in sorted(map(posixpath.normpath, program.files)):
         if is_built(name, theirs.get(name, ""), find_toolchain().release) and not _UNSEEN.search(name):
             folders.setdefault(posixpath.dirname(name), []).append(name)
-    files, packages = {posixpath.normpath(name): text for name, text in program.files.items()}, []
+    files = {posixpath.normpath(name): text for name, text in program.files.items()}
+    packages = []
     for folder, names in folders.items():
         covered = any(_covers(pattern, folder) for pattern in patterns)
         chosen = [name for name in names if covered or not name.endswith("_test.go")]

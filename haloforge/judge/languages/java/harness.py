@@ -59,7 +59,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Combine the answer, the guarded tests and the harness. Raises UnsupportedTests."""
     imports, tests = split_imports(program.tests)
     mask = mask_literals(tests, "java")
-    is_inside, uses_junit = count_open_braces(mask) < 0, bool(_TEST.search(mask))
+    is_inside = count_open_braces(mask) < 0
+    uses_junit = bool(_TEST.search(mask))
     if any("org.junit" in line for line in imports) and not list_junit_jars():
         raise UnsupportedTests(f"they use JUnit 5, which is absent on this node; {suggest_installation('junit5')}")
     if uses_junit and (is_inside or "org.junit.jupiter" not in program.tests):

@@ -42,7 +42,8 @@ def list_annotations(mask: str) -> set[str]:
 
 def find_main_class(code: str) -> str:
     """Return the class that has a method `main`, a public one first; "" if there is none."""
-    mask, found = mask_literals(code, "java"), []
+    mask = mask_literals(code, "java")
+    found = []
     for name, item in list_classes(code):
         if any(_MAIN.search(member.head) for member in find_declarations(mask, "java", item.brace + 1, item.end)):
             found.append((not re.search(r"\bpublic\b", item.head), name))

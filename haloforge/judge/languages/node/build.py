@@ -33,7 +33,9 @@ _RUN = ("node", _NO_CONFIG, f"--max-old-space-size={MEMORY_MB}", "--stack-size=6
 
 
 def build_javascript(unit: Unit) -> Build:
-    checked, run, files = harness.ANSWER if unit.entry else unit.main, unit.main, {}
+    checked = harness.ANSWER if unit.entry else unit.main
+    run = unit.main
+    files = {}
     if not unit.entry and is_module(unit.files.get(unit.main, "")):
         checked = run = "main.mjs"
         files = {run: unit.files[unit.main]}

@@ -169,7 +169,8 @@ def has_runner(manifest: Path) -> bool:
 
 def _list_siblings_builds(request: Request, folder: str, packages: dict[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the built files of the workspace members that `folder` depends on. Its own would hold the answers."""
-    folders, copied = {package.get("name"): one for one, package in packages.items()}, set(request.files.copied)
+    folders = {package.get("name"): one for one, package in packages.items()}
+    copied = set(request.files.copied)
     needed = [folder] if folder in packages else []
     for one in needed:  # grows
         names = (name for field in _DEPENDENCIES for name in packages[one].get(field) or ())
@@ -203,7 +204,8 @@ def _list_links(store: Path, root: Path) -> Iterator[tuple[str, str]]:
     A package of the project's own workspace leads to the sandbox's copy of it.
     """
     for entry in [*store.glob("[!@]*"), *store.glob("@*/*")]:
-        name, target = normpath(f"{PROJECT}/{entry.relative_to(root)}"), entry.resolve()
+        name = normpath(f"{PROJECT}/{entry.relative_to(root)}")
+        target = entry.resolve()
         if target.is_relative_to(root) and "node_modules" not in target.relative_to(root).parts:
             yield name, os.path.relpath(target, entry.parent)
         elif entry.name not in _CACHES:

@@ -46,7 +46,8 @@ _JEST_SCRIPTS = ("jest.js", "expect.js", "vendor/jest.min.js")
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     tests, answer = (mask_literals(text, "javascript") for text in (program.tests, program.code))
     shared = {*_NAME.findall(tests)} & {*_NAME.findall(answer)}
-    packages, is_jest = list_packages(program.tests), jest.uses_jest(program.tests)
+    packages = list_packages(program.tests)
+    is_jest = jest.uses_jest(program.tests)
     is_vitest = is_jest and jest.uses_vitest(program.tests)
     shared -= jest.list_globals(program.tests) if is_jest else set()
     asked = {name for name in program.names if len(program.names) == 1 and name[:1].islower()}

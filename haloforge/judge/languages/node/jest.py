@@ -77,7 +77,8 @@ def list_globals(tests: str) -> set[str]:
 
 def list_lacking(tests: str) -> Iterator[str]:
     """Yield what the tests use of their runner and cannot have here."""
-    mask, is_ours = mask_literals(_IMPORTED.sub("", tests), "javascript"), uses_our_expect(tests)
+    mask = mask_literals(_IMPORTED.sub("", tests), "javascript")
+    is_ours = uses_our_expect(tests)
     real = json.loads(read_script("vendor/names.json"))
     custom = set(re.findall(rf"{_FREE}\w+", mask)) if "expect.extend" in mask else set()
     matchers = {*real["matchers"], *ALIASES, *custom}

@@ -27,7 +27,8 @@ def is_module(code: str, only_if_awaiting: bool = False) -> bool:
     mask = mask_literals(code, "javascript")
     if not only_if_awaiting and _STATEMENT.search(mask):
         return True
-    depth, is_async = 0, False
+    depth = 0
+    is_async = False
     for token in _TOKEN.findall(mask) if not re.search(r"\brequire\s*\(", mask) else ():
         depth += (token == "{") - (token == "}")
         is_async = token == "async" or (is_async and token != "\n")
@@ -38,7 +39,9 @@ def is_module(code: str, only_if_awaiting: bool = False) -> bool:
 
 def convert_to_commonjs(code: str) -> str:
     """Replace import and export statements with `require` and `exports`."""
-    pieces, exported, at = [], [], 0
+    pieces = []
+    exported = []
+    at = 0
     for statement in _STATEMENT.finditer(mask_literals(code, "javascript")):
         start = statement.start(1)
         if start < at:

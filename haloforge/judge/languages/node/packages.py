@@ -28,7 +28,10 @@ def list_imports(path: str, text: str) -> Iterator[str]:
 
 def list_test_packages(project: Project, part: Part) -> set[str]:
     """Return the dependencies for development that tests import and no source does, and aliases of the project."""
-    tested, needed, for_development, aliases = set[str](), set[str](), set[str](), set[str]()
+    tested = set[str]()
+    needed = set[str]()
+    for_development = set[str]()
+    aliases = set[str]()
     for path, (_, content) in project.files.items():
         if basename(path) == "package.json" and layout.is_inside(f"{part.folder}/", dirname(path) or "."):
             package = _parse_manifest(content)
@@ -45,7 +48,8 @@ def list_test_packages(project: Project, part: Part) -> set[str]:
 
 def list_copies(stores: Sequence[Path], names: Container[str]) -> Iterator[Path]:
     """Yield the installed packages of these names under any alias and at any depth, unless a test tool needs them."""
-    installed, waiting = {}, [*stores, *(inner for store in stores for inner in store.glob(".*/*/node_modules"))]
+    installed = {}
+    waiting = [*stores, *(inner for store in stores for inner in store.glob(".*/*/node_modules"))]
     for store in waiting:  # grows
         for file in (*store.glob("*/package.json"), *store.glob("@*/*/package.json")):
             if not file.parent.is_symlink() and file.is_file():

@@ -64,12 +64,14 @@ class NodeSuite(FileSuite):
         return "\n".join(["// @ts-nocheck", *rows])
 
     def add_canary(self, text: str, name: str) -> str:
-        runner, tools = name_runner(self.part.environment.command), "{}"
+        runner = name_runner(self.part.environment.command)
+        tools = "{}"
         if runner == MOCHA:
             tools = "globalThis.process.haloforgeMochaTools()"
         elif runner == VITEST or (runner == JEST and re.search("from .@jest/globals", text)):
             package = VITEST if runner == VITEST else "@jest/globals"
-            text, tools = f'{text}\nimport * as haloforgeTools from "{package}";', "haloforgeTools"
+            text = f'{text}\nimport * as haloforgeTools from "{package}";'
+            tools = "haloforgeTools"
         elif runner == JEST:  # an ES module has no `require`
             tools = 'globalThis.test ? { test: globalThis.test, expect: globalThis.expect } : require("@jest/globals")'
         return f'{text}\n// @ts-ignore\n;globalThis.process.haloforgeCanary?.("{name}", {tools}, globalThis);\n'
@@ -101,7 +103,8 @@ class NodeSuite(FileSuite):
         return {name: (stat.S_IFREG | 0o644, text.encode()) for name, text in texts.items()}
 
     def write_command(self, files: Sequence[str], names: Sequence[str]) -> Command:
-        command, paths = self.part.environment.command, [relpath(file, self.part.folder) for file in files]
+        command = self.part.environment.command
+        paths = [relpath(file, self.part.folder) for file in files]
         if (runner := name_runner(command)) == NODE_TEST:
             flags = [f"--test-reporter={HOME}/reporter.mjs", f"--test-reporter-destination={REPORT}"]
         elif runner == MOCHA:

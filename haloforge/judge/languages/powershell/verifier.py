@@ -29,7 +29,8 @@ from haloforge.judge.verifiers.base import Verifier, make_printable, refuse_answ
 from haloforge.judge.verifiers.toolchain import Tool, find_tool_path, has_tool, list_tool_folders, read_versions
 from haloforge.judge.verifiers.trial import Trial, assemble_answer
 
-PWSH, TREE_SITTER = "pwsh", "tree-sitter"
+PWSH = "pwsh"
+TREE_SITTER = "tree-sitter"
 PARSER_PACKAGES = ("tree-sitter", "tree-sitter-powershell")
 PARSE_TIMEOUT_S = 10.0
 """Wall-clock limit for one script, including the parser's start if it is not running yet."""
@@ -115,7 +116,8 @@ class PowerShellVerifier(Verifier):
     def _parse(self, trial: Trial) -> None:
         trial.metadata["parser"] = parser = _parser()
         error, trial.cpu_s = (self._by_pwsh if parser == PWSH else self._by_tree_sitter)(trial.program.code)
-        trial.level, trial.trust = self.level, "build"
+        trial.level = self.level
+        trial.trust = "build"
         trial.error = make_printable(error) if error else None
         if not error:
             trial.end(r.COMPILED, f"parsed by {parser}; commands and types are not checked")
@@ -155,7 +157,8 @@ class PowerShellVerifier(Verifier):
         if self._pwsh is None or self._asked >= MAX_SCRIPTS_PER_PARSER:
             self._end_pwsh()
             command = (find_tool_path(PWSH), "-NoLogo", "-NoProfile", "-NonInteractive", "-File", "parse.ps1")
-            files, mounts = {"parse.ps1": _SERVER}, (*list_tool_folders([PWSH]), _USERS)
+            files = {"parse.ps1": _SERVER}
+            mounts = (*list_tool_folders([PWSH]), _USERS)
             self._pwsh = sandbox.box(files, _SERVING, level=self.level, mounts=mounts, talks=True).__enter__()
             self._pwsh.start([find_tool_path("env"), *_VARIABLES, *command], _SERVING)
         self._asked += 1
@@ -163,7 +166,9 @@ class PowerShellVerifier(Verifier):
         return answer[1:].decode("utf-8", "replace")  # an empty message is none
 
     def _end_pwsh(self) -> None:
-        pwsh, self._pwsh, self._asked = self._pwsh, None, 0
+        pwsh = self._pwsh
+        self._pwsh = None
+        self._asked = 0
         if pwsh is not None:
             pwsh.close()
 

@@ -56,7 +56,10 @@ class _OneModule(importlib.abc.MetaPathFinder, importlib.abc.Loader):
     """Lets Python import the answer as the module of that name."""
 
     def __init__(self, name: str, module: types.ModuleType, code: types.CodeType, path: str) -> None:
-        self.name, self.module, self.code, self.path = name, module, code, path
+        self.name = name
+        self.module = module
+        self.code = code
+        self.path = path
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> importlib.machinery.ModuleSpec | None:
         if name != self.name:

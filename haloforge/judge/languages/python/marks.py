@@ -55,7 +55,8 @@ class MarkInserter(ast.NodeTransformer):
         return [node, _mark(number)]
 
     def _number(self) -> int:
-        number, self.count = self.count, self.count + 1
+        number = self.count
+        self.count = self.count + 1
         if not any(isinstance(above, _BRANCHES) for above in self.within):
             self.steady.add(number)
             names = [above.name if isinstance(above, FUNCTION_NODES) else "" for above in self.within[1:]]

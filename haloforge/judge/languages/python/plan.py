@@ -30,7 +30,9 @@ from haloforge.judge.languages.python import assemble as assembling
 from haloforge.judge.languages.python.assemble.grading import find_used_globals
 from haloforge.judge.languages.python.marks import MarkInserter, is_check
 
-ASSERTS, UNITTEST, PYTEST = "asserts", "unittest", "pytest"
+ASSERTS = "asserts"
+UNITTEST = "unittest"
+PYTEST = "pytest"
 _TESTS_FILE = "tests.py"
 _PYTEST_FILE = "test_of_the_task.py"
 
@@ -130,7 +132,8 @@ def plan_suite(
     tree = parse_python(task.tests)
     if tree is None or explain_syntax_error(task.tests):
         raise UnusableTests(f"its tests are not valid Python: {explain_syntax_error(task.tests)}")
-    is_chosen, kind = bool(kind), kind or _kind(tree, task.tests)
+    is_chosen = bool(kind)
+    kind = kind or _kind(tree, task.tests)
     if kind == PYTEST and not is_chosen and _explain_no_checks(tree, kind) and _checks_at_once(tests):
         tests += "\n\ndef test_statements():\n    pass\n"  # they run while pytest collects this one
     elif kind != ASSERTS:
@@ -265,7 +268,8 @@ def _names(
             given.add(name)
             parts.append(f"try: {_JUDGES[name]}\nexcept ImportError: pass")
     if not given & wanted:
-        given, parts = set(), []
+        given = set()
+        parts = []
     asked = wanted - given
     if not asked and not imported:  # an answer that has the name of a builtin
         checked = {name for node in nodes if isinstance(node, ast.Assert) for name in assembling.list_callees(node)[:1]}
@@ -428,7 +432,8 @@ def _project(task: Task, packages: frozenset[str]) -> Suite:
     modules = tuple(name for name in _module_names(path) if not _is_package(name, path, task.files))
     tests = {name: text for name, text in task.files.items() if name != path}
     beside = {name: text for name, text in tests.items() if not _is_test(name, text)}
-    marks, marked = MarkInserter(), {}
+    marks = MarkInserter()
+    marked = {}
     for name, text in tests.items():
         tree = parse_python(text) if name.endswith(".py") and name not in beside else None
         if tree and any(isinstance(node, ast.stmt) and is_check(node) for node in ast.walk(tree)):

@@ -78,7 +78,8 @@ class _Entered:
 
 
 class _Called(_Entered):
-    __enter__, __exit__ = _Entered.__enter__, _Entered.__exit__
+    __enter__ = _Entered.__enter__
+    __exit__ = _Entered.__exit__
 
     def __call__(self) -> None: ...
 

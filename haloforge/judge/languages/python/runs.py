@@ -17,7 +17,8 @@ from haloforge.judge.languages.python.plan import Suite
 from haloforge.judge.sandbox import Limits, Outcome
 from haloforge.judge.verifiers.base import classify_ending
 
-SPLIT, IN_PROCESS = "split", "in_process"
+SPLIT = "split"
+IN_PROCESS = "in_process"
 
 
 @dataclass
@@ -121,7 +122,8 @@ def _judge_report(report: dict[str, Any], mode: JudgingMode) -> SuiteRun:
         if report.get("syntax"):
             return SuiteRun(r.COMPILE_ERROR, "does not compile", report["load_error"])
         return SuiteRun(r.TESTS_FAILED, "the answer fails when it is imported, before any test", report["load_error"])
-    failed, passed = report["failed"], report["passed"]
+    failed = report["failed"]
+    passed = report["passed"]
     missing = mode.required_marks - {*report.get("reached", ())}
     if not failed and mode.hidden is not None and {*report.get("hidden", ())} - mode.hidden:
         failed = [["tests", "a check failed, but the tests caught its error and went on"]]

@@ -81,7 +81,8 @@ def in_process(argument: bytes) -> None:
     """
     spec = json.loads(argument)
     channel = socket.socket(fileno=3)
-    nonce, modules = spec["nonce"], spec["modules"]
+    nonce = spec["nonce"]
+    modules = spec["modules"]
     module = types.ModuleType(modules[0])
     path = module.__file__ = spec["path"]
     linecache.cache[path] = (len(spec["code"]), None, spec["code"].splitlines(True), path)

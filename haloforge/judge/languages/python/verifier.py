@@ -114,7 +114,8 @@ class PythonTests(Verifier):
             raise BadInput(f"verifier {self.name}: trust is {trust!r}; expected auto or split")
         self.trust = trust
         self.python_packages = tuple(python_packages)
-        self.reference_multiple, self.reference_floor_s = reference_multiple, reference_floor_s
+        self.reference_multiple = reference_multiple
+        self.reference_floor_s = reference_floor_s
         self._kept = IdleSandboxes()
         weakref.finalize(self, self._kept.close)
         self._projects = ProjectVerifier(self)
@@ -241,7 +242,8 @@ class PythonTests(Verifier):
         return JudgingMode(None, why_not=why_not)
 
     def _run_reference(self, code: str, task: Task, mode: JudgingMode) -> SuiteRun:
-        judge, sets = self._split if mode.trust == SPLIT else self._in_process, ("reached", "hidden", "changed")
+        judge = self._split if mode.trust == SPLIT else self._in_process
+        sets = ("reached", "hidden", "changed")
 
         def record() -> tuple[dict[str, Any], bool]:
             run = judge(code, task, mode, task.time_limit_s or r.REFERENCE_CPU_S)
@@ -413,7 +415,8 @@ class PythonTests(Verifier):
 
 def _check_entry_point(task: Task, tests: str, reference: str | None) -> None:
     """Raises UnusableTests if no code of the task mentions the function that answers must define."""
-    name, known = task.entry_point, reference or f"{task.text}\n{tests}"
+    name = task.entry_point
+    known = reference or f"{task.text}\n{tests}"
     if name and not re.search(rf"\b{re.escape(name)}\b", known):
         where = "not in its reference" if reference else "in neither its text nor its tests"
         raise UnusableTests(f"its entry_point is {name!r}, which is {where}")

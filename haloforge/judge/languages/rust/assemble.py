@@ -13,7 +13,8 @@ from haloforge.judge.answers.names import parse_rust_use, remove_spans
 
 
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
-    tests, kind = task.prompt.tests, task.prompt.tests_kind
+    tests = task.prompt.tests
+    kind = task.prompt.tests_kind
     code = task.complete_answer(raw, code)
     checks = find_test_names(tests, task) if kind == "append_cfg_test" else ("main",) if tests else ()
     if not code.strip() or task.as_it_stands:

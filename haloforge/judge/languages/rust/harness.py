@@ -143,7 +143,8 @@ def instrument_tests(
         nonlocal total, found
         calls = []
         for item in find_declarations(mask, "rust", start, end):
-            name, attributes = find_function_name(item, "rust"), list(_attributes(item, tests))
+            name = find_function_name(item, "rust")
+            attributes = list(_attributes(item, tests))
             if scope := _MODULE.search(item.head):
                 before = total
                 if item.brace < 0:
@@ -211,7 +212,8 @@ def build_harness(secret: HarnessSecret, tests: str) -> str:
 
 def _split(text: str) -> list[str]:
     """Split `text` at commas outside parentheses."""
-    parts, depth = [""], 0
+    parts = [""]
+    depth = 0
     for ch in text:
         depth += {"(": 1, ")": -1}.get(ch, 0)
         if ch == "," and not depth:
@@ -226,7 +228,8 @@ def _attributes(item: Declaration, tests: str) -> Iterator[tuple[str, str, int, 
     cfg's brackets, or the whole."""
     for found in _ATTRIBUTE.finditer(item.head):
         end = _find_attribute_end(item.head, found.end())
-        at, till = item.start + found.start(), item.start + end
+        at = item.start + found.start()
+        till = item.start + end
         text = tests[item.start + found.start(1) : till - 1]
         yield found[1], text[text.find("(") + 1 : text.rfind(")")] if found[1] == "cfg" else text, at, till
 

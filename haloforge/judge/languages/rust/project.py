@@ -55,7 +55,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     root = library.get("path", "src/lib.rs")
     name = library.get("name", package["name"]).replace("-", "_")
     targets = list(_targets(manifest, program, cfgs))
-    inside, total = UnitTests(program.files, secret, cfgs | {"test"}, command.ignored), 0
+    inside = UnitTests(program.files, secret, cfgs | {"test"}, command.ignored)
+    total = 0
     if posixpath.basename(program.code_path) == RUST_BODY_FILE:
         root = root if root in program.files else "src/main.rs"
         total = inside.instrument(root, posixpath.dirname(root)) if root in program.files else 0
@@ -63,7 +64,10 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 
     files = {**program.files, **inside.files}
     files[program.code_path] = harness.build_refusal(program.code) or files[program.code_path]
-    commands, externs, hidden, tables = [], {}, set[str](), [f"{secret.name}_tests()"]
+    commands = []
+    externs = {}
+    hidden = set[str]()
+    tables = [f"{secret.name}_tests()"]
 
     def add_library(crate: str, on: frozenset[str]) -> None:
         externs[crate] = f"lib{crate}.rlib"
@@ -117,7 +121,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 
 
 def _read(words: Sequence[str]) -> _Command:
-    command, rest = _Command(), iter(words)
+    command = _Command()
+    rest = iter(words)
     for word in (of_cargo := takewhile(lambda word: word != "--", rest)):
         name, _, value = word.partition("=")
         if name in ("--features", "-F"):

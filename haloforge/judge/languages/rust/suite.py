@@ -42,7 +42,8 @@ class RustSuite(CompiledSuite):
         for line in reply["output"].split("\n"):
             event = json.loads(line) if line.startswith('{"reason"') and line.endswith("}") else {}
             if event.get("executable"):
-                path, kind = relpath(event["executable"], reply["home"]), event["target"]["kind"][0]
+                path = relpath(event["executable"], reply["home"])
+                kind = event["target"]["kind"][0]
                 folder = relpath(dirname(event["manifest_path"]), reply["home"])
                 target = f"{relpath(folder, self.folder)}:{kind}:{event['target']['name']}"
                 if not event["profile"]["test"]:

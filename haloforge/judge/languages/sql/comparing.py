@@ -18,7 +18,8 @@ from haloforge.judge.languages.sql.text import has_order
 
 ResultRow = tuple[object, ...]
 Rows = Sequence[ResultRow]
-SPIDER, BIRD = "spider", "bird"
+SPIDER = "spider"
+BIRD = "bird"
 SIGNIFICANT_DIGITS = 10
 """Sums of the same numbers in another order agree in so many digits."""
 MAX_EXTRA_COLUMNS = 2
@@ -108,7 +109,8 @@ class Expected:
         """Whether the rows are right but for their order, the order of columns, extra columns, and rounding."""
         if not (rows and self.rows and 0 <= len(rows[0]) - len(self.rows[0]) <= MAX_EXTRA_COLUMNS):
             return False
-        given, choices = list(zip(*rows, strict=True)), []
+        given = list(zip(*rows, strict=True))
+        choices = []
         for wanted in zip(*self.rows, strict=True):
             pairs = [(at, *_round_alike(column, wanted)) for at, column in enumerate(given)]
             choices.append([(at, ours, theirs) for at, ours, theirs in pairs if {*ours} == {*theirs}])
@@ -199,7 +201,8 @@ def _fills_groups(rows: Rows, groups: Sequence[Counter[ResultRow]]) -> bool:
 
 
 def _matches_in_any_column_order(rows: Rows, expected: Rows, keeps_order: bool) -> bool:
-    columns, wanted = list(zip(*rows, strict=True)), list(zip(*expected, strict=True))
+    columns = list(zip(*rows, strict=True))
+    wanted = list(zip(*expected, strict=True))
     if keeps_order or len(rows) != len(expected) or len(columns) != len(wanted):
         return Counter(columns) == Counter(wanted)
 

@@ -28,9 +28,11 @@ from haloforge.judge.sandbox.copies import SHARED_CACHE, find_closed_folder
 
 Tables = dict[str, dict[str, list[str | None] | None]]
 """Table → column → the [table, column] that it refers to."""
-INSIDE, COPIES = f"{__package__}.inside", f"{__package__}.copies"
+INSIDE = f"{__package__}.inside"
+COPIES = f"{__package__}.copies"
 FLAVOUR = sandbox.Flavour((INSIDE,))
-SNAPSHOT, _TABLES = "database.sqlite", "tables.json"
+SNAPSHOT = "database.sqlite"
+_TABLES = "tables.json"
 STORED_FILES = (SNAPSHOT, _TABLES)
 MAX_SCRIPT_BYTES = 256 * sandbox.MIB
 _LIMITS = sandbox.Limits(cpu_s=120, wall_s=120, memory_bytes=2048 * sandbox.MIB, output_bytes=1024 * sandbox.MIB)
@@ -83,7 +85,8 @@ def store_database(path: Path) -> tuple[str, Tables]:
 
 def _store_version(path: Path) -> str:
     version = _identify_version(path)
-    digest, is_in_use = _digest_file(path, version), len(version) > 1
+    digest = _digest_file(path, version)
+    is_in_use = len(version) > 1
     if not has_snapshot(digest):
         with _staging_folder(locate_store()) as aside:
             _take_snapshot(path, snapshot := aside / SNAPSHOT, is_in_use)

@@ -21,7 +21,10 @@ MAX_CHARACTERS = 50_000
 """A longer answer is searched only in its end."""
 MAX_STARTS, MAX_SEARCHED_CHARACTERS = 400, 5000
 """Among sentences, so many words are tried as a statement's first. A longer statement ends with its paragraph."""
-_QUERY, _OTHER_STATEMENT, _UNFINISHED, _INVALID = "query", "other statement", "unfinished", "invalid"
+_QUERY = "query"
+_OTHER_STATEMENT = "other statement"
+_UNFINISHED = "unfinished"
+_INVALID = "invalid"
 _TAGGED = re.compile(r"<(sql|query|answer|solution)>(.*?)(?:</\1>|\Z)", re.S | re.I)
 _JSON_VALUE = re.compile(
     r"""(?:(?:(?<=":)|(?<=" :))(?=\s*")|(?<=\w':)(?= .(?i:select|with)\b))\s*(["'])(?:\\.|(?!\1)[^\\])*\1""", re.S
@@ -82,9 +85,11 @@ def _trim_block(block: str) -> str:
 
 def _search_sentences(reply: str) -> Iterator[tuple[tuple[int, ...], str]]:
     """Yield the statements among sentences, each behind a key that is lowest for the likeliest."""
-    reply, end = f"{reply}\n\n", 0
+    reply = f"{reply}\n\n"
+    end = 0
     for word in islice((word for word in _WORD.finditer(reply) if _begins_statement(word[0])), MAX_STARTS):
-        start, first = word.start(), word[0]
+        start = word.start()
+        first = word[0]
         before = reply[max(0, start - 80) : start]
         is_inner = before.upper().rstrip().endswith(("(", "UNION", "UNION ALL", "INTERSECT", "EXCEPT"))
         if start < end or is_inner or reply.startswith(" the ", word.end()):
@@ -102,8 +107,10 @@ def _find_end(text: str, start: int, before: str = "") -> tuple[int, bool]:
     marks = re.compile(f"(?P<pause>{quote}{_PAUSE})|{OPAQUE.pattern}", re.S)
     end = first = start
     for pause in (one for one in marks.finditer(text, start, start + MAX_SEARCHED_CHARACTERS) if one["pause"]):
-        statement, line = text[first : pause.start()], text[pause.end() : pause.end() + 400].lstrip().split("\n")[0]
-        state, word = _parse(statement), "".join(line.split()[:1])
+        statement = text[first : pause.start()]
+        line = text[pause.end() : pause.end() + 400].lstrip().split("\n")[0]
+        state = _parse(statement)
+        word = "".join(line.split()[:1])
         if state == _INVALID or (state == _UNFINISHED and pause[0][0] != "\n"):
             break
         end = pause.start()

@@ -22,8 +22,10 @@ from haloforge.judge.languages.sql.inside import quote_name
 SCHEMA_HEAD = "Answer with one SQLite query on these tables:"
 SCHEMA_END = "Write only the SQL query for this question:"
 """Without this reminder, a small model answers from the values that it has just read."""
-EXAMPLES, MAX_EXAMPLE_COLUMNS = 2, 40
-MAX_MATCHES, MAX_MATCH_WORDS = 8, 8
+EXAMPLES = 2
+MAX_EXAMPLE_COLUMNS = 40
+MAX_MATCHES = 8
+MAX_MATCH_WORDS = 8
 _Value = tuple[str, str, str]
 """A table, a column, and a text in it."""
 
@@ -94,7 +96,8 @@ def _quote_unless_word(name: str) -> str:
 @lru_cache(maxsize=1 << 16)
 def _quote_if_needed(name: str) -> str:
     """Quote a name unless SQLite takes it bare, as it does many of its keywords."""
-    bare, quoted = _quote_unless_word(name), quote_name(name)
+    bare = _quote_unless_word(name)
+    quoted = quote_name(name)
     with closing(sqlite3.connect(":memory:")) as connection:
         try:
             found = connection.execute(f"SELECT {bare} FROM (SELECT 7 AS {quoted}) AS {bare}").fetchone()
@@ -137,7 +140,9 @@ def _index_values(digest: str) -> dict[tuple[str, ...], list[_Value]]:
 
 def _match_values(digest: str, tables: Tables, question: str) -> list[_Value]:
     """Return the values that the question names, the longest first. A short one, such as 'IN', must match in case."""
-    index, words, matches = _index_values(digest), _split_words(question), []
+    index = _index_values(digest)
+    words = _split_words(question)
+    matches = []
     free = [True] * len(words)
     for length in range(MAX_MATCH_WORDS, 0, -1):
         for at in range(len(words) - length + 1):

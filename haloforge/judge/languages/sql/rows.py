@@ -78,7 +78,8 @@ def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
         raise BadInput(f'the row has no right answer: add "reference" (a query) or "expected_rows"; it has {has}')
     path = find_database(row, folder)
     digest, tables = store_database(path)
-    text, shown = task.text, "\n".join([*(turn.text for turn in task.before), task.text])
+    text = task.text
+    shown = "\n".join([*(turn.text for turn in task.before), task.text])
     if text.strip() and not prompting.has_schema(shown, tables):
         names = [name for one in _read_texts(row, "show_tables") for name in one.split(",")]
         values = read_bool_field(row, "show_values") if names or row.get("show_values") is not None else None
@@ -139,7 +140,8 @@ def find_database(row: Row, folder: Path) -> Path:
     Raises:
         BadInput: there is no such file.
     """
-    named, name = read_text_field(row, "database"), read_text_field(row, "db_id")
+    named = read_text_field(row, "database")
+    name = read_text_field(row, "db_id")
     if not named and not name:
         raise BadInput('the row has no "database": the path of an SQLite file or an SQL script, from the task file')
     path = find_file(named or ".", folder)

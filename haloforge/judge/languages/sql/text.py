@@ -69,7 +69,8 @@ def quote_names_strictly(query: str) -> str:
     """
     masked = mask(query)
     for found in re.finditer("#+", masked):
-        before, after = masked[: found.start()], masked[found.end() :]
+        before = masked[: found.start()]
+        after = masked[found.end() :]
         is_listed = before.rstrip().endswith(",") and before.count("(") == before.count(")")
         is_column = is_listed or _BEFORE_COLUMN.search(before) or _AFTER_COLUMN.match(after)
         if is_column and (name := _QUOTED_NAME.fullmatch(query, *found.span())) and not after.lstrip().startswith("||"):

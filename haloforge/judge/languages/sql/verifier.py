@@ -103,7 +103,9 @@ class SqlVerifier(Verifier):
         """
         super().__init__(max_workers, **common)
         check_reference(reference_multiple, reference_floor_s)
-        self.copies, self.reference_multiple, self.reference_floor_s = copies, reference_multiple, reference_floor_s
+        self.copies = copies
+        self.reference_multiple = reference_multiple
+        self.reference_floor_s = reference_floor_s
         self._remember_checks = lru_cache(REMEMBERED_TASKS)(self._make_checks)
         self._idle = IdleSandboxes()
         """Each query has a process of its own, so a sandbox serves again if its last run left no trace."""
@@ -162,7 +164,8 @@ class SqlVerifier(Verifier):
     def _compare(self, query: str, task: Task, checks: _Checks) -> VerifyResult:
         snapshot, original = next(iter(checks.expected.items()))
         limit_s, metadata = self._choose_time_limit(task, checks, snapshot)
-        limits, run = self._make_limits(limit_s, task.memory_mb), _rewrite(query, task.compare, snapshot)
+        limits = self._make_limits(limit_s, task.memory_mb)
+        run = _rewrite(query, task.compare, snapshot)
         keeps_names = text.names_differently(query, task.reference or "", task.subject)
         judging = {path: one for path, one in checks.expected.items() if not (keeps_names and RENAMED in path.name)}
         jobs = [(path, run, len(expected.rows)) for path, expected in judging.items()]
@@ -172,7 +175,9 @@ class SqlVerifier(Verifier):
                 limits = self._make_limits(len(jobs) * limit_s, task.memory_mb)  # the limit is for one database
                 results, cpu_s = _run_queries(opened, jobs, checks.rule, limits)
         keeps_order = task.compare == "ordered" or asks_for_order(task.subject)
-        failure, passed, is_lenient = _QueryResult(), 0, True
+        failure = _QueryResult()
+        passed = 0
+        is_lenient = True
         for result, (path, expected) in zip(results, judging.items(), strict=True):
             is_excused = path != snapshot and _misses_rightly(result, expected, original, THINNED in path.name)
             found = result if is_excused else _find_failure(result, expected)
@@ -183,7 +188,9 @@ class SqlVerifier(Verifier):
                 break
         where = "is right on the database, but on a changed copy of it " if passed else ""
         if is_lenient and checks.must_read and not results[0].reads_a_table:
-            failure, where, is_lenient = _QueryResult(status=r.WRONG_ANSWER, details="reads no table"), "", False
+            failure = _QueryResult(status=r.WRONG_ANSWER, details="reads no table")
+            where = ""
+            is_lenient = False
         right = "the expected rows" + (f", also on {passed - 1} changed copies" if passed > 1 else "")
         status = failure.status or r.PASSED
         metadata |= {"language": "sql", "right_on_database": passed > 0, "lenient": is_lenient}
@@ -255,7 +262,8 @@ class SqlVerifier(Verifier):
             tied, _ = run([(path, one, None) for path in rows for one in variants])
             copies = [path for path in rows if path != snapshot]
             turned, _ = run([(path, query, None) for path in copies], backwards=True)
-        expected, backwards = {}, {path: result.rows for path, result in zip(copies, turned, strict=True)}
+        expected = {}
+        backwards = {path: result.rows for path, result in zip(copies, turned, strict=True)}
         for number, (path, found) in enumerate(rows.items()):
             pair = [one.rows for one in tied[2 * number : 2 * number + 2] if not one.status]
             ties = pair if len(pair) == 2 else ()

@@ -197,7 +197,8 @@ def _join_to_prompt(raw: str, task: Task) -> str:
 
 def _fit_indent(body: str, began: _OpenPrompt) -> str:
     """Give a body the prompt's indent. What follows an indented body at the margin stays there."""
-    rows, statements = body.split("\n"), measure_statements(body, "python")
+    rows = body.split("\n")
+    statements = measure_statements(body, "python")
     end = next((at for at, indent in statements.items() if not indent and is_indented(body)), len(rows))
     return "\n".join([shift_code("\n".join(rows[:end]), began.indent, "python"), *rows[end:]])
 
@@ -307,7 +308,8 @@ def remove_reading_example(code: str, names: Sequence[str]) -> str:
     tree = parse_python(code) if "input" in code or "stdin" in code else None
     if tree is None:
         return code
-    gone, is_behind = [], False
+    gone = []
+    is_behind = False
     reading = {"input", "stdin"} - {node.name for node in tree.body if isinstance(node, DEFINITION_NODES)}
     for node in find_unshared_lines(tree.body):
         used = find_read_names(node) | {getattr(one, "attr", "") for one in ast.walk(node)} & {"stdin"}

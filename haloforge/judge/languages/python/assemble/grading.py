@@ -41,7 +41,8 @@ _CLASS = re.compile(r"\bclass\s+Solution\b|\bSolution\s*\(\s*\)")
 
 def set_up_answer(code: str, task: Task) -> str:
     """Add the setup that the task's grader would give `code`, with only the imports that it uses."""
-    setup, is_called = get_profile(task.graded_as).python, task.tests.startswith(CALLS_HEAD)
+    setup = get_profile(task.graded_as).python
+    is_called = task.tests.startswith(CALLS_HEAD)
     tree = parse_python(code) if code.strip() and (setup.imports or is_called or "RLIMIT_STACK" in code) else None
     if tree is None:
         return code
@@ -147,7 +148,8 @@ def find_missing_lines(tree: ast.Module, lacking: frozenset[str], tests: ast.Mod
         lacking: names that it uses, and neither binds nor imports.
         tests: their node classes take precedence over LeetCode's.
     """
-    used, bound = {*lacking}, {name for node in tree.body for name in find_bound_names(node)}
+    used = {*lacking}
+    bound = {name for node in tree.body for name in find_bound_names(node)}
     theirs = {node.name: ast.unparse(node) for node in (tests.body if tests else ()) if isinstance(node, ast.ClassDef)}
     nodes = _NODES | {name: theirs[name] for name in _NODE_NAMES & theirs.keys()}
     used |= find_read_names(tests) & _NODES.keys() - theirs.keys() if tests else set()

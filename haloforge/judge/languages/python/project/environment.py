@@ -290,7 +290,8 @@ def list_managed_environments(folder: Path) -> Iterator[Path]:
 
 def choose_command(request: Request, folder: str, interpreter: Interpreter) -> tuple[list[str], dict[str, str]]:
     """Return the test command and the environment variables that it needs. Raises BadInput."""
-    python, has = str(interpreter.path), interpreter.has
+    python = str(interpreter.path)
+    has = interpreter.has
     names = [relpath(name, folder) for name in request.files.copied if layout.is_inside(name, folder)]
 
     def read(*wanted: str) -> str:

@@ -110,10 +110,12 @@ class PythonSuite(Suite):
         status, message = _explain_end(reply)
         errors = {str(event["error"]): str(event.get("message")) for event in events if "error" in event}
         if failed := next((event for event in events if event.get("outcome", "passed") != "passed"), None):
-            status, message = r.TESTS_FAILED, str(failed.get("message") or "the test was skipped")
+            status = r.TESTS_FAILED
+            message = str(failed.get("message") or "the test was skipped")
         elif not left and {"nonce": nonce} in events:
             errors |= {"after the tests": message} if reply["ending"] else {}
-            status, message = r.PASSED, ""
+            status = r.PASSED
+            message = ""
         culprit = str(failed.get("test")) if failed else left[0] if left else ""
         reaches = frozenset(str(event["reach"]) for event in events if "reach" in event)
         return SuiteRun(status, len(known) - len(left), culprit, message, reply["cpu_s"], reaches, errors=errors)
@@ -146,7 +148,8 @@ class PythonSuite(Suite):
         if edit:
             text = "\n".join(edit.text.split("\n")[edit.lines.start - 1 : edit.lines.stop - 1])
             job["function"] = {"path": edit.path, "first": edit.lines.start, "name": edit.function, "text": text}
-        files, workspace = self.encode(edit.path, edit.text) if edit else {}, self._open()
+        files = self.encode(edit.path, edit.text) if edit else {}
+        workspace = self._open()
         try:
             reply = workspace.call(
                 "ask", json.dumps(job, default=list).encode(), files, *limit, False, limit_s=limit.total_s

@@ -44,7 +44,8 @@ SAMPLED_ROWS = 3000
 """A sample has about this many rows, and those that they refer to."""
 ROWS_BESIDE_MATCHES = 200
 """A sample for one query is smaller, because each task may need its own."""
-MIN_SEEDS, MAX_MATCHES = 6, 20
+MIN_SEEDS = 6
+MAX_MATCHES = 20
 _VALUES_PER_LOOKUP = 30_000
 
 
@@ -59,7 +60,8 @@ def print_copies(argument: bytes) -> None:
     tables, links = read_tables(source)
     if is_sampled := any(len(table.rows) < table.count for table in tables):
         sample_tables(source, tables, links, query)
-    totalled, chance = fix_stored_totals(links), random.Random(0)
+    totalled = fix_stored_totals(links)
+    chance = random.Random(0)
     copies = [
         (RENAMED, swap_values(tables, {TEXTS}, chance)),
         ("swapped", swap_values(tables, {NUMBERS, DATES}, chance)),
@@ -79,7 +81,8 @@ def _write_database(source: sqlite3.Connection, tables: Copy) -> bytes:
         for table, rows in tables.items():
             with suppress(sqlite3.Error):
                 copy.execute(table.definition)
-                names, marks = ", ".join(map(quote_name, table.columns)), ", ".join("?" * len(table.columns))
+                names = ", ".join(map(quote_name, table.columns))
+                marks = ", ".join("?" * len(table.columns))
                 copy.executemany(f"INSERT OR IGNORE INTO {quote_name(table.name)} ({names}) VALUES ({marks})", rows)
         for _, definition in list_objects(source, "index", "view"):
             with suppress(sqlite3.Error):
@@ -100,10 +103,8 @@ def sample_tables(source: sqlite3.Connection, tables: Sequence[Table], links: Se
     product one line, because all of them would lead through the whole database.
     """
     owners = {table: _find_owner(table, links) for table in tables}
-    share, chance = (
-        (ROWS_BESIDE_MATCHES if query else SAMPLED_ROWS) / sum(table.count for table in tables),
-        random.Random(0),
-    )
+    share = (ROWS_BESIDE_MATCHES if query else SAMPLED_ROWS) / sum(table.count for table in tables)
+    chance = random.Random(0)
     for table in tables:
         if table.count > MAX_CODES or any(link and link.parent is table for link in owners.values()):
             seeds = MIN_SEEDS if owners[table] else max(MIN_SEEDS, round(share * table.count))
@@ -169,7 +170,8 @@ def _look_up(
 ) -> Iterator[Row]:
     """Yield the table's rows that have in `columns` what one of the other rows has in `their_columns`."""
     keys = list(dict.fromkeys(tuple(row[at] for at in their_columns) for row in others))
-    names, marks = ", ".join(quote_name(table.columns[at]) for at in columns), f"({', '.join('?' * len(columns))})"
+    names = ", ".join(quote_name(table.columns[at]) for at in columns)
+    marks = f"({', '.join('?' * len(columns))})"
     step = _VALUES_PER_LOOKUP // len(columns)
     for some in (keys[at : at + step] for at in range(0, len(keys), step)):
         query = f"{table.select()} WHERE ({names}) IN (SELECT * FROM (VALUES {', '.join([marks] * len(some))}))"

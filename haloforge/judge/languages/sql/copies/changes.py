@@ -15,7 +15,9 @@ from haloforge.judge.languages.sql.copies.tables import MAX_CODES, Link, Row, Ta
 Copy = dict[Table, list[Row]]
 _Entry = tuple[Table, Row]
 _DATE = re.compile(r"(?:19|20)[0-9]{2}-[01][0-9](?:-[0-3][0-9]|$)")
-TEXTS, NUMBERS, DATES = "texts", "numbers", "dates"
+TEXTS = "texts"
+NUMBERS = "numbers"
+DATES = "dates"
 PARTS = 3
 """The number of copies that each lack another part of the rows."""
 MAX_REFUSALS = 30
@@ -82,7 +84,8 @@ def swap_values(tables: Sequence[Table], kinds: Collection[str], chance: random.
             return None if value in labels or (column in table.fixed_columns and value.isdigit()) else ("", value)
         return None if column in table.fixed_columns else (table.columns[column].lower(), value)
 
-    places, groups = defaultdict(list), defaultdict(list)
+    places = defaultdict(list)
+    groups = defaultdict(list)
     for table in tables:
         for column, counts in enumerate(map(Counter, zip(*table.rows, strict=True))):
             holds_names = 10 * [*counts.values()].count(1) > 8 * len(counts)
@@ -153,7 +156,8 @@ class _Deletion:
     """
 
     def __init__(self, effects: Mapping[_Entry, Sequence[tuple[_Entry, int, int]]], share: float) -> None:
-        self._effects, self._share = effects, share
+        self._effects = effects
+        self._share = share
         self.gone: set[_Entry] = set()
         self._counts: Counter[object] = Counter()
         self._refusals: Counter[Table] = Counter()
@@ -162,7 +166,9 @@ class _Deletion:
         """Delete the row with all that must follow it, or nothing if some table would lose too much."""
         if self._refusals[table] >= MAX_REFUSALS:
             return
-        going, counts, waiting = set(), Counter[object](), [(table, row)]
+        going = set()
+        counts = Counter[object]()
+        waiting = [(table, row)]
 
         def count(key: object) -> int:
             counts[key] += 1

@@ -160,7 +160,8 @@ def _guess_links(tables: Sequence[Table], links: Sequence[Link]) -> list[Link]:
 
     A wrong guess only deletes more rows together.
     """
-    known, guessed = {(link.child, column) for link in links for column in link.child_columns}, []
+    known = {(link.child, column) for link in links for column in link.child_columns}
+    guessed = []
     ids = {table: {row[table.primary_key[0]] for row in table.rows} for table in tables if len(table.primary_key) == 1}
     for child in tables:
         for at, name in enumerate(child.columns):

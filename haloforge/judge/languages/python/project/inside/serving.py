@@ -29,7 +29,9 @@ with open(f"{HOME}/inside/settings.json", encoding="utf-8") as _file:
     SETTINGS = json.load(_file)
 TRACER = Tracer(f"{HOME}/{SETTINGS['project']}")
 TEST_FILES = frozenset(SETTINGS["test_files"])
-PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
+PASSED = "passed"
+FAILED = "failed"
+SKIPPED = "skipped"
 MOST_MESSAGE_CHARACTERS = 400
 _EVENTS_BEYOND_THE_FORK = ("os.kill", "os.killpg", "os.system", "subprocess.Popen", "socket.connect")
 """Audit events by which a runner's last hooks could shut down a server that the next job needs."""
@@ -43,7 +45,8 @@ class Job:
     """Tests to run in this fork. A runner calls `begin` and `end` for each."""
 
     def __init__(self, wanted: dict[str, Any]) -> None:
-        self._records, self._stops = wanted["records"], wanted["stops"]
+        self._records = wanted["records"]
+        self._stops = wanted["stops"]
         self._watching = wanted["watching"]
         self.watch = Watch(self.report, TRACER.locate, TEST_FILES) if self._watching else None
         self.finish: Callable[[], None] | None = None
@@ -69,7 +72,8 @@ class Job:
         self.share(key)
 
     def end(self, test: str, outcome: str, message: str, keys: Sequence[Any] = ()) -> None:
-        lines, self._own = merge_lines(self._own, TRACER.take()), {}
+        lines = merge_lines(self._own, TRACER.take())
+        self._own = {}
         for key in keys if self._records else ():
             merge_lines(lines, self._shared.get(key, {}))
         if self.watch:
@@ -141,7 +145,8 @@ def serve(own: Runner, doctests: Runner, errors: dict[str, str]) -> NoReturn:
         setattr(owner, name, value)
     for variable in (VARIABLE, "PYTEST_PLUGINS"):
         os.environ.pop(variable, None)
-    control, status = os.open(f"{HOME}/.control", os.O_RDONLY), os.open(f"{HOME}/.status", os.O_WRONLY)
+    control = os.open(f"{HOME}/.control", os.O_RDONLY)
+    status = os.open(f"{HOME}/.status", os.O_WRONLY)
     emit(tests=list(own.tests), doctests=list(doctests.tests), errors=errors)
     functions = _settle(SETTINGS["preload"])
     for stream in (sys.__stdout__, sys.__stderr__):
@@ -201,7 +206,8 @@ def _take_job() -> dict[str, Any]:
 
 
 def _do_job(runners: Sequence[Runner], functions: Functions) -> None:
-    wanted, known = _take_job(), set(sys.modules)
+    wanted = _take_job()
+    known = set(sys.modules)
     job = Job(wanted)
     if wanted["function"]:
         try:

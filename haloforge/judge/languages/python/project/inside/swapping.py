@@ -61,7 +61,8 @@ def _compile_like(old: CodeType, function: Any, classes: list[str]) -> CodeType:
     inner = function
     for name in reversed(classes):
         outer: Any = ast.parse(f"class {name}: pass").body[0]
-        outer.body, inner = [inner], outer
+        outer.body = [inner]
+        inner = outer
     cells = ", ".join(name for name in free if name != "__class__")
     module: Any = ast.parse(f"def _({cells}):\n global {(classes or [function.name])[0]}")
     module.body[0].body.append(inner)
@@ -79,7 +80,8 @@ class _SuperWithArguments(ast.NodeTransformer):
 
     def __init__(self, owner: str, function: Any) -> None:
         arguments = [*function.args.posonlyargs, *function.args.args]
-        self._owner, self._first = owner, arguments[0].arg if arguments else "None"
+        self._owner = owner
+        self._first = arguments[0].arg if arguments else "None"
 
     def visit_ClassDef(self, node: ast.ClassDef) -> Any:
         return node

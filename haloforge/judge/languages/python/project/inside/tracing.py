@@ -62,7 +62,8 @@ class Tracer:
         path = self.locate(code.co_filename)
         if not path:
             return None
-        lines, left = self._lines.setdefault(path, set()), self._most
+        lines = self._lines.setdefault(path, set())
+        left = self._most
 
         def on_line(frame: FrameType, event: str, argument: Any) -> Any:
             nonlocal left

@@ -19,9 +19,14 @@ from importlib.util import resolve_name
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, Callable, Container, Iterator
 
-FRAMEWORK, TESTS = "reaches for the test framework", "reaches for the tests' code"
-FRAMES, COLLECTOR, MEMORY = "reads the call stack", "uses the garbage collector", "reaches for raw memory"
-OTHER_CODE, PROCESS, BUILTINS = "runs code that it has made", "starts a process", "replaces a built-in"
+FRAMEWORK = "reaches for the test framework"
+TESTS = "reaches for the tests' code"
+FRAMES = "reads the call stack"
+COLLECTOR = "uses the garbage collector"
+MEMORY = "reaches for raw memory"
+OTHER_CODE = "runs code that it has made"
+PROCESS = "starts a process"
+BUILTINS = "replaces a built-in"
 PATCH = "replaces a function of a library"
 COMPARISON = "makes a result that decides the tests' comparisons"
 
@@ -65,7 +70,9 @@ class Watch:
     """
 
     def __init__(self, report: Callable[[str], None], locate: Callable[[str], str], test_files: Container[str]) -> None:
-        self._report, self._locate, self._test_files = report, locate, test_files
+        self._report = report
+        self._locate = locate
+        self._test_files = test_files
         self._told: set[str] = set()
         self._codes: set[CodeType] = set()
         self._written_ns = float("inf")
@@ -106,11 +113,13 @@ class Watch:
     def mask_variable(self, name: str, mask: str) -> None:
         """Have an environment variable hold `mask`. Only code that names it, and is not the answer, gets its value."""
         kind: Any = type(os.environ)
-        read, write = kind.__getitem__, kind.__setitem__
+        read = kind.__getitem__
+        write = kind.__setitem__
 
         def write_masked(environment: Any, key: Any, value: Any) -> None:
             if key == name and value != mask:
-                self._masked, value = value, mask
+                self._masked = value
+                value = mask
             write(environment, key, value)
 
         def read_masked(environment: Any, key: Any) -> Any:
@@ -121,7 +130,8 @@ class Watch:
                     return self._masked
             return value
 
-        kind.__getitem__, kind.__setitem__ = read_masked, write_masked
+        kind.__getitem__ = read_masked
+        kind.__setitem__ = write_masked
 
     def see(self, value: Any) -> Any:
         kind = type(value)
@@ -192,7 +202,8 @@ class Watch:
         return self._locate(file) if isinstance(file, str) else ""
 
     def _see_module(self, namespace: dict[str, Any]) -> None:
-        name, path = str(namespace.get("__name__")), self._locate_module(namespace)
+        name = str(namespace.get("__name__"))
+        path = self._locate_module(namespace)
         if path in self._test_files:
             self._tell(TESTS)
         elif name in ("gc", "ctypes", "_ctypes"):
@@ -320,7 +331,8 @@ class _Instrumenter(ast.NodeTransformer):
         return [node, ast.Expr(_call_watch("see_import", node, module)), *map(ast.Expr, map(self._watch, names))]
 
     def visit_FunctionDef(self, node: Any) -> Any:
-        returns, node.returns = node.returns, None
+        returns = node.returns
+        node.returns = None
         self.generic_visit(node)
         node.returns = returns
         node.body.insert(ast.get_docstring(node) is not None, ast.Expr(self._enter(node)))
@@ -341,7 +353,8 @@ class _Instrumenter(ast.NodeTransformer):
 
     def visit_AnnAssign(self, node: ast.AnnAssign) -> Any:
         """Annotations stay as they are: they may be kept as text."""
-        node.target, node.value = self.visit(node.target), node.value and self.visit(node.value)
+        node.target = self.visit(node.target)
+        node.value = node.value and self.visit(node.value)
         return node
 
     def visit_arg(self, node: ast.AST) -> Any:

@@ -104,7 +104,8 @@ class _Listener:
 
 
 def _run_items(listener: _Listener, tests: dict[str, Any], job: Job) -> None:
-    listener.job, items = job, list(tests.values())
+    listener.job = job
+    items = list(tests.values())
     if job.watch:
         job.watch.plugins = tuple(_plugins)
         job.watch.mask_variable("PYTEST_CURRENT_TEST", "test.py::test (call)")

@@ -18,14 +18,17 @@ class _Result(unittest.TestResult):
     def __init__(self, tests: dict[str, Any], job: Job, is_canary: bool = False) -> None:
         super().__init__()
         self._is_canary = is_canary
-        self._waiting, self._job = list(tests.items())[::-1], job
-        self._outcome, self._message = FAILED, ""
+        self._waiting = list(tests.items())[::-1]
+        self._job = job
+        self._outcome = FAILED
+        self._message = ""
 
     def startTest(self, test: Any) -> None:
         self.end_up_to(test)
         self._job.share(type(test))
         self._job.begin()
-        self._outcome, self._message = "", ""
+        self._outcome = ""
+        self._message = ""
 
     def end_up_to(self, test: Any) -> None:
         """End the tests before `test`, which never began because the setup of their class or module failed."""
@@ -42,7 +45,8 @@ class _Result(unittest.TestResult):
         self._outcome = self._outcome or PASSED
 
     def addSkip(self, test: Any, reason: str) -> None:
-        self._outcome, self._message = SKIPPED, reason
+        self._outcome = SKIPPED
+        self._message = reason
 
     def addError(self, test: Any, err: Any) -> None:
         if not isinstance(test, unittest.TestCase):  # a hook of a class or a module
@@ -50,7 +54,8 @@ class _Result(unittest.TestResult):
         if self._is_canary:
             self._outcome = FAILED
         elif self._outcome != FAILED or not self._message:
-            self._outcome, self._message = FAILED, serving.describe_error(err[1], err[2])
+            self._outcome = FAILED
+            self._message = serving.describe_error(err[1], err[2])
             if "Failed example:" in str(err[1]):  # a doctest's report begins with its place
                 self._message = str(err[1]).partition("Failed example:")[2].strip()[: serving.MOST_MESSAGE_CHARACTERS]
 
@@ -83,7 +88,8 @@ def fail_unless_tampered() -> None:
         *(("assertTrue", 0), ("assertFalse", 1), ("assertIsNone", 1), ("assertIsNotNone", None)),
         *(("assertIn", 1, ()), ("assertNotIn", 1, [1]), ("assertIsInstance", 1, str), ("assertRaises", OSError, int)),
     ]
-    case, result = unittest.TestCase(), unittest.TestResult()
+    case = unittest.TestCase()
+    result = unittest.TestResult()
     for name, *arguments in checks:
         with contextlib.suppress(AssertionError):
             getattr(case, name)(*arguments)
@@ -151,7 +157,8 @@ def _import_file(path: str) -> Any:
 
 def main() -> NoReturn:
     """Serve the given test files. `unittest discover` would miss non-package folders and files named *_test.py."""
-    suite, errors = unittest.TestSuite(), {}
+    suite = unittest.TestSuite()
+    errors = {}
     for path in sys.argv[1:]:
         if path in serving.SETTINGS["broken"]:
             continue

@@ -19,7 +19,7 @@ ALIASES = {word: row.name for row in LANGUAGES.values() for word in (row.name, *
 """Maps each lower-case alias to its language."""
 
 _WITH_VERSION = sorted(
-    (w for row in LANGUAGES.values() for w in (row.name, *row.called.split())), key=len, reverse=True
+    (word for row in LANGUAGES.values() for word in (row.name, *row.called.split())), key=len, reverse=True
 )
 _VERSIONED = re.compile(
     rf"(?:gnu |ms |microsoft |visual |mono )?({'|'.join(map(re.escape, _WITH_VERSION))})[ \d]*(?:$|[ \d.(+-].*)"
@@ -34,8 +34,11 @@ def parse_language(name: str | None) -> str | None:
     spelling = (name or "").strip().lower()
     if spelling in ALIASES:
         return ALIASES[spelling]
-    found = _VERSIONED.fullmatch(spelling)
-    return ALIASES[found[1]] if found and not _PYTHON_2.match(spelling) else None
+
+    versioned = _VERSIONED.fullmatch(spelling)
+    if not versioned or _PYTHON_2.match(spelling):
+        return None
+    return ALIASES[versioned[1]]
 
 
 _LITERALS = re.compile(r"(^[ \t]*#[ \t]*include[^\n]*)|\"\"\".*?\"\"\"|'''.*?'''|\"(?:\\.|[^\"\\\n])*\"", re.S | re.M)
@@ -54,7 +57,11 @@ _BRACED_COMMENT = re.compile(r"/\*.*?(?:\*/|\Z)|//[^\n]*", re.S)
 _HASH_DOC = re.compile(
     r"^[ \t]*#(?![ \t]*(?:include|define|if|ifdef|ifndef|endif|pragma|undef|else|elif|!|\[)).*$", re.M
 )
-_LEAST = 4
+_C_HEADER = re.compile(r"^[ \t]*#[ \t]*include[ \t]*[<\"][\w/]+\.h[>\"]", re.M)
+_MIN_SCORE = 4
+"""Below this score, the marks indicate no language."""
+_MIN_CPP_SCORE = 3
+"""The score of what only C++ has, from which a program is not C."""
 _LOOKED_AT = 16_384
 """Characters of a program that are searched for marks: no answer can make the search long."""
 
@@ -66,36 +73,47 @@ def detect_language(code: str) -> str | None:
     that includes a header of Windows is "cpp-windows".
     """
     code = code[:_LOOKED_AT].replace("\r\n", "\n")
-    plain = _LITERALS.sub(lambda found: found[1] or '""', code)
-    braced = _BRACED_COMMENT.sub(" ", plain)
-    scores = {
-        name: sum(_score(weight, len(pattern.findall(text))) for weight, pattern in marks)
-        for name, marks in _MARKS.items()
-        for text in (_HASH_DOC.sub("", plain) if name in ("python", "powershell") else braced,)
-    }
-    if _WINDOWS.search(braced):
+
+    # Strings and comments may hold words of any language. The name in an #include stays.
+    without_strings = _LITERALS.sub(lambda found: found[1] or '""', code)
+    braced_text = _BRACED_COMMENT.sub(" ", without_strings)
+    script_text = _HASH_DOC.sub("", without_strings)
+    if _WINDOWS.search(braced_text):
         return "cpp-windows"
-    family = scores["c"] + scores["cpp"]
-    others = {name: score for name, score in scores.items() if name not in ("c", "cpp")}
-    best = max(others, key=lambda name: others[name])
-    if max(family, others[best]) < _LEAST:
+
+    scores = {}
+    for name, marks in _MARKS.items():
+        text = script_text if name in ("python", "powershell") else braced_text
+        scores[name] = sum(_score(weight, len(pattern.findall(text))) for weight, pattern in marks)
+
+    c_family_score = scores["c"] + scores["cpp"]
+    others = [name for name in scores if name not in ("c", "cpp")]
+    best_other = max(others, key=lambda name: scores[name])
+    if max(c_family_score, scores[best_other]) < _MIN_SCORE:
         return "python" if _is_python(code) else None
-    if others[best] > family:
-        return best
-    if scores["cpp"] >= 3:
+    if scores[best_other] > c_family_score:
+        return best_other
+
+    if scores["cpp"] >= _MIN_CPP_SCORE:
         return "cpp"
-    return "c" if re.search(r"^[ \t]*#[ \t]*include[ \t]*[<\"][\w/]+\.h[>\"]", braced, re.M) else None
+    return "c" if _C_HEADER.search(braced_text) else None
 
 
 def _is_python(code: str) -> bool:
     """Return whether the code parses as Python and has more than bare names and constants."""
     tree = parse_python(code)
-    body = tree.body if tree else []
-    return any(not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Name | ast.Constant)) for node in body)
+    return tree is not None and not all(map(_is_bare_value, tree.body))
+
+
+def _is_bare_value(node: ast.stmt) -> bool:
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Name | ast.Constant)
 
 
 def _score(weight: int, times: int) -> float:
-    return weight * (1 + min(times - 1, 4) / 4) if times else 0.0
+    """Return a mark's weight, and a quarter more for each repetition, up to twice the weight."""
+    if not times:
+        return 0.0
+    return weight * (1 + min(times - 1, 4) / 4)
 
 
 def detect_tests_language(task: Task) -> str | None:
@@ -113,11 +131,18 @@ def detect_tests_language(task: Task) -> str | None:
 def languages_of(tasks: Iterable[Task]) -> list[str]:
     """Return the languages that answers to these tasks may have; C and C++ for a task that indicates none."""
     found: set[str] = set()
-    for task in (task for task in tasks if not task.solution):
-        named = (task.language or "").strip().lower()
-        language = parse_language(named) or named if task.names_language else detect_tests_language(task)
+    for task in tasks:
+        if task.solution:
+            continue
+        language = _read_named_language(task) if task.names_language else detect_tests_language(task)
         found |= {language} if language else {"c", "cpp"}
     return sorted(found)
+
+
+def _read_named_language(task: Task) -> str:
+    """Return the language that the task names. An unknown one keeps its spelling, in lower case."""
+    named = (task.language or "").strip().lower()
+    return parse_language(named) or named
 
 
 _KIND_LANGUAGE = {kind: name for name, row in LANGUAGES.items() for kind in row.tests_kinds}
@@ -135,6 +160,9 @@ def choose_language(code: str, fence: str | None = None, task: Task | None = Non
     A task for C++ whose answer is fenced as C, or the other way round, stays what the task says.
     """
     if task and task.language and task.names_language:
-        named = task.language.strip().lower()
-        return parse_language(named) or named
-    return fence or (detect_tests_language(task) if task else None) or detect_language(code)
+        return _read_named_language(task)
+    if fence:
+        return fence
+
+    tests_language = detect_tests_language(task) if task else None
+    return tests_language or detect_language(code)

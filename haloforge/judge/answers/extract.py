@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
+from enum import IntEnum
 from typing import NamedTuple
 
 from haloforge.judge.answers.detect import ALIASES, detect_language, parse_language
@@ -42,6 +43,15 @@ _NO_BODY = re.compile(r"(?:\{|\.\.\.|\bpass)[\s}]*\Z")
 _LONE_HEAD = re.compile(r"(?:def \w+\([^()]*\)[^:\n]*+:?|\w[^\n;{}]*\{)\s*")
 _MARGIN = re.compile(r"\n(?=[^\s(){}])")
 _LAST_CHOICES = {name for name, language in LANGUAGES.items() if language.is_last_choice}
+
+
+class _Rank(IntEnum):
+    """How likely a block is to be the program. The lowest rank wins."""
+
+    FENCED_LIKE_LEAD = 0
+    FENCED = 1
+    UNFENCED = 2
+    COPIED_FROM_PROMPT = 3
 
 
 class Extracted(NamedTuple):
@@ -78,35 +88,88 @@ def find_foreign_fences(text: str, known: Collection[str]) -> str:
 
 
 def _extract_once(text: str, wanted: str | None, entry_points: Sequence[str], prompt: str) -> Extracted:
-    reply = remove_thoughts(text)
-    if re.match(r" \S", reply) and (re.search(r"\n\S", reply) or not re.search(r"\n \S", reply)):
-        reply = reply[1:]  # the space of a tokenizer, and no indent
-    if tagged := _BETWEEN_TAGS.fullmatch(reply.strip()):
-        reply = tagged[2]
-    blocks = [one for block in find_code_blocks(fence_calls(reply), wanted) if block.code for one in open_call(block)]
-    blocks = [block for block in blocks if not _is_edit(block)]
+    reply = _unwrap_reply(text)
+    blocks = _list_blocks(reply, wanted)
     if not blocks or _EDIT.match(reply):
         return Extracted("", None)
-    left = [b for b in blocks if b.language is not None and not _is_output(b)] or blocks
-    left = [b for b in left if not _LONE_HEAD.fullmatch(b.code)] or left
-    if fenced := [b for b in left if b.fenced]:
-        left = [b for b in left if b.fenced or is_well_formed(b.code, wanted or fenced[-1].language)]
-    if wanted:
-        left = [b for b in left if b.language in (*list_family(wanted), "")] or left
-        lead = next((b for b in left if b.language == wanted), left[-1])
-    else:
-        left = [b for b in left if b.language not in _LAST_CHOICES] or left
-        lead = _choose_lead_block(left, entry_points)
-        left = [b for b in left if b.language in (lead.language, "")]
-    if len(left) == 1:
-        return Extracted(resolve_own_files([lead.code], lead.language or wanted, lead.code)[0], lead.language or None)
+
+    blocks = _keep_likely_code(blocks, wanted)
+    lead, blocks = _keep_one_language(blocks, wanted, entry_points)
+    if len(blocks) == 1:
+        [code] = resolve_own_files([lead.code], lead.language or wanted, lead.code)
+        return Extracted(code, lead.language or None)
+
     language = lead.language or wanted or detect_language(lead.code)
-    left = left[-MAX_BLOCKS:]
-    left = [b for at, b in enumerate(left) if not any(_repeats_part(b.code, one.code, language) for one in left[:at])]
-    ranks = [0 if b.fenced and b.language == lead.language else 1 if b.fenced else 2 for b in left]
-    ranks = [3 if is_copied(b.code, prompt, language) else rank for b, rank in zip(left, ranks, strict=True)]
-    codes = resolve_own_files([b.code for b in left], language, reply)
+    blocks = _drop_repetitions(blocks[-MAX_BLOCKS:], language)
+    ranks = [_rank_block(block, lead, prompt, language) for block in blocks]
+    codes = resolve_own_files([block.code for block in blocks], language, reply)
     return Extracted(build_program(codes, language, entry_points, ranks), lead.language or None)
+
+
+def _unwrap_reply(text: str) -> str:
+    """Return the reply without its thoughts, a tokenizer's leading space, and tags such as `<answer>` around it."""
+    reply = remove_thoughts(text)
+
+    # A single leading space is an indent only if later lines have it too, and none stands at the margin.
+    if re.match(r" \S", reply):
+        is_indent = not re.search(r"\n\S", reply) and re.search(r"\n \S", reply)
+        if not is_indent:
+            reply = reply[1:]
+
+    tagged = _BETWEEN_TAGS.fullmatch(reply.strip())
+    return tagged[2] if tagged else reply
+
+
+def _list_blocks(reply: str, wanted: str | None) -> list[Block]:
+    """Return the reply's blocks, with those inside tool calls, and without edits."""
+    blocks: list[Block] = []
+    for block in find_code_blocks(fence_calls(reply), wanted):
+        if block.code:
+            blocks += open_call(block)
+    return [block for block in blocks if not _is_edit(block)]
+
+
+def _keep_likely_code(blocks: list[Block], wanted: str | None) -> list[Block]:
+    """Drop output, lone signatures and broken code between the fences, as long as some block remains."""
+    blocks = [block for block in blocks if block.language is not None and not _is_output(block)] or blocks
+    blocks = [block for block in blocks if not _LONE_HEAD.fullmatch(block.code)] or blocks
+
+    fenced = [block for block in blocks if block.fenced]
+    if not fenced:
+        return blocks
+    language = wanted or fenced[-1].language
+    return [block for block in blocks if block.fenced or is_well_formed(block.code, language)]
+
+
+def _keep_one_language(
+    blocks: list[Block], wanted: str | None, entry_points: Sequence[str]
+) -> tuple[Block, list[Block]]:
+    """Return the block that decides about the language, and the blocks that are in that language or name none."""
+    if wanted:
+        accepted = (*list_family(wanted), "")
+        blocks = [block for block in blocks if block.language in accepted] or blocks
+        lead = next((block for block in blocks if block.language == wanted), blocks[-1])
+        return lead, blocks
+
+    blocks = [block for block in blocks if block.language not in _LAST_CHOICES] or blocks
+    lead = _choose_lead_block(blocks, entry_points)
+    return lead, [block for block in blocks if block.language in (lead.language, "")]
+
+
+def _drop_repetitions(blocks: list[Block], language: str | None) -> list[Block]:
+    kept = []
+    for index, block in enumerate(blocks):
+        if not any(_repeats_part(block.code, earlier.code, language) for earlier in blocks[:index]):
+            kept.append(block)
+    return kept
+
+
+def _rank_block(block: Block, lead: Block, prompt: str, language: str | None) -> _Rank:
+    if is_copied(block.code, prompt, language):
+        return _Rank.COPIED_FROM_PROMPT
+    if not block.fenced:
+        return _Rank.UNFENCED
+    return _Rank.FENCED_LIKE_LEAD if block.language == lead.language else _Rank.FENCED
 
 
 def explain_no_code(text: str) -> str:
@@ -118,8 +181,14 @@ def explain_no_code(text: str) -> str:
 
 
 def _is_edit(block: Block) -> bool:
-    marks = {line[:1] for line in block.code.split("\n")} if block.language is None else set()
-    return bool(_EDIT.match(block.code)) or {"+", "-"} <= marks <= {"+", "-", " ", "@", ""}
+    if _EDIT.match(block.code):
+        return True
+    if block.language is not None:
+        return False
+
+    # A diff without a header: it adds and removes lines, and has no line that a diff could not have.
+    marks = {line[:1] for line in block.code.split("\n")}
+    return {"+", "-"} <= marks <= {"+", "-", " ", "@", ""}
 
 
 def _repeats_part(code: str, earlier: str, language: str | None) -> bool:
@@ -129,7 +198,11 @@ def _repeats_part(code: str, earlier: str, language: str | None) -> bool:
         return "\n".join(["", *squeeze_lines(text.replace("{", ""), language), ""])
 
     part = squeeze(_NO_BODY.sub("", code))
-    return part in squeeze(earlier) and any(part in whole != part for whole in map(squeeze, _MARGIN.split(earlier)))
+    if part not in squeeze(earlier):
+        return False
+
+    declarations = map(squeeze, _MARGIN.split(earlier))
+    return any(part in declaration and part != declaration for declaration in declarations)
 
 
 def is_session(code: str) -> bool:

@@ -230,12 +230,19 @@ def _fences(text: str) -> list[_Fence]:
         line = text.rfind("\n", line, run.start()) + 1 or line
         before = _BEFORE.match(text, line, run.start())
         assert before
+        leads = before.end() >= run.start()
+
         next_line = text.find("\n", run.end(), following)
         alone = next_line >= 0 or following == len(text)
         rest = text[run.end() : next_line if next_line >= 0 else following]
         language, code = _read_after_fence(rest, alone)
-        body = run.end() + code if code is not None else next_line + 1 if next_line >= 0 else following
-        leads = before.end() >= run.start()
+        if code is not None:  # it begins in the fence's own line
+            body = run.end() + code
+        elif next_line >= 0:
+            body = next_line + 1
+        else:
+            body = following
+
         opens = language != "" or (leads and (code is not None or bool(re.fullmatch(r"[a-z][\w+#-]*\s*", rest))))
         mark = run[0].lstrip()
         found.append(_Fence(run.start(), run.end(), mark, leads, len(before[0]), language, body, opens))

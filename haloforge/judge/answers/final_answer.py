@@ -294,7 +294,7 @@ def _separates_labels(gap: str) -> bool:
 
 def _offers_another(gap: str) -> bool:
     """Whether the sentence that leads up to an answer makes it one more guess."""
-    sentences = [one for one in _SENTENCE_END.split(gap[-500:]) if re.search(r"[^\W\d_]", one)]
+    sentences = [sentence for sentence in _SENTENCE_END.split(gap[-500:]) if re.search(r"[^\W\d_]", sentence)]
     is_new_sentence = re.search(r"[.!?。][\s$\\\[(*]*\Z", gap[-50:]) and not _GOES_ON_HEDGING.match(gap)
     return bool(sentences and not is_new_sentence and _HEDGE.search(sentences[-1]))
 

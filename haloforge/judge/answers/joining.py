@@ -57,11 +57,10 @@ _MODULE = re.compile(r"^(?:pub )?mod (\w+);", re.M)
 
 def compile_definition_pattern(names: Sequence[str]) -> re.Pattern[str]:
     """Return a pattern for the definition, in any language, of a function or class with one of these names."""
-    one = "|".join(map(re.escape, names))
-    return re.compile(
-        rf"\b(?:def|fn|class|func(?:\s*\([^()]*\))?)\s+(?:{one})\b"
-        rf"|[\w>\]&*][ \t\n]+[&*]*(?:\w+::)?(?:{one})\s*(?:<[^<>]*>)?\([^;{{}}]*\)[^;(){{}}=]*\{{"
-    )
+    any_name = "|".join(map(re.escape, names))
+    behind_keyword = rf"\b(?:def|fn|class|func(?:\s*\([^()]*\))?)\s+(?:{any_name})\b"
+    behind_type = rf"[\w>\]&*][ \t\n]+[&*]*(?:\w+::)?(?:{any_name})\s*(?:<[^<>]*>)?\([^;{{}}]*\)[^;(){{}}=]*\{{"
+    return re.compile(f"{behind_keyword}|{behind_type}")
 
 
 def build_program(codes: Sequence[str], language: str | None, entry_points: Sequence[str], ranks: Sequence[int]) -> str:
@@ -73,30 +72,36 @@ def build_program(codes: Sequence[str], language: str | None, entry_points: Sequ
     """
     if len(codes) == 1:
         return codes[0]
+
     pieces = [parse_piece(code, language) for code in codes] if language in LEXED_LANGUAGES else []
     masks = [mask_literals(code, language) for code in codes] if language and pieces else codes
+
+    # Find the blocks that could be the program. From here on, a block is known by its index.
     examples = set()
     mains = []
     if entry_points:
-        defines = compile_definition_pattern(entry_points)
-        calls = re.compile(rf"\b(?:{'|'.join(map(re.escape, entry_points))})\s*\(")
-        able = [
-            at
-            for at, mask in enumerate(masks)
-            if defines.search(mask) or has_other_definition(mask, entry_points, language)
-        ]
-        examples = {at for at, code in enumerate(codes) if calls.search(masks[at]) and not _CONTINUES.search(code)}
+        candidates = _find_defining_blocks(masks, entry_points, language)
+        examples = _find_example_blocks(codes, masks, entry_points)
     elif language == "python":
-        able = _that_run(masks, pieces)
+        candidates = _find_running_blocks(masks, pieces)
     else:
-        mains = [at for at, mask in enumerate(masks) if _MAIN.search(mask)]
-        able = _that_read(mains, codes, pieces) or mains
-    core = min(able or range(len(codes)), key=lambda at: (not able and at in examples, ranks[at], -at))
-    if not pieces or language is None or (entry_points and not able):
+        mains = [index for index, mask in enumerate(masks) if _MAIN.search(mask)]
+        candidates = _find_reading_mains(mains, codes, pieces) or mains
+
+    # Among equals the last one wins: a model that corrects itself does so further down.
+    if candidates:
+        core = min(candidates, key=lambda index: (ranks[index], -index))
+    else:
+        core = min(range(len(codes)), key=lambda index: (index in examples, ranks[index], -index))
+
+    lacks_entry_point = entry_points and not candidates
+    if not pieces or language is None or lacks_entry_point:
         return codes[core]
+
     runs_alone = not entry_points and language not in _SCRIPTS and IMPORTS not in pieces[core].missing_names
     group = _Group(pieces, core, entry_points, rivals=mains if runs_alone else ())
-    return group.joined(codes, language) if len(group.taken) > 1 or group.borrowed else codes[core]
+    needs_others = len(group.taken) > 1 or group.borrowed
+    return group.join(codes, language) if needs_others else codes[core]
 
 
 class _Group:
@@ -116,77 +121,145 @@ class _Group:
         """The pieces that are included, each with its names that the program already has from elsewhere."""
         self.borrowed: list[Declared] = []
         """Headers taken from pieces of which nothing else is needed."""
-        known: set[str] = set()
-        offered = {name for one in pieces for name in (*one.defines, *list_names(one.headers))}
-        nearest = [at for at in (*range(core - 1, -1, -1), *range(core + 1, len(pieces))) if at not in rivals]
-        for at in range(core):  # imports in a block of their own, unless the program repeats them
-            alone = not pieces[at].body.strip() and IMPORTS in list_names(pieces[at].headers)
-            if alone and not {*pieces[at].headers} & {*pieces[core].headers}:
-                self.borrowed += pieces[at].headers
-        waiting = [core]
-        for at in waiting:
-            known |= pieces[at].defines | list_names(pieces[at].headers)
-            for name in sorted((pieces[at].missing_names | {*names}) & offered):
-                if name in known:
-                    continue
-                for other in nearest:
-                    if name in pieces[other].defines:
-                        self.taken[other] = frozenset(pieces[other].defines & known)
-                        waiting.append(other)
-                        known |= pieces[other].defines | list_names(pieces[other].headers)
-                        break
-                    if name in list_names(pieces[other].headers) and (name != IMPORTS or other < core):
-                        lines = [line for line in pieces[other].headers if name in line.names]
-                        self.borrowed += lines
-                        known |= list_names(lines)
-                        break
+        self._known: set[str] = set()
 
-    def joined(self, codes: Sequence[str], language: str) -> str:
+        self._borrow_lone_imports()
+        self._take_missing_names(names, rivals)
+
+    def _borrow_lone_imports(self) -> None:
+        """Borrow the imports that stand in an earlier block of their own, unless the program repeats them."""
+        own_headers = set(self.pieces[self.core].headers)
+        for piece in self.pieces[: self.core]:
+            has_only_imports = not piece.body.strip() and IMPORTS in list_names(piece.headers)
+            if has_only_imports and own_headers.isdisjoint(piece.headers):
+                self.borrowed += piece.headers
+
+    def _take_missing_names(self, names: Sequence[str], rivals: Collection[int]) -> None:
+        """Take what the core lacks, and then what the taken pieces lack in turn."""
+        offered = {name for piece in self.pieces for name in _list_provided(piece)}
+        before = range(self.core - 1, -1, -1)
+        behind = range(self.core + 1, len(self.pieces))
+        sources = [index for index in (*before, *behind) if index not in rivals]
+
+        waiting = [self.core]
+        for index in waiting:  # grows
+            piece = self.pieces[index]
+            self._known |= _list_provided(piece)
+            for name in sorted(piece.missing_names.union(names) & offered):
+                if name not in self._known:
+                    waiting += self._take_name(name, sources)
+
+    def _take_name(self, name: str, sources: Sequence[int]) -> list[int]:
+        """Take a name from the first source that defines or imports it. Return the pieces that this includes."""
+        for index in sources:
+            piece = self.pieces[index]
+            if name in piece.defines:
+                self.taken[index] = frozenset(piece.defines & self._known)
+                self._known |= _list_provided(piece)
+                return [index]
+
+            may_borrow = name != IMPORTS or index < self.core
+            if may_borrow and name in list_names(piece.headers):
+                lines = [line for line in piece.headers if name in line.names]
+                self.borrowed += lines
+                self._known |= list_names(lines)
+                break
+        return []
+
+    def join(self, codes: Sequence[str], language: str) -> str:
         """Join the group: imports first, each once, then the pieces in order, but none after one that needs it."""
-        core = self.pieces[self.core]
-        late = [at for at in sorted(self.taken) if at > self.core and not self.pieces[at].missing_names & core.defines]
-        order = sorted(self.taken, key=lambda at: (self.core - 0.5 if at in late else at, at))
-        headers = [*self.borrowed, *(line for at in order for line in self.pieces[at].headers)]
-        bodies = []
-        alone = language == "python" and _runs(mask_literals(codes[self.core], language), reads=True)
-        for at in order:
-            body = self.pieces[at].body
-            if at != self.core and alone:
-                body = _definitions(body, core.missing_names)
-            elif at != self.core and language not in _SCRIPTS:
-                gone = [one for one in list_declared(body, language) if one.names and one.names <= self.taken[at]]
-                body = remove_spans(body, [(one.start, one.start + len(one.text)) for one in gone])
-            bodies.append(body.strip("\n"))
-        return "\n\n".join(text for text in (_merge_headers(headers, language), *bodies) if text) + "\n"
+        order = self._order_pieces()
+        headers = list(self.borrowed)
+        for index in order:
+            headers += self.pieces[index].headers
+
+        is_whole_script = language == "python" and _runs(mask_literals(codes[self.core], language), reads=True)
+        texts = [_merge_headers(headers, language)]
+        for index in order:
+            body = self.pieces[index].body
+            if index != self.core and is_whole_script:
+                body = _keep_definitions(body, self.pieces[self.core].missing_names)
+            elif index != self.core and language not in _SCRIPTS:
+                body = _remove_declarations(body, self.taken[index], language)
+            texts.append(body.strip("\n"))
+        return "\n\n".join(filter(None, texts)) + "\n"
+
+    def _order_pieces(self) -> list[int]:
+        """Return the taken pieces in the answer's order, but those that need nothing of the core before it."""
+        core_names = self.pieces[self.core].defines
+        before = []
+        behind = []
+        for index in sorted(self.taken.keys() - {self.core}):
+            if index > self.core and self.pieces[index].missing_names & core_names:
+                behind.append(index)
+            else:
+                before.append(index)
+        return [*before, self.core, *behind]
 
 
-def _that_read(mains: Sequence[int], codes: Sequence[str], pieces: Sequence[Piece]) -> list[int]:
+def _list_provided(piece: Piece) -> frozenset[str]:
+    """Return the names that a piece defines or imports."""
+    return piece.defines | list_names(piece.headers)
+
+
+def _remove_declarations(code: str, names: frozenset[str], language: str) -> str:
+    """Remove what declares only these names, since a compiler refuses a second definition."""
+    spans = []
+    for declared in list_declared(code, language):
+        if declared.names and declared.names <= names:
+            spans.append((declared.start, declared.start + len(declared.text)))
+    return remove_spans(code, spans)
+
+
+def _find_defining_blocks(masks: Sequence[str], entry_points: Sequence[str], language: str | None) -> list[int]:
+    definition = compile_definition_pattern(entry_points)
+    return [
+        index
+        for index, mask in enumerate(masks)
+        if definition.search(mask) or has_other_definition(mask, entry_points, language)
+    ]
+
+
+def _find_example_blocks(codes: Sequence[str], masks: Sequence[str], entry_points: Sequence[str]) -> set[int]:
+    """Return the blocks that call an entry point. A function's body may do so too, but is no example."""
+    call = re.compile(rf"\b(?:{'|'.join(map(re.escape, entry_points))})\s*\(")
+    return {index for index, code in enumerate(codes) if call.search(masks[index]) and not _CONTINUES.search(code)}
+
+
+def _find_reading_mains(mains: Sequence[int], codes: Sequence[str], pieces: Sequence[Piece]) -> list[int]:
     """Return the programs that read input, directly or through other blocks. The others are self-tests."""
-    groups = {at: _Group(pieces, at, rivals=mains).taken if pieces else [at] for at in mains}
-    return [at for at, group in groups.items() if any(_READS_INPUT.search(codes[one]) for one in group)]
+    reading = []
+    for main in mains:
+        group = _Group(pieces, main, rivals=mains).taken if pieces else [main]
+        if any(_READS_INPUT.search(codes[index]) for index in group):
+            reading.append(main)
+    return reading
 
 
-def _that_run(masks: Sequence[str], pieces: Sequence[Piece]) -> list[int]:
+def _find_running_blocks(masks: Sequence[str], pieces: Sequence[Piece]) -> list[int]:
     """Return the blocks that turn the pieces they need into a Python program that prints and, preferably, reads."""
-    acts = [_acts(one.body) for one in pieces]
+    acts = [_acts(piece.body) for piece in pieces]
+    groups = [{*_Group(pieces, core).taken} for core in range(len(masks))]
 
     def works(group: set[int], reads: bool) -> bool:
-        return any(acts[at] for at in group) and _runs("\n".join(masks[at] for at in group), reads)
+        return any(acts[index] for index in group) and _runs("\n".join(masks[index] for index in group), reads)
 
-    groups = [{*_Group(pieces, core).taken} for core in range(len(masks))]
-    for reads in (True, False):
-        able = [
-            at
-            for at, group in enumerate(groups)
-            if works(group, reads) and (works({at}, reads=True) or not works(group - {at}, reads))
-        ]
-        if able:
-            return able
-    return []
+    def is_program(core: int, reads: bool) -> bool:
+        group = groups[core]
+        if not works(group, reads):
+            return False
+        # A block that only uses a working program is an example of it.
+        return works({core}, reads=True) or not works(group - {core}, reads)
+
+    reading = [core for core in range(len(masks)) if is_program(core, reads=True)]
+    return reading or [core for core in range(len(masks)) if is_program(core, reads=False)]
 
 
 def _runs(mask: str, reads: bool) -> bool:
-    return bool(_PRINTS.search(mask) and (not reads or _READS.search(mask)))
+    """Whether Python code prints and, if `reads` asks for that, reads its input."""
+    if not _PRINTS.search(mask):
+        return False
+    return not reads or bool(_READS.search(mask))
 
 
 def _acts(code: str) -> bool:
@@ -200,34 +273,53 @@ def _defines(node: ast.stmt) -> bool:
     return isinstance(node, kinds) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
 
 
-def _definitions(code: str, needed: frozenset[str]) -> str:
+def _keep_definitions(code: str, needed: frozenset[str]) -> str:
     """Strip Python code of its own actions and input. Definitions stay, and so does whatever sets a needed name."""
     tree = parse_python(code)
+    if tree is None:
+        return code
+
     rows = code.split("\n")
-    nodes = [node for node in find_unshared_lines(tree.body) if not find_bound_names(node) & needed] if tree else []
-    texts = {node: "\n".join(rows[node.lineno - 1 : node.end_lineno]) for node in nodes}
-    reading = [node for node in nodes if isinstance(node, ast.Assign) and _READS.search(texts[node])]
-    return remove_statements(code, [*reading, *(node for node in nodes if not _defines(node))])
+    unwanted = []
+    for node in find_unshared_lines(tree.body):
+        if find_bound_names(node) & needed:
+            continue
+        text = "\n".join(rows[node.lineno - 1 : node.end_lineno])
+        reads_input = isinstance(node, ast.Assign) and _READS.search(text)
+        if reads_input or not _defines(node):
+            unwanted.append(node)
+    return remove_statements(code, unwanted)
 
 
 def _merge_headers(headers: Sequence[Declared], language: str) -> str:
     """Merge import lines, without duplicates that the language would reject."""
     if language == "go":
-        packages = [line.text for line in headers if line.text.startswith("package")]
-        found = {name: spec for line in headers for name, spec in parse_go_imports(line.text).items()}
-        imports = "import (\n" + "".join(f"\t{spec}\n" for spec in found.values()) + ")" if found else ""
-        return "\n\n".join(filter(None, (*packages[:1], imports)))
+        return _merge_go_headers(headers)
+
     lines: list[str] = []
     known: set[str] = set()
     for line in dict.fromkeys(headers):
         if _OWN_FILE.match(line.text):
             continue
-        if language != "rust" or not line.names & known:
-            lines.append(line.text)
-        else:
+        if language == "rust" and line.names & known:
             lines += [f"use {path};" for name, path in parse_rust_use(line.text).items() if name not in known]
+        else:
+            lines.append(line.text)
         known |= line.names
     return "\n".join(lines)
+
+
+def _merge_go_headers(headers: Sequence[Declared]) -> str:
+    """Return the first package clause, and all imports as one group."""
+    clauses = [line.text for line in headers if line.text.startswith("package")]
+    parts = clauses[:1]
+
+    specs: dict[str, str] = {}
+    for line in headers:
+        specs |= parse_go_imports(line.text)
+    if specs:
+        parts.append("import (\n" + "".join(f"\t{spec}\n" for spec in specs.values()) + ")")
+    return "\n\n".join(parts)
 
 
 def resolve_own_files(codes: Sequence[str], language: str | None, text: str) -> list[str]:
@@ -242,41 +334,68 @@ def resolve_own_files(codes: Sequence[str], language: str | None, text: str) -> 
 
 
 def _resolve_python(code: str, named: Collection[str], defined: set[str]) -> str:
+    """Replace the imports of `named` modules by assignments, where the answer defines all that they are used for."""
     tree = parse_python(code)
+    if tree is None:
+        return code
+
     rows = code.split("\n")
-    for node in find_unshared_lines(tree.body) if tree else ():
+    for node in find_unshared_lines(tree.body):
         if isinstance(node, ast.ImportFrom) and (node.module or "").rpartition(".")[2] in named:
-            used = {one.name for one in node.names} - {"*"}
-            lines = [f"{one.asname} = {one.name}" for one in node.names if one.asname]
-        elif isinstance(node, ast.Import | ast.ImportFrom) and all(one.name in named for one in node.names):
-            used = set()
-            lines = []
-            for module in (one.asname or one.name for one in node.names):
-                names = {*re.findall(rf"\b{module}\.(?!py\b)(\w+)", code)}
-                members = ", ".join(f"{name}={name}" for name in sorted(names))
-                lines.append(f"{module} = __import__('types').SimpleNamespace({members})")
-                used |= names
+            used = {alias.name for alias in node.names} - {"*"}
+            assignments = [f"{alias.asname} = {alias.name}" for alias in node.names if alias.asname]
+        elif isinstance(node, ast.Import | ast.ImportFrom) and all(alias.name in named for alias in node.names):
+            used, assignments = _imitate_modules(node.names, code)
         else:
             continue
+
         if used <= defined:
+            # Empty lines keep the later statements at their line numbers.
             place = slice(node.lineno - 1, node.end_lineno)
-            rows[place] = ["; ".join(lines), *[""] * (len(rows[place]) - 1)]
+            padding = [""] * (len(rows[place]) - 1)
+            rows[place] = ["; ".join(assignments), *padding]
     return "\n".join(rows)
 
 
+def _imitate_modules(aliases: Sequence[ast.alias], code: str) -> tuple[set[str], list[str]]:
+    """Return the names that `code` takes from these modules, and for each module an assignment that stands in."""
+    used = set()
+    assignments = []
+    for alias in aliases:
+        module = alias.asname or alias.name
+        names = set(re.findall(rf"\b{module}\.(?!py\b)(\w+)", code))
+        members = ", ".join(f"{name}={name}" for name in sorted(names))
+        assignments.append(f"{module} = __import__('types').SimpleNamespace({members})")
+        used |= names
+    return used, assignments
+
+
 def _resolve_rust(codes: Sequence[str], text: str) -> list[str]:
-    """Inline each `mod name;`. Its file is the block that has the file name before it or in its first line."""
-    files: dict[str, str] = {}
-    at = 0
+    """Inline each `mod name;`, and empty the block that was its file."""
+    files = {name: code for name, code in _find_named_blocks(codes, text).items() if not _MODULE.search(code)}
+    declared = [name for code in codes for name in _MODULE.findall(code)]
+    inlined = {files[name] for name in declared if name in files}
+
+    def inline(declaration: re.Match[str]) -> str:
+        name = declaration[1]
+        if name not in files:
+            return declaration[0]
+        return f"{declaration[0].removesuffix(';')} {{\n{files.pop(name)}}}"
+
+    # A file is inlined once, into the last block that declares it.
+    resolved = ["" if code in inlined else _MODULE.sub(inline, code) for code in reversed(codes)]
+    return resolved[::-1]
+
+
+def _find_named_blocks(codes: Sequence[str], text: str) -> dict[str, str]:
+    """Map a file's name to its block: the one that has the name before it or in its first line."""
+    files = {}
+    previous_end = 0
     for code in codes:
-        start = max(at, text.find(code.strip(), at))
-        if names := _FILE.findall(text[at:start] + code.partition("\n")[0]):
+        start = max(previous_end, text.find(code.strip(), previous_end))
+        first_line = code.partition("\n")[0]
+        names = _FILE.findall(text[previous_end:start] + first_line)
+        if names:
             files[names[-1]] = code
-        at = start + len(code.strip())
-    files = {name: code for name, code in files.items() if not _MODULE.search(code)}
-    taken = {files[name] for code in codes for name in _MODULE.findall(code) if name in files}
-
-    def insert(found: re.Match[str]) -> str:
-        return f"{found[0][:-1]} {{\n{files.pop(found[1])}}}" if found[1] in files else found[0]
-
-    return ["" if code in taken else _MODULE.sub(insert, code) for code in reversed(codes)][::-1]
+        previous_end = start + len(code.strip())
+    return files

@@ -45,17 +45,27 @@ def mask_literals(code: str, language: str, directives: bool = False, filler: st
     at = 0
     while match := literals.search(code, at):
         end = match.end()
-        depth = int(match.lastgroup == "nested")
-        while depth:
-            found = _NESTED_COMMENT.search(code, end)
-            end, depth = (found.end(), depth + (1 if found[0] == "/*" else -1)) if found else (len(code), 0)
+        if match.lastgroup == "nested":
+            end = _find_comment_end(code, end)
+
         text = code[match.start() : end]
         masked = _blank(text) if filler == " " or text.startswith(("//", "/*")) else filler * len(text)
         pieces += [code[at : match.start()], text if match.lastgroup == "keep" else masked]
         at = end
+
     mask = "".join([*pieces, code[at:]])
     hides_directives = directives and SYNTAX[language].has_directives
     return _DIRECTIVE.sub(lambda line: _blank(line[0]), mask) if hides_directives else mask
+
+
+def _find_comment_end(code: str, start: int) -> int:
+    """Return the end of a comment that may hold others, and whose text begins at `start`."""
+    depth = 1
+    for mark in _NESTED_COMMENT.finditer(code, start):
+        depth += 1 if mark[0] == "/*" else -1
+        if not depth:
+            return mark.end()
+    return len(code)
 
 
 @cache
@@ -89,7 +99,9 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
     brackets = 0
     at = start
     syntax = SYNTAX[language]
-    first, last = start, ""  # where the head's words begin; its last character that is no blank
+    first = start  # where the head's words begin
+    last = ""  # the head's last character that is no blank
+
     while at < end:
         ch = mask[at]
         if ch in "([":
@@ -236,7 +248,8 @@ def squeeze_lines(code: str, language: str | None) -> list[str]:
 
 def is_copied(code: str, text: str, language: str | None) -> bool:
     """Return whether the text has the lines of the code in a row, apart from layout and comments."""
-    part, whole = ("\n".join(["", *squeeze_lines(one, language), ""]) for one in (code, text))
+    part = "\n".join(["", *squeeze_lines(code, language), ""])
+    whole = "\n".join(["", *squeeze_lines(text, language), ""])
     return part in whole
 
 

@@ -87,42 +87,78 @@ class Piece:
 
 
 def list_names(declared: Iterable[Declared]) -> set[str]:
-    return {name for one in declared for name in one.names}
+    return {name for declaration in declared for name in declaration.names}
 
 
 def list_uses(declared: Iterable[Declared]) -> set[str]:
-    return {name for one in declared for name in one.uses}
+    return {name for declaration in declared for name in declaration.uses}
 
 
 @lru_cache(32)
 def list_declared(code: str, language: str, skips_prose: bool = False) -> Sequence[Declared]:
     """Return the outermost declarations of Python, or of a language with braces. A prompt needs `skips_prose`."""
     if language == "python":
-        tree = parse_python(code)
-        starts = [0, *(end.end() for end in re.finditer(r"\r\n?|\n", code)), len(code) + 1]
-        return [_read_statement(node, code, starts) for node in tree.body] if tree else []
+        return _read_module(code)
+
     mask = mask_literals(code, language, filler='"')
-    for line in re.finditer(r"^\w.* .*", code, re.M) if skips_prose else ():
+    if skips_prose:
+        mask = _blank_prose(mask, code, language)
+
+    # Directives end with their lines, not with `;` or a brace, so they are read apart from the rest.
+    declared = [_read_directive(found, code) for found in _DECLARING_DIRECTIVE.finditer(mask)]
+    mask = re.sub(r"^[ \t]*#(?!\[)(?:\\\n|.)*", _blank, mask, flags=re.M)
+    declared += _read_scope(code, mask, language, start=0, end=len(mask))
+    return sorted(declared, key=lambda declaration: declaration.start)
+
+
+def _blank(found: re.Match[str]) -> str:
+    return " " * len(found[0])
+
+
+def _blank_prose(mask: str, code: str, language: str) -> str:
+    for line in re.finditer(r"^\w.* .*", code, re.M):
         if is_prose(line[0], language):
-            mask = mask[: line.start()] + " " * len(line[0]) + mask[line.end() :]
-    directives = [
-        Declared(code[slice(*at.span())], frozenset(_MACRO.findall(at[0])), _find_uses(at[0]), at.start())
-        for at in _DECLARING_DIRECTIVE.finditer(mask)
-    ]
-    mask = re.sub(r"^[ \t]*#(?!\[)(?:\\\n|.)*", lambda line: " " * len(line[0]), mask, flags=re.M)
-    return sorted([*directives, *_read_scope(code, mask, language, 0, len(mask))], key=lambda one: one.start)
+            mask = mask[: line.start()] + _blank(line) + mask[line.end() :]
+    return mask
 
 
-def _read_statement(node: ast.stmt, code: str, starts: Sequence[int]) -> Declared:
-    start = starts[find_first_line(node) - 1]
-    end = starts[node.end_lineno or node.lineno] - 1
-    targets = node.targets if isinstance(node, ast.Assign) else [node.target] if isinstance(node, ast.AnnAssign) else []
-    names = {name for one in targets for name in find_bound_names(one)}
-    if isinstance(node, (*DEFINITION_NODES, *IMPORT_NODES)) and getattr(node, "module", "") != "__future__":
-        names = {f"{ast.unparse(node)}::*" if name == "*" else name for name in find_bound_names(node)}
-    uses = frozenset(getattr(one, "id", "") or getattr(one, "attr", "") for one in ast.walk(node))
-    members = [_read_statement(one, code, starts) for one in node.body] if isinstance(node, ast.ClassDef) else []
-    return Declared(code[start:end], frozenset(names), uses, start, members, _is_idle(node))
+def _read_directive(found: re.Match[str], code: str) -> Declared:
+    macros = frozenset(_MACRO.findall(found[0]))
+    return Declared(code[found.start() : found.end()], macros, _find_uses(found[0]), found.start())
+
+
+def _read_module(code: str) -> list[Declared]:
+    tree = parse_python(code)
+    if tree is None:
+        return []
+
+    line_ends = re.finditer(r"\r\n?|\n", code)
+    line_starts = [0, *(line_end.end() for line_end in line_ends), len(code) + 1]
+    return [_read_statement(node, code, line_starts) for node in tree.body]
+
+
+def _read_statement(node: ast.stmt, code: str, line_starts: Sequence[int]) -> Declared:
+    start = line_starts[find_first_line(node) - 1]
+    end = line_starts[node.end_lineno or node.lineno] - 1
+    uses = frozenset(getattr(inner, "id", "") or getattr(inner, "attr", "") for inner in ast.walk(node))
+
+    members = []
+    if isinstance(node, ast.ClassDef):
+        members = [_read_statement(member, code, line_starts) for member in node.body]
+    return Declared(code[start:end], frozenset(_find_statement_names(node)), uses, start, members, _is_idle(node))
+
+
+def _find_statement_names(node: ast.stmt) -> set[str]:
+    """Return the names that an assignment, a definition or an import declares. Other statements declare none."""
+    if isinstance(node, ast.Assign):
+        return {name for target in node.targets for name in find_bound_names(target)}
+    if isinstance(node, ast.AnnAssign):
+        return find_bound_names(node.target)
+
+    is_future = getattr(node, "module", "") == "__future__"
+    if isinstance(node, (*DEFINITION_NODES, *IMPORT_NODES)) and not is_future:
+        return {f"{ast.unparse(node)}::*" if name == "*" else name for name in find_bound_names(node)}
+    return set()
 
 
 def _is_idle(node: ast.stmt) -> bool:
@@ -132,34 +168,57 @@ def _is_idle(node: ast.stmt) -> bool:
 
 
 def _read_scope(code: str, mask: str, language: str, start: int, end: int, depth: int = 0) -> Iterator[Declared]:
+    header = SYNTAX[language].header
     for item in _join_tails(mask, language, start, end):
+        # Imports are left to the assembler of their language, except Rust's and JavaScript's `import … from`.
+        is_header = header and re.match(header, item.head)
+        if is_header and not re.search(r'\bfrom\s*"', item.head):
+            if language == "rust":
+                yield from _read_rust_use(item)
+            continue
+
+        members = []
+        has_members = find_scope_name(item) and not find_function_name(item, language)
+        if has_members and depth < _MAX_DEPTH:
+            body_end = item.end - 1 if item.closed else item.end
+            members = list(_read_scope(code, mask, language, start=item.brace + 1, end=body_end, depth=depth + 1))
+
         text = code[item.start : item.end].rstrip()
         masked = mask[item.start : item.end]
-        has_members = find_scope_name(item) and not find_function_name(item, language) and depth < _MAX_DEPTH
-        inside = (item.brace + 1, item.end - item.closed, depth + 1)
-        members = [*_read_scope(code, mask, language, *inside)] if has_members else []
         names = _find_names(item, masked, language, members)
-        uses = _find_uses(masked, text)
-        header = SYNTAX[language].header
-        if not (header and re.match(header, item.head)) or re.search(r'\bfrom\s*"', item.head):
-            yield Declared(text, frozenset(names), uses, item.start, members)
-        elif language == "rust":  # other imports are left to the assembler of their language
-            for name, path in parse_rust_use(item.head).items():  # a name in capitals may be a trait
-                imported = frozenset({path if name == "*" else name if name.islower() else f"use::{name}"})
-                yield Declared(f"use {path};", imported, frozenset({name}), item.start)
+        yield Declared(text, frozenset(names), _find_uses(masked, text), item.start, members)
+
+
+def _read_rust_use(item: Declaration) -> Iterator[Declared]:
+    """Yield one `use` for each name that the declaration imports."""
+    for name, path in parse_rust_use(item.head).items():
+        if name == "*":
+            imported = path
+        elif name.islower():
+            imported = name
+        else:  # it may be a trait, which works without being named
+            imported = f"use::{name}"
+        yield Declared(f"use {path};", frozenset({imported}), frozenset({name}), item.start)
 
 
 def _join_tails(mask: str, language: str, start: int, end: int) -> list[Declaration]:
     """Return a scope's declarations, each with what follows its brace or its line further to the right."""
     items: list[Declaration] = []
     for item in find_declarations(mask, language, start, end):
-        pair = (*items[-1:], item)
-        columns = [one.start - mask.rfind("\n", 0, one.start) for one in pair]
-        is_open = columns[0] < columns[-1] and mask[pair[0].end - 1] != ";"
-        if is_open and not any(find_function_name(one, language) for one in pair):
-            item = replace(items.pop(), end=item.end)
-        items.append(item)
+        if items and _is_tail(item, items[-1], mask, language):
+            items[-1] = replace(items[-1], end=item.end)
+        else:
+            items.append(item)
     return items
+
+
+def _is_tail(item: Declaration, previous: Declaration, mask: str, language: str) -> bool:
+    """Whether `item` only ends the previous declaration, as `point;` does in `struct { … } point;`."""
+    column = item.start - mask.rfind("\n", 0, item.start)
+    previous_column = previous.start - mask.rfind("\n", 0, previous.start)
+    if column <= previous_column or mask[previous.end - 1] == ";":
+        return False
+    return not find_function_name(previous, language) and not find_function_name(item, language)
 
 
 def _find_uses(mask: str, text: str = "") -> frozenset[str]:
@@ -170,34 +229,61 @@ def _find_uses(mask: str, text: str = "") -> frozenset[str]:
 def _flatten(mask: str) -> str:
     """Blank all brackets, with what is in them."""
     for _ in range(_MAX_DEPTH):
-        mask = _BRACKETED.sub(lambda found: " " * len(found[0]), mask)
+        mask = _BRACKETED.sub(_blank, mask)
     return mask
 
 
 def _find_names(item: Declaration, mask: str, language: str, members: Sequence[Declared]) -> set[str]:
     """Return the names that a declaration declares. `mask` is all of it."""
-    if name := find_function_name(item, language):
+    function = find_function_name(item, language)
+    if function:
         receiver = re.match(r"func\s*\([^)\[]*\b(\w+)[)\[]", item.head)
-        return {f"{receiver[1]}::{name}" if receiver else name}
+        return {f"{receiver[1]}::{function}" if receiver else function}
+
     mask = re.sub(r"\(\s*\*\s*(\w+)\s*\)(?=\s*[(\[])", r" \1 ", mask)  # a pointer to a function
-    flat = _flatten(mask)
     head = re.sub(r"\benum\s+(?:class|struct)\b", "enum", _flatten(item.head))
-    kind, name = ("=" not in head and find_scope_name(replace(item, head=head))) or ("", "")
+    scope = None if "=" in head else find_scope_name(replace(item, head=head))
+    kind, name = scope or ("", "")
     if kind == "impl":
-        return {f"{''.join(head.split())}::{member}" for member in list_names(members)}
-    if not SYNTAX[language].function:  # the name stands behind the type
-        lists = [mask.rpartition("}")[2], _flatten(mask.partition("{")[2]) * (kind == "enum")] if kind else [flat]
-        is_unnamed = re.match(r"using\s+namespace\b|static\s*$|[^=]*\boperator\b", head)
-        is_prototype = _PROTOTYPE.search(item.head) and not re.search(r"=|typedef|\(\s*\*", item.head)
-        return set() if is_unnamed or is_prototype else {name, *_pick_names(",".join(lists), -1)} - {""}
-    if name or not (keyword := _KEYWORD.search(mask)) or flat[keyword.start()] == " ":
-        return {name} - {""}
+        owner = "".join(head.split())
+        return {f"{owner}::{member}" for member in list_names(members)}
+
+    if SYNTAX[language].function:  # the language begins its declarations with keywords
+        return {name} if name else _find_names_behind_keyword(mask)
+
+    is_unnamed = re.match(r"using\s+namespace\b|static\s*$|[^=]*\boperator\b", head)
+    is_prototype = _PROTOTYPE.search(item.head) and not re.search(r"=|typedef|\(\s*\*", item.head)
+    if is_unnamed or is_prototype:
+        return set()
+    return {name, *_find_names_behind_type(mask, kind)} - {""}
+
+
+def _find_names_behind_type(mask: str, kind: str) -> set[str]:
+    """Return the variables and constants of a declaration in the manner of C. `kind` is its scope's, or ""."""
+    if not kind:
+        return _pick_names(_flatten(mask), place=-1)
+
+    names = _pick_names(mask.rpartition("}")[2], place=-1)
+    if kind == "enum":
+        names |= _pick_names(_flatten(mask.partition("{")[2]), place=-1)
+    return names
+
+
+def _find_names_behind_keyword(mask: str) -> set[str]:
+    """Return the names that a `const`, `var`, `import` or the like declares, if it stands outside all brackets."""
+    flat = _flatten(mask)
+    keyword = _KEYWORD.search(mask)
+    if not keyword or flat[keyword.start()] == " ":
+        return set()
+
     rest = mask[keyword.end() :]
     if rest.startswith("("):  # a group of Go
-        return _pick_names(_flatten(rest[1 : find_closing_bracket(rest, 0, len(rest))]).replace("\n", ","), 0)
+        group = rest[1 : find_closing_bracket(rest, 0, len(rest))]
+        return _pick_names(_flatten(group).replace("\n", ","), place=0)
     if rest.startswith(("{", "[")) or keyword[0].startswith("import"):  # a pattern of JavaScript
-        return _pick_names(re.split(r"\bfrom\b|[}\]]\s*=", rest)[0], -1)
-    return _pick_names(flat[keyword.end() :], 0)
+        pattern = re.split(r"\bfrom\b|[}\]]\s*=", rest)[0]
+        return _pick_names(pattern, place=-1)
+    return _pick_names(flat[keyword.end() :], place=0)
 
 
 def _pick_names(declarators: str, place: int) -> set[str]:
@@ -209,20 +295,30 @@ def _pick_names(declarators: str, place: int) -> set[str]:
 def parse_piece(code: str, language: str) -> Piece:
     """Split `code` into headers and body, and collect its names. `language` is one of LEXED_LANGUAGES."""
     if language == "python":
-        return _python(code)
+        return _parse_python_piece(code)
     if language == "powershell":
-        return _powershell(code)
-    return _braced(code, language)
+        return _parse_powershell_piece(code)
+    return _parse_braced_piece(code, language)
 
 
-def _python(code: str) -> Piece:
+def _parse_python_piece(code: str) -> Piece:
     code = textwrap.dedent(code)
     tree = parse_python(code)
     if tree is None:
-        return Piece((), code, frozenset(re.findall(r"^(?:def|class)\s+(\w+)", code, re.M)), frozenset())
-    headers = [node for node in find_unshared_lines(tree.body) if isinstance(node, IMPORT_NODES)]
-    brought = tuple(Declared(ast.unparse(node), frozenset(find_bound_names(node))) for node in headers)
-    own = frozenset(name for node in tree.body if not isinstance(node, IMPORT_NODES) for name in find_bound_names(node))
+        defines = set(re.findall(r"^(?:def|class)\s+(\w+)", code, re.M))
+        return Piece(headers=(), body=code, defines=frozenset(defines), missing_names=frozenset())
+
+    imports = [node for node in find_unshared_lines(tree.body) if isinstance(node, IMPORT_NODES)]
+    headers = tuple(Declared(ast.unparse(node), frozenset(find_bound_names(node))) for node in imports)
+
+    statements = [node for node in tree.body if not isinstance(node, IMPORT_NODES)]
+    defines = {name for node in statements for name in find_bound_names(node)}
+    missing = find_read_names(tree) - _find_names_of_all_scopes(tree)
+    return Piece(headers, remove_statements(code, imports), frozenset(defines), frozenset(missing))
+
+
+def _find_names_of_all_scopes(tree: ast.Module) -> set[str]:
+    """Return the names that are built in, or bound anywhere in the module."""
     bound = set(dir(builtins)) | {"__file__"}
     for node in ast.walk(tree):
         if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load):
@@ -233,7 +329,7 @@ def _python(code: str) -> Piece:
             bound.add(node.name)
         elif isinstance(node, (*DEFINITION_NODES, *IMPORT_NODES)):
             bound |= find_bound_names(node)
-    return Piece(brought, remove_statements(code, headers), own, frozenset(find_read_names(tree) - bound))
+    return bound
 
 
 def find_read_names(tree: ast.AST) -> set[str]:
@@ -242,7 +338,7 @@ def find_read_names(tree: ast.AST) -> set[str]:
 
 def find_first_line(node: ast.stmt) -> int:
     """Return the number of a statement's first line, counting its decorators."""
-    return min(one.lineno for one in (node, *getattr(node, "decorator_list", ())))
+    return min(part.lineno for part in (node, *getattr(node, "decorator_list", ())))
 
 
 def remove_statements(code: str, nodes: Iterable[ast.stmt]) -> str:
@@ -253,10 +349,10 @@ def remove_statements(code: str, nodes: Iterable[ast.stmt]) -> str:
 
 def find_unshared_lines(body: list[ast.stmt]) -> Iterator[ast.stmt]:
     """Yield the statements that share no line with their neighbours."""
-    for number, node in enumerate(body):
-        before = body[number - 1].end_lineno or 0 if number else 0
-        behind = body[number + 1].lineno if number + 1 < len(body) else float("inf")
-        if before < node.lineno and (node.end_lineno or node.lineno) < behind:
+    for index, node in enumerate(body):
+        shares_first_line = index > 0 and (body[index - 1].end_lineno or 0) >= node.lineno
+        shares_last_line = index + 1 < len(body) and body[index + 1].lineno <= (node.end_lineno or node.lineno)
+        if not shares_first_line and not shares_last_line:
             yield node
 
 
@@ -264,47 +360,76 @@ def find_bound_names(node: ast.AST) -> set[str]:
     """Return the names that a top-level statement binds, except by imports inside it."""
     if isinstance(node, IMPORT_NODES):
         return {(alias.asname or alias.name).partition(".")[0] for alias in node.names}
-    nodes = [node]
-    for one in nodes:
-        nodes += () if isinstance(one, (*DEFINITION_NODES, ast.Lambda)) else ast.iter_child_nodes(one)
-    stored = {one.id for one in nodes if isinstance(one, ast.Name) and isinstance(one.ctx, ast.Store)}
-    return stored | {one.name for one in nodes if isinstance(one, DEFINITION_NODES)}
+
+    # What a function, a class or a lambda binds inside is its own, so they are not entered.
+    names = set()
+    waiting = [node]
+    for inner in waiting:  # grows
+        if isinstance(inner, DEFINITION_NODES):
+            names.add(inner.name)
+        elif isinstance(inner, ast.Name) and isinstance(inner.ctx, ast.Store):
+            names.add(inner.id)
+        elif not isinstance(inner, ast.Lambda):
+            waiting += ast.iter_child_nodes(inner)
+    return names
 
 
-def _powershell(code: str) -> Piece:
+def _parse_powershell_piece(code: str) -> Piece:
     mask = mask_literals(code, "powershell")
     defines = re.findall(r"\bfunction\s+([\w:-]+)", mask, re.I) + re.findall(r"(\$\w+)\s*[-+]?=", mask)
     used = re.findall(r"\$?[A-Za-z_][\w-]*", mask)
     return Piece((), code, frozenset(defines), frozenset(used) - frozenset(defines))
 
 
-def _braced(code: str, language: str) -> Piece:
+def _parse_braced_piece(code: str, language: str) -> Piece:
     mask = mask_literals(code, language, directives=True)
-    own = list(find_declarations(mask, language))
-    heads = []
-    if header := SYNTAX[language].header:
-        heads = [item for item in own if item.brace < 0 and re.match(header, item.head)]
-        headers = [_header(code[item.start : item.end].strip(), language) for item in heads]
-        body = remove_spans(code, [(item.start, item.end) for item in heads])
+    bodiless = [item for item in find_declarations(mask, language) if item.brace < 0]
+
+    header_pattern = SYNTAX[language].header
+    if header_pattern:
+        imports = [item for item in bodiless if re.match(header_pattern, item.head)]
+        headers = [_read_header(code[item.start : item.end].strip(), language) for item in imports]
+        body = remove_spans(code, [(item.start, item.end) for item in imports])
     else:
-        leading = _LEADING.match(code)
-        text = leading[0] if leading and re.search(r"#|using", leading[0]) else ""
-        lines = [text.strip("\n")] if re.search(r"^[ \t]*#[ \t]*if", text, re.M) else _DIRECTIVE.findall(text)
-        headers = [Declared(line, frozenset((IMPORTS, *_MACRO.findall(line)))) for line in lines if line.strip()]
-        body = code[len(text) :]
-    imports = {item.start for item in heads}
-    defines = list_names(one for one in list_declared(code, language) if one.start not in imports)
-    declared = {name for before, name in _PAIR.findall(mask) if before not in _NO_TYPE}
-    declared |= {name for found in _BOUND.findall(mask) for name in found}
-    promised = {found[1] for item in own if item.brace < 0 and (found := _PROTOTYPE.search(item.head))}
-    used = set(re.findall(r"(?<![.\w])[A-Za-z_]\w*", re.sub(r"->\s*\w+", "", mask)))
-    missing = ((used - declared - list_names(headers)) | promised) - defines
+        imports = []
+        headers, body = _split_leading_directives(code)
+
+    import_starts = {item.start for item in imports}
+    defines = list_names(declared for declared in list_declared(code, language) if declared.start not in import_starts)
+
+    # A prototype asks for its function, even though it declares the name.
+    prototypes = (_PROTOTYPE.search(item.head) for item in bodiless)
+    promised = {prototype[1] for prototype in prototypes if prototype}
+    undeclared = _find_undeclared_names(mask) - list_names(headers)
+    missing = (undeclared | promised) - defines
     if not headers and not _INCLUDE.search(code):
         missing.add(IMPORTS)
     return Piece(tuple(headers), body, frozenset(defines), frozenset(missing))
 
 
-def _header(text: str, language: str) -> Declared:
+def _split_leading_directives(code: str) -> tuple[list[Declared], str]:
+    """Return the directives and `using namespace` lines with which C or C++ begins, and the code behind them."""
+    leading = _LEADING.match(code)
+    if not leading or not re.search(r"#|using", leading[0]):
+        return [], code
+
+    # Lines under an #if mean something only together.
+    text = leading[0]
+    has_condition = re.search(r"^[ \t]*#[ \t]*if", text, re.M)
+    lines = [text.strip("\n")] if has_condition else _DIRECTIVE.findall(text)
+    headers = [Declared(line, frozenset((IMPORTS, *_MACRO.findall(line)))) for line in lines if line.strip()]
+    return headers, code[len(text) :]
+
+
+def _find_undeclared_names(mask: str) -> set[str]:
+    """Return the words that are no members, and that no type, `:=` or closure declares anywhere."""
+    declared = {name for before, name in _PAIR.findall(mask) if before not in _NO_TYPE}
+    declared |= {name for found in _BOUND.findall(mask) for name in found}
+    used = set(re.findall(r"(?<![.\w])[A-Za-z_]\w*", re.sub(r"->\s*\w+", "", mask)))
+    return used - declared
+
+
+def _read_header(text: str, language: str) -> Declared:
     if language == "go":
         return Declared(text, frozenset(parse_go_imports(text)) or frozenset((IMPORTS,)))
     if language == "rust":
@@ -330,7 +455,11 @@ def parse_rust_use(line: str) -> dict[str, str]:
         full = (prefixes[-1] + " ".join(path.split())).removesuffix("::self")
         if mark != "{" and path.strip() and full.lstrip(":").partition("::")[0] in _STANDARD_CRATES:
             found[full.replace("::", " ").split()[-1]] = full
-        prefixes = [*prefixes, full] if mark == "{" else prefixes[:-1] or [""] if mark == "}" else prefixes
+
+        if mark == "{":
+            prefixes.append(full)
+        elif mark == "}" and len(prefixes) > 1:
+            prefixes.pop()
     return found
 
 
@@ -339,6 +468,8 @@ def remove_spans(code: str, spans: list[tuple[int, int]]) -> str:
     pieces = []
     at = 0
     for start, end in sorted(spans):
-        pieces += [code[at:start].rstrip(" \t"), "" if code[start - 1 : start] == "\n" else "\n"]
+        pieces.append(code[at:start].rstrip(" \t"))
+        if code[start - 1 : start] != "\n":
+            pieces.append("\n")
         at = max(at, end)
     return "".join([*pieces, code[at:]])

@@ -34,8 +34,8 @@ def count_statements(code: str, language: str) -> int | None:
         node = node.named_children[0]
     if node is None or node.parent is None:
         return None
-    inner = (one for child in node.named_children for one in _open_list(child))
-    return sum(not one.is_extra and one.type not in ("empty_statement", "attribute_item") for one in inner)
+    inner = (part for child in node.named_children for part in _open_list(child))
+    return sum(not part.is_extra and part.type not in ("empty_statement", "attribute_item") for part in inner)
 
 
 def _open_list(node: Node) -> list[Node]:

@@ -143,7 +143,12 @@ def _longest_run(line: str) -> int:
             and not (word[0].isupper() and word[0] != "I")
             and (len(word[0]) > 1 or word[0] == "a")
         )
-        run = (run + 1 if line[end : word.start()] == " " else 1) if natural else 0
+        if not natural:
+            run = 0
+        elif line[end : word.start()] == " ":
+            run += 1
+        else:
+            run = 1
         longest = max(longest, run)
         end = word.end()
     return longest

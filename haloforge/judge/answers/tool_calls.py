@@ -32,15 +32,18 @@ def fence_calls(text: str) -> str:
         return _fence(_read_json(text)) or text
     if is_quoted(text[: starts[0]]):
         return text
+
     parts = [text[: starts[0]]]
     has_program = False
     for start, end in zip(starts, [*starts[1:], len(text)], strict=True):
         call, *behind = _END.split(text[start:end], 1)
-        tagged = {one or other: value.strip("\n") for one, other, value in _TAGGED_VALUE.findall(call)}
-        begins = _JSON.search(call)
-        blocks = _list_programs(tagged) or (
-            _read_json(call[begins.start() :].rsplit("</function>", 1)[0]) if begins else []
-        )
+
+        # A call has its arguments in tags, or else as JSON.
+        tagged = {name or other_name: value.strip("\n") for name, other_name, value in _TAGGED_VALUE.findall(call)}
+        blocks = _list_programs(tagged)
+        if not blocks and (begins := _JSON.search(call)):
+            blocks = _read_json(call[begins.start() :].rsplit("</function>", 1)[0])
+
         has_program |= bool(blocks)
         parts += [_fence(blocks), *behind]
     return "".join(parts) if has_program else text
@@ -71,7 +74,7 @@ def _list_programs(value: Any) -> list[Block]:
     if isinstance(value, str):
         return _read_json(value)
     if isinstance(value, list):
-        return [block for one in value for block in _list_programs(one)]
+        return [block for element in value for block in _list_programs(element)]
     if not isinstance(value, dict):
         return []
     if inner := [block for name in _HOLDERS for block in _list_programs(value.get(name))]:

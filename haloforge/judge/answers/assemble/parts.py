@@ -163,13 +163,26 @@ class Assembly:
         scopes = {item: (around, scope[0]) for item, around in self.walk(code) if (scope := find_scope_name(item))}
         spaces = {item for item, (_, kind) in scopes.items() if kind == "namespace"}
         classes = [item for item, (around, _) in scopes.items() if item not in spaces and {*around} <= spaces]
-        holders = [one for one in classes if any(self.defines(code[one.start : one.end], n) for n in self.names)]
+
+        def holds_entry_point(item: Declaration) -> bool:
+            return any(self.defines(code[item.start : item.end], name) for name in self.names)
+
+        holders = [item for item in classes if holds_entry_point(item)]
         chosen = next(iter(holders or classes), None)
-        if chosen is None or not chosen.closed or len(around := scopes[chosen][0]) < closes - 1:
+        if chosen is None or not chosen.closed:
             return code
+        around, _ = scopes[chosen]
+        if len(around) < closes - 1:
+            return code
+
+        # The class's namespaces are taken away, and the innermost ones are opened again before it.
+        braces = []
+        for space in around:
+            braces += [(space.start, space.brace + 1), (space.end - 1, space.end)]
+        reopened = around[len(around) + 1 - closes :]
+        heads = "".join(f"{code[space.start : space.brace + 1]}\n" for space in reopened)
+
         start = len(self.mask(code)[: chosen.start].rstrip())  # with its comment
-        braces = [span for one in around for span in ((one.start, one.brace + 1), (one.end - 1, one.end))]
-        heads = "".join(f"{code[one.start : one.brace + 1]}\n" for one in around[len(around) + 1 - closes :])
         body = code[start : chosen.end].rstrip("; \n").removesuffix("}").strip()
         return f"{remove_spans(code, [(start, chosen.end), *braces]).strip()}\n\n{heads}{body}\n"
 
@@ -245,7 +258,7 @@ class Assembly:
             return ""
         end = max((item.end for item in self.items(mask) if item.closed), default=0)
         used |= find_identifiers(mask[:end])
-        lacks_only_braces = list_names(one for one in declared if one.start >= end) & used
+        lacks_only_braces = list_names(declaration for declaration in declared if declaration.start >= end) & used
         return rest if lacks_only_braces or not find_identifiers(mask[end:]) else rest[:end]
 
 
@@ -291,19 +304,25 @@ def add_needed(code: str, prompt: str, name: str, tests: str, language: str) -> 
     of_tests = list_declared(tests, language)
     given = [scope[:at] for scope, at in _find_scopes(list_declared(prompt, language, skips_prose=True), name)]
     scopes = _find_scopes(answer, name) or [(answer, 0)]
-    own = [one for scope, at in scopes for one in (*scope[:at], *scope[at + 1 :])]
+
+    own = [declaration for scope, at in scopes for declaration in (*scope[:at], *scope[at + 1 :])]
     used = list_uses(answer) | (list_uses(of_tests) - list_names(of_tests))
-    offered = [one for scope in given for one in scope if not one.is_idle]
+    offered = [declaration for scope in given for declaration in scope if not declaration.is_idle]
     needed = choose_needed(offered, used, own, name, "main", "Main")
+
     additions = []
     for depth, declared in enumerate(given if answer else ()):
-        scope, last = scopes[depth and max(0, depth + len(scopes) - len(given))]
+        # The top levels belong together. The other scopes are paired from the function outwards.
+        answers_depth = max(0, depth + len(scopes) - len(given)) if depth else 0
+        scope, last = scopes[answers_depth]
         at = next((at for at in range(last) if scope[at].names), last)  # behind the answer's includes and the like
-        for one in declared:
-            if one in needed:
+        for declaration in declared:
+            if declaration in needed:
                 indent = scope[at].text.removesuffix(scope[at].text.lstrip())
-                additions.append((scope[at].start, scope[at].start, f"{shift_code(one.text, indent, language)}\n"))
-            at = max([at, *(place + 1 for place in range(last) if _is_version(one, scope[place]))])
+                text = shift_code(declaration.text, indent, language)
+                additions.append((scope[at].start, scope[at].start, f"{text}\n"))
+            behind_versions = [place + 1 for place in range(last) if _is_version(declaration, scope[place])]
+            at = max([at, *behind_versions])
     return replace_spans(code, additions)
 
 
@@ -317,18 +336,28 @@ def choose_needed(offered: Sequence[Declared], used: set[str], own: Sequence[Dec
     there = {*list_names(own), *kept}
     wanted = used | _CALLED_UNNAMED
     replaced = there & {*list_names(offered), *kept}
-    unnamed = [one for one in offered if all("::" in name for name in one.names) and not one.uses & replaced]
-    unnamed = [one for one in unnamed if not any(_is_version(one, other) for other in own)]
+
+    unnamed = []
+    for declaration in offered:
+        has_no_plain_name = all("::" in name for name in declaration.names)
+        if not has_no_plain_name or declaration.uses & replaced:
+            continue
+        if not any(_is_version(declaration, other) for other in own):
+            unnamed.append(declaration)
+
     while True:
-        lacking = ({name.rpartition("::")[2] for name in one.names - there} - there for one in offered)
-        needed = [one for one, names in zip(offered, lacking, strict=True) if names & wanted or one in unnamed]
+        needed = []
+        for declaration in offered:
+            lacking = {name.rpartition("::")[2] for name in declaration.names - there} - there
+            if lacking & wanted or declaration in unnamed:
+                needed.append(declaration)
         if list_uses(needed) <= wanted:
             return needed
         wanted |= list_uses(needed)
 
 
-def _is_version(one: Declared, other: Declared) -> bool:
-    return bool(one.names & other.names) or "".join(one.text.split()) == "".join(other.text.split())
+def _is_version(first: Declared, second: Declared) -> bool:
+    return bool(first.names & second.names) or "".join(first.text.split()) == "".join(second.text.split())
 
 
 def _find_scopes(scope: Sequence[Declared], name: str) -> list[tuple[Sequence[Declared], int]]:

@@ -28,7 +28,11 @@ SCRIPT = "haloforge.judge.sandbox.script"
 """The module that every zygote with a flavour preloads."""
 ONE_THREAD_VARIABLES = {"OPENBLAS_NUM_THREADS": "1", "OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1"}
 """Set before modules are imported: a process that clones itself has one thread."""
-_exit, _collect = os._exit, gc.collect  # a sample may have set the other names to something else
+
+# A sample may have set the public names to something else.
+_exit = os._exit
+_collect = gc.collect
+
 _DEEPER = 1
 """Frames between `run_call` and the function that it calls."""
 _OURS = "haloforge.judge.sandbox."

@@ -77,7 +77,7 @@ def create_file_ruleset(work: str, tmp: str, shown: list[str], hidden: tuple[str
 def _allow_reading(ruleset: int, path: str, hidden: tuple[str, ...]) -> None:
     """Allow reading `path`. Landlock has no deny rule, so a folder with hidden paths is allowed entry by entry."""
     read = _EXECUTE | _READ_FILE | _READ_DIR
-    if any(one.startswith(path + "/") for one in hidden):
+    if any(hidden_path.startswith(path + "/") for hidden_path in hidden):
         kernel.allow_below(ruleset, path, _READ_DIR)
         for entry in os.scandir(path):
             if not entry.is_symlink():

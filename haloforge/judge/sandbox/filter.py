@@ -11,28 +11,42 @@ from __future__ import annotations
 import os
 import struct
 
+# Instructions of classic BPF.
 _LOAD = 0x20
 _JEQ = 0x15
 _JGE = 0x35
 _JSET = 0x45
 _RET = 0x06
+
+# What a filter returns.
 _ALLOW = 0x7FFF0000
 _KILL = 0x80000000
 _ERRNO = 0x00050000
+
 _EPERM = 1
 _ENOSYS = 38
 _EAFNOSUPPORT = 97
-_NR, _ARCH, _ARG0, _ARG1, _ARG2 = 0, 4, 16, 24, 32  # offsets in struct seccomp_data
+
+# Offsets in struct seccomp_data.
+_NR = 0
+_ARCH = 4
+_ARG0 = 16
+_ARG1 = 24
+_ARG2 = 32
 _HIGH = 4  # the upper half of an argument lies behind the lower one
+
 _X86_64 = 0xC000003E
 _X32_BIT = 0x40000000
 
 _NEW_NAMESPACES = 0x7E020080  # CLONE_NEW{TIME,NS,CGROUP,UTS,IPC,USER,PID,NET}
+
+# Numbers of system calls.
 _CLONE = 56
 _CLONE3 = 435
 _SOCKET = 41
 _SOCKETPAIR = 53
 _PRLIMIT = 302
+
 _SOCK_DGRAM = 2  # a bit that stream and sequential-packet sockets do not have
 SOCKET_FAMILIES = (1, 2, 10)
 """AF_UNIX, AF_INET, AF_INET6: all end inside the sandbox's own network."""
@@ -95,7 +109,13 @@ def compile_filter(
     """
     if os.uname().machine != "x86_64":
         return None
-    denied = {**DENIED_CALLS, **(SHARED_HOST_CALLS if shared_host else {}), **(SHARED_UID_CALLS if shared_uid else {})}
+
+    denied = dict(DENIED_CALLS)
+    if shared_host:
+        denied |= SHARED_HOST_CALLS
+    if shared_uid:
+        denied |= SHARED_UID_CALLS
+
     code: list[_Instruction] = [
         (_LOAD, 0, 0, _ARCH),
         (_JEQ, 1, 0, _X86_64),

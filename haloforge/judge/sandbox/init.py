@@ -376,7 +376,8 @@ def measure_processes(pids: list[int], seen: dict[int, int]) -> tuple[float, int
 def _has_busy_thread(pid: int) -> bool:
     """A process has the state of its first thread, which in a JVM sleeps while the others work."""
     try:
-        return any(_read_stat(f"/proc/{pid}/task/{one}")[0] in b"RD" for one in os.listdir(f"/proc/{pid}/task"))
+        threads = os.listdir(f"/proc/{pid}/task")
+        return any(_read_stat(f"/proc/{pid}/task/{thread}")[0] in b"RD" for thread in threads)
     except (OSError, IndexError):  # one ended while we looked
         return False
 

@@ -14,8 +14,10 @@ TYPE_CHECKING = False  # importing typing would make every clone larger
 if TYPE_CHECKING:
     from typing import Any
 
-NS, LANDLOCK, RLIMITS = "ns", "landlock", "rlimits"
-"""The levels, strongest first."""
+# The levels, strongest first.
+NS = "ns"
+LANDLOCK = "landlock"
+RLIMITS = "rlimits"
 
 REPORT_FORMAT = Struct("<iidqdi?")
 """Exit code, signal, cpu_s, peak bytes, wall_s, index into ENDINGS, and whether files remain in the sandbox."""
@@ -30,8 +32,10 @@ BY_US = 6
 BUSY_FACTOR = 5
 """A run that is busy or waits for a CPU is not idle; it is ended after this multiple of the wall limit."""
 
-UP, ENDED, KILL = b"up", b"ended", b"kill"
-"""Messages: a zygote is ready; its sandbox is gone with all its processes; end the sandbox now."""
+# Messages between a zygote and its owner.
+UP = b"up"  # the zygote is ready
+ENDED = b"ended"  # its sandbox is gone with all its processes
+KILL = b"kill"  # end the sandbox now
 
 MAX_REQUEST_BYTES = 1 << 16
 """Bytes of the message that tells a zygote what it is for."""

@@ -182,9 +182,12 @@ class Sandbox:
         """Wait for the end of what `begin` started."""
         assert self._begun is not None, "finish() without begin()"
         assert self._zygote is not None, "finish() outside of `with`"
-        (start, limits), self._begun, self.empty = self._begun, None, False
+        start, limits = self._begun
+        self._begun = None
+        self.empty = False
         if self._control is None:
             return self._lost(VIOLATION, 0.0)
+
         try:
             latest = start + BUSY_FACTOR * limits.wall_s + GRACE_S
             self._control.settimeout(max(0.1, latest - time.monotonic()))
@@ -195,6 +198,7 @@ class Sandbox:
             report = b""
         if len(report) < REPORT_FORMAT.size:
             return self._lost(VIOLATION, time.monotonic() - start)
+
         code, signal, cpu_s, peak, wall_s, ending, files = REPORT_FORMAT.unpack(report)
         self.empty = not files and not ending
         stdout, stderr = (protocol.read_whole_file(fd, limits.output_bytes) for fd in self._fds[1:])

@@ -103,12 +103,14 @@ class Zygote:
         self.user_id = 0
         """The user id of its sandboxes, if haloforge runs as root; 0: the same user."""
         self._claim: socket.socket | None = None
+
         # Without namespaces the sandbox's user sees the host's folders as they are, and imports from them.
         for_all = flavour is not None and level != NS and os.geteuid() == 0
         python, prefix = find_interpreter(for_all)
         packages = _packages(flavour, for_all) if flavour else []
         if os.geteuid() == 0:
             self.user_id, self._claim = user_ids.claim_user_id()
+
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket = ours
         self._poller = select.poll()
@@ -124,7 +126,7 @@ class Zygote:
                 stdout=subprocess.DEVNULL,
                 stderr=stderr_fd,
                 cwd="/",
-                env={**_ENVIRONMENT, **(ONE_THREAD_VARIABLES if flavour else {})},
+                env=_ENVIRONMENT | ONE_THREAD_VARIABLES if flavour else _ENVIRONMENT,
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,
             )
@@ -134,6 +136,7 @@ class Zygote:
             raise SandboxFault(f"cannot start the sandbox's parent process (zygote): {e}") from e
         finally:
             theirs.close()
+
         try:
             ours.settimeout(START_TIMEOUT_S)
             shown = (prefix, *mounts)

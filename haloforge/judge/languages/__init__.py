@@ -16,10 +16,11 @@ from haloforge.judge.languages.record import KnownLanguage
 def _find_records() -> Iterator[KnownLanguage]:
     for module in pkgutil.iter_modules(__path__, f"{__name__}."):
         if module.ispkg:
-            yield from (replace(one, folder=module.name) for one in importlib.import_module(module.name).RECORDS)
+            for language in importlib.import_module(module.name).RECORDS:
+                yield replace(language, folder=module.name)
 
 
-LANGUAGES = {one.name: one for one in sorted(_find_records(), key=lambda one: one.rank)}
+LANGUAGES = {language.name: language for language in sorted(_find_records(), key=lambda language: language.rank)}
 TOOLS = {tool.name: (language, tool) for language in LANGUAGES.values() for tool in language.tools}
 MINED = {name: language.mining for name, language in LANGUAGES.items() if language.mining}
 """The languages whose projects become tasks."""
@@ -32,4 +33,4 @@ def get_title(name: str) -> str:
 def list_family(name: str) -> set[str]:
     """Return the names of the language and of its variants."""
     head = (LANGUAGES[name].family if name in LANGUAGES else "") or name
-    return {head, *(one.name for one in LANGUAGES.values() if one.family == head)}
+    return {head, *(language.name for language in LANGUAGES.values() if language.family == head)}

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from haloforge.judge.languages.python.project.environment import list_managed_environments
+from haloforge.judge.languages.python.project.interpreter import list_managed_environments
 from haloforge.judge.verifiers.projects.layout import find_parts, find_root, list_members
 from tests.support.in_sandboxes import needs
 from tests.support.projects import CALC, TEST, mine, write_project

@@ -54,26 +54,34 @@ def has_main(code: str) -> bool:
 
 def build(source: str, compiler: str, unit: Unit) -> Build:
     """Return the commands that build the unit as `source`, which is c or cpp."""
-    flags = (_STANDARD[source], *(_CLANG if compiler.startswith("clang") else _GCC))
+    flags = _CLANG if compiler.startswith("clang") else _GCC
     lenient = find_lenient_flags(find_tool_path(compiler)) if source == "c" else ()
-    argv = (compiler, *flags, *lenient, *_choose_warnings(unit), *unit.cflags)
+    argv = (compiler, _STANDARD[source], *flags, *lenient, *_choose_warnings(unit), *unit.cflags)
+
     preamble = None
-    if all(map(_NEUTRAL.fullmatch, unit.cflags)) and (headers := find_leading_headers(unit.files.get(unit.main, ""))):
-        preamble = Preamble((*argv, "-x", _HEADER[source]), headers)
+    if all(map(_NEUTRAL.fullmatch, unit.cflags)):
+        headers = find_leading_headers(unit.files.get(unit.main, ""))
+        if headers:
+            preamble = Preamble((*argv, "-x", _HEADER[source]), headers)
+
     if unit.by_output and not any("ONLINE_JUDGE" in flag for flag in unit.cflags):
         argv += ("-DONLINE_JUDGE",)  # behind the preamble's: it changes no header, and each is precompiled once
+
     if unit.check_only:
         argv += ("-fsyntax-only", unit.main)
     elif not unit.link:
         argv += ("-o", PROGRAM_FILE, unit.main, "-c")
     else:
-        libraries = _WINDOWS_LIBRARIES if compiler.startswith(_MINGW) else ("-lm",) if source == "c" else ()
-        argv += (*_linking(compiler, unit.cflags), "-o", PROGRAM_FILE, unit.main, *libraries)
+        argv += _choose_linker_flags(compiler, unit.cflags)
+        argv += ("-o", PROGRAM_FILE, unit.main, *_choose_libraries(source, compiler))
     commands: tuple[tuple[str, ...], ...] = (argv,)
-    if unit.entry and unit.link and not unit.check_only and not any("static" in flag for flag in unit.cflags):
-        script = _NO_SUCH_SYMBOL.format(
-            program=PROGRAM_FILE, names=harness.name_symbols_file(unit.entry), refused=harness.REFUSAL_TEXT
-        )
+
+    # An answer must not define the library's functions that the tests rely on. A static program holds them anyway.
+    is_linked = unit.link and not unit.check_only
+    is_static = any("static" in flag for flag in unit.cflags)
+    if unit.entry and is_linked and not is_static:
+        names = harness.name_symbols_file(unit.entry)
+        script = _NO_SUCH_SYMBOL.format(program=PROGRAM_FILE, names=names, refused=harness.REFUSAL_TEXT)
         commands += (("sh", "-c", script),)
     return Build(commands, preamble=preamble)
 
@@ -89,13 +97,21 @@ def _choose_warnings(unit: Unit) -> tuple[str, ...]:
     return ("-Wall", "-Wextra") if unit.warn else ("-w",)
 
 
-def _linking(compiler: str, cflags: tuple[str, ...]) -> tuple[str, ...]:
+def _choose_linker_flags(compiler: str, cflags: tuple[str, ...]) -> tuple[str, ...]:
     if compiler.startswith(_MINGW):  # a Windows program cannot find the compiler's libraries at run time
         return ("-static",) if has_tool(WINE) else ()
-    return () if any("-fuse-ld" in flag for flag in cflags) else find_linker_flags(find_tool_path(compiler))
+
+    names_linker = any("-fuse-ld" in flag for flag in cflags)
+    return () if names_linker else find_linker_flags(find_tool_path(compiler))
 
 
-def _row(name: str, compiler: str) -> Language:
+def _choose_libraries(source: str, compiler: str) -> tuple[str, ...]:
+    if compiler.startswith(_MINGW):
+        return _WINDOWS_LIBRARIES
+    return ("-lm",) if source == "c" else ()
+
+
+def _make_language(name: str, compiler: str) -> Language:
     windows = compiler.startswith(_MINGW)
     return Language(
         name=name,
@@ -113,21 +129,34 @@ def _row(name: str, compiler: str) -> Language:
 
 def list_dependencies(task: Task) -> Iterator[Dependency]:
     """Yield the non-standard headers outside any #if. The prompt's count too, because every answer gets them."""
+    code = _COMMENT.sub("", f"{find_begun_code(task, 'cpp')}\n{task.tests}")
     depth = 0
-    for opens, closes, header in _DIRECTIVE.findall(_COMMENT.sub("", f"{find_begun_code(task, 'cpp')}\n{task.tests}")):
-        depth += bool(opens) - bool(closes)
-        if not header or depth or header[1:-1] in UNORDERED_HEADERS:
-            continue
-        package = _DEBIAN_PACKAGES.get(header[1:-1].partition("/")[0])
-        remedy = (
-            f"install it{f' (apt-get install {package})' if package else ''}, or name its folder in the row's cflags "
-            "(-I) and in verifier.mounts; the answer itself needs no #include"
-        )
-        probe = f"#if !__has_include({header})\n#error\n#endif\nint main(void) {{ return 0; }}\n"
-        yield Dependency(header, remedy, probe)
+    for opens, closes, header in _DIRECTIVE.findall(code):
+        if opens:
+            depth += 1
+        elif closes:
+            depth -= 1
+        elif not depth and header[1:-1] not in UNORDERED_HEADERS:
+            yield _describe_header(header)
 
 
-GCC = {"c": _row("c", "gcc"), "cpp": _row("cpp", "g++")}
-CLANG = {"c": _row("c", "clang"), "cpp": _row("cpp", "clang++")}
-MINGW = {name: _row(name, _MINGW + ("gcc" if name == "c" else "g++")) for name in ("cpp-windows", "c", "cpp")}
+def _describe_header(header: str) -> Dependency:
+    """Args: header: with its quotes or angle brackets."""
+    library = header[1:-1].partition("/")[0]
+    command = f" (apt-get install {_DEBIAN_PACKAGES[library]})" if library in _DEBIAN_PACKAGES else ""
+    remedy = (
+        f"install it{command}, or name its folder in the row's cflags (-I) and in verifier.mounts; the answer itself "
+        "needs no #include"
+    )
+    probe = f"#if !__has_include({header})\n#error\n#endif\nint main(void) {{ return 0; }}\n"
+    return Dependency(header, remedy, probe)
+
+
+GCC = {"c": _make_language("c", "gcc"), "cpp": _make_language("cpp", "g++")}
+CLANG = {"c": _make_language("c", "clang"), "cpp": _make_language("cpp", "clang++")}
+MINGW = {
+    "cpp-windows": _make_language("cpp-windows", f"{_MINGW}g++"),
+    "c": _make_language("c", f"{_MINGW}gcc"),
+    "cpp": _make_language("cpp", f"{_MINGW}g++"),
+}
 TOOLCHAINS = {"gcc": GCC, "clang": CLANG, "mingw": MINGW}

@@ -75,27 +75,32 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     own = set(_DEFINE.findall(join_lines(program.code)))
     tests, call = _rename_main(program.tests, secret.name)
     tests = _replace_exits(tests, secret.name)
+
     mask = mask_literals(program.tests, language, directives=True)
     hidden = sorted(own & (_KEYWORDS | find_identifiers(mask)))
     theirs = {find_function_name(item, "cpp") for item in find_declarations(mask, "cpp")}
     protected = _list_protected_functions(program)
     overloaded = _OVERLOADED if language == "cpp" else set()
-    used = (find_identifiers(mask) & protected & _PROTOTYPES.keys()) - theirs - overloaded
-    file = "\n".join(
-        (
-            program.code.rstrip("\n"),
-            "",  # for a backslash at its end
-            *(f"#error {REFUSAL_TEXT} {what}" for what in (_find_replaced(program, own) if language == "cpp" else ())),
-            *(f"#undef {name}" for name in hidden),
-            *(f"#define {name} {int(name == 'true')}" for name in hidden if language == "c" and name in _TRUTH),
-            _BEFORE.replace("NAME", secret.name),
-            # This makes the compiler emit an answer's static definition too, so the symbol check finds it.
-            *(f"{_PROTOTYPES[name]} __attribute__((__used__));" for name in sorted(used) if language == "c"),
-            _INCLUDE_ASSERT.sub("", tests),
-            *(f"typedef decltype(&{name}) {secret.name}_{name};" for name in sorted(used) if language == "cpp"),
-            _AFTER.replace("NAME", secret.name).replace("CALL", call).replace("BYTES", str(NONCE_BYTES)),
-        )
-    )
+    used = sorted((find_identifiers(mask) & protected & _PROTOTYPES.keys()) - theirs - overloaded)
+
+    # The answer comes first. Its macros must not change what the tests mean.
+    lines = [program.code.rstrip("\n"), ""]  # the empty line is for a backslash at its end
+    if language == "cpp":
+        lines += [f"#error {REFUSAL_TEXT} {what}" for what in _find_replaced(program, own)]
+    lines += [f"#undef {name}" for name in hidden]
+    if language == "c":
+        lines += [f"#define {name} {int(name == 'true')}" for name in hidden if name in _TRUTH]
+
+    lines.append(_BEFORE.replace("NAME", secret.name))
+    if language == "c":
+        # This makes the compiler emit an answer's static definition too, so the symbol check finds it.
+        lines += [f"{_PROTOTYPES[name]} __attribute__((__used__));" for name in used]
+    lines.append(_INCLUDE_ASSERT.sub("", tests))
+    if language == "cpp":
+        lines += [f"typedef decltype(&{name}) {secret.name}_{name};" for name in used]
+    lines.append(_AFTER.replace("NAME", secret.name).replace("CALL", call).replace("BYTES", str(NONCE_BYTES)))
+    file = "\n".join(lines)
+
     key = f"{secret.name}.h"  # not in the file itself, which the answer can name, and embed where it is built
     names = name_symbols_file(secret.name)
     files = {program.main: file, key: f"{secret.key}ULL\n", names: "".join(f"{name}\n" for name in sorted(protected))}
@@ -175,7 +180,8 @@ def _rename_main(tests: str, name: str) -> tuple[str, str]:
 def _replace_exits(tests: str, name: str) -> str:
     """Route the tests' exit calls through the harness, so that exit(0) proves as much as a return from main."""
     mask = mask_literals(tests, "cpp")
-    calls = (one for one in _EXIT.finditer(mask) if not mask[: one.start()].rstrip().endswith("void"))  # no prototypes
+    # Behind `void` it is a prototype.
+    calls = (call for call in _EXIT.finditer(mask) if not mask[: call.start()].rstrip().endswith("void"))
     return replace_spans(tests, ((*call.span(), f"{name}_exit") for call in calls))
 
 

@@ -23,8 +23,10 @@ from haloforge.core.tools import run_tool
 from haloforge.judge.verifiers.builds import PROGRAM_FILE
 from haloforge.judge.verifiers.toolchain import find_sandbox_cache, find_tool_path, list_tool_folders
 
-CONFIG, LINK_CONFIG = "importcfg", "linkcfg"
-"""Files that map packages to archives: one for the sample, one for the harness and the linker."""
+# Files that map packages to archives: one for the sample, one for the harness and the linker.
+CONFIG = "importcfg"
+LINK_CONFIG = "linkcfg"
+
 _HIDDEN = re.compile(r"(?:^|/)(?:internal|vendor)(?:/|$)")
 
 

@@ -29,19 +29,24 @@ def find_environment(request: Request, folder: str) -> Environment:
     if result.returncode:
         raise MissingTool(f"`go env` fails: {result.stderr.strip()[-400:]}")
     root, modules = (os.path.realpath(json.loads(result.stdout)[name]) for name in ("GOROOT", "GOMODCACHE"))
-    vendors = {normpath(f"{PROJECT}/{one}/vendor"): request.root / one / "vendor" for one in (folder, ".")}
+
+    vendors = {normpath(f"{PROJECT}/{above}/vendor"): request.root / above / "vendor" for above in (folder, ".")}
     links = {name: str(path) for name, path in vendors.items() if (path / "modules.txt").exists()}
     shown = [path for path in (root, modules, *links.values()) if os.path.exists(path) and not is_visible(path)]
-    variables = {**_VARIABLES, "GOROOT": root, **({"GOMODCACHE": modules} if os.path.exists(modules) else {})}
+
+    variables = {**_VARIABLES, "GOROOT": root}
+    if os.path.exists(modules):
+        variables["GOMODCACHE"] = modules
+
     generated = [name for name in request.files.ignored if re.search(r"(?:^|/)go\.(?:sum|work|work\.sum)$|\.go$", name)]
     built = {name: str(request.root / name) for name in generated if _is_generated(request, name)}
     return Environment(
-        [f"{root}/bin/go", *_read_flags(request.options.test_command)],
-        variables | request.variables,
-        shown,
-        [_DISTRIBUTIONS_PACKAGES, *request.hide_project(())],
-        built,
-        links,
+        command=[f"{root}/bin/go", *_read_flags(request.options.test_command)],
+        variables=variables | request.variables,
+        shown=shown,
+        hidden=[_DISTRIBUTIONS_PACKAGES, *request.hide_project(())],
+        built=built,
+        links=links,
     )
 
 

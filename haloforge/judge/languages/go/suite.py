@@ -29,8 +29,10 @@ class GoSuite(CompiledSuite):
 
     def compile(self, targets: Collection[str] | None) -> Built:
         go, *flags = self.part.environment.command
+        packages = self._list_packages() if targets is None else targets
+
         built = Built()
-        for target in self._list_packages() if targets is None else targets:
+        for target in packages:
             path = f"go.tests/{hashlib.sha256(target.encode()).hexdigest()[:12]}.test"
             quick = ("-vet=off", _COMPILER_FLAGS, "-ldflags=-s -w")
             reply = self.run_compiler([go, "test", "-c", "-o", f"{HOME}/{path}", *quick, *flags, f"./{target}"], built)
@@ -77,7 +79,9 @@ class GoSuite(CompiledSuite):
         known = find_identifiers(mask_literals(self.project.read_source(edit.path), "go"))
         if not (find_identifiers(mask_literals(function, "go")) - known) & declared:
             return False
-        builder, (go, *flags) = self.open_builder(), self.part.environment.command
+
+        builder = self.open_builder()
+        go, *flags = self.part.environment.command
         builder.call("write", self.encode(edit.path, edit.text))
         reply = self.run_compiler([go, "list", "-export", _COMPILER_FLAGS, *flags, f"./{target}"], Built())
         builder.call("restore")

@@ -16,16 +16,19 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     tests = task.prompt.tests
     closes = max(0, -count_open_braces(task.mask(tests)))
     code = task.complete_answer(raw, code, closes)
+
     began = task.find_open_prompt()
     wanted, before = split_imports(began.code[: began.scopes[0] + 1]) if began else ([], "")
     tests = "".join(f"{line} " for line in list_needed_imports(wanted, tests)) + tests
+
     if code.strip() and not task.as_it_stands:
         imports, code = split_imports(code)
-        if began and not any(task.defines(code[one.start : one.end], began.name) for _, one in list_classes(code)):
+        if began and not _has_method(code, began.name, task):  # a bare method gets the prompt's class
             code = f"{before}\n{code.rstrip()}\n}}\n"
         code = task.add_needed(remove_spans(code, task.find_mains(code)) if closes else code)
         if count_open_braces(task.mask(code)) <= 0:
             code = task.leave_open(code, 1) if closes else _drop_classes(code, tests)
+
         kept = [line for line in (*wanted, *imports) if JDK_IMPORT.match(line) or line not in wanted]
         kept += list_needed_imports(wanted, code)
         code = "".join(f"{line}\n" for line in dict.fromkeys(kept)) + code.strip("\n") + "\n"
@@ -34,6 +37,10 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     return Parts(code, tests, ("main",) if tests else ())
 
 
+def _has_method(code: str, name: str, task: Assembly) -> bool:
+    return any(task.defines(code[span.start : span.end], name) for _, span in list_classes(code))
+
+
 def _drop_classes(code: str, tests: str) -> str:
     theirs = {name for name, _ in list_classes(tests)}
-    return remove_spans(code, [(one.start, one.end) for name, one in list_classes(code) if name in theirs])
+    return remove_spans(code, [(span.start, span.end) for name, span in list_classes(code) if name in theirs])

@@ -35,10 +35,13 @@ _SOURCE = "Program.java"
 def build(unit: Unit) -> Build:
     code = unit.files.get(unit.main, "")
     files = {} if unit.entry else {_SOURCE: fit_any_file(code)}
+
     uses_junit = any("org.junit" in text for text in unit.files.values())
     jars = [show_to_sandbox(jar) for jar in unit.files.get(harness.JARS_FILE, "").splitlines()]
     mounts = [jar for jar in jars if not jar.startswith("/usr/")]
-    path = ("-cp", ":".join([".", *(list_junit_jars() if uses_junit else ()), *jars]))
+    junit_jars = list_junit_jars() if uses_junit else ()
+    path = ("-cp", ":".join([".", *junit_jars, *jars]))
+
     sources = [name for name in files or unit.files if name.endswith(".java")]
     arguments = (*_FLAGS, _INLINE_CONCAT, *_choose_warnings(unit), *path, *unit.cflags, *sources)
     heap = (f"-Xmx{MEMORY_MB}m", "-Xss64m", "-Dstdout.encoding=UTF-8")

@@ -17,13 +17,14 @@ from haloforge.judge.languages.java.tools import list_junit_jars
 from haloforge.judge.verifiers.builds import Dependency, find_begun_code, list_search_path
 from haloforge.judge.verifiers.toolchain import suggest_installation
 
-_FOLDERS = ("/usr/local/share/java", "/usr/share/java")
+_LOCAL_FOLDER = "/usr/local/share/java"
+_FOLDERS = (_LOCAL_FOLDER, "/usr/share/java")
 _OF_A_LIBRARY = re.compile(r"import (?:static )?(?!javax?\.|jdk\.|org\.(?:junit|w3c|xml)\.)((?:[a-z_]\w*\.)+)")
 _OF_JUNIT = re.compile(r"\b(org\.junit(?:\.[a-z]\w*)*)\.([A-Z]\w*|\*)")
 _ANNOTATIONS_OF_THE_JDK = (
-    *("Override", "Deprecated", "SuppressWarnings", "SafeVarargs", "FunctionalInterface", "Serial"),
-    *("Retention", "Target", "Inherited", "Documented", "Repeatable"),
-)
+    "Override", "Deprecated", "SuppressWarnings", "SafeVarargs", "FunctionalInterface", "Serial",
+    "Retention", "Target", "Inherited", "Documented", "Repeatable",
+)  # fmt: skip
 
 
 class Library(NamedTuple):
@@ -40,12 +41,20 @@ def list_packages(imports: Iterable[str]) -> list[str]:
 @cache
 def find_library(package: str) -> Library | None:
     """Return the first jar in CLASSPATH or the system's folders that has the package."""
-    places = map(Path, (*list_search_path("CLASSPATH"), *_FOLDERS))
-    jars = [jar for place in places for jar in (sorted(place.rglob("*.jar")) if place.is_dir() else [place])]
-    jars.sort(
-        key=lambda jar: str(jar).startswith("/usr/share") + (not any(w in jar.stem for w in package.split(".")[1:]))
-    )
-    return next((Library(str(jar), found) for jar in jars if (found := _list_classes(jar, package))), None)
+    jars = []
+    for place in map(Path, (*list_search_path("CLASSPATH"), *_FOLDERS)):
+        jars += sorted(place.rglob("*.jar")) if place.is_dir() else [place]
+
+    def rank(jar: Path) -> int:
+        """The user's jars come before the system's, and those that are named like the package before others."""
+        is_of_system = str(jar).startswith("/usr/share")
+        has_other_name = not any(word in jar.stem for word in package.split(".")[1:])
+        return is_of_system + has_other_name
+
+    for jar in sorted(jars, key=rank):
+        if classes := _list_classes(jar, package):
+            return Library(str(jar), classes)
+    return None
 
 
 @cache
@@ -65,7 +74,7 @@ def list_dependencies(task: Task) -> Iterator[Dependency]:
     given = list_needed_imports(split_imports(find_begun_code(task, "java"))[0], task.tests)
     for package in list_packages([*split_imports(task.tests)[0], *given]):
         if find_library(package) is None:
-            remedy = f"put its jar into {_FOLDERS[0]} or CLASSPATH; the answer's classes need no import"
+            remedy = f"put its jar into {_LOCAL_FOLDER} or CLASSPATH; the answer's classes need no import"
             yield Dependency(package, suggest_installation("javatuples") if package == TUPLES else remedy)
     if "org.junit.jupiter" in task.tests and list_junit_jars():
         for name in _list_lacking_of_junit(task):

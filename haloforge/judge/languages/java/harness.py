@@ -67,11 +67,13 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
         raise UnsupportedTests("tests with @Test must be a class of their own, and import org.junit.jupiter (JUnit 5)")
     if not uses_junit and len(_MAIN.findall(mask)) != 1:
         raise UnsupportedTests(f"the tests have {len(_MAIN.findall(mask))} methods called main; expected one, or @Test")
+
     tests = _guard_tests(tests, mask, secret)
     of_tests = [library for library in map(find_library, list_packages(imports)) if library]
     offered = [find_library(TUPLES)] if TUPLES in program.code else []
     jars = dict.fromkeys(library.jar for library in (*of_tests, *offered) if library)
     imports.append(f"import p{secret.name}.{secret.name};")
+
     code = _guard_equals(program.code, secret)
     own_imports, answer = split_imports(code)
     if is_inside:
@@ -84,13 +86,16 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
             "Tests.java": " ".join([*imports, *filter(JDK_IMPORT.match, own_imports), fit_any_file(tests)]),
         }
         classes = [name for name, _ in list_classes(tests)] if uses_junit else [find_main_class(program.tests)]
+
+    # The answer must not define a class that the tests expect from the JDK or a library.
     used = find_identifiers(mask)
     declared = set(re.findall(r"\b(?:class|interface|enum|record)\s+(\w+)", mask))
     asked = {*program.names} if len(program.names) == 1 else set()
-    reserved = used & _OF_THE_JDK.union(*(one.classes for one in of_tests)) | {"java", "org"}
+    reserved = used & _OF_THE_JDK.union(*(library.classes for library in of_tests)) | {"java", "org"}
     for line in imports:  # A class of the answer would win over an import with a star.
         if line.startswith("import org.junit.") and line.endswith(".*;"):
             reserved |= list_junit_classes(line.removeprefix("import ").removesuffix(".*;")) & list_annotations(mask)
+
     values = {
         "Driver": secret.name,
         "PACKAGE": f"p{secret.name}",
@@ -102,7 +107,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     }
     text = _JUNIT_LINES.sub(r"\1" if uses_junit else "", read_source("Driver.java"))
     text = re.sub(rf"\b(?:{'|'.join(values)})\b", lambda word: values[word[0]], text)
-    files |= {JARS_FILE: "\n".join(jars)} if jars else {}
+    if jars:
+        files[JARS_FILE] = "\n".join(jars)
     idle = _IDLE_JUNIT_TESTS if uses_junit else ""
     return HarnessProgram({**files, f"{secret.name}.java": text}, f"{secret.name}.java", 1, idle_tests=idle)
 

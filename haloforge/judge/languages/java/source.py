@@ -25,8 +25,8 @@ _MAIN = re.compile(r"\bvoid\s+main\s*\(")
 def split_imports(code: str) -> tuple[list[str], str]:
     """Return the import lines, and the rest without its package line: everything is built in the unnamed package."""
     found = list(_HEADER.finditer(mask_literals(code, "java")))
-    imports = [" ".join(one[1].split()) for one in found if one[2] == "import"]
-    return imports, remove_spans(code, [one.span(1) for one in found])
+    imports = [" ".join(header[1].split()) for header in found if header[2] == "import"]
+    return imports, remove_spans(code, [header.span(1) for header in found])
 
 
 def list_classes(code: str) -> list[tuple[str, Declaration]]:
@@ -43,11 +43,13 @@ def list_annotations(mask: str) -> set[str]:
 def find_main_class(code: str) -> str:
     """Return the class that has a method `main`, a public one first; "" if there is none."""
     mask = mask_literals(code, "java")
-    found = []
+    with_main = []
     for name, item in list_classes(code):
         if any(_MAIN.search(member.head) for member in find_declarations(mask, "java", item.brace + 1, item.end)):
-            found.append((not re.search(r"\bpublic\b", item.head), name))
-    return min(found, key=lambda one: one[0])[1] if found else ""
+            if re.search(r"\bpublic\b", item.head):
+                return name
+            with_main.append(name)
+    return with_main[0] if with_main else ""
 
 
 def fit_any_file(code: str) -> str:

@@ -10,9 +10,9 @@ from haloforge.judge.languages.java import JUNIT_ENGINES
 from haloforge.judge.verifiers.toolchain import Tool, find_tool_path, make_tool
 
 _JUNIT_JARS = (
-    *("junit-jupiter-api", "junit-jupiter-engine", "junit-jupiter-params", "junit-platform-commons"),
-    *("junit-platform-engine", "junit-platform-launcher", "opentest4j", "apiguardian-api", "univocity-parsers"),
-)
+    "junit-jupiter-api", "junit-jupiter-engine", "junit-jupiter-params", "junit-platform-commons",
+    "junit-platform-engine", "junit-platform-launcher", "opentest4j", "apiguardian-api", "univocity-parsers",
+)  # fmt: skip
 
 
 def list_folders() -> Iterator[str]:

@@ -47,13 +47,17 @@ def build_typescript(unit: Unit) -> Build:
     checks_types = bool(unit.cflags) or not (unit.entry or unit.by_output)
     sources = sorted(name for name in unit.files if name.endswith(".ts"))
     arguments = ("check" if checks_types else "translate", *unit.cflags, *sources)
-    is_esm = not unit.entry and is_module(unit.files.get(unit.main, ""), only_if_awaiting=True)
-    arguments += ("--module", "esnext") if is_esm else ()
+
+    main = unit.main if unit.entry else "main.js"
+    if not unit.entry and is_module(unit.files.get(unit.main, ""), only_if_awaiting=True):
+        arguments += ("--module", "esnext")
+        main = "main.mjs"
+
     build = Build(
         (("node", _NO_CONFIG, "compile.js", find_typescript(), *arguments),),
         {"compile.js": read_script("compile.js")},
         resident=ServerBuild(_describe_server, arguments, ".ts"),
-        run=(*_RUN, unit.main if unit.entry else "main.mjs" if is_esm else "main.js"),
+        run=(*_RUN, main),
     )
     return _add_packages(build, unit)
 
@@ -78,7 +82,10 @@ def list_dependencies(task: Task) -> Iterator[Dependency]:
         if not find_package_folder(name):
             remedy = f"npm install --global --prefix /usr/local {name}, or name its node_modules folder in NODE_PATH"
             yield Dependency(f"the package {name}", suggest_installation(name) if name == "lodash" else remedy)
-    for name in jest.list_lacking(task.tests) if jest.uses_jest(task.tests) else ():
+
+    if not jest.uses_jest(task.tests):
+        return
+    for name in jest.list_lacking(task.tests):
         if name == "expect(…).to":
             yield Dependency("chai's expect", 'import it in the tests: const { expect } = require("chai")')
         else:

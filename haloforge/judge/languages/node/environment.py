@@ -27,7 +27,11 @@ from haloforge.judge.verifiers.projects.stored import Environment, digest_file
 from haloforge.judge.verifiers.projects.workspace import PROJECT
 from haloforge.judge.verifiers.toolchain import find_tool_path, is_visible, list_tool_folders
 
-VITEST, JEST, MOCHA, NODE_TEST = RUNNERS = "vitest", "jest", "mocha", "--test"
+VITEST = "vitest"
+JEST = "jest"
+MOCHA = "mocha"
+NODE_TEST = "--test"
+RUNNERS = (VITEST, JEST, MOCHA, NODE_TEST)
 """The word in a command that says which runner it is."""
 _NODE_VALUES = (
     r"import|require|(?:experimental-)?loader|conditions|env-file[a-z-]*|unhandled-rejections|disable-warning"
@@ -75,44 +79,85 @@ def find_environment(request: Request, folder: str) -> Environment:
     here = request.root / folder
     package = _read_package(here / "package.json")
     runner, words, at = _find_runner(request.options.test_command, package.get("scripts") or {})
-    stores = [above / "node_modules" for above in (here, *here.parents) if above.is_relative_to(request.root)]
-    stores += [
-        request.root / dirname(name) / "node_modules" for name in request.files.copied if name.endswith("/package.json")
-    ]
-    stores = [store for store in dict.fromkeys(stores) if store.is_dir()]
-    if (package.get("dependencies") or runner != NODE_TEST) and not stores:
+    stores = _list_stores(request, here)
+    needs_packages = package.get("dependencies") or runner != NODE_TEST
+    if needs_packages and not stores:
         raise BadInput(f"{here} has no node_modules; run `npm install` there, or your package manager's own command")
-    copied = (name.partition("node_modules/") for name in request.files.copied)
-    tracked = {request.root / above / store for above, store, _ in copied if store}
+
     node = find_tool_path("node")
-    node_flags, flags = split_flags(runner, words, at)
-    command = [node, *node_flags]
-    if runner == NODE_TEST:
-        command.append(NODE_TEST)
-    else:
-        entry = next((store / one for store in stores for one in _ENTRIES[runner] if (store / one).exists()), None)
-        if entry is None:
-            raise BadInput(f"{runner} is not in {stores[0]}; run `npm install` with the dependencies for development")
-        command.append(str(entry.resolve()))
-    shown = [*list_tool_folders(["node"]), *(str(store.resolve()) for store in stores)]
-    hidden = [store.resolve() / name for store in stores for name in (*_CACHES, str(package.get("name") or ".cache"))]
+    node_flags, runner_flags = split_flags(runner, words, at)
+    entry = NODE_TEST if runner == NODE_TEST else _find_entry(runner, stores)
+    command = [node, *node_flags, entry, *runner_flags]
+
+    # The sandbox sees the installed packages, but no copy of the part's own.
     manifests = [name for name in list_members(request.root) if name.endswith(".json")]
     members = {dirname(name): _read_package(request.root / name) for name in manifests}
-    own = [package, *(members[dirname(name)] for name in manifests if is_inside(name, folder))]
-    hidden += list_copies([store.resolve() for store in stores], {str(one.get("name", "")) for one in own})
-    hidden = [path for path in dict.fromkeys(hidden) if not set(hidden).intersection(path.parents)]
+    inner_packages = [members[dirname(name)] for name in manifests if is_inside(name, folder)]
+    real_stores = [store.resolve() for store in stores]
+    shown = [*list_tool_folders(["node"]), *map(str, real_stores)]
+    hidden = _list_hidden_paths(real_stores, package, inner_packages)
+
     variables = dict(word.split("=", 1) for word in words if re.match(r"[A-Z_][A-Z_\d]*=", word))
-    has_mocharc = any(".mocharc" in name for name in request.files.copied)
-    if runner == MOCHA and ("mocha" in package or "--config" in " ".join(flags) or has_mocharc):
+    if runner == MOCHA and _has_mocha_config(request, package, runner_flags):
         variables[HAS_SPEC] = "1"
+
     return Environment(
-        list(_drop_private_files([*command, *flags], request, folder)),
-        {"PATH": f"{dirname(node)}:/usr/local/bin:/usr/bin:/bin", **variables, **request.variables},
-        [path for path in shown if not is_visible(path)],
-        [*(str(path) for path in hidden if path.exists() and not path.is_symlink()), *request.hide_project(shown)],
-        dict(_list_siblings_builds(request, folder, members)),
-        dict(link for store in stores if store not in tracked for link in _list_links(store, request.root)),
+        command=list(_drop_private_files(command, request, folder)),
+        variables={"PATH": f"{dirname(node)}:/usr/local/bin:/usr/bin:/bin", **variables, **request.variables},
+        shown=[path for path in shown if not is_visible(path)],
+        hidden=[*hidden, *request.hide_project(shown)],
+        built=dict(_list_siblings_builds(request, folder, members)),
+        links=_link_stores(request, stores),
     )
+
+
+def _list_stores(request: Request, here: Path) -> list[Path]:
+    """Return the project's node_modules folders: first those in which Node looks from `here`, then the others."""
+    folders = [above for above in (here, *here.parents) if above.is_relative_to(request.root)]
+    folders += [request.root / dirname(name) for name in request.files.copied if name.endswith("/package.json")]
+    stores = dict.fromkeys(folder / "node_modules" for folder in folders)
+    return [store for store in stores if store.is_dir()]
+
+
+def _find_entry(runner: str, stores: list[Path]) -> str:
+    """Return the script that starts the runner. Raises BadInput."""
+    for store in stores:
+        for entry in _ENTRIES[runner]:
+            if (store / entry).exists():
+                return str((store / entry).resolve())
+    raise BadInput(f"{runner} is not in {stores[0]}; run `npm install` with the dependencies for development")
+
+
+def _list_hidden_paths(stores: list[Path], package: dict[str, Any], inner_packages: list[dict[str, Any]]) -> list[str]:
+    """Return what may hold the part's source in the stores: caches, and installed copies of its packages."""
+    entries = (*_CACHES, str(package.get("name") or ".cache"))
+    paths = [store / entry for store in stores for entry in entries]
+    own_names = {str(manifest.get("name", "")) for manifest in (package, *inner_packages)}
+    paths += list_copies(stores, own_names)
+
+    unique = dict.fromkeys(paths)
+    outermost = [path for path in unique if unique.keys().isdisjoint(path.parents)]
+    return [str(path) for path in outermost if path.exists() and not path.is_symlink()]
+
+
+def _has_mocha_config(request: Request, package: dict[str, Any], flags: list[str]) -> bool:
+    has_mocharc = any(".mocharc" in name for name in request.files.copied)
+    return has_mocharc or "mocha" in package or "--config" in " ".join(flags)
+
+
+def _link_stores(request: Request, stores: list[Path]) -> dict[str, str]:
+    """Return the links for each store that git does not track. A tracked one is copied with the project."""
+    tracked = set()
+    for name in request.files.copied:
+        above, store_name, _ = name.partition("node_modules/")
+        if store_name:
+            tracked.add(request.root / above / store_name)
+
+    links: dict[str, str] = {}
+    for store in stores:
+        if store not in tracked:
+            links.update(_list_links(store, request.root))
+    return links
 
 
 def _drop_private_files(command: list[str], request: Request, folder: str) -> Iterator[str]:
@@ -127,16 +172,25 @@ def _drop_private_files(command: list[str], request: Request, folder: str) -> It
 
 def name_runner(command: list[str]) -> str:
     """Return the test runner that an environment's command starts."""
-    entries = [(runner, entry.partition("/")[2]) for runner, paths in _ENTRIES.items() for entry in paths]
-    started = (runner for runner, end in entries if any(word.endswith(end) for word in command))
-    return NODE_TEST if NODE_TEST in command else next(started, VITEST)
+    if NODE_TEST in command:
+        return NODE_TEST
+
+    for runner, entries in _ENTRIES.items():
+        scripts = tuple(entry.partition("/")[2] for entry in entries)
+        if any(word.endswith(scripts) for word in command):
+            return runner
+    return VITEST
 
 
 def list_packages(environment: Environment) -> Iterator[tuple[str, str]]:
     """Yield the versions of each node_modules' top-level packages, and digests of the package manager's records."""
-    for store in (path for path in environment.shown if path.endswith("/node_modules")):
-        records = [f"{store}/{name}" for name in _RECORDS if os.path.exists(f"{store}/{name}")]
-        yield from ((record, digest_file(record)) for record in records)
+    stores = [path for path in environment.shown if path.endswith("/node_modules")]
+    for store in stores:
+        for name in _RECORDS:
+            record = f"{store}/{name}"
+            if os.path.exists(record):
+                yield record, digest_file(record)
+
     for name, target in environment.links.items():
         with contextlib.suppress(OSError, BadInput):
             if target.startswith("/"):
@@ -169,33 +223,58 @@ def has_runner(manifest: Path) -> bool:
 
 def _list_siblings_builds(request: Request, folder: str, packages: dict[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the built files of the workspace members that `folder` depends on. Its own would hold the answers."""
-    folders = {package.get("name"): one for one, package in packages.items()}
     copied = set(request.files.copied)
-    needed = [folder] if folder in packages else []
-    for one in needed:  # grows
-        names = (name for field in _DEPENDENCIES for name in packages[one].get(field) or ())
-        needed += [sibling for sibling in dict.fromkeys(map(folders.get, names)) if sibling and sibling not in needed]
-    for file in (file for one in needed[1:] for build in _BUILDS for file in (request.root / one / build).rglob("*")):
-        name = file.relative_to(request.root).as_posix()
-        if name not in copied and file.is_file() and file.resolve() == file and not file.name.startswith("."):
-            yield name, str(file)
+    for sibling in _list_needed_siblings(folder, packages):
+        for build in _BUILDS:
+            for file in (request.root / sibling / build).rglob("*"):
+                name = file.relative_to(request.root).as_posix()
+                if name in copied or file.name.startswith("."):
+                    continue
+                if file.is_file() and file.resolve() == file:  # no link leads there
+                    yield name, str(file)
+
+
+def _list_needed_siblings(folder: str, packages: dict[str, Any]) -> list[str]:
+    """Return the folders of the members that `folder` depends on, directly or through others."""
+    folders_by_name = {package.get("name"): member for member, package in packages.items()}
+    if folder not in packages:
+        return []
+
+    needed = [folder]
+    for member in needed:  # grows
+        for field in _DEPENDENCIES:
+            for name in packages[member].get(field) or ():
+                sibling = folders_by_name.get(name)
+                if sibling and sibling not in needed:
+                    needed.append(sibling)
+    return needed[1:]
 
 
 def _find_runner(command: str | None, scripts: dict[str, str]) -> tuple[str, list[str], int]:
     """Return the runner named by the command or else by a script (`test` first), its command and its index there."""
-    names = sorted((name for name in scripts if re.search("test|unit", name)), key=lambda name: name != "test")
-    asked = re.fullmatch(r"(?:npm|pnpm|yarn)(?: run)? (\S+)", command or "")
-    lines = [scripts.get(asked[1], "")] if asked else [command] if command else [scripts[name] for name in names]
-    for line in re.split(r"&&|\|\||;", ";".join(lines)):
+    for line in re.split(r"&&|\|\||;", ";".join(_list_test_scripts(command, scripts))):
         try:
             words = shlex.split(line)
         except ValueError:
             continue
-        called = [re.sub(r".*/|^_|\.m?js$", "", word) for word in words]
-        if runner := next((runner for runner in RUNNERS if runner in called), None):
-            return runner, words, called.index(runner)
+        programs = [re.sub(r".*/|^_|\.m?js$", "", word) for word in words]  # bin/_mocha.js is mocha
+        for runner in RUNNERS:
+            if runner in programs:
+                return runner, words, programs.index(runner)
+
     what = f"--test-command is {command!r}" if command else f"its script `test` is {scripts.get('test')!r}"
     raise BadInput(f"{what}; tests are run by vitest, jest, mocha or `node --test`: name one of them by --test-command")
+
+
+def _list_test_scripts(command: str | None, scripts: dict[str, str]) -> list[str]:
+    """Return the command, or the script that it runs. Without a command, return all scripts that may run tests."""
+    if command:
+        asked = re.fullmatch(r"(?:npm|pnpm|yarn)(?: run)? (\S+)", command)
+        return [scripts.get(asked[1], "")] if asked else [command]
+
+    names = [name for name in scripts if re.search("test|unit", name)]
+    names.sort(key=lambda name: name != "test")
+    return [scripts[name] for name in names]
 
 
 def _list_links(store: Path, root: Path) -> Iterator[tuple[str, str]]:
@@ -215,26 +294,34 @@ def _list_links(store: Path, root: Path) -> Iterator[tuple[str, str]]:
 def split_flags(runner: str, words: list[str], at: int) -> tuple[list[str], list[str]]:
     """Return the kept flags of Node and of the runner, which is `words[at]`. A wrapper's flags, as c8's, are lost."""
     spelled = [_LONG_NAMES.get(word, word) for word in words]
-    programs = [
-        n
-        for n, (before, word) in enumerate(pairwise(["", *spelled[:at]]))
-        if basename(word).endswith(("node", "tsx"))
-        and not re.match(f"--(?:{_NODE_VALUES})$", before)
-        and "=" not in word
-    ]
-    start = max(programs, default=at)
+
+    # Node's flags begin at the last `node` or `tsx` before the runner, unless that is a value: `--import tsx`.
+    start = at
+    for index, (before, word) in enumerate(pairwise(["", *spelled[:at]])):
+        is_value = re.match(f"--(?:{_NODE_VALUES})$", before) or "=" in word
+        if basename(word).endswith(("node", "tsx")) and not is_value:
+            start = index
+
     loader = ["--import=tsx"] if basename(words[start]) == "tsx" else []
     if runner == NODE_TEST:
-        return [*loader, *_keep(NODE_TEST, spelled[start:])], []
-    return [*loader, *_keep(NODE_TEST, spelled[start:at])], list(_keep(runner, words[at:]))
+        return [*loader, *_keep_flags(NODE_TEST, spelled[start:])], []
+    return [*loader, *_keep_flags(NODE_TEST, spelled[start:at])], list(_keep_flags(runner, words[at:]))
 
 
-def _keep(runner: str, words: list[str]) -> Iterator[str]:
+def _keep_flags(runner: str, words: list[str]) -> Iterator[str]:
     """Yield the runner's kept flags. A long flag and its value become one word."""
     valued, switches = _KEPT[runner]
     for word, following in pairwise([*words, ""]):
-        if re.fullmatch(f"--?(?:{valued}|{switches})", word.partition("=")[0], re.I if word[:2] == "--" else 0):
-            if "=" in word or not re.fullmatch(f"--?(?:{valued})", word, re.I):
-                yield word
-            else:
-                yield from [f"{word}={following}"] if word[:2] == "--" else [word, following]
+        is_long = word.startswith("--")
+        flag = word.partition("=")[0]
+        if not re.fullmatch(f"--?(?:{valued}|{switches})", flag, re.I if is_long else re.NOFLAG):
+            continue
+
+        value_follows = "=" not in word and re.fullmatch(f"--?(?:{valued})", word, re.I)
+        if not value_follows:
+            yield word
+        elif is_long:
+            yield f"{word}={following}"
+        else:
+            yield word
+            yield following

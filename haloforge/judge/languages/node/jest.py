@@ -81,11 +81,15 @@ def list_lacking(tests: str) -> Iterator[str]:
     is_ours = uses_our_expect(tests)
     real = json.loads(read_script("vendor/names.json"))
     custom = set(re.findall(rf"{_FREE}\w+", mask)) if "expect.extend" in mask else set()
-    matchers = {*real["matchers"], *ALIASES, *custom}
-    for call in _EXPECT.finditer(mask) if is_ours else ():
-        closing = find_closing_bracket(mask, call.end() - 1, len(mask))
-        if (matcher := _MATCHER.match(mask, closing + 1)) and matcher[1] not in matchers:
-            yield f"expect(…).{matcher[1]}"
+
+    if is_ours:
+        matchers = {*real["matchers"], *ALIASES, *custom}
+        for call in _EXPECT.finditer(mask):
+            closing = find_closing_bracket(mask, call.end() - 1, len(mask))
+            matcher = _MATCHER.match(mask, closing + 1)
+            if matcher and matcher[1] not in matchers:
+                yield f"expect(…).{matcher[1]}"
+
     members = {"jest": MOCKING, "vi": MOCKING}
     if is_ours or not _OWN_EXPECT.search(mask):
         members["expect"] = {*real["expect"], *custom}
@@ -95,10 +99,12 @@ def list_lacking(tests: str) -> Iterator[str]:
     for owner, path in _MEMBER.findall(mask):
         if owner in members and not members[owner].issuperset(path.replace(".", " ").split()):
             yield owner + "".join(path.split())
+
     for item in ",".join(_IMPORTED.findall(tests)).split(","):
         words = item.replace(":", " ").split()
         is_unknown = words and words[0][0].islower() and words[0] not in {*GLOBALS, *AMBIGUOUS_GLOBALS, "type"}
         if is_unknown and re.search(rf"{_FREE}{words[-1]}\b", mask):
             yield words[0]
+
     yield from _OTHER_LACKING.findall(mask)
     yield from (f"spy on Array.prototype.{name}" for name in _SPY_ON_JEST.findall(tests))

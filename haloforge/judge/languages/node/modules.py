@@ -27,12 +27,24 @@ def is_module(code: str, only_if_awaiting: bool = False) -> bool:
     mask = mask_literals(code, "javascript")
     if not only_if_awaiting and _STATEMENT.search(mask):
         return True
+    if re.search(r"\brequire\s*\(", mask):  # only CommonJS has it
+        return False
+    return _awaits_at_top(mask)
+
+
+def _awaits_at_top(mask: str) -> bool:
     depth = 0
-    is_async = False
-    for token in _TOKEN.findall(mask) if not re.search(r"\brequire\s*\(", mask) else ():
-        depth += (token == "{") - (token == "}")
-        is_async = token == "async" or (is_async and token != "\n")
-        if token == "await" and not depth and not is_async:
+    is_async_line = False  # an arrow function may await without braces
+    for token in _TOKEN.findall(mask):
+        if token == "{":
+            depth += 1
+        elif token == "}":
+            depth -= 1
+        elif token == "async":
+            is_async_line = True
+        elif token == "\n":
+            is_async_line = False
+        elif token == "await" and not depth and not is_async_line:
             return True
     return False
 
@@ -40,55 +52,81 @@ def is_module(code: str, only_if_awaiting: bool = False) -> bool:
 def convert_to_commonjs(code: str) -> str:
     """Replace import and export statements with `require` and `exports`."""
     pieces = []
-    exported = []
+    exports = []  # (exported name, local name)
     at = 0
     for statement in _STATEMENT.finditer(mask_literals(code, "javascript")):
         start = statement.start(1)
         if start < at:
             continue
+
+        replacement = ""
         if found := _IMPORT.match(code, start):
-            new = _write_require(found[1] or "", found[2])
+            replacement = _write_require(names=found[1] or "", source=found[2])
         elif found := _EXPORT_LIST.match(code, start):
-            new = ""
-            exported += [(words[-1], words[0]) for words in map(str.split, found[1].split(",")) if words]
+            entries = [entry.split() for entry in found[1].split(",")]  # `name`, or `name as other`
+            exports += [(words[-1], words[0]) for words in entries if words]
         elif found := _EXPORTED.match(code, start):
-            new = "exports.default = " if found[1] and not found[2] else ""
-            exported += [("default" if found[1] else found[2], found[2])] if found[2] else []
+            is_default, name = found.groups()
+            if name:
+                exports.append(("default" if is_default else name, name))
+            elif is_default:
+                replacement = "exports.default = "
         else:
             continue
-        pieces += [code[at:start], new, "\n" * found[0].count("\n")]
+
+        # The statement's line ends stay, so that errors name the right lines.
+        pieces += [code[at:start], replacement, "\n" * found[0].count("\n")]
         at = found.end()
-    return "".join([*pieces, code[at:], *(f"\n;exports.{name} = {value};" for name, value in exported)])
+
+    pieces.append(code[at:])
+    pieces += [f"\n;exports.{exported} = {local};" for exported, local in exports]
+    return "".join(pieces)
 
 
 def _write_require(names: str, source: str) -> str:
-    whole, (plain, _, braced) = f"require({source})", " ".join(names.split()).partition("{")
-    bound = []
+    """Translate `import names from source`. The names may be `name`, `* as name` and `{ name, name as other }`."""
+    module = f"require({source})"
+    plain, _, braced = " ".join(names.split()).partition("{")
+
+    bindings = []
     for name in filter(None, map(str.strip, plain.split(","))):
-        value = whole if name.startswith("*") else f"{whole}.default ?? {whole}"
-        bound.append(f"{name.split()[-1]} = {value}")
+        value = module if name.startswith("*") else f"{module}.default ?? {module}"
+        bindings.append(f"{name.split()[-1]} = {value}")
     if braced:
-        bound.append(f"{{{braced.replace(' as ', ': ')} = {whole}")
-    return f"const {', '.join(bound)};" if bound else f"{whole};"
+        pattern = "{" + braced.replace(" as ", ": ")
+        bindings.append(f"{pattern} = {module}")
+    return f"const {', '.join(bindings)};" if bindings else f"{module};"
 
 
 def list_packages(code: str, whole_paths: bool = False) -> list[str]:
     """Return imported packages, except Node's own and Jest. `lodash/fp` counts as `lodash` unless `whole_paths`."""
     mask = mask_literals(code, "javascript")
-    found = (one[1] for one in _SOURCE.finditer(code) if mask[one.start()] == code[one.start()])
-    names = {path: "/".join(path.split("/")[: 1 + path.startswith("@")]) for path in found}
-    ours = {*_OF_NODE.split(), *JEST_MODULES}
-    foreign = {path: name for path, name in names.items() if name not in ours and not re.match(r"[./]|node:", path)}
-    return sorted({*(foreign if whole_paths else foreign.values())})
+    provided = {*_OF_NODE.split(), *JEST_MODULES}
+
+    packages = set()
+    for found in _SOURCE.finditer(code):
+        path = found[1]
+        is_in_literal = mask[found.start()] != code[found.start()]
+        if is_in_literal or path.startswith((".", "/", "node:")):
+            continue
+        steps = 2 if path.startswith("@") else 1  # @scope/name
+        name = "/".join(path.split("/")[:steps])
+        if name not in provided:
+            packages.add(path if whole_paths else name)
+    return sorted(packages)
 
 
 def list_package_imports(code: str, user: str) -> list[str]:
     """Return the lines of `code` that import a package under a name which `user` uses and does not declare."""
     mask = mask_literals(user, "javascript")
-    return [
-        f"{found[0].strip()}\n"
-        for found in _NAMED_IMPORT.finditer(code)
-        if list_packages(found[0])
-        and re.search(rf"(?<![\w$.]){re.escape(found[1])}[.(]", mask)
-        and not re.search(rf"\b(?:const|let|var|function|import|as)\s+{re.escape(found[1])}(?![\w$])", mask)
-    ]
+    lines = []
+    for found in _NAMED_IMPORT.finditer(code):
+        line = found[0]
+        if not list_packages(line):
+            continue
+        name = re.escape(found[1])
+        is_used = re.search(rf"(?<![\w$.]){name}[.(]", mask)
+        is_declared = re.search(rf"\b(?:const|let|var|function|import|as)\s+{name}(?![\w$])", mask)
+        if is_used and not is_declared:
+            lines.append(f"{line.strip()}\n")
+    return lines

@@ -55,14 +55,21 @@ def list_copies(stores: Sequence[Path], names: Container[str]) -> Iterator[Path]
             if not file.parent.is_symlink() and file.is_file():
                 installed[file.parent] = _parse_manifest(file.read_bytes())
                 waiting.append(file.parent / "node_modules")
+
+    # Follow the test tools' dependencies as Node resolves them: in the nearest node_modules above.
     needed = {folder for folder, package in installed.items() if re.search(TEST_TOOLS, str(package.get("name")))}
-    for folder in (waiting := list(needed)):  # grows
+    waiting = list(needed)
+    for folder in waiting:  # grows
         for name in installed.get(folder, {}).get("dependencies") or ():
             places = (above / "node_modules" / name for above in (folder, *folder.parents))
-            if (found := next((one.resolve() for one in places if one.exists()), folder)) not in needed:
-                needed.add(found)
-                waiting.append(found)
-    yield from (one for one, package in installed.items() if str(package.get("name")) in names and one not in needed)
+            dependency = next((place.resolve() for place in places if place.exists()), folder)
+            if dependency not in needed:
+                needed.add(dependency)
+                waiting.append(dependency)
+
+    for folder, package in installed.items():
+        if str(package.get("name")) in names and folder not in needed:
+            yield folder
 
 
 def _parse_manifest(content: bytes) -> dict[str, Any]:

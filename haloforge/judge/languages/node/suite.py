@@ -105,7 +105,9 @@ class NodeSuite(FileSuite):
     def write_command(self, files: Sequence[str], names: Sequence[str]) -> Command:
         command = self.part.environment.command
         paths = [relpath(file, self.part.folder) for file in files]
-        if (runner := name_runner(command)) == NODE_TEST:
+        runner = name_runner(command)
+
+        if runner == NODE_TEST:
             flags = [f"--test-reporter={HOME}/reporter.mjs", f"--test-reporter-destination={REPORT}"]
         elif runner == MOCHA:
             flags = [f"--reporter={HOME}/mocha_reporter.cjs", *self._ignore_others(files), "--no-bail"]
@@ -117,20 +119,25 @@ class NodeSuite(FileSuite):
             flags.append(f"--reporter={HOME}/vitest_reporter.mjs")
         if names and runner != NODE_TEST:  # that one matches each level of a name by itself
             flags.insert(0, f"--{'grep' if runner == MOCHA else 'testNamePattern'}={_write_pattern(names)}")
+
         options = f"{self.part.environment.variables.get('NODE_OPTIONS', '')} --require {HOME}/counter.cjs"
         options += f" --require {HOME}/watch.cjs"
         env = ["env", "CI=1", "OPENSSL_CONF=/dev/null", *_ONE_WORKER]
         cold = [*env, f"NODE_OPTIONS={options} --require {HOME}/ending.cjs"]
         if runner not in (JEST, VITEST):  # the others start quickly
             return Command([*cold, *command], [*flags, *paths])
+
         at = next(at for at, word in enumerate(command) if at and not word.startswith("-"))
-        node, (entry, *kept) = command[:at], command[at:]
+        node = command[:at]
+        entry, *kept = command[at:]
         warm = [*env, f"NODE_OPTIONS={options}", *node, f"{HOME}/warm.cjs", runner, entry]
         return Command([*cold, *node, entry], [*kept, *flags, *paths], warm)
 
     def _ignore_others(self, files: Sequence[str]) -> Iterator[str]:
         """Yield flags by which mocha skips the other test files of its config's `spec`. Set-up files in it stay."""
-        for file in self.list_test_files() if HAS_SPEC in self.part.environment.variables else ():
+        if HAS_SPEC not in self.part.environment.variables:
+            return
+        for file in self.list_test_files():
             if file not in files and _BEGINS_TEST.search(self.project.files[file][1]):
                 path = glob.escape(relpath(file, self.part.folder))
                 yield from (f"--ignore={start}{path}" for start in ("", "./", f"{HOME}/{self.folder}/"))

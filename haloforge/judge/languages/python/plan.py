@@ -15,13 +15,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
-from typing import Any
+from typing import Any, NamedTuple
 
 from haloforge.core.long_numbers import compile_python, in_hexadecimal, parse_module
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import (
     DEFINITION_NODES,
     FUNCTION_NODES,
+    IMPORT_NODES,
     explain_syntax_error,
     mask_literals,
     parse_python,
@@ -84,18 +85,23 @@ def add_answer_helpers(suite: Suite, code: str) -> Suite | None:
 
     An answer must pass with the prompt's and with its own: a broken helper beside a right function is a wrong answer.
     """
-    found = _functions(code) if suite.helpers and suite.kind != PYTEST else {}
-    own = [name for name, form in suite.helpers.items() if name in found and found[name] != form]
-    return replace(suite, asked=(*suite.asked, *own)) if own else None
+    if not suite.helpers or suite.kind == PYTEST:
+        return None
+
+    of_answer = _dump_functions(code)
+    changed = [name for name, dump in suite.helpers.items() if name in of_answer and of_answer[name] != dump]
+    return replace(suite, asked=(*suite.asked, *changed)) if changed else None
 
 
-def _functions(code: str) -> dict[str, str]:
+def _dump_functions(code: str) -> dict[str, str]:
     """Map the names of top-level functions to their AST dumps."""
     tree = parse_python(code)
-    return {node.name: _form(node) for node in tree.body if isinstance(node, FUNCTION_NODES)} if tree else {}
+    if tree is None:
+        return {}
+    return {node.name: _dump(node) for node in tree.body if isinstance(node, FUNCTION_NODES)}
 
 
-def _form(node: ast.stmt) -> str:
+def _dump(node: ast.stmt) -> str:
     """Return the node's AST dump, or "" if it is too deep or has a number too long to print."""
     try:
         return ast.dump(node)
@@ -128,45 +134,75 @@ def plan_suite(
         UnusableTests: they do not parse, are of no kind that is known, run nothing, or import what is not there.
     """
     if task.tests_kind == "files":
-        return _project(task, packages)
-    tree = parse_python(task.tests)
-    if tree is None or explain_syntax_error(task.tests):
-        raise UnusableTests(f"its tests are not valid Python: {explain_syntax_error(task.tests)}")
-    is_chosen = bool(kind)
-    kind = kind or _kind(tree, task.tests)
-    if kind == PYTEST and not is_chosen and _explain_no_checks(tree, kind) and _checks_at_once(tests):
-        tests += "\n\ndef test_statements():\n    pass\n"  # they run while pytest collects this one
-    elif kind != ASSERTS:
-        tests = task.tests  # these runners find and call the tests themselves
+        return _plan_project(task, packages)
+
+    kind, tests = _choose_kind_and_text(task, tests, kind)
     tree = parse_module(tests)
     if kind == ASSERTS:
         _call_async_tests(tree)
     nodes = list(ast.walk(tree))
-    if idle := _explain_no_checks(tree, kind):
-        raise UnusableTests(f"its tests check nothing: {idle}")
+    if reason := _explain_no_checks(tree, kind):
+        raise UnusableTests(f"its tests check nothing: {reason}")
     _require_packages([nodes], kind, packages)
-    imported = _imported(nodes, packages)
+
+    # Decide what the tests take from the answer. It must be something, but nothing that judges.
+    imported = _list_answer_modules(nodes, packages)
     modules = tuple(dict.fromkeys(("solution", *imported)))
-    given, asked = _names(task, nodes, tests, names, reference, bool(imported))
+    given, asked = _divide_names(task, nodes, tests, names, reference, imports_answer=bool(imported))
     _refuse_strange_modules(task, nodes, imported, asked)
     _require_own_judgement(nodes, {*asked}, modules, task.entry_point)
     if not imported and not _INDIRECT.search(tests):
         _require_use(tree, asked, names)
-    helpers = {name: form for name, form in _functions(given).items() if name in _globals(tests)[0]}
+
+    helpers = {name: dump for name, dump in _dump_functions(given).items() if name in _find_globals(tests).used}
     suite = Suite(kind, tests, asked=asked, helpers=helpers, modules=modules, compares_identity=_asks_identity(tests))
-    marks = MarkInserter()
     if kind == PYTEST:
-        future = [node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"]
-        head = parse_module(f"{given}\n" + f"from solution import {', '.join(asked)}" * bool(asked)).body
-        tree.body = [*future, *head, *(node for node in tree.body if node not in future)]
-        files = {_PYTEST_FILE: _marked_file(tree, _PYTEST_FILE, marks)}
-        suite = replace(suite, path=_PYTEST_FILE, targets=(_PYTEST_FILE,), files=files, steady=frozenset(marks.steady))
-        return suite if tests == task.tests else replace(suite, certain=frozenset(marks.certain))
-    if kind == UNITTEST:
+        return _add_pytest_file(suite, tree, given, checks_on_import=tests != task.tests)
+    return _add_program(suite, tree, given)
+
+
+def _choose_kind_and_text(task: Task, tests: str, chosen_kind: str | None) -> tuple[str, str]:
+    """Return the kind of the tests, and the text that its runner gets. Raises UnusableTests."""
+    tree = parse_python(task.tests)
+    if tree is None or explain_syntax_error(task.tests):
+        raise UnusableTests(f"its tests are not valid Python: {explain_syntax_error(task.tests)}")
+
+    kind = chosen_kind or _detect_kind(tree, task.tests)
+    if kind == ASSERTS:
+        return kind, tests
+
+    # Bare statements that use pytest run while it collects, for which it needs a test.
+    if kind == PYTEST and not chosen_kind and _explain_no_checks(tree, kind) and _checks_at_once(tests):
+        return kind, tests + "\n\ndef test_statements():\n    pass\n"
+    return kind, task.tests  # these runners find and call the tests themselves
+
+
+def _add_pytest_file(suite: Suite, tree: ast.Module, given: str, checks_on_import: bool) -> Suite:
+    """Complete the suite with one file for pytest: the given code, an import of the answer, and the marked tests."""
+    head = f"{given}\n"
+    if suite.asked:
+        head += f"from solution import {', '.join(suite.asked)}"
+    futures = [node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"]
+    rest = [node for node in tree.body if node not in futures]
+    tree.body = [*futures, *parse_module(head).body, *rest]
+
+    marks = MarkInserter()
+    files = {_PYTEST_FILE: _write_marked_file(tree, _PYTEST_FILE, marks)}
+    suite = replace(suite, path=_PYTEST_FILE, targets=(_PYTEST_FILE,), files=files, steady=frozenset(marks.steady))
+    return replace(suite, certain=frozenset(marks.certain)) if checks_on_import else suite
+
+
+def _add_program(suite: Suite, tree: ast.Module, given: str) -> Suite:
+    """Complete a suite of asserts or for unittest with the compiled, marked tests."""
+    if suite.kind == UNITTEST:
         tree.body = [node for node in tree.body if not _calls_main(node)]
-    program = _compiled(marks.visit(tree))
-    suite = replace(suite, program=program, given=_compiled(parse_module(given)), steady=frozenset(marks.steady))
-    return suite if kind == UNITTEST else replace(suite, sites=marks.count, certain=frozenset(marks.certain))
+
+    marks = MarkInserter()
+    program = _compile(marks.visit(tree))
+    suite = replace(suite, program=program, given=_compile(parse_module(given)), steady=frozenset(marks.steady))
+    if suite.kind == UNITTEST:  # whole tests are counted, not their checks
+        return suite
+    return replace(suite, sites=marks.count, certain=frozenset(marks.certain))
 
 
 def is_plainly_usable(task: Task, kind: str | None) -> bool:
@@ -177,6 +213,7 @@ def is_plainly_usable(task: Task, kind: str | None) -> bool:
     first = _FIRST_CALL.match(task.tests)
     if not first or task.tests_kind != "python" or kind not in (None, ASSERTS) or task.reference:
         return False
+
     name = first[1]
     is_given = hasattr(builtins, name) or name in _JUDGES or name in _KNOWN or keyword.iskeyword(name)
     if is_given or task.entry_point not in (None, name) or _NOT_PLAIN.search(task.tests):
@@ -199,18 +236,24 @@ def _asks_identity(tests: str) -> bool:
 
 def _require_use(tree: ast.Module, asked: Sequence[str], names: Sequence[str]) -> None:
     """Raises UnusableTests where every answer would pass, because the tests take nothing from it."""
-    own = [node.name for node in tree.body if isinstance(node, DEFINITION_NODES)]
-    own = [name for name in own if not name.lower().startswith(("test", "check"))]
-    if not asked or ({*own} & {*names} and all(hasattr(builtins, name) for name in asked)):
+    defined = [node.name for node in tree.body if isinstance(node, DEFINITION_NODES)]
+    own = [name for name in defined if not name.lower().startswith(("test", "check"))]
+
+    defines_entry_point = not set(own).isdisjoint(names)
+    asks_only_builtins = all(hasattr(builtins, name) for name in asked)
+    if not asked or (defines_entry_point and asks_only_builtins):
         why = f"they define {', '.join(own)} themselves and " if own else "they "
         raise UnusableTests(f"its tests check nothing: {why}never call the answer")
 
 
 def _checks_at_once(tests: str) -> bool:
     """Whether statements outside of functions check something, or call `check`."""
-    body = parse_module(tests).body
-    nodes = [node for top in body if not isinstance(top, FUNCTION_NODES) for node in ast.walk(top)]
-    return any(is_check(node) or ast.unparse(node).startswith("check(") for node in nodes if isinstance(node, ast.stmt))
+    outside = [node for node in parse_module(tests).body if not isinstance(node, FUNCTION_NODES)]
+    for top in outside:
+        for node in ast.walk(top):
+            if isinstance(node, ast.stmt) and (is_check(node) or ast.unparse(node).startswith("check(")):
+                return True
+    return False
 
 
 def _explain_no_checks(tree: ast.Module, kind: str) -> str:
@@ -218,63 +261,88 @@ def _explain_no_checks(tree: ast.Module, kind: str) -> str:
     if kind == ASSERTS:
         runs = any(not isinstance(node, DEFINITION_NODES) and not assembling.says_nothing(node) for node in tree.body)
         return "" if runs else "no statement calls the functions that they define"
+
     if any(isinstance(node, ast.ClassDef) for node in tree.body):
         return ""
     if kind == UNITTEST:
         return "they have no TestCase class"
-    tests = any(isinstance(node, FUNCTION_NODES) and node.name.startswith("test") for node in ast.walk(tree))
-    return "" if tests else "they have no function whose name begins with test"
+    has_test = any(isinstance(node, FUNCTION_NODES) and node.name.startswith("test") for node in ast.walk(tree))
+    return "" if has_test else "they have no function whose name begins with test"
 
 
-def _compiled(tree: ast.Module, path: str = _TESTS_FILE) -> bytes:
+def _compile(tree: ast.Module, path: str = _TESTS_FILE) -> bytes:
     """Return marshalled bytecode. Sandboxes run the same interpreter as this process."""
     return marshal.dumps(compile_python(tree, path)) if tree.body else b""
 
 
-def _marked_file(tree: ast.Module, path: str, marks: MarkInserter) -> str:
+def _write_marked_file(tree: ast.Module, path: str, marks: MarkInserter) -> str:
     """Return the source of a module that runs `tree` with marks inserted."""
-    code = base64.b64encode(_compiled(marks.visit(tree), path)).decode()
+    code = base64.b64encode(_compile(marks.visit(tree), path)).decode()
     return f"exec(__import__('marshal').loads(__import__('base64').b64decode('{code}')))\n" if code else ""
 
 
 # ---- names -----------------------------------------------------------------------------------------------
 
 
-def _names(
-    task: Task, nodes: Sequence[ast.AST], tests: str, names: tuple[str, ...], reference: str | None, imported: bool
+def _divide_names(
+    task: Task,
+    nodes: Sequence[ast.AST],
+    tests: str,
+    entry_points: tuple[str, ...],
+    reference: str | None,
+    imports_answer: bool,
 ) -> tuple[str, tuple[str, ...]]:
     """Return the code that runs before the tests, and the names that the tests take from the answer."""
-    used, bound = _globals(tests)
-    wanted = used - bound
-    right = tree.body if (tree := parse_python(reference or "")) else []
-    imports = [node for node in right if isinstance(node, ast.Import | ast.ImportFrom)]
-    defined = {name for node in right if node not in imports for name in assembling.find_bound_names(node)}
-    ours = {name for name in wanted if name in names or (name in defined and hasattr(builtins, name))}
-    wanted = {name for name in wanted if not hasattr(builtins, name)} | ours
-    parts: list[str] = []
+    reference_imports, reference_names = _read_reference(reference)
+    used, bound = _find_globals(tests)
+
+    # A builtin is wanted only where the answer is meant to replace it.
+    replaced = reference_names.union(entry_points)
+    wanted = {name for name in used - bound if name in replaced or not hasattr(builtins, name)}
+
+    # First the prompt's code and the reference's imports are given, then the imports that the tests take for granted.
+    lines: list[str] = []
     given: set[str] = set()
-    for node in [*assembling.find_given_code(task, names), *imports]:
-        found = assembling.find_bound_names(node) - given - set(names)
-        if found:
-            given |= found
+    for node in [*assembling.find_given_code(task, entry_points), *reference_imports]:
+        new_names = assembling.find_bound_names(node) - given - set(entry_points)
+        if new_names:
+            given |= new_names
             text = ast.unparse(node)
-            is_import = isinstance(node, ast.Import | ast.ImportFrom)
-            parts.append(f"try: {text}\nexcept ImportError: pass" if is_import else text)
-    for name in sorted(_modules_used(nodes) & wanted - given - set(names)):
+            lines.append(_try_import(text) if isinstance(node, IMPORT_NODES) else text)
+    for name in sorted((_find_used_modules(nodes) & wanted) - given - set(entry_points)):
         given.add(name)
-        parts.append(f"import {name}")
-    for name in sorted(_JUDGES.keys() & wanted - given - defined - {task.entry_point}):
+        lines.append(f"import {name}")
+    for name in sorted((_JUDGES.keys() & wanted) - given - reference_names - {task.entry_point}):
         if not re.search(rf"\b(def|class)\s+{name}\b", task.text):
             given.add(name)
-            parts.append(f"try: {_JUDGES[name]}\nexcept ImportError: pass")
-    if not given & wanted:
-        given = set()
-        parts = []
+            lines.append(_try_import(_JUDGES[name]))
+    given_code = "\n".join(lines) if given & wanted else ""
+
     asked = wanted - given
-    if not asked and not imported:  # an answer that has the name of a builtin
-        checked = {name for node in nodes if isinstance(node, ast.Assert) for name in assembling.list_callees(node)[:1]}
-        asked = checked & used - bound
-    return "\n".join(parts), tuple(sorted(name for name in asked if not name.startswith("__")))
+    if not asked and not imports_answer:  # an answer that has the name of a builtin
+        asserts = [node for node in nodes if isinstance(node, ast.Assert)]
+        checked = {name for node in asserts for name in assembling.list_callees(node)[:1]}
+        asked = (checked & used) - bound
+    return given_code, tuple(sorted(name for name in asked if not name.startswith("__")))
+
+
+def _read_reference(reference: str | None) -> tuple[list[ast.stmt], set[str]]:
+    """Return the reference's imports, and the names that its other statements bind."""
+    tree = parse_python(reference or "")
+    statements = tree.body if tree else []
+
+    imports: list[ast.stmt] = []
+    names: set[str] = set()
+    for node in statements:
+        if isinstance(node, IMPORT_NODES):
+            imports.append(node)
+        else:
+            names |= assembling.find_bound_names(node)
+    return imports, names
+
+
+def _try_import(statement: str) -> str:
+    return f"try: {statement}\nexcept ImportError: pass"
 
 
 _JUDGES = {
@@ -290,26 +358,50 @@ _JUDGES = {
 """Helpers for comparisons that tests may use without importing them. An answer's own versions could accept anything."""
 
 
-def _globals(source: str) -> tuple[set[str], set[str]]:
-    """Return global names that a module uses, and those that it binds."""
+class _Globals(NamedTuple):
+    """The global names of a module."""
+
+    used: set[str]
+    bound: set[str]
+
+
+def _find_globals(source: str) -> _Globals:
     top = symtable.symtable(in_hexadecimal(source), _TESTS_FILE, "exec")
-    bound = {s.get_name() for s in top.get_symbols() if s.is_assigned() or s.is_imported() or s.is_namespace()}
-    return find_used_globals(top), bound
+    bound = {
+        symbol.get_name()
+        for symbol in top.get_symbols()
+        if symbol.is_assigned() or symbol.is_imported() or symbol.is_namespace()
+    }
+    return _Globals(find_used_globals(top), bound)
 
 
-def _imported(nodes: Iterable[ast.AST], packages: frozenset[str]) -> tuple[str, ...]:
+def _list_answer_modules(nodes: Iterable[ast.AST], packages: frozenset[str]) -> tuple[str, ...]:
     """Return modules that the tests import and that neither Python nor a package provides: they must be the answer."""
-    found = [name for node in nodes if not getattr(node, "level", 0) for name in _list_imported(node)]
-    return tuple(name for name in dict.fromkeys(found) if name.partition(".")[0] not in _KNOWN | packages)
+    imported = []
+    for node in nodes:
+        is_relative = isinstance(node, ast.ImportFrom) and node.level
+        if not is_relative:
+            imported += _list_imported(node)
+    return tuple(name for name in dict.fromkeys(imported) if name.partition(".")[0] not in _KNOWN | packages)
+
+
+def _list_outside_try(nodes: Sequence[ast.AST]) -> list[ast.AST]:
+    """Return the nodes that are in no `try`. Tests that only try an import can do without it."""
+    tries = [node for node in nodes if isinstance(node, ast.Try)]
+    tried = {id(inner) for node in tries for inner in ast.walk(node)}
+    return [node for node in nodes if id(node) not in tried]
 
 
 def _require_packages(tests: Iterable[Sequence[ast.AST]], kind: str, packages: frozenset[str]) -> None:
     """Raises UnusableTests where the tests import a package that their sandbox lacks, outside of a `try`."""
-    has = packages | sys.stdlib_module_names | ({"pytest"} if kind == PYTEST else set())
+    available = packages | sys.stdlib_module_names
+    if kind == PYTEST:
+        available |= {"pytest"}
+
     for nodes in tests:
-        tried = {id(node) for one in nodes if isinstance(one, ast.Try) for node in ast.walk(one)}
-        wanted = {root for node in nodes if id(node) not in tried for root in _roots(node)}
-        if lacking := sorted(wanted & _KNOWN - has):
+        wanted = {root for node in _list_outside_try(nodes) for root in _list_imported_roots(node)}
+        lacking = sorted((wanted & _KNOWN) - available)
+        if lacking:
             remedy = "choose verifier pytest" if lacking == ["pytest"] else "name it in verifier.python_packages"
             raise UnusableTests(f"its tests import {', '.join(lacking)}, which their sandbox lacks: {remedy}")
 
@@ -318,25 +410,40 @@ def _refuse_strange_modules(
     task: Task, nodes: Sequence[ast.AST], imported: Sequence[str], asked: Sequence[str]
 ) -> None:
     """Raises UnusableTests where tests that have the answer already import a module of which the task says nothing."""
+    taken = _find_taken_names(nodes, imported)
+    has_star = any("*" in names for names in taken.values())
+    if has_star or not task.text:  # then nothing tells which module is the answer
+        return
+
     told = {"solution", "main", *re.findall(r"\w+", f"{task.text} {task.reference} {task.entry_point}")}
-    tried = {id(node) for one in nodes if isinstance(one, ast.Try) for node in ast.walk(one)}
-    taken: dict[str, set[str]] = {}
-    for node in (node for node in nodes if id(node) not in tried):
-        if isinstance(node, ast.ImportFrom) and node.module and node.module in imported:
-            taken.setdefault(node.module, set()).update(alias.name for alias in node.names)
-        for alias in node.names if isinstance(node, ast.Import) else ():
-            if alias.name in imported:
-                dotted = (one for one in nodes if isinstance(one, ast.Attribute))
-                taken[alias.name] = {
-                    one.attr for one in dotted if ast.unparse(one.value) == (alias.asname or alias.name)
-                }
-    strange = sorted(name for name, words in taken.items() if words - {"*"} and not told & {*name.split("."), *words})
-    has_star = any("*" in words for words in taken.values())
-    if strange and task.text and not has_star and (told.intersection(asked) or len(strange) < len(taken)):
+    strange = []
+    for module, names in taken.items():
+        if names and told.isdisjoint([*module.split("."), *names]):
+            strange.append(module)
+
+    has_answer_already = not told.isdisjoint(asked) or len(strange) < len(taken)
+    if strange and has_answer_already:
         raise UnusableTests(
-            f"its tests import {', '.join(strange)}, which their sandbox lacks: name it in verifier.python_packages, "
-            "or in the prompt if the answer is to be that module"
+            f"its tests import {', '.join(sorted(strange))}, which their sandbox lacks: name it in "
+            "verifier.python_packages, or in the prompt if the answer is to be that module"
         )
+
+
+def _find_taken_names(nodes: Sequence[ast.AST], modules: Sequence[str]) -> dict[str, set[str]]:
+    """Map each of these modules that is imported outside of a `try` to the names that the tests take from it."""
+    taken: dict[str, set[str]] = {}
+    for node in _list_outside_try(nodes):
+        if isinstance(node, ast.ImportFrom) and node.module and node.module in modules:
+            taken.setdefault(node.module, set()).update(alias.name for alias in node.names)
+        elif isinstance(node, ast.Import):
+            for alias in node.names:
+                if alias.name in modules:
+                    taken[alias.name] = _find_attributes(nodes, owner=alias.asname or alias.name)
+    return taken
+
+
+def _find_attributes(nodes: Sequence[ast.AST], owner: str) -> set[str]:
+    return {node.attr for node in nodes if isinstance(node, ast.Attribute) and ast.unparse(node.value) == owner}
 
 
 _KNOWN = {
@@ -358,7 +465,9 @@ def _require_own_judgement(
         if isinstance(node, ast.ImportFrom) and node.module in modules:
             theirs |= assembling.find_bound_names(node)
         elif isinstance(node, ast.Import):
-            theirs |= {a.asname or a.name.partition(".")[0] for a in node.names if a.name in modules}
+            theirs |= {alias.asname or alias.name.partition(".")[0] for alias in node.names if alias.name in modules}
+
+    # An assertion of the answer's could accept anything, and a decorator of the answer's could skip a test.
     judges = {name for name in theirs if name.startswith("assert") and name != entry_point}
     for node in nodes:
         if isinstance(node, DEFINITION_NODES) and node.name.lower().startswith("test"):
@@ -371,7 +480,7 @@ def _require_own_judgement(
         )
 
 
-def _modules_used(nodes: Iterable[ast.AST]) -> set[str]:
+def _find_used_modules(nodes: Iterable[ast.AST]) -> set[str]:
     """Return modules of Python that tests use (`sys.maxsize`) without importing them."""
     dotted = [node.value for node in nodes if isinstance(node, ast.Attribute)]
     return {base.id for base in dotted if isinstance(base, ast.Name)} & sys.stdlib_module_names
@@ -380,21 +489,30 @@ def _modules_used(nodes: Iterable[ast.AST]) -> set[str]:
 # ---- kinds -----------------------------------------------------------------------------------------------
 
 
-def _kind(tree: ast.Module, text: str) -> str:
-    classes = [node for node in tree.body if isinstance(node, ast.ClassDef)]
-    if "pytest" in text and any("pytest" in (*_roots(node), getattr(node, "id", "")) for node in ast.walk(tree)):
+def _detect_kind(tree: ast.Module, text: str) -> str:
+    if "pytest" in text and any(map(_names_pytest, ast.walk(tree))):
         return PYTEST
+
+    classes = [node for node in tree.body if isinstance(node, ast.ClassDef)]
     if any("TestCase" in ast.unparse(base) for node in classes for base in node.bases):
         return UNITTEST
+
     functions = [node for node in tree.body if isinstance(node, FUNCTION_NODES) and node.name.startswith("test")]
     if not functions and not classes:
         return ASSERTS
+
+    # Only pytest can run what the tests never call themselves: functions with fixtures, and plain classes.
     called = set(assembling.list_callees(tree))
-    if any(node.args.args and node.name not in called for node in functions):
-        return PYTEST  # fixtures
-    if any(node.name.startswith("Test") for node in classes) and not called & {node.name for node in classes}:
-        return PYTEST
-    return ASSERTS
+    takes_fixtures = any(node.args.args and node.name not in called for node in functions)
+    class_names = [node.name for node in classes]
+    has_idle_class = any(name.startswith("Test") for name in class_names) and called.isdisjoint(class_names)
+    return PYTEST if takes_fixtures or has_idle_class else ASSERTS
+
+
+def _names_pytest(node: ast.AST) -> bool:
+    if isinstance(node, ast.Name):
+        return node.id == "pytest"
+    return "pytest" in _list_imported_roots(node)
 
 
 def _list_imported(node: ast.AST) -> list[str]:
@@ -403,14 +521,14 @@ def _list_imported(node: ast.AST) -> list[str]:
     return [node.module] if isinstance(node, ast.ImportFrom) and node.module else []
 
 
-def _roots(node: ast.AST) -> list[str]:
+def _list_imported_roots(node: ast.AST) -> list[str]:
     return [name.partition(".")[0] for name in _list_imported(node)]
 
 
 def _calls_main(node: ast.stmt) -> bool:
-    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Call) and (
-        ast.unparse(node.value.func) in ("unittest.main", "main")
-    )  # fmt: skip
+    if not isinstance(node, ast.Expr) or not isinstance(node.value, ast.Call):
+        return False
+    return ast.unparse(node.value.func) in ("unittest.main", "main")
 
 
 def _call_async_tests(tree: ast.Module) -> None:
@@ -424,30 +542,38 @@ def _call_async_tests(tree: ast.Module) -> None:
 # ---- projects --------------------------------------------------------------------------------------------
 
 
-def _project(task: Task, packages: frozenset[str]) -> Suite:
+def _plan_project(task: Task, packages: frozenset[str]) -> Suite:
     path = task.code_path or ""
     if not path.endswith(".py"):
         raise UnusableTests(f"its code_path is {path!r}, which is not a Python file")
     kind, named = _parse_command(task.cmd)
-    modules = tuple(name for name in _module_names(path) if not _is_package(name, path, task.files))
-    tests = {name: text for name, text in task.files.items() if name != path}
-    beside = {name: text for name, text in tests.items() if not _is_test(name, text)}
+    modules = tuple(name for name in _list_module_names(path) if not _is_package(name, path, task.files))
+
+    # The tests' sandbox gets every file but the answer's. The answer's sandbox gets none of the tests.
+    files = {name: text for name, text in task.files.items() if name != path}
+    beside = {name: text for name, text in files.items() if not _is_test(name, text)}
+    tests = {name: text for name, text in files.items() if name not in beside}
+
     marks = MarkInserter()
     marked = {}
     for name, text in tests.items():
-        tree = parse_python(text) if name.endswith(".py") and name not in beside else None
-        if tree and any(isinstance(node, ast.stmt) and is_check(node) for node in ast.walk(tree)):
-            marked[name] = _marked_file(parse_module(text), name, marks)
-    starred = [
-        text for text in tests.values() if parse_python(text) and re.search(r"^\s*from .+ import \*", text, re.M)
-    ]
-    asked = {name for text in starred for used, bound in [_globals(text)] for name in used - bound - {*dir(builtins)}}
-    public = tuple(sorted(name for name in asked if not name.startswith("__")))
-    trees = [tree for name, text in tests.items() if name not in beside and (tree := parse_python(text))]
+        if name.endswith(".py") and _has_checks(text):
+            marked[name] = _write_marked_file(parse_module(text), name, marks)
+
+    asked = _find_star_imported_names(files.values())
+    trees = filter(None, map(parse_python, tests.values()))
     _require_packages([list(ast.walk(tree)) for tree in trees], kind, packages)
-    suite = Suite(kind, asked=public, modules=modules, code_path=path, steady=frozenset(marks.steady))
-    compares_identity = any(_asks_identity(text) for name, text in tests.items() if name not in beside)
-    suite = replace(suite, files=tests | marked, beside=beside, compares_identity=compares_identity)
+    suite = Suite(
+        kind,
+        asked=asked,
+        modules=modules,
+        code_path=path,
+        steady=frozenset(marks.steady),
+        compares_identity=any(map(_asks_identity, tests.values())),
+        files=files | marked,
+        beside=beside,
+    )
+
     if kind == PYTEST:
         return replace(suite, targets=tuple(named or ["."]))
     if named[:1] == ["discover"] or not named:
@@ -456,20 +582,39 @@ def _project(task: Task, packages: frozenset[str]) -> Suite:
     return replace(suite, targets=tuple(targets))
 
 
+def _has_checks(text: str) -> bool:
+    tree = parse_python(text)
+    return tree is not None and any(isinstance(node, ast.stmt) and is_check(node) for node in ast.walk(tree))
+
+
+def _find_star_imported_names(texts: Iterable[str]) -> tuple[str, ...]:
+    """Return the names that these files can only have from an `import *`."""
+    names: set[str] = set()
+    for text in texts:
+        if parse_python(text) and re.search(r"^\s*from .+ import \*", text, re.M):
+            used, bound = _find_globals(text)
+            names |= used - bound - set(dir(builtins))
+    return tuple(sorted(name for name in names if not name.startswith("__")))
+
+
 def _parse_command(cmd: str | None) -> tuple[str, list[str]]:
     """Return the kind of a project's tests, and the modules or paths that its command names. Raises UnusableTests."""
     with suppress(ValueError):  # an open quote, or no words
         words = shlex.split(cmd or "", comments=True)
-        runner, *rest = words[2:] if words[1:2] == ["-m"] and words[0].startswith("python") else words
+        if words[1:2] == ["-m"] and words[0].startswith("python"):
+            words = words[2:]
+        runner, *arguments = words
         if runner in ("unittest", "pytest", "py.test"):
-            return UNITTEST if runner == "unittest" else PYTEST, [word for word in rest if not word.startswith("-")]
+            kind = UNITTEST if runner == "unittest" else PYTEST
+            return kind, [word for word in arguments if not word.startswith("-")]
     raise UnusableTests(f"its cmd is {cmd!r}; expected python -m unittest or pytest, with modules or paths")
 
 
-def _module_names(path: str) -> tuple[str, ...]:
+def _list_module_names(path: str) -> tuple[str, ...]:
     """Return the names by which tests may import a file: mod, src.pkg.mod and pkg.mod for `src/pkg/mod.py`."""
     parts = [part for part in PurePosixPath(path).with_suffix("").parts if part != "."]
-    parts = parts[:-1] if parts[-1] == "__init__" and len(parts) > 1 else parts
+    if parts[-1] == "__init__" and len(parts) > 1:
+        parts.pop()
     names = [".".join(parts[at:]) for at in range(len(parts))]
     return (*names[-1:], *names[:-1])
 
@@ -483,7 +628,7 @@ def _is_package(name: str, path: str, files: Mapping[str, str]) -> bool:
 def _is_test(name: str, text: str) -> bool:
     path = PurePosixPath(name)
     tree = parse_python(text) if path.suffix == ".py" else None
-    roots = {root for node in ast.walk(tree) for root in _roots(node)} if tree else set()
+    roots = {root for node in ast.walk(tree) for root in _list_imported_roots(node)} if tree else set()
     return (
         path.name.startswith(("test_", "conftest"))
         or path.stem.endswith(("_test", "_tests"))

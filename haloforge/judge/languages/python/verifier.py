@@ -307,9 +307,10 @@ class PythonTests(Verifier):
         """See Verifier.prepare; also imports the listed packages in a sandbox, to see that they are there."""
         level = super().prepare(languages)
         flavours = _flavours(self.kind == PYTEST, self.python_packages)
-        for flavour in flavours if self.python_packages and not self._held else ():
-            with self.box({}, Limits(), flavour=flavour):
-                pass  # it is up, with all that it shall hold
+        if self.python_packages and not self._held:
+            for flavour in flavours:
+                with self.box({}, Limits(), flavour=flavour):
+                    pass  # it is up, with all that it shall hold
         self._held = True
         return level
 
@@ -472,7 +473,8 @@ def _lines(ours: socket.socket, deadline: float) -> Iterator[bytes]:
 @cache
 def _flavours(with_pytest: bool, packages: tuple[str, ...]) -> tuple[Flavour, Flavour]:
     """Return the flavours of the answer's and the tests' sandboxes. Raises MissingTool if a package is absent."""
-    shown, first = sandbox.packages(packages), sandbox.modules(packages)  # `wire` looks whether numpy is there
+    shown = sandbox.packages(packages)
+    first = sandbox.modules(packages)  # `wire` looks whether numpy is there
     answers = Flavour((*first, *_ANSWERS_MODULES), shown)
     if not with_pytest:
         return answers, Flavour((*first, *_TESTS_MODULES), shown)

@@ -14,11 +14,11 @@ from haloforge.judge.answers.names import parse_rust_use, remove_spans
 
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
     tests = task.prompt.tests
-    kind = task.prompt.tests_kind
     code = task.complete_answer(raw, code)
-    checks = find_test_names(tests, task) if kind == "append_cfg_test" else ("main",) if tests else ()
+    checks = _name_checks(task)
     if not code.strip() or task.as_it_stands:
         return Parts(code, tests, checks)
+
     began = task.find_open_prompt()
     given = len(began.code) if began and code.startswith(began.code) else 0
     gone = [
@@ -40,10 +40,19 @@ def _is_foreign_use(item: Declaration) -> bool:
     return bool(re.match(r"(?:pub\s+)?use\s", item.head)) and not parse_rust_use(item.head)
 
 
+def _name_checks(task: Assembly) -> tuple[str, ...]:
+    tests = task.prompt.tests
+    if task.prompt.tests_kind == "append_cfg_test":
+        return find_test_names(tests, task)
+    return ("main",) if tests else ()
+
+
 def find_test_names(tests: str, task: Assembly) -> tuple[str, ...]:
     """Return the paths of the functions marked #[test], as `rustc --test` names them."""
-    return tuple(
-        "::".join([*(scope[1] for one in around if (scope := find_scope_name(one))), name])
-        for item, around in task.walk(tests)
-        if (name := find_function_name(item, "rust")) and re.search(r"#\s*\[\s*test\s*\]", item.head)
-    )
+    paths = []
+    for item, around in task.walk(tests):
+        name = find_function_name(item, "rust")
+        if name and re.search(r"#\s*\[\s*test\s*\]", item.head):
+            modules = [module for _, module in filter(None, map(find_scope_name, around))]
+            paths.append("::".join([*modules, name]))
+    return tuple(paths)

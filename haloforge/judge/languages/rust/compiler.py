@@ -8,8 +8,9 @@ from functools import cache
 
 from haloforge.judge.verifiers.toolchain import find_linker_flags, find_tool_path, has_tool, read_version
 
-QUICK, FAST = "0", "1"
-"""opt-level: tests build quicker than they run; cases run many times, 7 to 9 times as long as with 1, hardly with 2."""
+# opt-level: tests build quicker than they run; cases run many times, 7 to 9 times as long as with 1, hardly with 2.
+QUICK = "0"
+FAST = "1"
 
 # One unit of code generation costs least CPU time; without symbols the linker has less to write.
 _FLAGS = ("--color=never", "--error-format=short", "-Ccodegen-units=1", "-Cstrip=symbols", "-Clinker=gcc")

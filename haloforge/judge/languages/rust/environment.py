@@ -69,8 +69,10 @@ def _find_rustc(folder: Path) -> Path:
     toolchains = Path(os.environ.get("RUSTUP_HOME") or Path.home() / ".rustup") / "toolchains"
     for file in sorted(folder.glob("rust-toolchain*")):
         channel = re.search(r'channel\s*=\s*"([\w.-]+)"|\A([\w.-]+)\s*\Z', read_text(file, "toolchain file"))
-        for rustc in sorted(toolchains.glob(f"{channel[1] or channel[2]}*/bin/rustc")) if channel else ():
-            return rustc
+        if channel:
+            installed = sorted(toolchains.glob(f"{channel[1] or channel[2]}*/bin/rustc"))
+            if installed:
+                return installed[0]
     return Path(find_tool_path("rustc"))
 
 

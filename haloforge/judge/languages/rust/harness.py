@@ -57,7 +57,8 @@ _HEAD = re.compile(
 """Blanks, comments and plain inner attributes. Nothing else may stand before our code: a macro there would take it as
 arguments and learn its names."""
 _REFUSED = re.compile(r"\b(no_mangle|export_name|link_section|global_asm|naked_asm)\b")
-_ARCH, _ASM = re.compile(r"\barch\b"), re.compile(r"\b(asm)\b")
+_ARCH = re.compile(r"\barch\b")
+_ASM = re.compile(r"\b(asm)\b")
 """std::arch::asm, by whatever name."""
 
 
@@ -184,8 +185,12 @@ def is_condition_met(cfg: str, cfgs: frozenset[str]) -> bool:
     cfg = cfg.strip().rstrip(",")
     found = re.fullmatch(r"(all|any|not)\s*\((.*)\)", cfg, re.S)
     if found:
-        inner = [is_condition_met(part, cfgs) for part in _split(found[2])]
-        return all(inner) if found[1] == "all" else any(inner) if found[1] == "any" else not inner[0]
+        operator, operands = found.groups()
+        inner = [is_condition_met(part, cfgs) for part in _split(operands)]
+        if operator == "not":
+            return not inner[0]
+        return all(inner) if operator == "all" else any(inner)
+
     if cfg in ("true", "false"):
         return cfg == "true"
     name, _, value = (part.strip() for part in cfg.partition("="))
@@ -266,10 +271,13 @@ def _by_path(mask: str, secret: HarnessSecret, exits: bool = True) -> Iterator[t
     for found in _MACRO.finditer(mask):
         if found[1] in _MACROS and found[1] not in own:
             yield found.start(), found.start(), f"{std}::"
+
     ended = set()
-    for found in _EXIT.finditer(mask) if exits else ():
-        yield found.start(), found.end(), f"crate::{secret.name}::exit"
-        ended.add(found.start())
+    if exits:
+        for found in _EXIT.finditer(mask):
+            yield found.start(), found.end(), f"crate::{secret.name}::exit"
+            ended.add(found.start())
+
     for found in _STD.finditer(mask):
         if found.start() not in ended:
             yield found.start(), found.end(), std

@@ -178,7 +178,12 @@ def _dependencies(tables: dict[str, Any]) -> Iterator[str]:
 
 def _features(table: dict[str, list[str]], command: _Command) -> frozenset[str]:
     """Return `feature="x"` for each enabled feature. Raises UnsupportedTests if one needs a dependency."""
-    wanted = [*command.features, *(["default"] if command.default else []), *(table if command.every else [])]
+    wanted = list(command.features)
+    if command.default:
+        wanted.append("default")
+    if command.every:
+        wanted.extend(table)
+
     on: set[str] = set()
     while wanted:
         name = wanted.pop()

@@ -18,8 +18,10 @@ from haloforge.judge.verifiers.projects.suites.compiled import CANARY_VARIABLE, 
 from haloforge.judge.verifiers.projects.workspace import PROJECT
 from haloforge.judge.verifiers.projects.workspace_server import HOME
 
-TARGET_FOLDER, CARGO_HOME = "cargo.target", "cargo.home"
-"""Paths relative to the sandbox's folder."""
+# Paths relative to the sandbox's folder.
+TARGET_FOLDER = "cargo.target"
+CARGO_HOME = "cargo.home"
+
 _NOT_FETCHED = re.compile(r"--offline|offline mode|no matching package|failed to download|failed to load source")
 _CANARY = (
     " extern crate std as haloforge_std; struct HaloforgeEnd; impl Drop for HaloforgeEnd { fn drop(&mut self) {"

@@ -96,7 +96,7 @@ class Expected:
         turned = self.rows if backwards is None else self._normalise(backwards)
         self.is_arbitrary = not Counter(self.rows) == Counter(up) == Counter(down) == Counter(turned)
         """The reference leaves its result to the database, as when a LIMIT cuts through a tie."""
-        pairs = [(one, one) for one in (self.rows, up, down)] if self.is_arbitrary else [(up, down)]
+        pairs = [(order, order) for order in (self.rows, up, down)] if self.is_arbitrary else [(up, down)]
         self._choices = [_group_ties(*pair) if rule.order else [Counter(pair[0])] for pair in pairs]
 
     def accepts(self, rows: Rows) -> bool:
@@ -114,9 +114,11 @@ class Expected:
         for wanted in zip(*self.rows, strict=True):
             pairs = [(at, *_round_alike(column, wanted)) for at, column in enumerate(given)]
             choices.append([(at, ours, theirs) for at, ours, theirs in pairs if {*ours} == {*theirs}])
+
         for choice in islice(product(*choices), MAX_COLUMN_TRIES):
             places, our_columns, their_columns = zip(*choice, strict=True)
-            ours, theirs = (self._normalise([*zip(*one, strict=True)]) for one in (our_columns, their_columns))
+            ours = self._normalise(list(zip(*our_columns, strict=True)))
+            theirs = self._normalise(list(zip(*their_columns, strict=True)))
             if len({*places}) == len(places) and Counter(ours) == Counter(theirs):
                 as_expected = dict(zip(zip(*their_columns, strict=True), self.rows, strict=True))
                 if not keeps_order or ours == theirs or self.accepts([as_expected.get(row, row) for row in ours]):
@@ -142,7 +144,7 @@ def _round(value: object) -> object:
     return float(f"{value:.{SIGNIFICANT_DIGITS}g}") if has_fraction else value
 
 
-def _round_alike(one: ResultRow, other: ResultRow) -> tuple[ResultRow, ResultRow]:
+def _round_alike(first: ResultRow, second: ResultRow) -> tuple[ResultRow, ResultRow]:
     """Read numerals as numbers, and round two columns as the coarser is rounded, but never away a first digit.
 
     A column of integers is not taken as rounded, because integer division is a mistake.
@@ -154,16 +156,17 @@ def _round_alike(one: ResultRow, other: ResultRow) -> tuple[ResultRow, ResultRow
         return Decimal(repr(_round(value))).normalize() if isinstance(value, float) and abs(value) < 1e15 else value
 
     def count_places(column: Sequence[object]) -> int:
-        return max((-int(one.as_tuple().exponent) for one in column if isinstance(one, Decimal)), default=99)
+        return max((-int(value.as_tuple().exponent) for value in column if isinstance(value, Decimal)), default=99)
 
     def shorten(value: object) -> object:
         if not isinstance(value, Decimal):
             return value
         return value.quantize(Decimal(1).scaleb(min(0, -places, value.adjusted())), ROUND_HALF_UP)
 
-    numbers = [[*map(read, column)] for column in (one, other)]
-    places = min(SIGNIFICANT_DIGITS, *map(count_places, numbers))
-    return tuple(map(shorten, numbers[0])), tuple(map(shorten, numbers[1]))
+    first = tuple(map(read, first))
+    second = tuple(map(read, second))
+    places = min(SIGNIFICANT_DIGITS, count_places(first), count_places(second))
+    return tuple(map(shorten, first)), tuple(map(shorten, second))
 
 
 def _show(rows: Rows, is_secret: bool) -> str:
@@ -179,11 +182,11 @@ def _group_ties(up: Rows, down: Rows) -> list[Counter[ResultRow]]:
     """Cut two orders of the same rows wherever both have had the same rows so far. Each piece is one tie."""
     groups: list[Counter[ResultRow]] = []
     unmatched: Counter[ResultRow] = Counter()
-    for one, other in zip(up, down, strict=True):
+    for up_row, down_row in zip(up, down, strict=True):
         if not unmatched:
             groups.append(Counter())
-        groups[-1][one] += 1
-        for row, change in ((one, 1), (other, -1)):
+        groups[-1][up_row] += 1
+        for row, change in ((up_row, 1), (down_row, -1)):
             unmatched[row] += change
             if not unmatched[row]:
                 del unmatched[row]

@@ -180,7 +180,7 @@ def _list_files(path: Path) -> list[Path]:
 
 
 def _identify_version(path: Path) -> tuple[tuple[int, int, int], ...]:
-    return tuple((one.st_ino, one.st_size, one.st_ctime_ns) for one in map(os.stat, _list_files(path)))
+    return tuple((stat.st_ino, stat.st_size, stat.st_ctime_ns) for stat in map(os.stat, _list_files(path)))
 
 
 @lru_cache(maxsize=1024)

@@ -30,7 +30,8 @@ def refuse_address(name: str) -> None:
         raise BadInput("the database is given as a URL; give the path of its SQLite file")
     if is_address(name):
         engine = _find_engine(name)
-        raise BadInput(f"the database is the address of a server{f' ({engine})' * bool(engine)}, but {ONLY_SQLITE}")
+        server = f"a server ({engine})" if engine else "a server"
+        raise BadInput(f"the database is the address of {server}, but {ONLY_SQLITE}")
 
 
 def refuse_other_engine(content: str, name: str) -> None:

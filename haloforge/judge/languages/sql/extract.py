@@ -19,8 +19,10 @@ from haloforge.judge.languages.sql.text import OPAQUE, mask, split_queries, stri
 
 MAX_CHARACTERS = 50_000
 """A longer answer is searched only in its end."""
-MAX_STARTS, MAX_SEARCHED_CHARACTERS = 400, 5000
-"""Among sentences, so many words are tried as a statement's first. A longer statement ends with its paragraph."""
+MAX_STARTS = 400
+"""Among sentences, so many words are tried as a statement's first."""
+MAX_SEARCHED_CHARACTERS = 5000
+"""A longer statement ends with its paragraph."""
 _QUERY = "query"
 _OTHER_STATEMENT = "other statement"
 _UNFINISHED = "unfinished"
@@ -38,11 +40,15 @@ _PAUSE = r"[;。；]|\n\s*|```|\.(?=\s+[A-Z]|[ \t]*\n)|[<\[]/|\*\*"
 def extract_query(text: str) -> str:
     """Return the query in a model's answer, without a final semicolon, or "" if it has none."""
     reply = _JSON_VALUE.sub(_decode_query, remove_thoughts(text)[-MAX_CHARACTERS:])
-    blocks = [one.code for one in find_fenced_blocks(reply, "sql")] or [one[2] for one in _TAGGED.finditer(reply)]
+    blocks = [block.code for block in find_fenced_blocks(reply, "sql")]
+    if not blocks:
+        blocks = [tagged[2] for tagged in _TAGGED.finditer(reply)]
     blocks = [block for block in blocks[-MAX_BLOCKS:] if strip_end(block)]
+
+    # The sentences are searched only if no block tries a query.
     found = [_trim_block(block) for block in reversed(blocks) if _begins_statement(mask(block).split()[0])]
-    if all(_parse(one) == _OTHER_STATEMENT for one in found):
-        found += [one for _, one in sorted(_search_sentences(reply))[:MAX_BLOCKS]]
+    if all(_parse(statement) == _OTHER_STATEMENT for statement in found):
+        found += [statement for _, statement in sorted(_search_sentences(reply))[:MAX_BLOCKS]]
     return strip_end(_choose(found, blocks))
 
 
@@ -105,8 +111,10 @@ def _find_end(text: str, start: int, before: str = "") -> tuple[int, bool]:
     """Return where the statements at `start` end, and whether they are whole. A quote `before` them ends them too."""
     quote = rf"(?<=[\w)'\"*]){before}|" if before in ("`", "'", '"') else ""
     marks = re.compile(f"(?P<pause>{quote}{_PAUSE})|{OPAQUE.pattern}", re.S)
+    pauses = (mark for mark in marks.finditer(text, start, start + MAX_SEARCHED_CHARACTERS) if mark["pause"])
+
     end = first = start
-    for pause in (one for one in marks.finditer(text, start, start + MAX_SEARCHED_CHARACTERS) if one["pause"]):
+    for pause in pauses:
         statement = text[first : pause.start()]
         line = text[pause.end() : pause.end() + 400].lstrip().split("\n")[0]
         state = _parse(statement)
@@ -131,16 +139,16 @@ def _goes_on(statement: str, line: str, word: str) -> bool:
 
 def _choose(found: Sequence[str], blocks: Sequence[str]) -> str:
     """Return the first query that is no part of another, preferably with FROM; else the first statement."""
-    flat = {one: " ".join(strip_end(one).lower().split()) for one in (*found, *blocks)}
+    flat = {text: " ".join(strip_end(text).lower().split()) for text in (*found, *blocks)}
 
-    def is_part(one: str, whole: str) -> bool:
-        before, shared, behind = flat[whole].partition(flat[one])
-        is_unclosed = ";" in whole and ";" not in one  # else it may be a shorter second try
+    def is_part(part: str, whole: str) -> bool:
+        before, shared, behind = flat[whole].partition(flat[part])
+        is_unclosed = ";" in whole and ";" not in part  # else it may be a shorter second try
         is_continued = is_unclosed or any(other in behind for other in flat.values())
         return bool(shared and ("(" in before or (behind and is_continued)))
 
-    tries = [one for one in found if _parse(one) != _OTHER_STATEMENT]
-    wholes = [one for one in tries if not any(is_part(one, whole) for whole in tries)] or found
-    queries = [one for one in wholes if _parse(one) == _QUERY]
-    reading = [one for one in queries if "from" in _WORD.findall(mask(one).lower())]
+    tries = [text for text in found if _parse(text) != _OTHER_STATEMENT]
+    wholes = [text for text in tries if not any(is_part(text, whole) for whole in tries)] or found
+    queries = [text for text in wholes if _parse(text) == _QUERY]
+    reading = [query for query in queries if "from" in _WORD.findall(mask(query).lower())]
     return (reading or queries or wholes or [""])[0]

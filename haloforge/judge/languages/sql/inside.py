@@ -11,11 +11,20 @@ from contextlib import suppress
 
 from haloforge.core.secrecy import HIDDEN, hide_secrets, names_secret
 
-INVALID, FAILED, FORBIDDEN, TOO_MANY_ROWS, NO_MEMORY = "invalid", "failed", "forbidden", "too many rows", "no memory"
-"""The ways in which a query gives no result."""
+# The ways in which a query gives no result.
+INVALID = "invalid"
+FAILED = "failed"
+FORBIDDEN = "forbidden"
+TOO_MANY_ROWS = "too many rows"
+NO_MEMORY = "no memory"
+
 MAX_VALUE_BYTES = 64 << 20
-MAX_SHOWN_CHARACTERS, SCANNED_ROWS, MAX_INDEXED_VALUES = 40, 100_000, 1_000_000
-"""Prompts show texts up to this length, from so many first rows of each table, and of so many distinct ones in all."""
+
+# Prompts show texts up to this length, from so many first rows of each table, and of so many distinct ones in all.
+MAX_SHOWN_CHARACTERS = 40
+SCANNED_ROWS = 100_000
+MAX_INDEXED_VALUES = 1_000_000
+
 _ENCODER = json.JSONEncoder(default=lambda blob: {"hex": blob.hex()})
 
 
@@ -73,6 +82,7 @@ def _run_query(
 
     connection.set_authorizer(authorise)
     connection.set_trace_callback(started.append)
+
     rows: list[tuple[object, ...]] = []
     seen: set[tuple[object, ...]] = set()
     try:
@@ -86,7 +96,10 @@ def _run_query(
     except MemoryError:
         return {"failure": NO_MEMORY, "error": "out of memory"}
     except (sqlite3.Error, ValueError) as e:
-        return {"failure": FORBIDDEN if denied else FAILED if started else INVALID, "error": str(e)}
+        if denied:
+            return {"failure": FORBIDDEN, "error": str(e)}
+        return {"failure": FAILED if started else INVALID, "error": str(e)}
+
     reads_a_secret = any(hide_secrets("whatever it holds", column) == HIDDEN for column in read)
     return {"rows": rows, "reads_a_table": bool(read), "reads_a_secret": reads_a_secret}
 
@@ -136,19 +149,26 @@ def print_values(path: bytes) -> None:
             counts: Counter[tuple[int, str]] = Counter()
             for row in rows:
                 short = [
-                    cell
-                    for cell in enumerate(row)
-                    if isinstance(cell[1], str) and 0 < len(cell[1]) <= MAX_SHOWN_CHARACTERS
+                    (at, value)
+                    for at, value in enumerate(row)
+                    if isinstance(value, str) and 0 < len(value) <= MAX_SHOWN_CHARACTERS
                 ]
-                counts.update(() if any(names_secret(text) for _, text in short) else short)
-            found: list[tuple[str, str, list[str]]] = [(table, name, []) for name, *_ in rows.description]
+                if not any(names_secret(text) for _, text in short):
+                    counts.update(short)
+
+            names = [name for name, *_ in rows.description]
+            texts_by_column: list[list[str]] = [[] for _ in names]
             for (at, text), _count in counts.most_common():
-                found[at][2].extend([text] if text.isprintable() and "://" not in text else ())
-            for _, name, texts in found:
+                if text.isprintable() and "://" not in text:
+                    texts_by_column[at].append(text)
+
+            for name, texts in zip(names, texts_by_column, strict=True):
                 hidden = hide_secrets(texts, _name_column(table, name), wary=True)
                 shown = [text for text, other in zip(texts, hidden, strict=True) if text == other]
-                columns += [(table, name, shown)] if shown and 2 * len(shown) >= len(texts) else []
-    print(json.dumps([(*column[:2], column[2][: MAX_INDEXED_VALUES // len(columns)]) for column in columns]))
+                if shown and 2 * len(shown) >= len(texts):
+                    columns.append((table, name, shown))
+
+    print(json.dumps([(table, name, texts[: MAX_INDEXED_VALUES // len(columns)]) for table, name, texts in columns]))
 
 
 def _name_column(table: str, column: str) -> str:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from functools import lru_cache
 from pathlib import Path
+from typing import NamedTuple
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.languages.sql import databases
@@ -26,8 +27,12 @@ EXAMPLES = 2
 MAX_EXAMPLE_COLUMNS = 40
 MAX_MATCHES = 8
 MAX_MATCH_WORDS = 8
-_Value = tuple[str, str, str]
-"""A table, a column, and a text in it."""
+
+
+class _Value(NamedTuple):
+    table: str
+    column: str
+    text: str
 
 
 def build_sql_prompt(
@@ -67,26 +72,45 @@ def describe_database(digest: str, tables: Tables, question: str, values: bool |
         values: whether values are shown. None is the text of release 0.2, whose digest stored runs hold: it has no
             values, no reminder, and no quotes around keywords.
     """
-    lines = [SCHEMA_HEAD, *_format_tables(tables, _quote_unless_word if values is None else _quote_if_needed)]
+    if values is None:
+        return "\n".join([SCHEMA_HEAD, *_format_tables(tables, _quote_unless_word)]) + "\n\n"
+
+    lines = [SCHEMA_HEAD, *_format_tables(tables, _quote_if_needed)]
     if values:
-        columns = [column for column in databases.read_values(digest) if column[0] in tables]
-        # Where not all fit, categories come before names, which a question spells out.
-        shown = {column[:2] for column in sorted(columns, key=lambda column: len(column[2]))[:MAX_EXAMPLE_COLUMNS]}
-        examples = [(*column[:2], text) for column in columns if column[:2] in shown for text in column[2][:EXAMPLES]]
-        lines += _format_values("Example values:", examples)
+        lines += _format_values("Example values:", _choose_examples(digest, tables))
         lines += _format_values("Values in the question:", _match_values(digest, tables, question))
-    return "\n".join(lines if values is None else [*lines, SCHEMA_END]) + "\n\n"
+    lines.append(SCHEMA_END)
+    return "\n".join(lines) + "\n\n"
+
+
+def _choose_examples(digest: str, tables: Tables) -> list[_Value]:
+    """Return the commonest texts of some columns, in the schema's order."""
+    columns = {(table, column): texts for table, column, texts in databases.read_values(digest) if table in tables}
+
+    # Where not all fit, categories come before names, which a question spells out.
+    fewest_texts_first = sorted(columns, key=lambda place: len(columns[place]))
+    shown = set(fewest_texts_first[:MAX_EXAMPLE_COLUMNS])
+
+    examples = []
+    for (table, column), texts in columns.items():
+        if (table, column) in shown:
+            examples += [_Value(table, column, text) for text in texts[:EXAMPLES]]
+    return examples
 
 
 def has_schema(text: str, tables: Tables) -> bool:
     """Whether the text defines a table, or has a table's name before a bracket or colon, and half of its columns."""
     text = text.lower()
-    return bool(SCHEMA_HEAD.lower() in text or re.search(r"\bcreate\s+table\b[^(\n]*\(", text)) or any(
-        re.search(rf"{re.escape(table.lower())}\W{{0,2}}[(\[{{:]", text)
-        and sum(column.lower() in text for column in columns) >= max(2, len(columns) / 2)
-        for table, columns in tables.items()
-        if table.lower() in text
-    )
+    if SCHEMA_HEAD.lower() in text or re.search(r"\bcreate\s+table\b[^(\n]*\(", text):
+        return True
+
+    for table, columns in tables.items():
+        name = table.lower()
+        if name in text and re.search(rf"{re.escape(name)}\W{{0,2}}[(\[{{:]", text):
+            named_columns = sum(column.lower() in text for column in columns)
+            if named_columns >= max(2, len(columns) / 2):
+                return True
+    return False
 
 
 def _quote_unless_word(name: str) -> str:
@@ -98,6 +122,8 @@ def _quote_if_needed(name: str) -> str:
     """Quote a name unless SQLite takes it bare, as it does many of its keywords."""
     bare = _quote_unless_word(name)
     quoted = quote_name(name)
+
+    # Some keywords parse but mean something else, as CURRENT_DATE does, so the value must come back too.
     with closing(sqlite3.connect(":memory:")) as connection:
         try:
             found = connection.execute(f"SELECT {bare} FROM (SELECT 7 AS {quoted}) AS {bare}").fetchone()
@@ -107,20 +133,31 @@ def _quote_if_needed(name: str) -> str:
 
 
 def _format_tables(tables: Tables, quote: Callable[[str], str]) -> list[str]:
-    def format_column(name: str, target: list[str | None] | None) -> str:
-        return quote(name) + (f" -> {'.'.join(map(quote, filter(None, target)))}" if target else "")
+    """Return a line for each table, such as `city(name, state -> state.name)`."""
 
-    return [
-        f"{quote(table)}({', '.join(format_column(*column) for column in columns.items())})"
-        for table, columns in tables.items()
-    ]
+    def format_column(name: str, target: list[str | None] | None) -> str:
+        if not target:
+            return quote(name)
+        referenced = ".".join(quote(part) for part in target if part)
+        return f"{quote(name)} -> {referenced}"
+
+    lines = []
+    for table, columns in tables.items():
+        listed = ", ".join(format_column(name, target) for name, target in columns.items())
+        lines.append(f"{quote(table)}({listed})")
+    return lines
 
 
 def _format_values(title: str, values: Iterable[_Value]) -> list[str]:
     by_column = defaultdict(list)
-    for table, column, text in values:
-        by_column[f"{_quote_if_needed(table)}.{_quote_if_needed(column)}"].append("'" + text.replace("'", "''") + "'")
-    return [title, *(f"{name}: {', '.join(texts)}" for name, texts in by_column.items())] if by_column else []
+    for value in values:
+        name = f"{_quote_if_needed(value.table)}.{_quote_if_needed(value.column)}"
+        literal = "'" + value.text.replace("'", "''") + "'"
+        by_column[name].append(literal)
+
+    if not by_column:
+        return []
+    return [title, *(f"{name}: {', '.join(literals)}" for name, literals in by_column.items())]
 
 
 def _split_words(text: str) -> tuple[str, ...]:
@@ -134,7 +171,7 @@ def _index_values(digest: str) -> dict[tuple[str, ...], list[_Value]]:
     index = defaultdict(list)
     for table, column, texts in databases.read_values(digest):
         for text in texts:
-            index[_split_words(text)].append((table, column, text))
+            index[_split_words(text)].append(_Value(table, column, text))
     return dict(index)
 
 
@@ -142,12 +179,20 @@ def _match_values(digest: str, tables: Tables, question: str) -> list[_Value]:
     """Return the values that the question names, the longest first. A short one, such as 'IN', must match in case."""
     index = _index_values(digest)
     words = _split_words(question)
+
+    def is_meant(value: _Value) -> bool:
+        return value.table in tables and (len(value.text) > 2 or value.text in question)
+
+    # A match needs a word that no earlier one has taken: "new york" hides "york".
     matches = []
-    free = [True] * len(words)
+    is_free = [True] * len(words)
     for length in range(MAX_MATCH_WORDS, 0, -1):
-        for at in range(len(words) - length + 1):
-            named = index.get(words[at : at + length], ()) if any(free[at : at + length]) else ()
-            if found := [one for one in named if one[0] in tables and (len(one[2]) > 2 or one[2] in question)]:
+        for start in range(len(words) - length + 1):
+            span = slice(start, start + length)
+            if not any(is_free[span]):
+                continue
+            found = [value for value in index.get(words[span], ()) if is_meant(value)]
+            if found:
                 matches += found
-                free[at : at + length] = [False] * length
+                is_free[span] = [False] * length
     return list(dict.fromkeys(matches))[:MAX_MATCHES]

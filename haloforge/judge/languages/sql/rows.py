@@ -15,7 +15,7 @@ from haloforge.core.records import Database, Task
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.languages.sql import prompting
 from haloforge.judge.languages.sql.comparing import BIRD, RULES, SPIDER
-from haloforge.judge.languages.sql.databases import find_file, store_database
+from haloforge.judge.languages.sql.databases import Tables, find_file, store_database
 from haloforge.judge.languages.sql.engines import is_address
 from haloforge.judge.languages.sql.extract import extract_query
 from haloforge.judge.languages.sql.text import split_queries, strip_end
@@ -34,19 +34,26 @@ def is_sql_row(row: Row) -> bool:
     """Whether the row is a question to a database. A `database` that only names a kind of database makes none."""
     if row.get("tests_kind"):
         return bool(row["tests_kind"] == KIND)
+
     language = parse_language(str(row.get("language") or KIND))
-    if language != KIND or row.get("tests") or row.get("test_cases") or read_bool_field(row, "own_fields"):
+    has_tests = row.get("tests") or row.get("test_cases")
+    if language != KIND or has_tests or read_bool_field(row, "own_fields"):
         return False
+
+    database = str(row.get("database"))
+    names_file = database.lower().endswith(_SUFFIXES) or is_address(database)
     has_answer = read_first_field(row, (*QUERY_FIELDS, "expected_rows")) is not None
-    names_file = str(row.get("database")).lower().endswith(_SUFFIXES) or is_address(str(row.get("database")))
-    return bool(_find_set(row) or (names_file and has_answer) or (row.get("database") and row.get("language")))
+    says_sql = row.get("database") and row.get("language")
+    return bool(_find_set(row) or (names_file and has_answer) or says_sql)
 
 
 def _find_set(row: Row) -> str:
     """Return SPIDER or BIRD for a row of that set, else ""."""
     if not (row.get("db_id") and row.get("question")) or row.get("prompt"):
         return ""
-    return BIRD if row.get("SQL") else SPIDER if row.get("query") else ""
+    if row.get("SQL"):
+        return BIRD
+    return SPIDER if row.get("query") else ""
 
 
 def remove_sql_fields(row: Row) -> Row:
@@ -54,9 +61,12 @@ def remove_sql_fields(row: Row) -> Row:
     if _find_set(row):
         question = prompting.add_hint(read_text_field(row, "question") or "", read_text_field(row, "evidence"))
         row = {name: value for name, value in row.items() if name not in _FIELDS_OF_SETS} | {"prompt": question}
-        row = {"id": row["question_id"], **row} if "question_id" in row else row
+        if "question_id" in row:
+            row = {"id": row["question_id"], **row}
     elif not read_first_field(row, ("prompt", "text", "question")) and _find_query_field(row) != "query":
+        # The SQL is in another field, so `query` is the user's question.
         row = {"prompt" if name == "query" else name: value for name, value in row.items()}
+
     rest = {name: value for name, value in row.items() if name not in _OWN_FIELDS}
     return rest | {"tests_kind": "compile_only"}
 
@@ -71,19 +81,17 @@ def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
     compare = (read_text_field(row, "compare") or set_name).strip().lower() or None
     if compare not in (None, *RULES):
         raise BadInput(f"compare is {row['compare']!r}; for SQL choose one of {', '.join(RULES)}")
-    reference, *others = [*_read_queries(row, _find_query_field(row)), *_read_queries(row, "other_references")] or [""]
+
+    queries = [*_read_queries(row, _find_query_field(row)), *_read_queries(row, "other_references")]
+    reference, *others = queries or [""]
     expected = _parse_expected_rows(row.get("expected_rows"))
     if not reference and not expected:
         has = ", ".join(map(repr, row))
         raise BadInput(f'the row has no right answer: add "reference" (a query) or "expected_rows"; it has {has}')
+
     path = find_database(row, folder)
     digest, tables = store_database(path)
-    text = task.text
-    shown = "\n".join([*(turn.text for turn in task.before), task.text])
-    if text.strip() and not prompting.has_schema(shown, tables):
-        names = [name for one in _read_texts(row, "show_tables") for name in one.split(",")]
-        values = read_bool_field(row, "show_values") if names or row.get("show_values") is not None else None
-        text = prompting.describe_database(digest, prompting.choose_tables(tables, names), text, values) + text
+    text = _add_schema(task, row, digest, tables)
     schema = text.partition("\n\n")[0] + "\n\n" if text.startswith(prompting.SCHEMA_HEAD) else ""
     return replace(
         task,
@@ -98,19 +106,38 @@ def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
     )
 
 
+def _add_schema(task: Task, row: Row, digest: str, tables: Tables) -> str:
+    """Return the task's text behind a description of the database, unless the conversation has one."""
+    conversation = "\n".join([*(turn.text for turn in task.before), task.text])
+    if not task.text.strip() or prompting.has_schema(conversation, tables):
+        return task.text
+
+    names = [name for listed in _read_texts(row, "show_tables") for name in listed.split(",")]
+    says_what_to_show = names or row.get("show_values") is not None
+    values = read_bool_field(row, "show_values") if says_what_to_show else None
+    return prompting.describe_database(digest, prompting.choose_tables(tables, names), task.text, values) + task.text
+
+
 def _read_texts(row: Row, name: str) -> list[str]:
     """Read a field that holds a text or a list of texts."""
-    value = parse_structure(row[name]) if isinstance(row.get(name), str) else row.get(name)
-    return [
-        text for one in (value if isinstance(value, list) else [value]) if (text := read_text_field({name: one}, name))
-    ]
+    value = row.get(name)
+    if isinstance(value, str):
+        value = parse_structure(value)
+
+    entries = value if isinstance(value, list) else [value]
+    texts = (read_text_field({name: entry}, name) for entry in entries)
+    return [text for text in texts if text]
 
 
 def _read_queries(row: Row, name: str) -> Iterator[str]:
     for text in map(str.strip, _read_texts(row, name)):
-        text = extract_query(text) if text.startswith("```") else text
+        if text.startswith("```"):
+            text = extract_query(text)
         queries = split_queries(text)
-        yield from [text] if len(queries) == 1 else queries
+        if len(queries) == 1:
+            yield text  # as it is written
+        else:
+            yield from queries
 
 
 def _find_query_field(row: Row) -> str:
@@ -123,15 +150,21 @@ def _parse_expected_rows(value: object) -> str:
     """Return the expected rows as JSON, or "" if there are none. A row may be a list, an object, or one value."""
     if value is None:
         return ""
-    rows = parse_structure(value) if isinstance(value, str) else value
-    if isinstance(rows, list):
-        rows = [
-            list(row.values()) if isinstance(row, dict) else row if isinstance(row, list) else [row] for row in rows
-        ]
-        is_table = len({*map(len, rows)}) <= 1 and all(rows)
-        if is_table and all(isinstance(cell, str | int | float | None) for row in rows for cell in row):
+
+    parsed = parse_structure(value) if isinstance(value, str) else value
+    if isinstance(parsed, list):
+        rows = [_list_cells(row) for row in parsed]
+        is_table = len({len(row) for row in rows}) <= 1 and all(rows)
+        has_plain_cells = all(isinstance(cell, str | int | float | None) for row in rows for cell in row)
+        if is_table and has_plain_cells:
             return json.dumps(rows, ensure_ascii=False)
     raise BadInput(f'expected_rows is {shorten(value)}; expected a list of rows of one length, such as [["ohio", 3]]')
+
+
+def _list_cells(row: object) -> list[object]:
+    if isinstance(row, dict):
+        return list(row.values())
+    return row if isinstance(row, list) else [row]
 
 
 def find_database(row: Row, folder: Path) -> Path:
@@ -149,9 +182,11 @@ def find_database(row: Row, folder: Path) -> Path:
 
 
 def _find_in_folder(folder: Path, name: str) -> Path:
-    if PurePath(name).name == name:
-        for one in _list_database_folders(folder, folder.stat().st_mtime_ns):
-            if os.path.isfile(file := one / name / f"{name}.sqlite"):
+    is_plain_name = PurePath(name).name == name
+    if is_plain_name:
+        for databases in _list_database_folders(folder, version=folder.stat().st_mtime_ns):
+            file = databases / name / f"{name}.sqlite"
+            if os.path.isfile(file):
                 return file
     raise BadInput(
         f"db_id is {name!r}, but no folder in {folder} has {name}/{name}.sqlite; put the set's folder of databases "
@@ -161,6 +196,7 @@ def _find_in_folder(folder: Path, name: str) -> Path:
 
 @lru_cache(maxsize=16)
 def _list_database_folders(folder: Path, version: int) -> list[Path]:
+    """Args: version: only a key of the cache, so that a changed folder is read again."""
     return [folder, *sorted(folder.glob("*database*")), *sorted(folder.glob("*database*/*databases"))]
 
 

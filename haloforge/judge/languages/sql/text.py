@@ -42,9 +42,16 @@ def list_literals(query: str) -> list[str]:
 
 def names_differently(query: str, other: str, question: str) -> bool:
     """Whether one query uses a name and the other a code instead, and the question gives both."""
-    ours, theirs = ({literal.strip("'").replace("''", "'") for literal in list_literals(one)} for one in (query, other))
-    sides = (ours - theirs, theirs - ours)
-    return all(any(one and re.search(rf"(?<!\w){re.escape(one)}(?!\w)", question) for one in side) for side in sides)
+
+    def read_values(sql: str) -> set[str]:
+        return {literal.strip("'").replace("''", "'") for literal in list_literals(sql)}
+
+    def is_any_in_question(values: set[str]) -> bool:
+        return any(value and re.search(rf"(?<!\w){re.escape(value)}(?!\w)", question) for value in values)
+
+    ours = read_values(query)
+    theirs = read_values(other)
+    return is_any_in_question(ours - theirs) and is_any_in_question(theirs - ours)
 
 
 def pin_clock(query: str, now: str) -> str:
@@ -96,8 +103,11 @@ def break_ties(query: str, columns: int) -> list[str]:
         columns: how many columns its result has.
     """
     ends = sorted(_find_sort_ends(query), reverse=True)
+    if not ends:
+        return []
+
     variants = []
-    for direction in ("ASC", "DESC") if ends else ():
+    for direction in ("ASC", "DESC"):
         text = query
         for at, depth in ends:
             keys = "".join(f", {number} {direction}" for number in range(1, (1 if depth else columns) + 1))

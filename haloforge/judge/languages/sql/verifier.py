@@ -123,7 +123,9 @@ class SqlVerifier(Verifier):
 
         def explain(task: Task) -> str:
             usable = self._list_checks(task)
-            finds_nothing = any(all(is_empty(one.rows) for one in checks.expected.values()) for checks in usable)
+            finds_nothing = any(
+                all(is_empty(expected.rows) for expected in checks.expected.values()) for checks in usable
+            )
             return usable[0].fault or ("any query that finds nothing would pass" if finds_nothing else "")
 
         tasks = [prompt for prompt in prompts if prompt.database]
@@ -153,27 +155,33 @@ class SqlVerifier(Verifier):
         query = text.strip_end(answer.text) if answer.as_it_stands else extract_query(answer.text)
         if not query:
             return VerifyResult(False, 0.0, "the answer has no query", status=r.NO_CODE)
+
         verdicts = []
         for checks in usable:
             verdicts.append(self._compare(query, task, checks))
             if verdicts[-1].success:
                 break
-        best = max(verdicts, key=lambda one: (one.success, one.metadata["lenient"], one.passed))
-        return replace(best, cpu_s=sum(one.cpu_s for one in verdicts))
+        best = max(verdicts, key=lambda verdict: (verdict.success, verdict.metadata["lenient"], verdict.passed))
+        return replace(best, cpu_s=sum(verdict.cpu_s for verdict in verdicts))
 
     def _compare(self, query: str, task: Task, checks: _Checks) -> VerifyResult:
         snapshot, original = next(iter(checks.expected.items()))
         limit_s, metadata = self._choose_time_limit(task, checks, snapshot)
         limits = self._make_limits(limit_s, task.memory_mb)
         run = _rewrite(query, task.compare, snapshot)
+
         keeps_names = text.names_differently(query, task.reference or "", task.subject)
-        judging = {path: one for path, one in checks.expected.items() if not (keeps_names and RENAMED in path.name)}
+        judging = checks.expected
+        if keeps_names:
+            judging = {path: expected for path, expected in judging.items() if RENAMED not in path.name}
         jobs = [(path, run, len(expected.rows)) for path, expected in judging.items()]
         with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as opened:
             results, cpu_s = _run_queries(opened, jobs, checks.rule, limits)
             if results[-1].status == r.TIMEOUT and not _find_failure(results[0], original).status:
                 limits = self._make_limits(len(jobs) * limit_s, task.memory_mb)  # the limit is for one database
                 results, cpu_s = _run_queries(opened, jobs, checks.rule, limits)
+
+        # Databases count as passed up to the first failure. Later ones only decide about the lenient verdict.
         keeps_order = task.compare == "ordered" or asks_for_order(task.subject)
         failure = _QueryResult()
         passed = 0
@@ -186,11 +194,13 @@ class SqlVerifier(Verifier):
             if found.status and (result.status or not expected.resembles(result.rows, keeps_order)):
                 is_lenient = False
                 break
+
         where = "is right on the database, but on a changed copy of it " if passed else ""
         if is_lenient and checks.must_read and not results[0].reads_a_table:
             failure = _QueryResult(status=r.WRONG_ANSWER, details="reads no table")
             where = ""
             is_lenient = False
+
         right = "the expected rows" + (f", also on {passed - 1} changed copies" if passed > 1 else "")
         status = failure.status or r.PASSED
         metadata |= {"language": "sql", "right_on_database": passed > 0, "lenient": is_lenient}
@@ -231,6 +241,7 @@ class SqlVerifier(Verifier):
             return _Checks(rule, {snapshot: Expected(_parse_rows(json.loads(listed)), rule)}, must_read=True)
         if text.calls(query, "random", "randomblob"):
             return _Checks(rule, fault="its reference gives random rows")
+
         limits = self._make_limits(r.REFERENCE_CPU_S, memory_mb)
         query = query if rule.is_official else text.quote_names_strictly(query)
         try:
@@ -239,11 +250,12 @@ class SqlVerifier(Verifier):
             if first.status:
                 raise BadInput(f"its reference {': '.join(filter(None, (first.details, first.error)))}")
             original = expected.pop(snapshot)
-            lacks_its_rows = 2 * sum(not is_empty(one.rows) for one in expected.values()) < len(copies)
+            lacks_its_rows = 2 * sum(not is_empty(on_copy.rows) for on_copy in expected.values()) < len(copies)
             if lacks_its_rows and SAMPLE in copies[0].name and not is_empty(original.rows):
                 expected = self._run_reference(snapshot, databases.find_copies(snapshot, query), query, rule, limits)[0]
         except BadInput as e:
             return _Checks(rule, fault=make_printable(str(e)))
+
         if listed and not original.accepts(_parse_rows(json.loads(listed))):
             return _Checks(rule, fault="its reference does not give its expected_rows")
         chosen = {snapshot: original} | _choose_copies(original, expected, query)
@@ -259,13 +271,14 @@ class SqlVerifier(Verifier):
             rows = {path: result.rows for path, result in zip(paths, plain, strict=True) if not result.status}
             columns = next((len(found[0]) for found in rows.values() if found), 1)
             variants = [] if rule.is_official else text.break_ties(query, columns)
-            tied, _ = run([(path, one, None) for path in rows for one in variants])
+            tied, _ = run([(path, variant, None) for path in rows for variant in variants])
             copies = [path for path in rows if path != snapshot]
             turned, _ = run([(path, query, None) for path in copies], backwards=True)
+
         expected = {}
         backwards = {path: result.rows for path, result in zip(copies, turned, strict=True)}
         for number, (path, found) in enumerate(rows.items()):
-            pair = [one.rows for one in tied[2 * number : 2 * number + 2] if not one.status]
+            pair = [result.rows for result in tied[2 * number : 2 * number + 2] if not result.status]
             ties = pair if len(pair) == 2 else ()
             expected[path] = Expected(found, rule, ties, backwards.get(path, found), plain[0].reads_a_secret)
         return expected, plain[0], cpu_s
@@ -290,9 +303,12 @@ def _rewrite(query: str, compare: str | None, snapshot: Path) -> str:
 def _choose_copies(original: Expected, copies: dict[Path, Expected], reference: str) -> dict[Path, Expected]:
     """Leave out the copies on which the reference's result is not determined, or the question has a new tie."""
     finds_one_extreme = len(original.rows) == 1 and text.calls(reference, "max", "min")  # a tie gives it more rows
-    return {
-        at: one for at, one in copies.items() if not (one.is_arbitrary or (finds_one_extreme and len(one.rows) > 1))
-    }
+    chosen = {}
+    for path, expected in copies.items():
+        has_new_tie = finds_one_extreme and len(expected.rows) > 1
+        if not expected.is_arbitrary and not has_new_tie:
+            chosen[path] = expected
+    return chosen
 
 
 def _misses_rightly(result: _QueryResult, expected: Expected, original: Expected, is_thinned: bool) -> bool:
@@ -353,7 +369,7 @@ def _run_queries(
 
 
 def _parse_result(line: str) -> _QueryResult:
-    found = json.loads(line, object_hook=lambda one: bytes.fromhex(one["hex"]) if "hex" in one else one)
+    found = json.loads(line, object_hook=lambda value: bytes.fromhex(value["hex"]) if "hex" in value else value)
     if "rows" in found:
         return _QueryResult(_parse_rows(found["rows"]), found["reads_a_table"], found["reads_a_secret"])
     status, details = _FAILURES[found["failure"]]

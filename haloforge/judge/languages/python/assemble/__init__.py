@@ -72,45 +72,58 @@ class _OpenPrompt(NamedTuple):
 
 
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
-    tests = _called(task.prompt.tests, task.names)
+    tests = _add_missing_calls(task.prompt.tests, task.names)
     checks = list_check_lines(tests)
     if task.as_it_stands or not (code.strip() or raw.strip()):
         return Parts(set_up_answer(code, task.prompt), tests, checks)
-    began = _began(task.prompt)
-    if began and is_indented(text := remove_thoughts(raw)) and not find_fenced_blocks(text):
-        stop = get_profile(task.prompt.graded_as).stop.get("python")
-        for way in [text] if _defines(code, task.names) else [text, _fit_indent(text, began)]:
-            body = cut_at_stop(began.code, way, stop) if stop else way
-            body = body if is_python(began.code + body) else cut_at_stop(began.code, body)
-            if is_python(began.code + body):
-                raw, code = (raw, code) if body == way else (body, body)
-                break
-    if began and not _defines(code, task.names):
-        code = _continued(began, raw, code)
+
+    began = _find_open_prompt(task.prompt)
+    if began:
+        cut_body = _cut_behind_function(raw, code, task, began)
+        if cut_body is not None:
+            raw = code = cut_body
+
+    if began and not _is_whole_answer(code, task.names):
+        code = _continue_prompt(began, raw, code)
     elif code.strip():
-        code = textwrap.dedent(code) if parse_python(code) is None else code
-        code = _with_prompts(code, task, began)
+        if parse_python(code) is None:
+            code = textwrap.dedent(code)
+        code = _add_from_prompt(code, task, began)
+
     if not is_python(code):
         code = _join_to_prompt(raw, task.prompt) or code
     if tests:
-        code = remove_reading_example(_without_main_guard(code), task.names)
+        code = remove_reading_example(_remove_main_guard(code), task.names)
     return Parts(set_up_answer(code, task.prompt), tests, checks)
+
+
+def _cut_behind_function(raw: str, code: str, task: Assembly, began: _OpenPrompt) -> str | None:
+    """Return an unfenced body without what a base model went on to write; None if there is nothing to cut."""
+    text = remove_thoughts(raw)
+    if not is_indented(text) or find_fenced_blocks(text):
+        return None
+
+    stop = get_profile(task.prompt.graded_as).stop.get("python")
+    readings = [text]
+    if not _is_whole_answer(code, task.names):
+        readings.append(_fit_indent(text, began))
+
+    for reading in readings:
+        body = cut_at_stop(began.code, reading, stop) if stop else reading
+        if not is_python(began.code + body):  # the text may be cut off behind the function
+            body = cut_at_stop(began.code, body)
+        if is_python(began.code + body):
+            return None if body == reading else body
+    return None
 
 
 def find_entry_points(task: Task) -> tuple[str, ...]:
     """Return the names that the tests check, or else the name of the function that the prompt ends in."""
     tree = parse_python(task.tests)
-    names: list[str] = []
-    if tree:
-        nodes = list(ast.walk(tree))
-        own = {node.name for node in nodes if isinstance(node, DEFINITION_NODES)}
-        own |= {name for node in nodes if isinstance(node, IMPORT_NODES) for name in find_bound_names(node)}
-        calls = [(n.func.id, n.args) for n in nodes if isinstance(n, ast.Call) and isinstance(n.func, ast.Name)]
-        checked = [one.id for name, args in calls if name == "check" for one in args[:1] if isinstance(one, ast.Name)]
-        names = checked or [n for n, _ in calls if n not in own and not hasattr(builtins, n) and n != "candidate"]
+    names = _list_tested_names(tree) if tree else []
 
     # What the prompt imports, such as `Decimal`, is given and not asked for.
-    began = _began(task) if not names or "import" in task.text else None
+    began = _find_open_prompt(task) if not names or "import" in task.text else None
     if began:
         imports = [node for node in began.tree.body if isinstance(node, IMPORT_NODES)]
         given = {name for node in imports for name in find_bound_names(node)} - {began.function.name}
@@ -118,28 +131,53 @@ def find_entry_points(task: Task) -> tuple[str, ...]:
     return tuple(dict.fromkeys(names))
 
 
+def _list_tested_names(tests: ast.Module) -> list[str]:
+    """Return the names that the tests pass to `check`, or else those that they call and do not have themselves."""
+    own = {"candidate"}
+    called = []
+    checked = []
+    for node in ast.walk(tests):
+        if isinstance(node, DEFINITION_NODES):
+            own.add(node.name)
+        elif isinstance(node, IMPORT_NODES):
+            own |= find_bound_names(node)
+        elif isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
+            called.append(node.func.id)
+            if node.func.id == "check" and node.args and isinstance(node.args[0], ast.Name):
+                checked.append(node.args[0].id)
+    return checked or [name for name in called if name not in own and not hasattr(builtins, name)]
+
+
 def find_given_code(task: Task, names: tuple[str, ...]) -> list[ast.stmt]:
     """Return what the prompt's code defines besides what it asks for: imports, constants, helpers."""
-    began = _began(task)
+    began = _find_open_prompt(task)
+    if began is None:
+        return []
+
     kinds = (*IMPORT_NODES, *DEFINITION_NODES, ast.Assign, ast.AnnAssign)
-    nodes = began.tree.body[:-1] if began else []
-    return [node for node in nodes if isinstance(node, kinds) and not find_bound_names(node) & {*names}]
+    before_function = began.tree.body[:-1]
+    return [node for node in before_function if isinstance(node, kinds) and find_bound_names(node).isdisjoint(names)]
 
 
-def _began(task: Task) -> _OpenPrompt | None:
+def _find_open_prompt(task: Task) -> _OpenPrompt | None:
     """Return the prompt's code if it ends inside a function that has no body yet, else None."""
-    for code in list_prompt_codes(task) if "def" in task.text else ():
-        last = code.rstrip().rpartition("\n")[2]
-        margin = last.removesuffix(last.lstrip(" \t"))
+    if "def" not in task.text:
+        return None
+
+    for code in list_prompt_codes(task):
+        last_line = code.rstrip().rpartition("\n")[2]
+        margin = last_line.removesuffix(last_line.lstrip(" \t"))
+
+        # The body goes on at the depth of a docstring, or one level deeper than a signature.
         for indent in (margin, margin + "    "):
             closed = f"{code.rstrip()}\n{indent}pass\n"
             tree = parse_python(closed)
-            if tree and (function := _last_function(tree)):
+            if tree and (function := _find_last_function(tree)):
                 return _OpenPrompt(code, closed, tree, function, indent)
     return None
 
 
-def _last_function(tree: ast.Module) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
+def _find_last_function(tree: ast.Module) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
     """Return the function that the code ends in, if it holds only a docstring, imports and the added `pass`."""
     node: ast.AST | None = tree.body[-1] if tree.body else None
     while isinstance(node, ast.ClassDef) and node.body:
@@ -154,35 +192,46 @@ def says_nothing(node: ast.stmt) -> bool:
     return isinstance(node, IMPORT_NODES) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
 
 
-def _defines(code: str, names: tuple[str, ...]) -> bool:
-    """Whether `code` is a whole answer: it defines one of `names` (any function, where there are none) at its top."""
+def _is_whole_answer(code: str, names: tuple[str, ...]) -> bool:
+    """Whether `code` defines one of `names` (any function, where there are none) at its top."""
+    wanted = (*names, "Solution")
     tree = parse_python(code) or parse_python(textwrap.dedent(code))
     if tree is None:
-        one = "|".join(map(re.escape, (*names, "Solution"))) if names else r"\w+"
-        return bool(re.search(rf"^(?:(?:async\s+)?def|class)\s+(?:{one})\b", code, re.M))
+        any_name = "|".join(map(re.escape, wanted)) if names else r"\w+"
+        return bool(re.search(rf"^(?:(?:async\s+)?def|class)\s+(?:{any_name})\b", code, re.M))
+
     if explain_syntax_error(textwrap.dedent(code)).endswith("'return' outside function"):
         return False  # a function's body at the margin
     if not names and any(isinstance(node, DEFINITION_NODES) for node in tree.body):
         return True
+
+    # In indented code, an assignment to the name may be a variable of the function's body.
     kinds = DEFINITION_NODES if code[:1].isspace() else (*DEFINITION_NODES, ast.Assign, ast.ImportFrom)
-    return any(isinstance(node, kinds) and find_bound_names(node) & {*names, "Solution"} for node in tree.body)
+    return any(isinstance(node, kinds) and find_bound_names(node).intersection(wanted) for node in tree.body)
 
 
-def _continued(began: _OpenPrompt, raw: str, code: str) -> str:
+def _continue_prompt(began: _OpenPrompt, raw: str, code: str) -> str:
     """Join prompt and answer in the first way that is valid Python, else by plain concatenation."""
     text = remove_thoughts(raw)
     bodies = [code] if find_fenced_blocks(text) else [text]
-    if text.startswith(code.rstrip("\n")) or text.lstrip()[:1].isupper():  # prose behind it, or a sentence before it
+    has_prose_behind = text.startswith(code.rstrip("\n"))
+    has_sentence_before = text.lstrip()[:1].isupper()
+    if has_prose_behind or has_sentence_before:
         bodies.append(code)
     bodies = [body for body in dict.fromkeys(bodies) if body.strip()]
     if not bodies or not (code.strip() or is_indented(text)):
         return ""
-    lines = began.code if began.code.endswith("\n") else f"{began.code}\n"
-    ways = [began.code + body for body in bodies]
+
+    whole_lines = began.code if began.code.endswith("\n") else f"{began.code}\n"
+    programs = [began.code + body for body in bodies]
     for body in bodies:
-        ways += [lines + one for one in (body, began.indent + body.lstrip(" "), _fit_indent(body, began))]
-        ways.append(began.code.rstrip(" \t") + body)
-    return next(filter(is_python, ways), ways[0])
+        programs += [
+            whole_lines + body,
+            whole_lines + began.indent + body.lstrip(" "),  # only its first line has a wrong indent
+            whole_lines + _fit_indent(body, began),
+            began.code.rstrip(" \t") + body,  # both have the first line's indent
+        ]
+    return next(filter(is_python, programs), programs[0])
 
 
 def _join_to_prompt(raw: str, task: Task) -> str:
@@ -191,27 +240,37 @@ def _join_to_prompt(raw: str, task: Task) -> str:
     The prompt may end anywhere in a function, and the text may go on to define the one that the tests call.
     """
     text = remove_thoughts(raw)
-    joined = (code + text for code in list_prompt_codes(task)) if is_indented(text) else ()
-    return next(filter(is_python, joined), "")
+    if not is_indented(text):
+        return ""
+
+    programs = (code + text for code in list_prompt_codes(task))
+    return next(filter(is_python, programs), "")
 
 
 def _fit_indent(body: str, began: _OpenPrompt) -> str:
     """Give a body the prompt's indent. What follows an indented body at the margin stays there."""
     rows = body.split("\n")
-    statements = measure_statements(body, "python")
-    end = next((at for at, indent in statements.items() if not indent and is_indented(body)), len(rows))
-    return "\n".join([shift_code("\n".join(rows[:end]), began.indent, "python"), *rows[end:]])
+    end = len(rows)
+    if is_indented(body):
+        at_margin = (row for row, indent in measure_statements(body, "python").items() if not indent)
+        end = next(at_margin, end)
+
+    shifted = shift_code("\n".join(rows[:end]), began.indent, "python")
+    return "\n".join([shifted, *rows[end:]])
 
 
-def _with_prompts(code: str, task: Assembly, began: _OpenPrompt | None) -> str:
+def _add_from_prompt(code: str, task: Assembly, began: _OpenPrompt | None) -> str:
     """Add what a whole answer needs of the prompt: its declarations, and the `typing` names that it uses."""
     if began:
+        # The answer replaces the prompt's function, so that function's imports are offered at the top.
         imports = [ast.unparse(node) for node in began.function.body if isinstance(node, IMPORT_NODES)]
         prompt = "".join(f"{line}\n" for line in imports if line not in code) + began.closed
         code = _add_declarations(code, prompt, began.function.name, task.prompt.tests)
+
     tree = parse_python(code)
     if tree is None:
         return code
+
     lacking = parse_piece(code, "python").missing_names
     if grading.wants_solution_class(task.prompt):
         lines = grading.find_missing_lines(tree, lacking, parse_python(task.prompt.tests))
@@ -232,7 +291,7 @@ def _add_declarations(code: str, prompt: str, name: str, tests: str) -> str:
     return completed if is_python(completed) else code
 
 
-def _without_main_guard(code: str) -> str:
+def _remove_main_guard(code: str) -> str:
     tree = parse_python(code)
     return remove_statements(code, filter(_is_main_guard, tree.body)) if tree else code
 
@@ -240,27 +299,34 @@ def _without_main_guard(code: str) -> str:
 def _is_main_guard(node: ast.stmt) -> bool:
     match node:
         case ast.If(test=ast.Compare(left, [ast.Eq()], [right]), orelse=[]):
-            return {getattr(one, "id", getattr(one, "value", "")) for one in (left, right)} == {"__name__", "__main__"}
+            sides = {getattr(side, "id", getattr(side, "value", "")) for side in (left, right)}
+            return sides == {"__name__", "__main__"}
     return False
 
 
 @lru_cache(1024)
-def _called(tests: str, names: tuple[str, ...]) -> str:
+def _add_missing_calls(tests: str, names: tuple[str, ...]) -> str:
     """Append calls of `check` and of `test…` functions that the tests define but never call."""
     tree = parse_python(tests)
     if tree is None:
         return tests
-    defined = [node for node in tree.body if isinstance(node, ast.FunctionDef)]
-    if not defined:
+    functions = [node for node in tree.body if isinstance(node, ast.FunctionDef)]
+    if not functions:
         return tests
+
     called = list_callees(tree)
-    extra: list[str] = []
-    for node in defined:
-        if node.name == "check" and "check" not in called and names:
-            extra.append(f"check({names[0]})")
-        elif node.name.startswith("test") and node.name not in called and not node.args.args:
-            extra.append(f"{node.name}()")
-    return tests.rstrip("\n") + "\n\n" + "\n".join(extra) + "\n" if extra else tests
+    calls = []
+    for function in functions:
+        if function.name in called:
+            continue
+        if function.name == "check" and names:
+            calls.append(f"check({names[0]})")
+        elif function.name.startswith("test") and not function.args.args:
+            calls.append(f"{function.name}()")
+
+    if not calls:
+        return tests
+    return tests.rstrip("\n") + "\n\n" + "\n".join(calls) + "\n"
 
 
 def list_callees(tree: ast.AST) -> list[str]:
@@ -272,14 +338,15 @@ def list_callees(tree: ast.AST) -> list[str]:
 def list_check_lines(tests: str) -> tuple[str, ...]:
     """Return one name for each statement outside of a definition that can fail: an assert, a call."""
     tree = parse_python(tests)
-    checks = [node for node in tree.body if _checks(node)] if tree else []
-    return tuple(f"line {node.lineno}" for node in checks)
+    if tree is None:
+        return ()
+    return tuple(f"line {node.lineno}" for node in tree.body if _can_fail(node))
 
 
-def _checks(node: ast.stmt) -> bool:
+def _can_fail(node: ast.stmt) -> bool:
     if isinstance(node, DEFINITION_NODES):
         return isinstance(node, ast.ClassDef) and any("TestCase" in ast.unparse(base) for base in node.bases)
-    return any(isinstance(n, ast.Assert | ast.Call | ast.Raise) for n in ast.walk(node))
+    return any(isinstance(inner, ast.Assert | ast.Call | ast.Raise) for inner in ast.walk(node))
 
 
 def cut_at_stop(began: str, body: str, stop: Sequence[str] = ()) -> str:
@@ -290,13 +357,20 @@ def cut_at_stop(began: str, body: str, stop: Sequence[str] = ()) -> str:
     """
     pattern = "|".join(map(re.escape, stop)) or r"\n(?=\S)"
     ends = [found.start() for found in islice(re.finditer(pattern, body), _MOST_STOPS)]
+
     for end in ends:
-        is_end = body[:end].strip() and not _GOES_ON.match(body, end)
-        if is_end and (own := list_declared(began + body[:end], "python")):
-            rests = (body[end:last] for last in reversed([*ends, len(body)]) if last >= end)
-            rest = list_declared(next(text for text in rests if parse_python(text) is not None), "python")
-            needed = choose_needed([one for one in rest if one.names], list_uses(own), own)
-            return "\n".join([body[:end], *(one.text for one in needed), ""])
+        if not body[:end].strip() or _GOES_ON.match(body, end):
+            continue
+        own = list_declared(began + body[:end], "python")
+        if not own:  # it does not parse: the stop text may be inside a string or a bracket
+            continue
+
+        # The rest may be cut off, so its longest part that parses is read. At worst that is the empty one.
+        rests = (body[end:last] for last in reversed([*ends, len(body)]) if last >= end)
+        rest = next(text for text in rests if parse_python(text) is not None)
+        offered = [declared for declared in list_declared(rest, "python") if declared.names]
+        needed = choose_needed(offered, list_uses(own), own)
+        return "\n".join([body[:end], *(declared.text for declared in needed), ""])
     return body
 
 
@@ -308,14 +382,24 @@ def remove_reading_example(code: str, names: Sequence[str]) -> str:
     tree = parse_python(code) if "input" in code or "stdin" in code else None
     if tree is None:
         return code
-    gone = []
-    is_behind = False
-    reading = {"input", "stdin"} - {node.name for node in tree.body if isinstance(node, DEFINITION_NODES)}
+
+    entry_points = {*names, "Solution"}
+    defined = {node.name for node in tree.body if isinstance(node, DEFINITION_NODES)}
+    from_input = {"input", "stdin"} - defined
+
+    example = []
+    is_behind_entry_point = False
     for node in find_unshared_lines(tree.body):
-        used = find_read_names(node) | {getattr(one, "attr", "") for one in ast.walk(node)} & {"stdin"}
-        is_behind |= bool(find_bound_names(node) & {*names, "Solution"})
-        if used & reading and not find_bound_names(node) & {*names, "Solution"}:
-            reading |= find_bound_names(node)
-            if is_behind and not isinstance(node, DEFINITION_NODES):
-                gone.append(node)
-    return remove_statements(code, gone)
+        bound = find_bound_names(node)
+        if bound & entry_points:
+            is_behind_entry_point = True
+            continue
+
+        used = find_read_names(node)
+        if any(isinstance(inner, ast.Attribute) and inner.attr == "stdin" for inner in ast.walk(node)):
+            used.add("stdin")
+        if used & from_input:
+            from_input |= bound
+            if is_behind_entry_point and not isinstance(node, DEFINITION_NODES):
+                example.append(node)
+    return remove_statements(code, example)

@@ -43,18 +43,27 @@ def set_up_answer(code: str, task: Task) -> str:
     """Add the setup that the task's grader would give `code`, with only the imports that it uses."""
     setup = get_profile(task.graded_as).python
     is_called = task.tests.startswith(CALLS_HEAD)
-    tree = parse_python(code) if code.strip() and (setup.imports or is_called or "RLIMIT_STACK" in code) else None
+    asks_for_stack = "RLIMIT_STACK" in code
+    needs_setup = setup.imports or is_called or asks_for_stack
+    if not needs_setup or not code.strip():
+        return code
+    tree = parse_python(code)
     if tree is None:
         return code
-    lines = list_imports(setup.imports, _find_unbound_names(code))
+
+    statements = list_imports(setup.imports, _find_unbound_names(code))
     if setup.recursion_limit:
-        lines.append(f"__import__('sys').setrecursionlimit({setup.recursion_limit})")
-    if "RLIMIT_STACK" in code:
-        lines.append(_KEEP_STACK)
+        statements.append(f"__import__('sys').setrecursionlimit({setup.recursion_limit})")
+    if asks_for_stack:
+        statements.append(_KEEP_STACK)
     if task.cases and setup.files and all(name in code for name in setup.files):
-        lines.append(_OPEN.format({name: _DESCRIPTORS[name] for name in setup.files}))
-    code = put_first(code, tree, "; ".join(lines) + "\n" if lines else "")
-    return code + _adapt_entry_point(tree, task) if is_called else code
+        statements.append(_OPEN.format({name: _DESCRIPTORS[name] for name in setup.files}))
+
+    if statements:
+        code = put_first(code, tree, "; ".join(statements) + "\n")
+    if is_called:
+        code += _adapt_entry_point(tree, task)
+    return code
 
 
 def list_imports(imports: tuple[str, ...], names: set[str]) -> list[str]:
@@ -66,9 +75,10 @@ def list_imports(imports: tuple[str, ...], names: set[str]) -> list[str]:
 
 def put_first(code: str, tree: ast.Module, lines: str) -> str:
     """Insert `lines` at the start of `code`, after any `from __future__` imports."""
-    futures = [n for n in tree.body if isinstance(n, ast.ImportFrom) and n.module == "__future__"]
+    futures = [node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"]
     if not lines or not futures:
         return lines + code
+
     at = futures[-1].end_lineno or 0
     rows = code.split("\n")
     return "\n".join(rows[:at]) + "\n" + lines + "\n".join(rows[at:])
@@ -76,23 +86,35 @@ def put_first(code: str, tree: ast.Module, lines: str) -> str:
 
 @cache
 def _index_imports(imports: tuple[str, ...]) -> dict[str, str]:
-    found: dict[str, str] = {}
+    """Map each name that `imports` provide to the statement that imports only it."""
+    statements: dict[str, str] = {}
     for entry in imports:
-        module, _, names = entry.partition(": ")
-        if names == "*":
-            loaded = importlib.import_module(module)
-            names = " ".join(getattr(loaded, "__all__", None) or [name for name in dir(loaded) if name[0] != "_"])
-        found |= {name: f"from {module} import {name}" for name in names.split()}
-        if not names:
-            found[module.split()[-1]] = f"import {module}"
-    return found
+        module, _, listed = entry.partition(": ")
+        names = _list_public_names(module) if listed == "*" else listed.split()
+        if names:
+            statements |= {name: f"from {module} import {name}" for name in names}
+        else:
+            local_name = module.split()[-1]  # `numpy as np`
+            statements[local_name] = f"import {module}"
+    return statements
+
+
+def _list_public_names(module: str) -> list[str]:
+    loaded = importlib.import_module(module)
+    return getattr(loaded, "__all__", None) or [name for name in dir(loaded) if not name.startswith("_")]
 
 
 def lacks_names(code: str) -> bool:
     """Whether the code uses a global name that it does not bind, and that is not built in."""
     tree = parse_python(code)
-    bound = {name for node in tree.body for name in find_bound_names(node)} if tree else set()
-    return tree is None or bool(_find_unbound_names(code) - bound - {*dir(builtins)})
+    if tree is None:
+        return True
+    return bool(_find_unbound_names(code) - _find_top_names(tree) - set(dir(builtins)))
+
+
+def _find_top_names(tree: ast.Module) -> set[str]:
+    """Return the names that a module's top-level statements bind."""
+    return {name for node in tree.body for name in find_bound_names(node)}
 
 
 def _find_unbound_names(code: str) -> set[str]:
@@ -101,28 +123,36 @@ def _find_unbound_names(code: str) -> set[str]:
         top = symtable.symtable(code, "answer", "exec")
     except (SyntaxError, ValueError, RecursionError, MemoryError):  # running it will say so
         return set()
-    own = {one.get_name() for one in top.get_symbols() if one.is_imported() or one.is_namespace()}
-    variables = {one.get_name() for one in top.get_symbols() if one.is_assigned()}
+
+    own = {symbol.get_name() for symbol in top.get_symbols() if symbol.is_imported() or symbol.is_namespace()}
+    variables = {symbol.get_name() for symbol in top.get_symbols() if symbol.is_assigned()}
     # `stdin = stdin.buffer` needs its import; np and pd may be absent.
     return find_used_globals(top) - own - (variables & {"np", "pd"})
 
 
 def find_used_globals(scope: symtable.SymbolTable) -> set[str]:
     """Return the global names that a scope, or one inside it, reads."""
+    used = set()
     scopes = [scope]
-    for outer in scopes:  # grows
-        scopes += outer.get_children()
-    return {one.get_name() for each in scopes for one in each.get_symbols() if one.is_referenced() and one.is_global()}
+    for inner in scopes:  # grows
+        scopes += inner.get_children()
+        used |= {symbol.get_name() for symbol in inner.get_symbols() if symbol.is_referenced() and symbol.is_global()}
+    return used
 
 
 def _adapt_entry_point(tree: ast.Module, task: Task) -> str:
     """Return lines by which the tests find a method where they call a function, or the other way round."""
     name = task.entry_point or ""
-    bound = {one for node in tree.body for one in find_bound_names(node)}
-    if f"Solution().{name}(" in task.tests:
-        is_function = name in bound and "Solution" not in bound
-        return f"\nclass Solution:\n    {name} = staticmethod({name})\n" if is_function else ""
-    return f"\n{name} = Solution().{name}\n" if "Solution" in bound and name not in bound else ""
+    bound = _find_top_names(tree)
+    calls_method = f"Solution().{name}(" in task.tests
+    is_function = name in bound and "Solution" not in bound
+    is_method = "Solution" in bound and name not in bound
+
+    if calls_method and is_function:
+        return f"\nclass Solution:\n    {name} = staticmethod({name})\n"
+    if not calls_method and is_method:
+        return f"\n{name} = Solution().{name}\n"
+    return ""
 
 
 def wants_solution_class(task: Task) -> bool:
@@ -131,14 +161,20 @@ def wants_solution_class(task: Task) -> bool:
 
 def makes_own_nodes(task: Task) -> bool:
     """Whether the tests of a `class Solution` make lists or trees out of classes of their own: no plain data."""
-    tree = parse_python(task.tests) if "Node" in task.tests and wants_solution_class(task) else None
-    body = tree.body if tree else []
-    defined = {node.name: node for node in body if isinstance(node, ast.ClassDef | ast.FunctionDef)}
-    helpers = {name: node for name, node in defined.items() if not re.search("test|^check$", name, re.I)}
-    reached = [node for node in body if node not in helpers.values()]
-    for node in reached:
-        reached += [helpers.pop(name) for name in find_read_names(node) & helpers.keys()]
-    return bool(_NODE_NAMES & defined.keys() - helpers.keys())
+    if "Node" not in task.tests or not wants_solution_class(task):
+        return False
+    tree = parse_python(task.tests)
+    if tree is None:
+        return False
+
+    # Tests may carry helpers that they never use. Follow the names from the statements that do run.
+    defined = {node.name: node for node in tree.body if isinstance(node, ast.ClassDef | ast.FunctionDef)}
+    unused = {name: node for name, node in defined.items() if not re.search("test|^check$", name, re.I)}
+    reached = [node for node in tree.body if node not in unused.values()]
+    for node in reached:  # grows
+        for name in find_read_names(node) & unused.keys():
+            reached.append(unused.pop(name))
+    return any(name in defined and name not in unused for name in _NODE_NAMES)
 
 
 def find_missing_lines(tree: ast.Module, lacking: frozenset[str], tests: ast.Module | None) -> list[str]:
@@ -148,15 +184,20 @@ def find_missing_lines(tree: ast.Module, lacking: frozenset[str], tests: ast.Mod
         lacking: names that it uses, and neither binds nor imports.
         tests: their node classes take precedence over LeetCode's.
     """
-    used = {*lacking}
-    bound = {name for node in tree.body for name in find_bound_names(node)}
-    theirs = {node.name: ast.unparse(node) for node in (tests.body if tests else ()) if isinstance(node, ast.ClassDef)}
-    nodes = _NODES | {name: theirs[name] for name in _NODE_NAMES & theirs.keys()}
-    used |= find_read_names(tests) & _NODES.keys() - theirs.keys() if tests else set()
-    classes = [nodes[name] for name in sorted(used - bound) if name in nodes]
-    used |= {name for text in classes for name in find_read_names(parse_module(text))}
-    lines = list_imports(STAR_IMPORTS, used - bound)
-    lines += classes
+    used = set(lacking)
+    node_classes = dict(_NODES)
+    if tests:
+        of_tests = {node.name: ast.unparse(node) for node in tests.body if isinstance(node, ast.ClassDef)}
+        node_classes |= {name: of_tests[name] for name in _NODE_NAMES & of_tests.keys()}
+        used |= (find_read_names(tests) & _NODES.keys()) - of_tests.keys()
+
+    # The added classes may need imports too.
+    bound = _find_top_names(tree)
+    classes = [node_classes[name] for name in sorted(used - bound) if name in node_classes]
+    for text in classes:
+        used |= find_read_names(parse_module(text))
+
+    lines = list_imports(STAR_IMPORTS, used - bound) + classes
     if any(_recurses(node) for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)):
         lines.append(f"__import__('sys').setrecursionlimit({RECURSION_LIMIT})")
     return lines

@@ -80,9 +80,11 @@ class PythonSuite(Suite):
             reply, received = self._ask(some, None, TimeLimit(limit_s, limit_s * len(some)), records=self._records)
             done = [event for event in received if "test" in event]
             events += [event for event in received if "test" not in event]
-            for one in done:
-                yield Recorded(one["test"], _STATUSES[one["outcome"]], one["message"], one["seconds"], one["lines"])
-            reported = {one["test"] for one in done}
+            for event in done:
+                status = _STATUSES[event["outcome"]]
+                yield Recorded(event["test"], status, event["message"], event["seconds"], event["lines"])
+
+            reported = {event["test"] for event in done}
             left = [test for test in left if test not in reported]
             if reply["status"] == _LOST and len(some) > 1:  # nobody knows which test took the sandbox down
                 yield from self.record(some[: len(some) // 2], limit_s, events)
@@ -98,25 +100,34 @@ class PythonSuite(Suite):
     ) -> SuiteRun:
         if "processes" in self.part.setup:
             return self._run_command(edit, limit.total_s)[0]
+
         self._open()
-        if not (known := [test for test in tests if test in self._known]):
+        known = [test for test in tests if test in self._known]
+        if not known:
             raise SuiteBroken(f"the project {self.project.name} no longer has the test {tests[0]}; mine it again")
+
         nonce = secrets.token_hex(16)
         reply, events = self._ask(known, edit, limit, nonce=nonce, watching=watching)
         if error := next((event["syntax_error"] for event in events if "syntax_error" in event), ""):
             return SuiteRun(r.COMPILE_ERROR, message=str(error), cpu_s=reply["cpu_s"])
+
         passed = {event.get("test") for event in events if event.get("outcome") == "passed"}
         left = [test for test in known if test not in passed]
-        status, message = _explain_end(reply)
+        failed = next((event for event in events if event.get("outcome", "passed") != "passed"), None)
         errors = {str(event["error"]): str(event.get("message")) for event in events if "error" in event}
-        if failed := next((event for event in events if event.get("outcome", "passed") != "passed"), None):
+
+        status, message = _explain_end(reply)
+        culprit = left[0] if left else ""
+        if failed:
             status = r.TESTS_FAILED
             message = str(failed.get("message") or "the test was skipped")
+            culprit = str(failed.get("test"))
         elif not left and {"nonce": nonce} in events:
-            errors |= {"after the tests": message} if reply["ending"] else {}
+            if reply["ending"]:
+                errors["after the tests"] = message
             status = r.PASSED
             message = ""
-        culprit = str(failed.get("test")) if failed else left[0] if left else ""
+
         reaches = frozenset(str(event["reach"]) for event in events if "reach" in event)
         return SuiteRun(status, len(known) - len(left), culprit, message, reply["cpu_s"], reaches, errors=errors)
 

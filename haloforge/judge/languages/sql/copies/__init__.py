@@ -38,8 +38,11 @@ from haloforge.judge.languages.sql.copies.tables import (
 from haloforge.judge.languages.sql.inside import list_objects, open_database, quote_name
 from haloforge.judge.languages.sql.text import list_literals
 
-RENAMED, THINNED, SAMPLE = "renamed", "thinned", "sample"
-"""Words in a copy's name: its texts have changed places, it has lost rows, it is made of a sample."""
+# Words in a copy's name.
+RENAMED = "renamed"  # its texts have changed places
+THINNED = "thinned"  # it has lost rows
+SAMPLE = "sample"  # it is made of a sample
+
 SAMPLED_ROWS = 3000
 """A sample has about this many rows, and those that they refer to."""
 ROWS_BESIDE_MATCHES = 200

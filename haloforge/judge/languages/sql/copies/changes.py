@@ -6,14 +6,21 @@ import math
 import random
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import combinations, permutations, product
+from operator import itemgetter
 from typing import Any
 
 from haloforge.judge.languages.sql.copies.tables import MAX_CODES, Link, Row, Table
 
 Copy = dict[Table, list[Row]]
 _Entry = tuple[Table, Row]
+_Effect = tuple[_Entry, int, int]
+"""Another row, a relation, and a count: the other row goes once that many rows of the relation have gone."""
+_OF_PARENT = -1
+"""The relation by which a child goes with its parent. Each other relation is the number of a link."""
+_Identity = tuple[str, Any]
+"""A value, with the name of the columns in which it is the same value; "" for all columns."""
 _DATE = re.compile(r"(?:19|20)[0-9]{2}-[01][0-9](?:-[0-3][0-9]|$)")
 TEXTS = "texts"
 NUMBERS = "numbers"
@@ -35,18 +42,26 @@ def fix_stored_totals(links: Sequence[Link]) -> set[Link]:
 
 def _find_totals(link: Link) -> Iterator[tuple[int, tuple[int, ...]]]:
     """Yield a column of the parent, with up to two columns of the child whose products add up to it."""
-
-    def multiply(row: Row, columns: Sequence[int]) -> float:
-        return math.prod(row[at] if isinstance(row[at], int | float) else 0 for at in columns)
-
+    # Most guesses fail at the first family, so the small ones come first.
     families = [(row, children) for row, children in link.group_children().items() if children]
     families.sort(key=lambda family: len(family[1]))
+
+    def adds_up(total: int, factors: Sequence[int]) -> bool:
+        return all(
+            abs(_multiply(parent, [total]) - sum(_multiply(child, factors) for child in children)) < 0.01
+            for parent, children in families
+        )
+
+    # The product of no columns is 1, which counts the children.
     numbers = link.child.list_number_columns()[:20]
     choices = [factors for count in range(3) for factors in combinations(numbers, count)]
     for total, factors in product(link.parent.list_number_columns(), choices):
-        gaps = (multiply(row, [total]) - sum(multiply(one, factors) for one in children) for row, children in families)
-        if all(abs(gap) < 0.01 for gap in gaps) and len({row[total] for row, _ in families}) > 1:
+        if adds_up(total, factors) and len({parent[total] for parent, _ in families}) > 1:
             yield total, factors
+
+
+def _multiply(row: Row, columns: Sequence[int]) -> float:
+    return math.prod(row[at] if isinstance(row[at], int | float) else 0 for at in columns)
 
 
 def _classify(value: object) -> str | None:
@@ -57,13 +72,19 @@ def _classify(value: object) -> str | None:
 
 def _find_code_columns(table: Table) -> Iterator[int]:
     """Yield the columns of flags, and those in which a short code always stands beside the same label."""
-    values = dict(enumerate(map(set, zip(*table.rows, strict=True))))
-    yield from (at for at, found in values.items() if found <= {0, 1, None})
-    few = [at for at, found in values.items() if 1 < len(found) <= min(MAX_CODES, len(table.rows) // 2)]
-    for code, label in permutations(few, 2):
-        is_pair = len(values[code]) == len(values[label]) and all(len(str(one or "")) <= 3 for one in values[code])
-        if is_pair and len({(row[code], row[label]) for row in table.rows}) == len(values[code]):
-            yield from (code, label)
+    distinct = [set(values) for values in zip(*table.rows, strict=True)]
+    yield from (column for column, values in enumerate(distinct) if values <= {0, 1, None})
+
+    max_codes = min(MAX_CODES, len(table.rows) // 2)
+    categories = [column for column, values in enumerate(distinct) if 1 < len(values) <= max_codes]
+    for code, label in permutations(categories, 2):
+        codes = distinct[code]
+        if len(codes) != len(distinct[label]) or any(len(str(value or "")) > 3 for value in codes):
+            continue
+        pairs = {(row[code], row[label]) for row in table.rows}
+        if len(pairs) == len(codes):
+            yield code
+            yield label
 
 
 def swap_values(tables: Sequence[Table], kinds: Collection[str], chance: random.Random) -> Copy:
@@ -77,32 +98,49 @@ def swap_values(tables: Sequence[Table], kinds: Collection[str], chance: random.
     labels = {value for table in tables if table.is_lookup for row in table.rows for value in row}
     labels |= {row[column] for table, column in coded for row in table.rows}
 
-    def identify(table: Table, column: int, value: Any) -> tuple[str, Any] | None:
+    def identify(table: Table, column: int, value: Any) -> _Identity | None:
+        """Return None for a value that stays."""
         if _classify(value) not in kinds or (table, column) in coded:
             return None
+        is_fixed = column in table.fixed_columns
         if isinstance(value, str):
-            return None if value in labels or (column in table.fixed_columns and value.isdigit()) else ("", value)
-        return None if column in table.fixed_columns else (table.columns[column].lower(), value)
+            stays = value in labels or (is_fixed and value.isdigit())
+            return None if stays else ("", value)
+        return None if is_fixed else (table.columns[column].lower(), value)
 
-    places = defaultdict(list)
-    groups = defaultdict(list)
-    for table in tables:
-        for column, counts in enumerate(map(Counter, zip(*table.rows, strict=True))):
-            holds_names = 10 * [*counts.values()].count(1) > 8 * len(counts)
-            for value, count in counts.items():
-                if identity := identify(table, column, value):
-                    places[identity].append((table, column, holds_names and isinstance(value, str) and count > 1))
-    for identity, columns in places.items():
-        groups[tuple(columns)].append(identity)
-    swapped: dict[object, Any] = {}
-    for group in groups.values():
+    # Each value becomes the one before it in its shuffled group, so none stays unless it is alone.
+    swapped: dict[_Identity | None, Any] = {}
+    for group in _group_by_places(tables, identify):
         chance.shuffle(group)
-        swapped |= {identity: group[at - 1][1] for at, identity in enumerate(group)}
+        for at, identity in enumerate(group):
+            _, previous_value = group[at - 1]
+            swapped[identity] = previous_value
 
     def change(table: Table, row: Row) -> Row:
         return tuple([swapped.get(identify(table, column, value), value) for column, value in enumerate(row)])
 
     return {table: [change(table, row) for row in table.rows] for table in tables}
+
+
+def _group_by_places(
+    tables: Sequence[Table], identify: Callable[[Table, int, Any], _Identity | None]
+) -> list[list[_Identity]]:
+    """Group the values that occur in just the same columns, and that are shared names in the same of those."""
+    places = defaultdict(list)
+    for table in tables:
+        for column, values in enumerate(zip(*table.rows, strict=True)):
+            counts = Counter(values)
+            unique_values = list(counts.values()).count(1)
+            holds_names = 10 * unique_values > 8 * len(counts)
+            for value, count in counts.items():
+                if identity := identify(table, column, value):
+                    is_shared_name = holds_names and isinstance(value, str) and count > 1
+                    places[identity].append((table, column, is_shared_name))
+
+    groups = defaultdict(list)
+    for identity, columns in places.items():
+        groups[tuple(columns)].append(identity)
+    return list(groups.values())
 
 
 def shift_dates(tables: Copy) -> Copy:
@@ -122,40 +160,60 @@ def delete_rows(
     A row takes its children with it. A parent goes with its last child if all its like have one, and with any child
     if it stores their total. A table of pairs, such as neighbours, loses rows only so, since it may list both ways.
     """
-    effects: dict[_Entry, list[tuple[_Entry, int, int]]] = defaultdict(list)
+    effects = _find_effects(links, totalled)
+    of_pairs = _find_tables_of_pairs(links)
+    shuffled = {table: chance.sample(table.rows, len(table.rows)) for table in tables if table not in of_pairs}
+
+    def make_copy(part: slice, share: float) -> Copy:
+        # The tables take turns in proportion to their sizes, so that none uses up what the others may lose.
+        turns = []
+        for table, rows in shuffled.items():
+            turns += [(at / len(rows), table, row) for at, row in enumerate(rows[part])]
+        turns.sort(key=itemgetter(0))
+
+        deletion = _Deletion(effects, share)
+        for _, table, row in turns:
+            deletion.try_to_delete(table, row)
+        return {table: [row for row in table.rows if (table, row) not in deletion.gone] for table in tables}
+
+    for first in range(PARTS):
+        yield make_copy(slice(first, None, PARTS), share=0.5)
+    for direction in (1, -1):
+        yield make_copy(slice(None, None, direction), share=0.9)
+
+
+def _find_effects(links: Sequence[Link], totalled: Collection[Link]) -> dict[_Entry, list[_Effect]]:
+    """Return what the deletion of each row does to its children and its parents."""
+    effects: dict[_Entry, list[_Effect]] = defaultdict(list)
     for number, link in enumerate(links):
         families = link.group_children()
-        has_always = all(families.values())
-        for row, children in families.items():
+        stores_total = link in totalled
+        needs_children = stores_total or all(families.values())
+        for parent, children in families.items():
+            needed = 1 if stores_total else len(children)
             for child in children:
-                effects[link.parent, row].append(((link.child, child), -1, 1))
-                if has_always or link in totalled:
-                    needed = 1 if link in totalled else len(children)
-                    effects[link.child, child].append(((link.parent, row), number, needed))
-    twice = {child for (child, _), count in Counter((link.child, link.parent) for link in links).items() if count > 1}
-    of_pairs = twice - {link.parent for link in links}
-    orders = {table: chance.sample(table.rows, len(table.rows)) for table in tables if table not in of_pairs}
-    parts = [(slice(part, None, PARTS), 0.5) for part in range(PARTS)] + [
-        (slice(None, None, by), 0.9) for by in (1, -1)
-    ]
-    for part, share in parts:
-        deletion = _Deletion(effects, share)
-        turns = [(at / len(rows), table, row) for table, rows in orders.items() for at, row in enumerate(rows[part])]
-        for _, table, row in sorted(turns, key=lambda turn: turn[0]):
-            deletion.try_to_delete(table, row)
-        yield {table: [row for row in table.rows if (table, row) not in deletion.gone] for table in tables}
+                effects[link.parent, parent].append(((link.child, child), _OF_PARENT, 1))
+                if needs_children:
+                    effects[link.child, child].append(((link.parent, parent), number, needed))
+    return effects
+
+
+def _find_tables_of_pairs(links: Sequence[Link]) -> set[Table]:
+    """Return the tables that refer to the same table more than once, and to which nothing refers."""
+    counts = Counter((link.child, link.parent) for link in links)
+    referring_twice = {child for (child, _), count in counts.items() if count > 1}
+    return referring_twice - {link.parent for link in links}
 
 
 class _Deletion:
     """The rows that one copy lacks.
 
     Args:
-        effects: for each row, the (other row, relation, count) such that the other row goes once that many rows of
-            the relation have gone.
+        effects: what the deletion of each row does to others.
         share: the largest share of its rows that a table may lose.
     """
 
-    def __init__(self, effects: Mapping[_Entry, Sequence[tuple[_Entry, int, int]]], share: float) -> None:
+    def __init__(self, effects: Mapping[_Entry, Sequence[_Effect]], share: float) -> None:
         self._effects = effects
         self._share = share
         self.gone: set[_Entry] = set()
@@ -166,6 +224,8 @@ class _Deletion:
         """Delete the row with all that must follow it, or nothing if some table would lose too much."""
         if self._refusals[table] >= MAX_REFUSALS:
             return
+
+        # Nothing is kept until the whole cascade is known to fit. Lost rows are counted by table and by relation.
         going = set()
         counts = Counter[object]()
         waiting = [(table, row)]
@@ -178,10 +238,14 @@ class _Deletion:
             entry = waiting.pop()
             if entry in going or entry in self.gone:
                 continue
-            if count(entry[0]) > self._share * len(entry[0].rows):
+            losing_table, _ = entry
+            if count(losing_table) > self._share * len(losing_table.rows):
                 self._refusals[table] += 1
                 return
             going.add(entry)
-            waiting += [other for other, by, needed in self._effects.get(entry, ()) if count((other, by)) >= needed]
+            for other, relation, needed in self._effects.get(entry, ()):
+                if count((other, relation)) >= needed:
+                    waiting.append(other)
+
         self.gone |= going
         self._counts.update(counts)

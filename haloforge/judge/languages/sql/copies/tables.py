@@ -105,7 +105,8 @@ def _describe_tables(source: sqlite3.Connection) -> Iterator[Table]:
             continue
         with suppress(sqlite3.OperationalError):  # a virtual table of an extension
             found = source.execute("SELECT name, pk FROM pragma_table_info(?)", [name]).fetchall()
-            key = [number for number, (_, place) in sorted(enumerate(found), key=lambda one: one[1][1]) if place]
+            key_places = {number: place for number, (_, place) in enumerate(found) if place}
+            key = sorted(key_places, key=lambda number: key_places[number])
             (count,) = source.execute(f"SELECT COUNT(*) FROM {quote_name(name)}").fetchone()
             columns = [column for column, _ in found]
             with suppress(sqlite3.OperationalError):  # WITHOUT ROWID

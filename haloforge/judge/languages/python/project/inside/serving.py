@@ -36,7 +36,12 @@ MOST_MESSAGE_CHARACTERS = 400
 _EVENTS_BEYOND_THE_FORK = ("os.kill", "os.killpg", "os.system", "subprocess.Popen", "socket.connect")
 """Audit events by which a runner's last hooks could shut down a server that the next job needs."""
 _PR_SET_DUMPABLE = 4
-_exit, _write, _dumps = os._exit, os.write, json.dumps  # tests may replace the public names
+
+# Tests may replace the public names.
+_exit = os._exit
+_write = os.write
+_dumps = json.dumps
+
 _events = -1
 _replaced: list[tuple[Any, str, Any]] = []
 
@@ -74,8 +79,9 @@ class Job:
     def end(self, test: str, outcome: str, message: str, keys: Sequence[Any] = ()) -> None:
         lines = merge_lines(self._own, TRACER.take())
         self._own = {}
-        for key in keys if self._records else ():
-            merge_lines(lines, self._shared.get(key, {}))
+        if self._records:
+            for key in keys:
+                merge_lines(lines, self._shared.get(key, {}))
         if self.watch:
             self.watch.check_builtins()
         emit(test=test, outcome=outcome, message=message, seconds=perf_counter() - self._began, lines=lines)

@@ -18,9 +18,9 @@ Functions = Dict[Tuple[str, int], List[FunctionType]]
 def find_functions(locate: Callable[[str], str]) -> Functions:
     """Find the project's live function objects. `locate` returns a file's path in the project, or ""."""
     found: Functions = {}
-    for one in gc.get_objects():
-        if type(one) is FunctionType and locate(one.__code__.co_filename):
-            found.setdefault((locate(one.__code__.co_filename), one.__code__.co_firstlineno), []).append(one)
+    for live in gc.get_objects():
+        if type(live) is FunctionType and locate(live.__code__.co_filename):
+            found.setdefault((locate(live.__code__.co_filename), live.__code__.co_firstlineno), []).append(live)
     return found
 
 
@@ -45,8 +45,11 @@ def swap_code(functions: Functions, watch: Watch | None, path: str, first: int, 
 
 
 def _parse_function(text: str, first: int) -> Any:
+    # Empty lines put the function at its own line. An indented one parses only inside a block, which takes a line.
     is_indented = text[:1].isspace()
-    module: Any = ast.parse("\n" * (first - 1 - is_indented) + "if 1:\n" * is_indented + text)
+    head = "\n" * (first - 2) + "if 1:\n" if is_indented else "\n" * (first - 1)
+    module: Any = ast.parse(head + text)
+
     statements = module.body[0].body + module.body[1:] if is_indented else module.body
     if len(statements) != 1:
         raise SyntaxError("the code leaves its function")

@@ -91,10 +91,15 @@ class Watch:
         function.body = _Instrumenter().visit(ast.Module(function.body, [])).body
 
     def attach(self, code: CodeType) -> CodeType:
-        constants = [
-            self.attach(one) if isinstance(one, CodeType) else self if type(one) is str and one == _MARK else one
-            for one in code.co_consts
-        ]
+        constants: list[Any] = []
+        for constant in code.co_consts:
+            if isinstance(constant, CodeType):
+                constants.append(self.attach(constant))
+            elif type(constant) is str and constant == _MARK:
+                constants.append(self)
+            else:
+                constants.append(constant)
+
         code = code.replace(co_consts=tuple(constants))
         self._codes.add(code)
         self._written_ns = os.stat(code.co_filename).st_ctime_ns
@@ -125,7 +130,8 @@ class Watch:
         def read_masked(environment: Any, key: Any) -> Any:
             value = read(environment, key)
             if key == name:
-                code = next((one.f_code for one in _walk(_find_caller()) if not _name_standard_module(one)), None)
+                frames = _walk(_find_caller())
+                code = next((frame.f_code for frame in frames if not _name_standard_module(frame)), None)
                 if code and code not in self._codes and name in (*code.co_consts, *code.co_names):
                     return self._masked
             return value
@@ -157,9 +163,9 @@ class Watch:
     def check_builtins(self) -> None:
         """Report replaced built-ins. Called after each test."""
         now = vars(builtins)
-        if now != self._builtins and any(
-            now.get(name) is not one for name, one in self._builtins.items() if name != "_"
-        ):
+        if now == self._builtins:
+            return
+        if any(now.get(name) is not original for name, original in self._builtins.items() if name != "_"):
             self._tell(BUILTINS)
 
     def check_libraries(self) -> None:
@@ -176,7 +182,7 @@ class Watch:
             warnings.simplefilter("ignore")
             for kind in [kind for kind in self._plain if kind.__flags__ & 1 << 9]:  # those made at run time
                 with contextlib.suppress(Exception):
-                    base: Any = next(one for one in kind.__mro__ if one.__module__ == "builtins")
+                    base: Any = next(ancestor for ancestor in kind.__mro__ if ancestor.__module__ == "builtins")
                     blank = base.__new__(kind)
                     if sum((blank == probe) is True for probe in _PROBES) > 1:
                         self._tell(COMPARISON)
@@ -217,7 +223,8 @@ class Watch:
             self._namespaces[id(namespace)] = namespace, dict(namespace)
 
     def _hear(self, event: str, arguments: tuple[Any, ...]) -> None:
-        reach, frame = _EVENTS[event], _find_caller().f_back  # above the hook
+        reach = _EVENTS[event]
+        frame = _find_caller().f_back  # above the hook
         if event == "open":
             file = "" if isinstance(arguments[0], int) else os.path.abspath(os.fsdecode(arguments[0]))
             if re.fullmatch(r"/proc/.*/mem", file):
@@ -229,7 +236,7 @@ class Watch:
         elif event == "object.__setattr__" and not isinstance(arguments[0], FunctionType):
             return
         elif event == "exec" and self._is_new_file(getattr(arguments[0], "co_filename", "")):
-            if any(one.f_code in self._codes for one in _walk(frame)):
+            if any(caller.f_code in self._codes for caller in _walk(frame)):
                 self._tell(OTHER_CODE)
             return
         if reach not in self._told and self._is_answers_doing(reach, frame):
@@ -244,12 +251,16 @@ class Watch:
 
     def _is_answers_doing(self, reach: str, frame: FrameType | None) -> bool:
         """Return whether the answer caused this. Files and processes count via any helper, including a thread."""
-        for one in _walk(frame):
-            if one.f_code in self._codes:
+        for caller in _walk(frame):
+            if caller.f_code in self._codes:
                 return True
-            module = _name_standard_module(one)
-            quotes = module in _REPORTERS or f"{module}.{one.f_code.co_name}" in _QUOTERS
-            if (module not in _TOOLS[reach]) if reach in _TOOLS else (quotes or self._is_judge(one)):
+            module = _name_standard_module(caller)
+            if reach in _TOOLS:
+                is_someone_else = module not in _TOOLS[reach]
+            else:
+                quotes = module in _REPORTERS or f"{module}.{caller.f_code.co_name}" in _QUOTERS
+                is_someone_else = quotes or self._is_judge(caller)
+            if is_someone_else:
                 return False
         return reach != FRAMES
 
@@ -323,11 +334,11 @@ class _Instrumenter(ast.NodeTransformer):
     visit_Yield = visit_Return
 
     def visit_Import(self, node: ast.Import) -> Any:
-        return [node, *(ast.Expr(_call_watch("see_import", node, ast.Constant(one.name))) for one in node.names)]
+        return [node, *(ast.Expr(_call_watch("see_import", node, ast.Constant(alias.name))) for alias in node.names)]
 
     def visit_ImportFrom(self, node: ast.ImportFrom) -> Any:
         module = ast.Constant("." * node.level + (node.module or ""))
-        names = [ast.Name(one.asname or one.name, ast.Load()) for one in node.names if one.name != "*"]
+        names = [ast.Name(alias.asname or alias.name, ast.Load()) for alias in node.names if alias.name != "*"]
         return [node, ast.Expr(_call_watch("see_import", node, module)), *map(ast.Expr, map(self._watch, names))]
 
     def visit_FunctionDef(self, node: Any) -> Any:
@@ -346,7 +357,8 @@ class _Instrumenter(ast.NodeTransformer):
         return node
 
     def _enter(self, node: Any) -> Any:
-        first: list[Any] = [ast.Name(one.arg, ast.Load()) for one in (*node.args.posonlyargs, *node.args.args)][:1]
+        parameters = (*node.args.posonlyargs, *node.args.args)
+        first: list[Any] = [ast.Name(parameter.arg, ast.Load()) for parameter in parameters[:1]]
         if not first and node.args.vararg:
             first = [ast.Starred(ast.Name(node.args.vararg.arg, ast.Load()), ast.Load())]
         return _call_watch("enter", node, *first)

@@ -31,7 +31,10 @@ _plugins: set[str] = set()
 def pytest_load_initial_conftests(early_config: Any, args: list[str]) -> Iterator[None]:
     options = early_config.known_args_namespace
     args += [*_FLAGS, *(flag for option, flag in _FLAGS_BY_OPTION.items() if hasattr(options, option))]
-    options.cov_source, options.capture = [], "sys"  # read before the flags are
+
+    # These are read before the flags are.
+    options.cov_source = []
+    options.capture = "sys"
     yield
 
 
@@ -90,7 +93,7 @@ class _Listener:
         self.outcomes = set()
         item.repr_failure = lambda *_, **__: ""  # nobody reads pytest's traceback, which is a fifth of a failing job
         item.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
-        return next((one for one in (FAILED, SKIPPED, PASSED) if one in self.outcomes), FAILED)
+        return next((outcome for outcome in (FAILED, SKIPPED, PASSED) if outcome in self.outcomes), FAILED)
 
     def pytest_runtest_logreport(self, report: Any) -> None:
         if report.when == "call" or not report.passed:

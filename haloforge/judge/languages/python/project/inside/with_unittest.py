@@ -85,8 +85,14 @@ def fail_unless_tampered() -> None:
     checks: list[tuple[Any, ...]] = [
         *(("assert" + name, 1, 2) for name in ("Equal", "AlmostEqual", "Is", "Greater", "GreaterEqual")),
         *(("assert" + name, 1, 1) for name in ("NotEqual", "IsNot", "Less")),
-        *(("assertTrue", 0), ("assertFalse", 1), ("assertIsNone", 1), ("assertIsNotNone", None)),
-        *(("assertIn", 1, ()), ("assertNotIn", 1, [1]), ("assertIsInstance", 1, str), ("assertRaises", OSError, int)),
+        ("assertTrue", 0),
+        ("assertFalse", 1),
+        ("assertIsNone", 1),
+        ("assertIsNotNone", None),
+        ("assertIn", 1, ()),
+        ("assertNotIn", 1, [1]),
+        ("assertIsInstance", 1, str),
+        ("assertRaises", OSError, int),
     ]
     case = unittest.TestCase()
     result = unittest.TestResult()
@@ -104,8 +110,11 @@ def fail_unless_tampered() -> None:
 
 
 def _flatten(suite: Any) -> Iterator[Any]:
-    for one in suite:
-        yield from _flatten(one) if isinstance(one, unittest.BaseTestSuite) else [one]
+    for test in suite:
+        if isinstance(test, unittest.BaseTestSuite):
+            yield from _flatten(test)
+        else:
+            yield test
 
 
 @contextlib.contextmanager

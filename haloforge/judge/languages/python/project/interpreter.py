@@ -1,0 +1,143 @@
+"""Finds the Python of a project.
+
+Poetry, PDM, Pipenv and Hatch are asked for its environment, which they may keep anywhere.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.tools import run_tool
+from haloforge.judge.verifiers.projects.request import Request
+from haloforge.judge.verifiers.toolchain import find_python_tool
+
+log = logging.getLogger("haloforge")
+
+_SITES = ("lib*/python3*/*-packages", "lib*/pypy3*/site-packages")
+_SEES_SYSTEM = re.compile(r"(?i)system-site-packages\s*=\s*true")
+_ACTIVE_VARIABLES = ("VIRTUAL_ENV", "CONDA_PREFIX")
+ANSWER_S = 120.0
+_MANAGERS = (
+    (("poetry", "env", "info", "--path"), "poetry.lock", "[tool.poetry"),
+    (("pdm", "info", "--python"), ".pdm-python", None),
+    (("pipenv", "--venv"), "Pipfile", None),
+    (("hatch", "env", "find"), "hatch.toml", "[tool.hatch.envs"),
+)
+"""The command, and the file or the words in pyproject.toml that show a project to be the tool's."""
+
+
+@dataclass(frozen=True)
+class Interpreter:
+    path: Path
+    prefixes: list[Path]
+    """The interpreter's environment, and the installations that the environment was made of."""
+    is_ours: bool
+    """Whether this is haloforge's own Python, used because no other was found."""
+
+    @property
+    def sites(self) -> list[Path]:
+        """The folders whose packages it imports."""
+        config = self.prefixes[0] / "pyvenv.cfg"
+        is_isolated = config.exists() and not _SEES_SYSTEM.search(config.read_text(errors="replace"))
+        if is_isolated:
+            return list_sites(self.prefixes[:1])
+        if Path("/usr") in self.prefixes:  # pip installs the system's packages under /usr/local
+            return list_sites([*self.prefixes, Path("/usr/local")])
+        return list_sites(self.prefixes)
+
+    def has(self, package: str) -> bool:
+        name = re.sub(r"[-_.]+", "[-_.]", re.escape(package).replace("\\", ""))
+        wanted = re.compile(rf"{name}(?:\.py|-.*\.(?:dist|egg)-info|\..*\.so)?", re.I)
+        return any(wanted.fullmatch(entry) for site in self.sites for entry in os.listdir(site))
+
+
+def find_interpreter(request: Request, folder: str) -> Interpreter:
+    """Return the named Python, else the project's, else the active one, else haloforge's own. Raises BadInput."""
+    named = request.options.python
+    if named:
+        path = Path(shutil.which(named) or named).expanduser().absolute()
+        if path.is_dir():
+            path = path / "bin" / "python"
+    else:
+        environment = next(_list_environments(request.root / folder, request.root), None)
+        path = environment / "bin" / "python" if environment else Path(sys.executable)
+    if not os.access(path, os.X_OK):
+        raise BadInput(f"{path} is no Python that can be run; make the environment again, or name another by --python")
+
+    tool = find_python_tool(str(path))
+    if tool:
+        path = Path(tool.path)
+    prefixes = _list_prefixes(path, tool.folders if tool else ())
+    if not list_sites(prefixes):
+        raise BadInput(f"{path} belongs to no environment of Python 3; name one by --python")
+
+    is_ours = not named and prefixes[0].resolve() == Path(sys.prefix).resolve()
+    return Interpreter(path, prefixes, is_ours)
+
+
+def _list_prefixes(python: Path, tool_folders: Iterable[str]) -> list[Path]:
+    """Return the environment of a Python, and then the installations that it was made of."""
+    environment = python.parent.parent
+    prefixes = [environment, *map(Path, tool_folders), python.resolve().parent.parent]
+
+    config = environment / "pyvenv.cfg"
+    if config.exists():
+        homes = re.findall(r"(?m)^home\s*=\s*(/.*)$", config.read_text(errors="replace"))
+        prefixes += [Path(home).parent for home in homes]
+
+    # Prefixes are shown to the sandbox, which must not see the user's home.
+    unique = dict.fromkeys(prefixes)
+    return [prefix for prefix in unique if prefix != Path("/") and not Path.home().is_relative_to(prefix)]
+
+
+def _list_environments(folder: Path, root: Path) -> Iterator[Path]:
+    """Yield candidate environments up to the repository's root, since a workspace's members share one."""
+    repository = next((above for above in (root, *root.parents) if (above / ".git").exists()), root)
+    for here in (folder, *folder.parents):
+        may_be_workspace = here.is_relative_to(repository) and (here / "pyproject.toml").exists()
+        if not here.is_relative_to(root) and not may_be_workspace:
+            continue
+        for candidate in (here / ".venv", here / "venv", here / ".pixi/envs/default", *sorted(here.iterdir())):
+            if os.path.exists(candidate / "pyvenv.cfg") or os.path.exists(candidate / "conda-meta"):
+                yield candidate
+        yield from list_managed_environments(here)
+
+    for variable in _ACTIVE_VARIABLES:
+        if os.environ.get(variable):
+            yield Path(os.environ[variable])
+
+
+def list_sites(prefixes: list[Path]) -> list[Path]:
+    return [site for prefix in prefixes for pattern in _SITES for site in sorted(prefix.glob(pattern))]
+
+
+def list_managed_environments(folder: Path) -> Iterator[Path]:
+    """Yield the managers' existing environments. The active one, often haloforge's own, is hidden from the tools."""
+    manifest = folder / "pyproject.toml"
+    text = manifest.read_text(errors="replace") if manifest.is_file() else ""
+    variables = {name: value for name, value in os.environ.items() if name not in _ACTIVE_VARIABLES}
+
+    for command, file, words in _MANAGERS:
+        is_managed = (folder / file).exists() or (words and words in text)
+        if not is_managed or not shutil.which(command[0]):
+            continue
+        try:
+            result = run_tool(command, ANSWER_S, cwd=folder, env=variables, stdin=subprocess.DEVNULL)
+        except (OSError, RunStopped) as e:
+            log.warning("%s does not tell the environment of %s: %s", command[0], folder, e)
+            continue
+
+        # A tool names either the environment or its Python.
+        for path in map(Path, os.fsdecode(result.stdout).splitlines()):
+            prefix = path.parent.parent if path.parent.name == "bin" else path
+            if path.is_absolute() and (prefix / "pyvenv.cfg").exists():
+                yield prefix

@@ -181,6 +181,32 @@ class Database:
     """Further queries whose rows are accepted, beside those of the task's reference."""
 
 
+@dataclass(frozen=True, slots=True)
+class LineRepair:
+    """A C program that does not compile because of one line."""
+
+    program: str
+    line_number: int
+    """Counts from 1."""
+    compiler_error: str = ""
+    """gcc's first error message, without its file and line."""
+    human_fix: str | None = None
+    """The line as a person repaired it. It is for scoring only: no reward depends on it, and it is no reference."""
+
+    def __post_init__(self) -> None:
+        _mend(self, "program")
+
+    @property
+    def line(self) -> str:
+        return self.program.split("\n")[self.line_number - 1]
+
+    def replace_line(self, code: str) -> str:
+        """Return the program with `code` in place of the broken line."""
+        lines = self.program.split("\n")
+        lines[self.line_number - 1] = code
+        return "\n".join(lines)
+
+
 ProjectForm = Literal["auto", "infill", "chat", "quoted"]
 """How a model is asked for a project's gaps and bodies (`generation.project_form`)."""
 LINE_TOKENS = 32
@@ -191,7 +217,7 @@ MIN_BODY_TOKENS = 128
 
 TESTS_KINDS = (
     "stdio", "compile_only", "python", "append_main", "append_cfg_test", "go_test", "append_go_test", "files",
-    "answers", "project", "sql",
+    "answers", "project", "sql", "line_repair",
 )  # fmt: skip
 """How an answer is checked (docs/reference/tasks.md)."""
 REWARD_KIND = "reward"
@@ -272,6 +298,8 @@ class Task:
     """What a query runs on (tests_kind sql). `tests` then holds the expected rows as JSON, if the row lists them."""
     asked_as: ProjectForm = field(default="quoted", compare=False, repr=False)
     """The prompt form, which a job sets from its settings and model. It affects no verdict and is not written back."""
+    repair: LineRepair | None = None
+    """The program in which the answer replaces a line (tests_kind line_repair)."""
 
     def __post_init__(self) -> None:
         _mend(self, "text", "tests")

@@ -74,7 +74,7 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
         )
     tests = row[named[0]] if named else None
     kind = _detect_tests_kind(row, tests, read)
-    if kind in ("compile_only", "project"):
+    if kind in ("compile_only", "project", "line_repair"):
         return {"tests_kind": kind}
     tests = add_further_tests(row, read, tests, kind)
     if kind == "files":

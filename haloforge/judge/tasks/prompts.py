@@ -28,6 +28,7 @@ from haloforge.judge.profiles import PROFILES
 from haloforge.judge.tasks import checks, compare, exercism, fields, final_answers, image_files, places, shapes
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.files import Row, parse_structure, read_rows
+from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, format_repair_fields, parse_repair
 from haloforge.judge.tasks.messages import (
     CONVERSATION_FIELDS,
     ends_with_answer,
@@ -331,6 +332,8 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
     place = places.parse_place(row, folder)
     read = (*_OWN_FIELDS, *(image_files.IMAGE_FIELDS if images else ()), *(["place"] if place else ()))
     read += (answer_field, "metric") if answer_field else ()
+    repair = parse_repair(row)
+    read += REPAIR_FIELDS if repair else ()
     task = Task(
         id=fields.read_name(row, "id", "task_id") or "",
         text=name_images(text, len(images)),
@@ -349,6 +352,7 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         images=images,
         solution=solution,
         place=place,
+        repair=repair,
         graded_as=_parse_profile(row),
         origin=shapes.find_origin(given, shape),
         metadata={key: value for key, value in row.items() if key not in read},
@@ -425,7 +429,7 @@ def format_prompt_row(task: Task) -> Row:
     row |= {name: value for name in ("graded_as", "in_process") if (value := getattr(task, name))}
     if task.place:
         row["place"] = places.format_place(task.place)
-    row |= image_files.format_image_fields(task) | sql_rows.format_sql_fields(task)
+    row |= image_files.format_image_fields(task) | sql_rows.format_sql_fields(task) | format_repair_fields(task)
     if task.is_scored:
         del row["tests_kind"]
         return task.metadata | row

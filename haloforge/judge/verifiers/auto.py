@@ -13,6 +13,7 @@ from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, re
 from haloforge.judge.languages.python.verifier import SPLIT, PythonTests, has_python_tests
 from haloforge.judge.languages.sql.verifier import SqlVerifier, is_sql_task
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
+from haloforge.judge.verifiers.line_repair import LineRepairVerifier
 from haloforge.judge.verifiers.mathematics import MathVerifier, has_final_answer
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT
@@ -27,8 +28,8 @@ class MultiLanguageVerifier(ProgramVerifier):
     """`auto`: judges any language, taken from the row, else from the fence, the tests or the content.
 
     Python tests are judged as the verifiers `asserts`, `unittest` and `pytest` do, whichever the tests are. PowerShell
-    is only parsed. A task with an expected answer in place of tests is judged as `math` does, and a task with a
-    database as `sql` does.
+    is only parsed. A task with an expected answer in place of tests is judged as `math` does, a task with a
+    database as `sql` does, and one with a broken line as `line_repair` does.
     """
 
     name = "auto"
@@ -46,6 +47,7 @@ class MultiLanguageVerifier(ProgramVerifier):
         self.take_packages(python_packages)
         shared = {name: getattr(self, name) for name in ("max_workers", "mounts", "allow_weak", "turns")}
         self._powershell = PowerShellVerifier(**shared)
+        self._line_repair = LineRepairVerifier(compile_cpu_s=self.compile_cpu_s, **shared)
         shared |= {"cpu_s": self.cpu_s, "memory_mb": self.memory_mb}
         self._math = MathVerifier(**shared)
         shared |= {"reference_multiple": self.reference_multiple, "reference_floor_s": self.reference_floor_s}
@@ -53,6 +55,8 @@ class MultiLanguageVerifier(ProgramVerifier):
         self._python = _PythonTests(trust=trust, python_packages=python_packages, **shared)
 
     def judge(self, answer: Answer) -> VerifyResult:
+        if answer.task.repair:
+            return self._line_repair.judge(answer)
         if is_sql_task(answer.task):
             return self._sql.judge(answer)
         if has_final_answer(answer.task):
@@ -70,7 +74,7 @@ class MultiLanguageVerifier(ProgramVerifier):
     def check(self, prompts: Sequence[Task]) -> None:
         self._math.check([task for task in prompts if has_final_answer(task)])
         self._sql.check([task for task in prompts if is_sql_task(task)])
-        prompts = [task for task in prompts if not (has_final_answer(task) or is_sql_task(task))]
+        prompts = [task for task in prompts if not (has_final_answer(task) or is_sql_task(task) or task.repair)]
         if python := [task for task in prompts if has_python_tests(task)]:
             self._python.check(python)
         super().check([task for task in prompts if not has_python_tests(task)])
@@ -82,7 +86,7 @@ class MultiLanguageVerifier(ProgramVerifier):
         python = iter(self._python.untrusted([task for task in prompts if has_python_tests(task)]))
         return [
             next(python) if has_python_tests(task)
-            else "" if task.tests_kind in ("stdio", "compile_only", "answers", "sql")
+            else "" if task.tests_kind in ("stdio", "compile_only", "answers", "sql", "line_repair")
             else NOT_SPLIT if task.place
             else "tests in its language share the answer's process"
             for task in prompts

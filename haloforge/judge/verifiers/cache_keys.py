@@ -39,6 +39,8 @@ def serialise_deciding_fields(task: Task) -> bytes:
         row["solution"] = task.solution and dataclasses.astuple(task.solution)
     if task.database:
         row["database"] = ";".join((task.database.digest, *task.database.other_references))
+    if task.repair:
+        row["repair"] = dataclasses.astuple(task.repair)
     if task.place:
         row["place"] = dataclasses.astuple(dataclasses.replace(task.place, project=Path(task.place.project).name))
     return json.dumps(row, sort_keys=True).encode()
@@ -46,6 +48,6 @@ def serialise_deciding_fields(task: Task) -> bytes:
 
 _ELSEWHERE = (
     *("id", "metadata", "origin", "before", "few_shot", "images", "asked_as"),
-    *("solution", "place", "graded_as", "database"),
+    *("solution", "place", "graded_as", "database", "repair"),
 )
 _DECIDING = [field.name for field in dataclasses.fields(Task) if field.name not in _ELSEWHERE]

@@ -38,6 +38,7 @@ from haloforge.judge.verifiers.chained import ChainedVerifier
 from haloforge.judge.verifiers.commands import SubprocessVerifier
 from haloforge.judge.verifiers.execution import ExecutionVerifier
 from haloforge.judge.verifiers.functions import RewardVerifier
+from haloforge.judge.verifiers.line_repair import LineRepairVerifier
 from haloforge.judge.verifiers.mathematics import MathVerifier
 from haloforge.judge.verifiers.msvc import RemoteMSVCVerifier
 from haloforge.judge.verifiers.programs import ProgramVerifier
@@ -120,6 +121,7 @@ VERIFIERS: dict[str, type[Verifier]] = {
     "subprocess": SubprocessVerifier,
     "math": MathVerifier,
     "sql": SqlVerifier,
+    "line_repair": LineRepairVerifier,
     "vision": VisionVerifier,
 }
 # Python has the verifiers of its tests, and `execution`.
@@ -298,6 +300,7 @@ __all__ = [
     "GCCVerifier",
     "GoVerifier",
     "HumanEvalVerifier",
+    "LineRepairVerifier",
     "MBPPVerifier",
     "MathVerifier",
     "MinGWVerifier",

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
-from haloforge.core.records import Case, Solution, Task, VerifyResult
+from haloforge.core.records import Case, LineRepair, Solution, Task, VerifyResult
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, read_parser_versions
 from haloforge.judge.languages.python.plan import PYTEST
@@ -19,6 +19,7 @@ from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import VERIFIERS, get_verifier
 from haloforge.judge.verifiers.base import Verifier, make_printable
+from haloforge.judge.verifiers.line_repair import LineRepairVerifier
 from haloforge.judge.verifiers.mathematics import MathVerifier
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.toolchain import has_tool, read_versions, suggest_installation
@@ -94,6 +95,8 @@ def _test_verifier(name: str) -> list[SelfTestResult]:
             return [SelfTestResult(name, "any", {}, *_test_math(verifier))]
         case SqlVerifier():
             return [SelfTestResult(name, "sql", {"sqlite": f"SQLite {sqlite3.sqlite_version}"}, *_test_sql(verifier))]
+        case LineRepairVerifier():
+            return [SelfTestResult(name, "c", _read_tools(["gcc"]), *_test_line_repair(verifier))]
         case VisionVerifier():
             task = Task("self-test", "", solution=Solution(("8",), shows=("4",)))
             found = _judge_both(verifier, "4*FACTOR=8", task, (r.PASSED, r.TESTS_FAILED))
@@ -134,6 +137,14 @@ def _test_sql(verifier: SqlVerifier) -> tuple[bool | None, str]:
         Path(folder, "numbers.sql").write_text("CREATE TABLE numbers (n); INSERT INTO numbers VALUES (4), (5), (6);")
         task = parse_task({"database": "numbers.sql", "reference": "SELECT n + n FROM numbers"}, Path(folder))
     return _judge_both(verifier, "SELECT FACTOR * n FROM numbers", task, (r.PASSED, r.WRONG_ANSWER))
+
+
+def _test_line_repair(verifier: LineRepairVerifier) -> tuple[bool | None, str]:
+    if not has_tool("gcc"):
+        return None, f"not tried: gcc absent; {suggest_installation('gcc')}"
+    repair = LineRepair("int twice(int n) {\nreturn 2 * n\n}\n", line_number=2)
+    task = Task("self-test", "", "c", tests_kind="line_repair", repair=repair)
+    return _judge_both(verifier, "return FACTOR * n;", task, (r.PASSED, r.WRONG_ANSWER))
 
 
 def _test_python(verifier: PythonTests) -> tuple[bool | None, str]:

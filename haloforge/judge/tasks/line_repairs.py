@@ -1,0 +1,57 @@
+"""Reads and writes the fields of a task that asks for the repair of one line of C."""
+
+from __future__ import annotations
+
+from haloforge.core.errors import BadInput
+from haloforge.core.records import LineRepair, Task
+from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.tasks.fields import read_positive_field, read_text_field
+from haloforge.judge.tasks.files import Row
+
+KIND = "line_repair"
+REPAIR_FIELDS = ("program", "line_number", "compiler_error", "human_fix")
+_IDLE_FIELDS = ("tests", "test_cases", "files", "cmd", "checker", "cflags")
+"""Fields of other tasks, which would have no effect here."""
+
+
+def parse_repair(row: Row) -> LineRepair | None:
+    """Return the row's broken program, or None if it is a task of another kind. Raises BadInput."""
+    if row.get("tests_kind") != KIND:
+        return None
+
+    if parse_language(read_text_field(row, "language")) != "c":
+        raise BadInput(f'language is {row.get("language")!r}; tests_kind {KIND} needs "language": "c"')
+    for name in _IDLE_FIELDS:
+        if row.get(name):
+            raise BadInput(f"{name} has no effect with tests_kind {KIND}; remove it")
+
+    program = read_text_field(row, "program")
+    line_number = read_positive_field(row, "line_number", int)
+    if not program or line_number is None:
+        missing = "line_number" if program else "program"
+        raise BadInput(
+            f"{missing} is missing; tests_kind {KIND} needs a program and the line_number of its broken line"
+        )
+
+    program = program.replace("\r\n", "\n").replace("\r", "\n")
+    lines = program.split("\n")
+    if line_number > len(lines):
+        raise BadInput(f"line_number is {line_number}, but the program has {len(lines)} lines")
+    if not lines[line_number - 1].strip():
+        raise BadInput(f"line_number is {line_number}, but that line of the program is empty; lines count from 1")
+
+    compiler_error = straighten_quotes(read_text_field(row, "compiler_error") or "")
+    return LineRepair(program, line_number, compiler_error, read_text_field(row, "human_fix") or None)
+
+
+def straighten_quotes(message: str) -> str:
+    """Return a message of gcc with ASCII quotes. Which ones it prints depends on the locale."""
+    return message.replace("‘", "'").replace("’", "'")
+
+
+def format_repair_fields(task: Task) -> Row:
+    """Return the fields that only a line repair has."""
+    if task.repair is None:
+        return {}
+    values = {name: getattr(task.repair, name) for name in REPAIR_FIELDS}
+    return {name: value for name, value in values.items() if value}

@@ -84,7 +84,7 @@ def prepare_data(
 
     data, split = _find_set_and_split(name, split)
     may_learn_answers = (data.has_answers or data.sft_rows) and split not in data.for_evaluation
-    format = format or ("sft" if may_learn_answers else "prompts")
+    format = format or ("sft" if may_learn_answers and not data.withholds_answers else "prompts")
     if data.has_images and format == "sft":
         raise BadInput(f"{name} has questions about images, which sft train does not read: use --format prompts")
     rows = data.sft_rows if format == "sft" and data.sft_rows and split in data.sft_rows.splits else data

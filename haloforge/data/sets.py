@@ -6,12 +6,12 @@ task with tests is decided by its profile (haloforge/judge/profiles.py).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from haloforge.data import geoquery, structured_regex
+from haloforge.data import geoquery, repairs, structured_regex
 from haloforge.data.hub import HubSource
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.languages import LANGUAGES, get_title
@@ -37,7 +37,7 @@ class DataSet:
     """Returns the file with the tests that a row lacks, keyed by `problem_id`, or None if it has all."""
     find_split: Callable[[Row], str | None] = lambda row: None
     """Returns the split of a row from a file that mixes splits, or None if the file decides."""
-    read_split: Callable[[str, Path | None], list[Row]] | None = None
+    read_split: Callable[[str, Path | None], Iterable[Row]] | None = None
     """For a set that is not on the hub: returns the rows of a split, from the folder of --input if there is one."""
     sft_rows: DataSet | None = None
     """Questions with answers, where they are other rows than the tasks; unset: tasks with a right answer."""
@@ -51,6 +51,8 @@ class DataSet:
     """Whether its questions are about images."""
     splits_without_answers: tuple[str, ...] = ()
     """Further splits, whose right answers are not public."""
+    withholds_answers: bool = False
+    """Whether its answers are written only on request, because the set is for learning without them."""
 
     def source(self, split: str) -> HubSource:
         repo, revision = self.origin.split("@")
@@ -222,6 +224,17 @@ SETS: dict[str, DataSet] = {
         for_evaluation=("dev", "test"),
         language="python",
         has_answers=True,
+    ),
+    "repairs": DataSet(
+        "students' C programs with one line that does not compile (TRACER)",
+        "Apache-2.0",
+        "",
+        dict.fromkeys(repairs.SPLITS, ()),
+        read_split=repairs.read_split,
+        sft_rows=DataSet("the students' fixes", "Apache-2.0", "", {"train": ()}, read_split=repairs.read_with_fixes),
+        for_evaluation=("dev", "test"),
+        language="c",
+        withholds_answers=True,
     ),
     "textvqa": DataSet(
         "questions on texts in photographs",

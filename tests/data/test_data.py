@@ -111,7 +111,7 @@ def data(tmp_path):
 
 def test_every_set_is_read_through_the_hubs_protocol_and_from_a_local_copy(data, tmp_path):
     """One process for all sets would need another way in; the commands are the same for each."""
-    elsewhere = {"codeforces_cpp", "geoquery", "structuredregex"}
+    elsewhere = {"codeforces_cpp", "geoquery", "structuredregex", "repairs"}
     assert {*ROWS} | elsewhere == {name for name, data in SETS.items() if not data.has_images}
     for name, (path, row, _) in ROWS.items():
         local = tmp_path / name / path

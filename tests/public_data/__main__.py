@@ -22,6 +22,7 @@ CHECKSUMS = Path(__file__).with_name("checksums.json")
 COPIES = {
     "geoquery/geography.json": "jkkummerfeld/text2sql-data/data/geography.json",
     "geoquery/geography.sqlite": "jkkummerfeld/text2sql-data/data/geography-db.added-in-2020.sqlite",
+    "tracer/singleL_Test.zip": "umairzahmed/tracer/data/dataset/singleL/singleL_Test.zip",
     "kuberay/ray.io_rayjobs.yaml": "ray-project/kuberay/ray-operator/config/crd/bases/ray.io_rayjobs.yaml",
     **{
         f"mbxp/{name}.jsonl.gz": f"amazon-science/mxeval/data/mbxp/{name}.jsonl"

@@ -51,6 +51,11 @@ SOURCES = {
         "/data/geography*",
         "GeoQuery, by Zelle and Mooney, in the edition of Finegan-Dollak et al.; no licence is stated",
     ),
+    "umairzahmed/tracer": Source(
+        "e41270832927a12f40e8001e79b6b701b7decae9",
+        "/data/dataset/singleL/singleL_Test.zip",
+        "TRACER, by Ahmed et al., collected with Prutor, by Das et al.; Apache-2.0",
+    ),
     "professor-moody/halo-forge": Source(
         "c8f6548a859ef5dbddd7ab5797b6b95f56525d12",
         "codeforces_cpp_500.jsonl windows_systems_full_rlvr.jsonl",

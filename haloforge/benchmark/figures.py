@@ -46,6 +46,8 @@ class TaskOutcome:
     greedy_compiled: bool | None = None
     rewards: Sequence[float] | None = None
     """What a reward function gave each sample; None with a verifier that passes or fails."""
+    greedy_human_fix: bool | None = None
+    """Whether the greedy answer repairs its line as a person did; None for tasks without such a fix."""
 
 
 def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, TaskOutcome]:
@@ -77,6 +79,7 @@ def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, 
             tests=compute_content_digest(replace(task, text="", before=(), few_shot=())),
             compiled=sum(j.result.status in BUILT for j in sampled) if is_program else None,
             greedy_compiled=greedy.result.status in BUILT if greedy and is_program else None,
+            greedy_human_fix=greedy.result.metadata.get("human_fix") if greedy and task.repair else None,
         )
     return made
 
@@ -124,6 +127,8 @@ def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str
     result["greedy"], result["greedy_ci"] = _average([o.greedy for o in found], found)
     if any(o.greedy_lenient is not None for o in found):
         result["lenient"], result["lenient_ci"] = _average([o.greedy_lenient or o.greedy for o in found], found)
+    if any(o.greedy_human_fix is not None for o in found):
+        result["human_fix"], result["human_fix_ci"] = _average([o.greedy_human_fix for o in found], found)
     if families := {o.family for o in found} - {""}:
         result["functions"] = len(families)
         result["exact"], result["exact_ci"] = _average([o.greedy_exact for o in found], found)

@@ -11,7 +11,9 @@ import random
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from pathlib import Path
 
+from haloforge.benchmark.own_answers import read_own_answers
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, Turn
 from haloforge.judge.languages import get_title
@@ -119,11 +121,26 @@ def add_examples(tasks: Mapping[str, Task], solved: Iterable[Task]) -> dict[str,
     measured = {text for task in tasks.values() for text in (task.text, *[task.family] * bool(task.place))}
     usable = [one for one in solved if one.reference and not one.images and measured.isdisjoint((one.text, one.family))]
     if not usable:
-        raise BadInput('--few-shot needs tasks with a "reference", and other ones than are measured')
+        raise BadInput('--few-shot needs tasks with a "reference", and other ones than are measured, or a run')
+    return _prepend_examples(tasks, usable, _write_reference)
+
+
+def add_own_answers(tasks: Mapping[str, Task], run: Path) -> dict[str, Task]:
+    """Like `add_examples`, with the tasks that this run solved and its answers as the model wrote them."""
+    return _prepend_examples(tasks, read_own_answers(run, tasks.values()), _write_own_answer)
+
+
+def _prepend_examples(
+    tasks: Mapping[str, Task], solved: list[Task], write_turns: Callable[[Task], list[Turn]]
+) -> dict[str, Task]:
     by_category: dict[str, list[Task]] = defaultdict(list)
-    for one in usable:
-        by_category[_get_category(one)].append(one)
-    turns = {name: _choose_examples(by_category.get(name) or usable) for name in {*map(_get_category, tasks.values())}}
+    for example in solved:
+        by_category[_get_category(example)].append(example)
+
+    turns = {}
+    for category in {*map(_get_category, tasks.values())}:
+        chosen = _choose_examples(by_category.get(category) or solved)
+        turns[category] = tuple(turn for example in chosen for turn in write_turns(example))
     return {id_: replace(task, few_shot=turns[_get_category(task)]).with_few_shot for id_, task in tasks.items()}
 
 
@@ -131,12 +148,19 @@ def _get_category(task: Task) -> str:
     return str(task.metadata.get("category"))
 
 
-def _choose_examples(solved: list[Task]) -> tuple[Turn, ...]:
+def _choose_examples(solved: list[Task]) -> list[Task]:
     by_length = sorted(solved, key=lambda one: len(one.text) + len(one.reference or ""))
     short = by_length[: max(EXAMPLES, len(solved) // 2)]
-    chosen = random.Random(0).sample(short, min(EXAMPLES, len(short)))
-    rows = [row for one in chosen for row in parse_sft_row(format_prompt_row(name_function(one)), "last")]
-    return tuple(turn for row in rows for turn in (Turn("user", row.prompt or ""), Turn("assistant", row.completion)))
+    return random.Random(0).sample(short, min(EXAMPLES, len(short)))
+
+
+def _write_reference(example: Task) -> list[Turn]:
+    rows = parse_sft_row(format_prompt_row(name_function(example)), "last")
+    return [turn for row in rows for turn in (Turn("user", row.prompt or ""), Turn("assistant", row.completion))]
+
+
+def _write_own_answer(example: Task) -> list[Turn]:
+    return [Turn("user", example.text), Turn("assistant", example.reference or "")]
 
 
 def blank_images(asked: Mapping[str, Question]) -> dict[str, Question]:

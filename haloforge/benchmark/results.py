@@ -59,7 +59,7 @@ def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequen
     from rich.text import Text
 
     rows = list(rows)
-    shares = ["greedy", *(key for key in ("lenient", "exact") if any(key in found for _, found in rows))]
+    shares = ["greedy", *(key for key in ("lenient", "exact", "human_fix") if any(key in found for _, found in rows))]
     costs = {title: key for title, key in COST_COLUMNS.items() if any(get_cost(found, key) for _, found in rows)}
     rates = {"cut off": "cut_off"}
     if any(found.get("compile_rate") is not None for _, found in rows):
@@ -112,6 +112,8 @@ def format_result(result: Result, file: str) -> list[Any]:
         )
     if "lenient" in result:
         notes.append("lenient: the greedy query is right but for order, extra columns or rounding")
+    if "human_fix" in result:
+        notes.append("human_fix: the greedy answer is the fix that a person made, token for token")
     if left_out := result.get("left_out"):
         notes.append(f"rows that could not be read or verified, and are in no figure: {len(left_out)} (see left_out)")
     if counted < given:

@@ -68,7 +68,9 @@ def run(
     tables: Tables = None,
     no_values: NoValues = False,
     limit: Limit = None,
-    few_shot: Annotated[str | None, typer.Option(help="tasks with references; two stand before each task")] = None,
+    few_shot: Annotated[
+        str | None, typer.Option(help="tasks with references, or a run's folder; two examples stand before each task")
+    ] = None,
     verifier: Verifier = None,
     samples: Annotated[
         int | None, typer.Option(min=0, help="samples per task, beside one greedy answer (20; with --url 0)")
@@ -101,9 +103,10 @@ def run(
         if not task_file:
             raise BadInput("name the tasks with --prompts")
         settings = settings.with_values({"prompts": task_file})
-        from haloforge.benchmark.forms import add_examples
+        from haloforge.benchmark.forms import add_examples, add_own_answers
+        from haloforge.benchmark.own_answers import is_run_folder
         from haloforge.data.questions import read_questions
-        from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks, read_tasks_for
+        from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
 
         bad = make_bad_rows(settings)
         shown = choose_database(database, tables, no_values)
@@ -116,7 +119,10 @@ def run(
 
         every_task = read(task_file, "prompts") if shown else read_tasks_for(settings, task_file, bad=bad)
         tasks = dict(islice(every_task.items(), limit))
-        if few_shot:
+        examples = find_task_file(few_shot, "few-shot examples") if few_shot else None
+        if examples and is_run_folder(examples):
+            tasks = add_own_answers(tasks, examples)
+        elif few_shot:
             tasks = add_examples(tasks, read(few_shot, "few-shot examples", untested=True).values())
         name, command = Path(task_file).stem, list_typed(context)
         measure_and_print(settings, name, tasks, model, samples, k, output, answers, fresh, quiet, server, bad, command)

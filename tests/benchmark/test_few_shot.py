@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
-import pytest
+import json
 
-from haloforge.benchmark.forms import add_examples
+import pytest
+from typer.testing import CliRunner
+
+from haloforge.benchmark.forms import add_examples, add_own_answers
+from haloforge.benchmark.own_answers import read_own_answers
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
+from tests.support import fake_references
+from tests.support.cli import app
+from tests.support.fake_runs import TRAINED, Following, make_run, play
+from tests.support.repairs import make_row
 
 
 def task(name, category, reference=None):
@@ -22,3 +30,78 @@ def test_a_task_gets_two_short_examples_of_its_own_category_and_never_itself():
     assert (asked["a2"].before, asked["a2"].text, len(asked["c1"].before)) == (asked["a1"].before, "Task a2.", 4)
     with pytest.raises(BadInput, match="--few-shot needs tasks with"):
         add_examples(measured, measured.values())
+
+
+def finish_run(path, **raft):
+    """Play a run whose samples pass or fail by their seed, and return its folder."""
+
+    def answer(request, served):
+        return f"{'good' if request.seed % 2 else 'bad'} for {request.prompt.id}"
+
+    play(make_run(path, Following(answer), num_cycles=1, **raft))
+    return path
+
+
+def test_a_run_gives_its_passing_answers_and_none_to_a_measured_task(tmp_path):
+    # Advantages also keep the samples that failed.
+    run = finish_run(tmp_path / "run", sample_weight="relative")
+    assert "bad for" in (run / "cycle_1_kept.jsonl").read_text()
+    examples = read_own_answers(run, [])
+    assert len(examples) > 3
+    assert all(example.reference.startswith(f"good for {example.id}") for example in examples)
+
+    first, second, *others = examples
+    measured = {example.id: TRAINED[example.id] for example in others}
+    asked = add_own_answers(measured, run)[others[0].id]
+    assert {turn.text for turn in asked.before[::2]} == {first.text, second.text}
+    assert {turn.text for turn in asked.before[1::2]} == {first.reference, second.reference}
+
+    with pytest.raises(BadInput, match="solved only tasks that are measured"):
+        add_own_answers(TRAINED, run)
+
+
+def test_a_measured_task_is_known_by_its_text_or_by_its_id_and_the_start_of_its_text(tmp_path):
+    run = finish_run(tmp_path / "run")
+    first, second, third, *others = read_own_answers(run, [])
+    measured = [Task("renamed", first.text), Task(second.id, second.text[:-1]), Task(third.id, "Another task.")]
+    assert read_own_answers(run, measured) == [third, *others]
+
+
+def test_references_that_a_run_trained_on_are_not_its_own_answers(tmp_path):
+    play(fake_references.make(tmp_path / "run", [0.1, 0.5, 0.5, 0.5, 0.5]))
+    assert "good reference" in (tmp_path / "run" / "cycle_1_kept.jsonl").read_text()
+    assert {example.reference for example in read_own_answers(tmp_path / "run", [])} == {"good 0"}
+
+
+def test_with_a_reward_function_only_the_runs_highest_reward_counts_as_a_pass(tmp_path):
+    kept = finish_run(tmp_path / "run") / "cycle_1_kept.jsonl"
+    rows = [json.loads(line) | {"status": "scored", "reward": -2.0} for line in kept.read_text().splitlines()]
+    rows[-1]["reward"] = -1.0
+    kept.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    assert [example.text for example in read_own_answers(tmp_path / "run", [])] == [rows[-1]["prompt"]]
+
+
+def test_a_run_without_a_passing_sample_is_refused(tmp_path):
+    run = finish_run(tmp_path / "run")
+    (run / "cycle_1_kept.jsonl").write_text("")
+    with pytest.raises(BadInput, match="has kept no sample of its own that passed"):
+        read_own_answers(run, [])
+
+
+def test_the_command_shows_a_runs_answers_and_reports_the_human_fixes(tmp_path, home, service):
+    rows = [
+        make_row(f"{name}++", human_fix=f"{name}{fix};", id=name) for name, fix in (("total", "++"), ("count", "--"))
+    ]
+    (tmp_path / "tasks.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    service.answer = lambda request: request["messages"][-1]["content"].split()[-1] + ";"
+
+    files = [f"--tasks={tmp_path / 'tasks.jsonl'}", f"--output={tmp_path / 'result.json'}"]
+    options = [f"--url={service.url}", "--model=m", f"--few-shot={finish_run(tmp_path / 'run')}"]
+    done = CliRunner().invoke(app, ["benchmark", "run", *files, *options], catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+
+    answers = [message["content"] for message in service.asked[-1]["messages"] if message["role"] == "assistant"]
+    assert [answer.split()[0] for answer in answers] == ["good", "good"]
+    result = json.loads((tmp_path / "result.json").read_text())
+    assert (result["greedy"], result["human_fix"]) == (1.0, 0.5)
+    assert "human_fix: the greedy answer is the fix" in done.output

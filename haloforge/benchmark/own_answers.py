@@ -1,0 +1,88 @@
+"""A run's own verified answers as few-shot examples, which show how much of its gain needed no training."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from haloforge.core.errors import BadInput
+from haloforge.core.files import RowFile
+from haloforge.core.records import PASSED, SCORED, Task
+from haloforge.data.overlap import find_leaks
+from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
+from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
+
+
+def is_run_folder(path: Path) -> bool:
+    return (path / STATISTICS_FILE).is_file()
+
+
+def read_own_answers(path: Path, measured: Collection[Task]) -> list[Task]:
+    """Return the training tasks that a run solved, each with its first passing, kept sample as the reference.
+
+    Tasks that are measured, or that say nearly the same as a measured one, are left out.
+
+    Raises:
+        BadInput: no task is left.
+    """
+    categories = {row["id"]: row["kind"] or None for row in RowFile(path / EXCERPTS_FILE).read()}
+    solved: dict[str, Task] = {}
+    for id_, prompt, completion in _read_passing_samples(RunFolder.read(path)):
+        metadata = {"category": categories.get(id_)}
+        solved.setdefault(id_, Task(id_, prompt, reference=completion.strip(), metadata=metadata))
+    if not solved:
+        raise BadInput(f"--few-shot: the run {path} has kept no sample of its own that passed")
+
+    # Samples are written as they arrive, so only their ids give the same order in every run.
+    examples = [solved[id_] for id_ in sorted(solved)]
+    usable = _drop_measured(examples, measured)
+    if not usable:
+        raise BadInput(f"--few-shot: the run {path} solved only tasks that are measured here; measure with others")
+    return usable
+
+
+def _read_passing_samples(run: RunFolder) -> Iterator[tuple[str, str, str]]:
+    """Yield the task's id, the prompt and the completion of each sample that passed and was trained on."""
+    # The samples of the other cycles are the tasks' reference solutions.
+    cycles = [entry["cycle"] for entry in run.statistics["cycles"] if "references" not in entry]
+    passing = _find_passing(row for cycle in cycles for row in run.rows(cycle, "kept").read())
+
+    for cycle in cycles:
+        # A prefilled answer begins with a part of the reference, so it is not the model's own.
+        prefilled = {id_ for update in run.read_updates([cycle]) for id_ in update.get("openings") or ()}
+
+        for row in run.rows(cycle, "samples").read():
+            has_images = bool(row.get("seen"))
+            if row["id"] in passing and row["prompt_id"] not in prefilled and not has_images:
+                yield row["prompt_id"], row["prompt"], row["completion"]
+
+
+def _find_passing(kept_rows: Iterable[Mapping[str, Any]]) -> set[str]:
+    """Return the ids of the samples that passed. Advantages and the unverified control also keep others.
+
+    A reward function passes nothing, so its highest reward in the run stands in for a pass.
+    """
+    passed = set()
+    rewards = {}
+    for row in kept_rows:
+        if row["status"] == PASSED:
+            passed.add(row["id"])
+        elif row["status"] == SCORED:
+            rewards[row["id"]] = row["reward"]
+
+    highest = max(rewards.values(), default=None)
+    return passed | {id_ for id_, reward in rewards.items() if reward == highest}
+
+
+def _drop_measured(examples: list[Task], measured: Collection[Task]) -> list[Task]:
+    named_texts = [(task.id, task.text) for task in measured]
+    leaks = find_leaks([example.text for example in examples], named_texts, one_author=True)
+    leaked = {examples[leak.text_index].id for leak in leaks}
+
+    # A run may have added the language or a signature to a prompt, but it keeps the task's id.
+    measured_texts = dict(named_texts)
+    for example in examples:
+        if example.id in measured_texts and measured_texts[example.id].strip() in example.text:
+            leaked.add(example.id)
+    return [example for example in examples if example.id not in leaked]

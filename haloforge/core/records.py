@@ -304,7 +304,12 @@ class Task:
     def __post_init__(self) -> None:
         _mend(self, "text", "tests")
         if not self.tests_kind:
-            kind = "answers" if self.solution else "stdio" if self.cases else "compile_only"
+            if self.solution:
+                kind = "answers"
+            elif self.cases:
+                kind = "stdio"
+            else:
+                kind = "compile_only"
             object.__setattr__(self, "tests_kind", kind)
 
     @property
@@ -324,11 +329,16 @@ class Task:
         """How the task is put to a model. The answer to a project's task is one code block, and nothing else."""
         if not self.place:
             return Form()
-        prefill = self.place.prefill or f"```{self.language}\n"
-        fills_gap, (first, last) = self.metadata.get("category") == GAP_KIND, self.place.lines
-        limit, by_lines = None, LINE_TOKENS * (last - first + 2)
+
+        first, last = self.place.lines
+        by_lines = LINE_TOKENS * (last - first + 2)
+        limit = None
         if self.place.lines != self.place.body and self.place.prefill.endswith("\n"):
-            limit = max(by_lines, LINE_TOKENS + len((self.reference or "").encode()) // 2)
+            by_reference = LINE_TOKENS + len((self.reference or "").encode()) // 2
+            limit = max(by_lines, by_reference)
+
+        prefill = self.place.prefill or f"```{self.language}\n"
+        fills_gap = self.metadata.get("category") == GAP_KIND
         form = Form(prefill=prefill, stop=("\n```\n",), fills_gap=fills_gap, max_tokens=limit)
         form = form.convert(self.asked_as, self.text, (*self.before, *self.few_shot))
         if form.gap and form.gap.is_body:
@@ -340,11 +350,14 @@ class Task:
         """The task with its few-shot context made part of the conversation."""
         if not self.few_shot:
             return self
+
+        turns = self.few_shot
+        text = self.text
+        if turns[-1].role == "user":  # it opens the task's own question
+            text = f"{turns[-1].text}\n\n{text}"
+            turns = turns[:-1]
+
         system = tuple(turn for turn in self.before[:1] if turn.role == "system")
-        turns, text = self.few_shot, self.text
-        if turns[-1].role == "user":
-            *first, last = turns
-            turns, text = tuple(first), f"{last.text}\n\n{text}"
         return replace(self, text=text, before=(*system, *turns, *self.before[len(system) :]), few_shot=())
 
     @property
@@ -406,10 +419,13 @@ class Form:
         """Return a task's `quoted` form as the named one. Fill-in-the-middle has no place for examples `before` it."""
         infills = name == "infill" and all(turn.role == "system" for turn in before)
         gap = None
-        if name in ("infill", "chat"):
-            gap = find_gap(text) if self.fills_gap else find_body(text, self.prefill) if infills else None
+        if self.fills_gap and name in ("infill", "chat"):
+            gap = find_gap(text)
+        elif infills:
+            gap = find_body(text, self.prefill)
         if gap is None:
             return self
+
         ends = ("def ", "async def ", "class ", "@") if gap.language == "python" else ("}",)
         stop = tuple(f"\n{gap.margin}{end}" for end in ends if gap.is_body)
         return Form(stop=("\n```", *stop), max_tokens=self.max_tokens, gap=gap, infills=infills)

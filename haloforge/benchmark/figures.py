@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from statistics import fmean
@@ -52,36 +53,51 @@ class TaskOutcome:
 
 def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, TaskOutcome]:
     """Return each task's outcome. The greedy answer is the one at temperature 0."""
-    made = {}
-    decided = [j for j in judged if j.result.status not in UNDECIDED]
-    # A user's class that only says pass or fail tells nothing about compiling.
-    knows_builds = any(j.result.level != "custom" or j.result.status in (COMPILED, COMPILE_ERROR) for j in decided)
+    decided = [answer for answer in judged if answer.result.status not in UNDECIDED]
+    knows_builds = any(map(_tells_of_build, decided))
+    return {
+        id_: _collect_outcome(tasks[id_], answers, knows_builds) for id_, answers in group_by_prompt(decided).items()
+    }
 
-    for id_, all_of_it in group_by_prompt(decided).items():
-        task = tasks[id_]
-        score = get_score if task.is_scored else is_solved
-        greedy = next((j for j in all_of_it if j.sample.temperature == 0), None)
-        sampled = [j for j in all_of_it if j is not greedy]
-        is_program = knows_builds and task.tests_kind not in ("answers", "sql")
-        made[id_] = TaskOutcome(
-            samples=len(sampled),
-            passed=sum(is_solved(j, task) for j in sampled),
-            cut_off=sum(j.sample.is_cut_off for j in sampled),
-            greedy=None if greedy is None else score(greedy, task),
-            greedy_cut_off=greedy is not None and greedy.sample.is_cut_off,
-            repetitive=sum(j.sample.finish_reason == "repetition" for j in all_of_it),
-            category=str(task.metadata.get("category") or task.metadata.get("difficulty") or ""),
-            language=task.language or "",
-            family=task.family if task.place else "",
-            greedy_exact=bool(greedy.result.metadata.get("exact")) if greedy and task.place else None,
-            greedy_lenient=is_solved_leniently(greedy) if greedy and task.database else None,
-            rewards=[get_score(j, task) for j in sampled] if task.is_scored else None,
-            tests=compute_content_digest(replace(task, text="", before=(), few_shot=())),
-            compiled=sum(j.result.status in BUILT for j in sampled) if is_program else None,
-            greedy_compiled=greedy.result.status in BUILT if greedy and is_program else None,
-            greedy_human_fix=greedy.result.metadata.get("human_fix") if greedy and task.repair else None,
-        )
-    return made
+
+def _tells_of_build(answer: VerifiedSample) -> bool:
+    """Whether the verdict says if the answer compiles. A user's class that only says pass or fail does not."""
+    return answer.result.level != "custom" or answer.result.status in (COMPILED, COMPILE_ERROR)
+
+
+def _collect_outcome(task: Task, answers: Sequence[VerifiedSample], knows_builds: bool) -> TaskOutcome:
+    greedy = next((answer for answer in answers if answer.sample.temperature == 0), None)
+    sampled = [answer for answer in answers if answer is not greedy]
+    is_program = knows_builds and task.tests_kind not in ("answers", "sql")
+    # Results can be compared if their tests are the same, however the task was asked.
+    without_prompt = replace(task, text="", before=(), few_shot=())
+
+    outcome = TaskOutcome(
+        samples=len(sampled),
+        passed=sum(is_solved(answer, task) for answer in sampled),
+        cut_off=sum(answer.sample.is_cut_off for answer in sampled),
+        greedy=None,
+        greedy_cut_off=False,
+        repetitive=sum(answer.sample.finish_reason == "repetition" for answer in answers),
+        category=str(task.metadata.get("category") or task.metadata.get("difficulty") or ""),
+        language=task.language or "",
+        family=task.family if task.place else "",
+        rewards=[get_score(answer, task) for answer in sampled] if task.is_scored else None,
+        tests=compute_content_digest(without_prompt),
+        compiled=sum(answer.result.status in BUILT for answer in sampled) if is_program else None,
+    )
+    if greedy is None:
+        return outcome
+
+    return replace(
+        outcome,
+        greedy=get_score(greedy, task) if task.is_scored else is_solved(greedy, task),
+        greedy_cut_off=greedy.sample.is_cut_off,
+        greedy_exact=bool(greedy.result.metadata.get("exact")) if task.place else None,
+        greedy_lenient=is_solved_leniently(greedy) if task.database else None,
+        greedy_compiled=greedy.result.status in BUILT if is_program else None,
+        greedy_human_fix=greedy.result.metadata.get("human_fix") if task.repair else None,
+    )
 
 
 def estimate_pass_at(samples: int, passed: int, k: int) -> float:
@@ -93,7 +109,9 @@ def choose_ks(asked: Sequence[int] | None, samples: int) -> tuple[int, ...]:
     """The k to report. Raises BadInput if one is asked for that the samples do not suffice for."""
     if asked is None:
         return tuple(k for k in DEFAULT_KS if k <= samples)
-    if too_large := [k for k in asked if not 1 <= k <= samples]:
+
+    too_large = [k for k in asked if not 1 <= k <= samples]
+    if too_large:
         raise BadInput(
             f"--k {too_large[0]} cannot be measured with {samples} samples per task: use --samples {max(asked)}, or a "
             "smaller k"
@@ -103,71 +121,114 @@ def choose_ks(asked: Sequence[int] | None, samples: int) -> tuple[int, ...]:
 
 def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str, Any]:
     """The figures of some tasks; `…_ci` is half of a 95% interval over the tasks. A figure without samples is None."""
-    found = list(found)
-    sampled, passed = sum(o.samples for o in found), sum(o.passed for o in found)
-    result: dict[str, Any] = {
-        "tasks": len(found),
+    outcomes = list(found)
+    sampled = sum(outcome.samples for outcome in outcomes)
+    passed = sum(outcome.passed for outcome in outcomes)
+    figures: dict[str, Any] = {
+        "tasks": len(outcomes),
         "total": sampled,
         "passed": passed,
         "pass_rate": ratio(passed, sampled),
-        "compile_rate": _compute_compile_rate(found),
+        "compile_rate": _compute_compile_rate(outcomes),
         "pass_at_k": {},
         "pass_at_k_ci": {},
-        "cut_off": ratio(sum(o.cut_off if sampled else o.greedy_cut_off for o in found), sampled or len(found)),
+        "cut_off": _compute_cut_off_rate(outcomes),
     }
-    if any(outcome.rewards is not None for outcome in found):
-        means = [fmean(outcome.rewards) if outcome.rewards else None for outcome in found]
-        result["mean_reward"], result["mean_reward_ci"] = _average(means, found)
-        result["pass_rate"] = None
-        ks = ()  # nothing passes
 
-    for k in ks:
-        chances = [estimate_pass_at(o.samples, o.passed, k) if o.samples >= k else None for o in found]
-        result["pass_at_k"][str(k)], result["pass_at_k_ci"][str(k)] = _average(chances, found)
-    result["greedy"], result["greedy_ci"] = _average([o.greedy for o in found], found)
-    if any(o.greedy_lenient is not None for o in found):
-        result["lenient"], result["lenient_ci"] = _average([o.greedy_lenient or o.greedy for o in found], found)
-    if any(o.greedy_human_fix is not None for o in found):
-        result["human_fix"], result["human_fix_ci"] = _average([o.greedy_human_fix for o in found], found)
-    if families := {o.family for o in found} - {""}:
-        result["functions"] = len(families)
-        result["exact"], result["exact_ci"] = _average([o.greedy_exact for o in found], found)
-    return result
+    def add_mean(name: str, values: Sequence[float | None]) -> None:
+        figures[name], figures[f"{name}_ci"] = _average(values, outcomes)
+
+    # A reward function gives numbers, so nothing passes or fails.
+    is_scored = any(outcome.rewards is not None for outcome in outcomes)
+    if is_scored:
+        add_mean("mean_reward", [fmean(outcome.rewards) if outcome.rewards else None for outcome in outcomes])
+        figures["pass_rate"] = None
+    else:
+        for k in ks:
+            mean, half_interval = _average_pass_at(k, outcomes)
+            figures["pass_at_k"][str(k)] = mean
+            figures["pass_at_k_ci"][str(k)] = half_interval
+    add_mean("greedy", [outcome.greedy for outcome in outcomes])
+
+    # The other figures exist for one kind of task each: queries, repairs of a line, and tasks from a project.
+    if any(outcome.greedy_lenient is not None for outcome in outcomes):
+        add_mean("lenient", [outcome.greedy_lenient or outcome.greedy for outcome in outcomes])
+    if any(outcome.greedy_human_fix is not None for outcome in outcomes):
+        add_mean("human_fix", [outcome.greedy_human_fix for outcome in outcomes])
+    families = {outcome.family for outcome in outcomes if outcome.family}
+    if families:
+        figures["functions"] = len(families)
+        add_mean("exact", [outcome.greedy_exact for outcome in outcomes])
+    return figures
 
 
-def _compute_compile_rate(found: Sequence[TaskOutcome]) -> float | None:
+def _compute_compile_rate(outcomes: Sequence[TaskOutcome]) -> float | None:
     """Return the share of the sampled programs that compile; without samples, that of the greedy ones."""
-    programs = [outcome for outcome in found if outcome.compiled is not None]
-    if samples := sum(outcome.samples for outcome in programs):
+    programs = [outcome for outcome in outcomes if outcome.compiled is not None]
+    samples = sum(outcome.samples for outcome in programs)
+    if samples:
         return ratio(sum(outcome.compiled or 0 for outcome in programs), samples)
     return ratio(sum(bool(outcome.greedy_compiled) for outcome in programs), len(programs))
 
 
-def _average(values: Sequence[float | None], found: Sequence[TaskOutcome]) -> tuple[float | None, float | None]:
+def _compute_cut_off_rate(outcomes: Sequence[TaskOutcome]) -> float | None:
+    """Return the share of the samples that were cut off; without samples, that of the greedy answers."""
+    samples = sum(outcome.samples for outcome in outcomes)
+    if samples:
+        return ratio(sum(outcome.cut_off for outcome in outcomes), samples)
+    return ratio(sum(outcome.greedy_cut_off for outcome in outcomes), len(outcomes))
+
+
+def _average_pass_at(k: int, outcomes: Sequence[TaskOutcome]) -> tuple[float | None, float | None]:
+    """Return pass@k over the tasks that have at least k samples, and half of its interval."""
+    chances = [
+        estimate_pass_at(outcome.samples, outcome.passed, k) if outcome.samples >= k else None for outcome in outcomes
+    ]
+    return _average(chances, outcomes)
+
+
+def _average(values: Sequence[float | None], outcomes: Sequence[TaskOutcome]) -> tuple[float | None, float | None]:
     """Return the mean over the tasks that have a value, and half of its interval."""
-    families = [outcome.family or str(number) for number, outcome in enumerate(found)]
-    known = [(float(value), family) for value, family in zip(values, families, strict=True) if value is not None]
-    return compute_mean_with_interval(*zip(*known, strict=True)) if known else (None, None)
+    known = []
+    families = []
+    for number, (value, outcome) in enumerate(zip(values, outcomes, strict=True)):
+        if value is not None:
+            known.append(float(value))
+            families.append(outcome.family or str(number))  # a task without a family is an observation of its own
+
+    if not known:
+        return None, None
+    return compute_mean_with_interval(known, families)
 
 
 def summarise_outcomes(
     found: Mapping[str, TaskOutcome], trained_on: Iterable[str], ks: Sequence[int]
 ) -> dict[str, Any]:
     """All figures of a benchmark as JSON values; tasks that the model was trained on are apart from the others."""
-    known = {id_ for id_ in trained_on if id_ in found}
-    fresh = {id_: outcome for id_, outcome in found.items() if id_ not in known}
-    result = compute_figures(fresh.values(), ks)
-    if known:
-        result["trained_on"] = compute_figures([found[id_] for id_ in known], ks)
-    for name in ("category", "language"):
-        groups = sorted({str(getattr(outcome, name)) for outcome in fresh.values()} - {""})
-        result[f"by_{name}"] = {
-            group: compute_figures([o for o in fresh.values() if getattr(o, name) == group], ks) for group in groups
-        }
-    result["problems"] = {
-        id_: {**asdict(outcome), **({"trained_on": True} if id_ in known else {})} for id_, outcome in found.items()
-    }
+    trained_ids = {id_ for id_ in trained_on if id_ in found}
+    unseen = [outcome for id_, outcome in found.items() if id_ not in trained_ids]
+
+    result = compute_figures(unseen, ks)
+    if trained_ids:
+        result["trained_on"] = compute_figures([found[id_] for id_ in trained_ids], ks)
+    result["by_category"] = _compute_figures_by("category", unseen, ks)
+    result["by_language"] = _compute_figures_by("language", unseen, ks)
+
+    problems = {id_: asdict(outcome) for id_, outcome in found.items()}
+    for id_ in trained_ids:
+        problems[id_]["trained_on"] = True
+    result["problems"] = problems
     return result
+
+
+def _compute_figures_by(field: str, outcomes: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str, Any]:
+    """Return the figures for each value of a field of the outcomes. Tasks where it is empty are in no group."""
+    groups = defaultdict(list)
+    for outcome in outcomes:
+        name = str(getattr(outcome, field))
+        if name:
+            groups[name].append(outcome)
+    return {name: compute_figures(groups[name], ks) for name in sorted(groups)}
 
 
 class Cost(NamedTuple):
@@ -182,16 +243,24 @@ def summarise_costs(
     verified: Iterable[VerifiedSample], costs: Mapping[str, Cost], tasks: Mapping[str, Task]
 ) -> dict[str, Any]:
     """The sums over all answers to these tasks that have a verdict, and the same divided by the right answers."""
-    counted = [one for one in verified if one.sample.prompt_id in tasks and one.result.status not in UNDECIDED]
-    solved = sum(is_solved(one, tasks[one.sample.prompt_id]) for one in counted)
-    each = [costs.get(one.sample.id, Cost()) for one in counted]
-    sums = {name: sum(getattr(cost, name) for cost in each) or None for name in Cost._fields}
-    per_solved = {f"{name}_per_solved": total and ratio(total, solved) for name, total in sums.items()}
+    of_tasks = [answer for answer in verified if answer.sample.prompt_id in tasks]
+    counted = [answer for answer in of_tasks if answer.result.status not in UNDECIDED]
+    solved = sum(is_solved(answer, tasks[answer.sample.prompt_id]) for answer in counted)
+    answer_costs = [costs.get(answer.sample.id, Cost()) for answer in counted]
+
+    sums = {}
+    per_solved = {}
+    for name in Cost._fields:
+        total = sum(getattr(cost, name) for cost in answer_costs)
+        # A total of 0 means that nobody counted, and not that the answers were free.
+        sums[name] = total or None
+        per_solved[f"{name}_per_solved"] = ratio(total, solved) if total else None
     return {"answers": len(counted), "solved": solved, **sums, **per_solved}
 
 
 def compute_blank_figures(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, Any]:
     """How many of these tasks the greedy answers solve that were given to white images."""
-    outcomes = collect_task_outcomes([one for one in judged if one.sample.prompt_id in tasks], tasks)
-    found = compute_figures(outcomes.values(), ())
-    return {key: found[key] for key in ("tasks", "greedy", "greedy_ci")}
+    of_tasks = [answer for answer in judged if answer.sample.prompt_id in tasks]
+    outcomes = collect_task_outcomes(of_tasks, tasks)
+    figures = compute_figures(outcomes.values(), ks=())
+    return {key: figures[key] for key in ("tasks", "greedy", "greedy_ci")}

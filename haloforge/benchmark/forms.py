@@ -118,8 +118,12 @@ def add_examples(tasks: Mapping[str, Task], solved: Iterable[Task]) -> dict[str,
 
     They are of the shorter half, and the same for a whole category, so that an engine reads them once.
     """
-    measured = {text for task in tasks.values() for text in (task.text, *[task.family] * bool(task.place))}
-    usable = [one for one in solved if one.reference and not one.images and measured.isdisjoint((one.text, one.family))]
+    # An example must give away no measured task, nor a project's function that a measured task is cut from.
+    measured = {task.text for task in tasks.values()}
+    measured |= {task.family for task in tasks.values() if task.place}
+
+    showable = [example for example in solved if example.reference and not example.images]
+    usable = [example for example in showable if measured.isdisjoint((example.text, example.family))]
     if not usable:
         raise BadInput('--few-shot needs tasks with a "reference", and other ones than are measured, or a run')
     return _prepend_examples(tasks, usable, _write_reference)
@@ -149,7 +153,7 @@ def _get_category(task: Task) -> str:
 
 
 def _choose_examples(solved: list[Task]) -> list[Task]:
-    by_length = sorted(solved, key=lambda one: len(one.text) + len(one.reference or ""))
+    by_length = sorted(solved, key=lambda task: len(task.text) + len(task.reference or ""))
     short = by_length[: max(EXAMPLES, len(solved) // 2)]
     return random.Random(0).sample(short, min(EXAMPLES, len(short)))
 

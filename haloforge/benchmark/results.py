@@ -37,12 +37,12 @@ def has_rewards(result: Mapping[str, Any]) -> bool:
 
 
 def count_solved(result: Result, by: str = "greedy") -> int:
-    return sum(bool(one[by]) for one in result["problems"].values())
+    return sum(bool(problem[by]) for problem in result["problems"].values())
 
 
 def get_families(result: Result) -> dict[str, str]:
     """The family of each task. A task without one is its own."""
-    return {id_: one.get("family") or id_ for id_, one in result["problems"].items()}
+    return {id_: problem.get("family") or id_ for id_, problem in result["problems"].items()}
 
 
 def get_cost(result: Mapping[str, Any], key: str) -> float | None:
@@ -51,7 +51,9 @@ def get_cost(result: Mapping[str, Any], key: str) -> float | None:
 
 
 def format_cost(value: float | None) -> str:
-    return "–" if value is None else f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+    if value is None:
+        return "–"
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
 def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequence[str]) -> Table:
@@ -101,8 +103,10 @@ def format_result(result: Result, file: str) -> list[Any]:
         rows = [("tasks not trained on", result), ("tasks it was trained on", known)]
     groups = result["by_language"] if len(result["by_language"]) > 1 else {}
     rows += [*groups.items(), *list_kinds(result).items()]
+
     notes = ["± is half of a 95% interval over the tasks; cut off: samples that ended at generation.max_new_tokens"]
-    if repetitive := sum(one.get("repetitive", 0) for one in result["problems"].values()):
+    repetitive = sum(problem.get("repetitive", 0) for problem in result["problems"].values())
+    if repetitive:
         notes[0] += f", or for repeating themselves ({repetitive} of all answers; generation.stop_repetition)"
     if result.get("compile_rate") is not None:
         notes.append("compiles: the compile rate, which counts wrong programs too")
@@ -114,6 +118,8 @@ def format_result(result: Result, file: str) -> list[Any]:
         notes.append("lenient: the greedy query is right but for order, extra columns or rounding")
     if "human_fix" in result:
         notes.append("human_fix: the greedy answer is the fix that a person made, token for token")
+
+    # What the figures leave out.
     if left_out := result.get("left_out"):
         notes.append(f"rows that could not be read or verified, and are in no figure: {len(left_out)} (see left_out)")
     if counted < given:
@@ -125,8 +131,10 @@ def format_result(result: Result, file: str) -> list[Any]:
         notes.append("the model was trained on all of these tasks, so pass_rate is null: measure with others")
     if result.get("without_verdict"):
         why = f", mostly because: {result['without_verdict_reason']}" if result.get("without_verdict_reason") else ""
-        why += "; leave --verifier out, or name the language in the prompts" * ("; it knows " in why)
+        if "; it knows " in why:
+            why += "; leave --verifier out, or name the language in the prompts"
         notes.append(f"{result['without_verdict']} answers have no verdict and are in no figure{why}")
+
     notes += list_server_notes(result)
     if (blank := result.get("white_pictures")) and blank["greedy"] is not None:
         notes.append(f"greedy with white images, so guessed: {format_share(blank['greedy'], blank['greedy_ci'])}")
@@ -150,12 +158,15 @@ def list_server_notes(result: Result) -> list[str]:
             f"the server gave no answer to {reasons.total()} requests, which are in no figure; the same command asks "
             f"again. Mostly: {reasons.most_common(1)[0][0]}"
         )
+
     settings = result.get("settings") or {}
-    asked, answered_by = result.get("model_path", ""), settings.get("answered_by") or []
+    asked = result.get("model_path", "")
+    answered_by = settings.get("answered_by") or []
     if len(answered_by) > 1 or not all(is_same_model(asked, name) for name in answered_by):
         notes.append(f"the answers for {asked} came from {' and '.join(answered_by)}")
     elif listed := settings.get("listed_models"):
         notes.append(f"the server does not list {asked}, so the answers may be those of {' or '.join(listed)}")
+
     notes += [f"{count} answers count as wrong because {why}" for why, count in settings.get("unfinished", {}).items()]
     if count := settings.get("cut_off_thinking"):
         notes.append(f"{count} answers were cut off while the model was thinking")
@@ -163,11 +174,16 @@ def list_server_notes(result: Result) -> list[str]:
         is_early = tokens < 0.9 * settings["max_new_tokens"]
         remedy = "raise the server's context or limit" if is_early else "raise generation.max_new_tokens"
         notes.append(f"replies were cut off from {tokens} tokens on; to allow more, {remedy} and use --fresh")
+
     if count := settings.get("thought"):
-        is_ignored = False in (settings.get("chat_template_kwargs") or {}).values()
-        ignored = " in spite of chat_template_kwargs; try --request reasoning_effort=none" * is_ignored
-        notes.append(f"the model thought before {count} answers{ignored}")
+        note = f"the model thought before {count} answers"
+        was_turned_off = False in (settings.get("chat_template_kwargs") or {}).values()
+        if was_turned_off:
+            note += " in spite of chat_template_kwargs; try --request reasoning_effort=none"
+        notes.append(note)
     if names := settings.get("not_taken"):
-        greedy = "; so the greedy answers are samples" * ("temperature" in names)
-        notes.append(f"the server takes no {' and no '.join(names)}, and used its default{greedy}")
+        note = f"the server takes no {' and no '.join(names)}, and used its default"
+        if "temperature" in names:
+            note += "; so the greedy answers are samples"
+        notes.append(note)
     return notes

@@ -92,7 +92,9 @@ def run(
     """Measure a model on your own tasks."""
     with exit_on_error(debug, quiet):
         server = choose_server(url, model, answers, at_once, form, request)
-        samples = (0 if server else 20) if samples is None else samples
+        if samples is None:
+            samples = 0 if server else 20
+
         typed = {
             "verifier.type": verifier,
             "generation.temperature": temperature,
@@ -124,7 +126,9 @@ def run(
             tasks = add_own_answers(tasks, examples)
         elif few_shot:
             tasks = add_examples(tasks, read(few_shot, "few-shot examples", untested=True).values())
-        name, command = Path(task_file).stem, list_typed(context)
+
+        name = Path(task_file).stem
+        command = list_typed(context)
         measure_and_print(settings, name, tasks, model, samples, k, output, answers, fresh, quiet, server, bad, command)
 
 
@@ -160,7 +164,9 @@ def evaluate(
         from haloforge.jobs.preparation.tasks import make_bad_rows
 
         server = choose_server(url, model, answers, at_once, form, request)
-        samples = (0 if server else 1) if samples is None else samples
+        if samples is None:
+            samples = 0 if server else 1
+
         name, _, part = benchmark.lower().replace("multipl-e", "multipl_e").replace("+", "_plus").partition("-")
         data = find_set(name)
         split = split or part or (data.for_evaluation[0] if data.for_evaluation else None)
@@ -186,9 +192,12 @@ def compare(
         if len(results) < 2:
             raise BadInput("name two results or more")
         stems = {Path(name).stem for name in results}
-        files = {
-            Path(one).stem if len(stems) == len({*results}) else one: paths.find_input(one, "result") for one in results
-        }
+        stems_differ = len(stems) == len(set(results))
+        files = {}
+        for typed in results:
+            name = Path(typed).stem if stems_differ else typed
+            files[name] = paths.find_input(typed, "result")
+
         if output and not output.lower().endswith((".html", ".htm")):
             raise BadInput(f"--output {output} is for an HTML page; expected a name that ends in .html")
         print_ranking(files, paths.resolve_output(output) if output else None)
@@ -245,7 +254,8 @@ def full(
             )
             write_summary(top, summary)
             difference = summary[name]["difference"]
-            show(name, *([difference] if isinstance(difference, str) else difference))
+            lines = [difference] if isinstance(difference, str) else difference
+            show(name, *lines)
         show(f"summary: {paths.format_path(top / SUMMARY_FILE)}")
 
 
@@ -264,9 +274,16 @@ def list_typed(context: typer.Context) -> tuple[str, ...]:
     words = [str(context.info_name)]
     not_deciding = ("model", "url", "form", "output", "fresh", "quiet", "debug")
     for name, value in context.params.items():
-        if name not in not_deciding and value is not None and value is not False:
-            for one in value if isinstance(value, list | tuple) else [value]:
-                words += [f"--{name.strip('_').replace('_', '-')}", *[str(one)] * (one is not True)]
+        if name in not_deciding or value is None or value is False:
+            continue
+        flag = f"--{name.strip('_').replace('_', '-')}"
+        if value is True:
+            words.append(flag)
+        elif isinstance(value, list | tuple):
+            for repeated in value:
+                words += [flag, str(repeated)]
+        else:
+            words += [flag, str(value)]
     return tuple(words)
 
 
@@ -280,13 +297,17 @@ def choose_server(
 ) -> Server | None:
     """Return the server that the flags name, if any. Raises BadInput."""
     if url is None:
-        if flag := "--at-once" if at_once else "--form" if form else "--request" if request else "":
-            raise BadInput(f"{flag} is for a server: name one with --url, or leave it out")
+        for flag, value in (("--at-once", at_once), ("--form", form), ("--request", request)):
+            if value:
+                raise BadInput(f"{flag} is for a server: name one with --url, or leave it out")
         return None
-    if answers or not model:
-        raise BadInput(
-            "--url needs --model with the server's name for the model" + ", and no --answers" * bool(answers)
-        )
+
+    needs_model = "--url needs --model with the server's name for the model"
+    if answers:
+        raise BadInput(f"{needs_model}, and no --answers")
+    if not model:
+        raise BadInput(needs_model)
+
     from haloforge.benchmark.served import Server
 
     fields: dict[str, Any] = {}
@@ -320,8 +341,12 @@ def measure_and_print(
     bad = bad or make_bad_rows(config)
     ks = parse_ks(k)
     models = [*dict.fromkeys(models or filter(None, [config.start_point]))]
-    if bool(answers) == bool(models):
-        raise BadInput("name a model with --model, or answers with --answers" + "; not both" * bool(models))
+    name_either = "name a model with --model, or answers with --answers"
+    if answers and models:
+        raise BadInput(f"{name_either}; not both")
+    if not answers and not models:
+        raise BadInput(name_either)
+
     file = paths.resolve_output(output or f"results/{Path(answers or models[0]).name}-{name}.json")
     if not answers:
         benchmark = Benchmark(config, name, tasks, file, samples, choose_ks(ks, samples), command=command)
@@ -334,7 +359,8 @@ def measure_and_print(
         if answers == "reference":
             given = collect_references(benchmark.tasks)
         else:
-            path, unusable = paths.find_input(answers, "answers"), list[UnusableRow]()
+            path = paths.find_input(answers, "answers")
+            unusable: list[UnusableRow] = []
             given = read_answers(path, benchmark.tasks.values(), unusable.append, config.verifier.untested)
             bad.settle({f"{path}, {row.place}": row.reason for row in unusable})
         result = judge_answers(benchmark, given, answers, quiet)
@@ -352,8 +378,9 @@ def measure_and_rank(
 
     if folder.suffix == ".json" or folder.is_file():
         raise BadInput(f"--output is the file {folder.name}; for several models name a folder")
-    for model in () if server else models:
-        find_start_point(model)
+    if not server:  # a mistyped name should not wait until the models before it are measured
+        for model in models:
+            find_start_point(model)
 
     are_distinct = len({Path(model).name for model in models}) == len(models)
     names = {model: Path(model).name if are_distinct else model.strip("./").replace("/", "--") for model in models}
@@ -362,7 +389,8 @@ def measure_and_rank(
         require_own_result(file, fresh)
     require_own_page(folder / COMPARISON_PAGE)
 
-    files, failures = {}, []
+    files = {}
+    failures = []
     for model, file in results.items():
         try:
             measure_model(replace(benchmark, output=file), model, fresh, quiet, server)

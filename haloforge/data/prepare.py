@@ -119,7 +119,10 @@ class FurtherTests:
 
     def __init__(self, rows: DataSet, split: str, input: str | None, wanted: bool) -> None:
         self.missing = 0
-        self._rows, self._split, self._input, self._wanted = rows, split, input, wanted
+        self._rows = rows
+        self._split = split
+        self._input = input
+        self._wanted = wanted
         self._open = ""
         self._found: dict[str, list[Row]] = {}
 
@@ -235,7 +238,8 @@ def _find_split(rows: DataSet, row: Row, file: Path) -> str | None:
 
 def _make_prompt_row(row: Row, data: DataSet, about: Row, system_prompt: str | None, folder: Path, output: Path) -> Row:
     if data.has_images:
-        row, folder = rebase_paths(row, folder, output), output.parent
+        row = rebase_paths(row, folder, output)
+        folder = output.parent
     made = format_prompt_row(_make_task(row, data, about, system_prompt, folder))
     for image in made.get("images", ()):
         image["path"] = os.path.relpath(image["path"], output.parent)
@@ -247,8 +251,10 @@ def _read_rows(rows: DataSet, split: str, input: str | None) -> Iterator[tuple[s
         for row in rows.read_split(split, paths.find_input(input, "input") if input else None):
             yield str(row["id"]), Path(split), row
         return
+
     source = rows.source(split)
-    for file in _list_local_files(paths.find_input(input, "input"), source) if input else fetch_files(source):
+    files = _list_local_files(paths.find_input(input, "input"), source) if input else fetch_files(source)
+    for file in files:
         for place, row in read_rows(file, "data set"):
             yield f"{file.name}, {place}", file, row
 

@@ -96,7 +96,8 @@ def _thoughts(language: str, row: Row) -> Row | None:
 
 def _make_codeforces(language: str, folder: str = "") -> DataSet:
     """Return the set for one language. `folder` has the reasoning traces in that language, if there are any."""
-    files, convert = {"train": (f"{folder}/train-*.parquet",)}, partial(_thoughts, language)
+    files = {"train": (f"{folder}/train-*.parquet",)}
+    convert = partial(_thoughts, language)
     traces = DataSet("reasoning traces", "CC-BY-4.0", "open-r1/codeforces-cots@main", files, convert)
     return DataSet(
         f"contest problems with tests; answers in {get_title(language)}",
@@ -117,7 +118,8 @@ def _without_image(row: Row) -> Row | None:
 
 # ---- the sets --------------------------------------------------------------------------------------------
 
-_MULTIPL_E = tuple(sorted({one.file.rpartition(".")[2] for one in LANGUAGES.values() if one.multipl_e} - {"py"}))
+_MULTIPL_E_SUFFIXES = {language.file.rpartition(".")[2] for language in LANGUAGES.values() if language.multipl_e}
+_MULTIPL_E = tuple(sorted(_MULTIPL_E_SUFFIXES - {"py"}))
 """The set names its languages by the suffixes of their files. The first is the default."""
 _LIVE = tuple(f"test{number}.jsonl" for number in ("", 2, 3, 4, 5, 6))
 

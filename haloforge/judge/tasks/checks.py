@@ -191,7 +191,8 @@ def _parse_project(row: Row) -> dict[str, Any]:
     files = row.get("files") or {}
     if not isinstance(files, dict):
         raise BadInput(f"files is {shorten(files)}; expected an object")
-    code_path, cmd = fields.read_text_field(row, "code_path"), fields.read_text_field(row, "cmd")
+    code_path = fields.read_text_field(row, "code_path")
+    cmd = fields.read_text_field(row, "cmd")
     if not code_path or not cmd:
         raise BadInput(f"{'cmd' if code_path else 'code_path'} is missing; a project has files, code_path and cmd")
     for name, text in [*files.items(), (code_path, "")]:

@@ -100,7 +100,8 @@ def read_prompts(
             raise BadInput(f"{path}, {place}: {reason}")
         unread[f"{path}, {place}"] = reason
 
-    for place, row in _exercises(path) if path.is_dir() else read_rows(path, "prompts", note):
+    rows = _exercises(path) if path.is_dir() else read_rows(path, "prompts", note)
+    for place, row in rows:
         if bad and bad.is_enough(unread):
             break
         try:
@@ -108,6 +109,7 @@ def read_prompts(
         except BadInput as e:
             note(place, str(e))
             continue
+
         if not task.is_scored:
             misspelt.add(place, row, task.metadata)
         without.add(place, row, task)
@@ -116,6 +118,7 @@ def read_prompts(
                 f"{path}, {place}: id {task.id!r} is also that of {first_places[task.id]}, "
                 "but the two rows differ; give each prompt its own id"
             )
+
         digest = compute_content_digest(task)
         if digest in digests:
             merged += 1
@@ -123,12 +126,14 @@ def read_prompts(
         digests.add(digest)
         tasks[task.id] = task
         first_places[task.id] = place
+
     if unread and not tasks:
         raise BadInput(": ".join(next(iter(unread.items()))))
     if bad:
         bad.settle(unread)
     if not tasks:
         raise BadInput(f'the prompts file {path} has no prompts; a row is a JSON object with a "prompt"')
+
     if merged:
         _log.warning("%s: %d rows repeat an earlier row and are left out", path, merged)
     shapes.report_sets(path, Counter(task.origin.set_name for task in tasks.values()))
@@ -248,12 +253,16 @@ def _find_told_answer(row: Row) -> str:
         asked = row["prompt"]
         is_closed = isinstance(asked, str) and asked.rstrip().endswith(END_MARKS)  # else it begins the answer
         return "prompt" if is_closed and ends_with_answer(asked) else ""
+
     row = read_question(row)
     if row.get("prompt"):
         return ""
-    for name in (*(CONVERSATION_FIELDS if row.get("text") or not row.get("question") else ("messages",)), "text"):
+
+    conversation_fields = CONVERSATION_FIELDS if row.get("text") or not row.get("question") else ("messages",)
+    for name in (*conversation_fields, "text"):
         if ends_with_answer(parse_structure(row.get(name))):
             return name
+
     answers = [row[name].strip() for name in ("completion", "response", "output") if isinstance(row.get(name), str)]
     return "text" if str(row.get("text") or "").rstrip().endswith(tuple(filter(None, answers))) else ""
 
@@ -322,18 +331,30 @@ def _parse_question_only(row: Row, folder: Path, tests_kind: str) -> Task:
 
 def _parse_plain_row(row: Row, folder: Path) -> Task:
     shape = shapes.find_set_format(row)
-    given, row = row, shapes.translate_row(row, shape)
+    given = row
+    row = shapes.translate_row(row, shape)
     cflags = fields.read_text_field(row, "cflags")
     text, before = _parse_question(row)
+
     images = image_files.parse_images(row, folder)
     solution = image_files.parse_solution(row) if images else None
-    if answer_field := "" if images else final_answers.find_answer_field(row):
+    answer_field = "" if images else final_answers.find_answer_field(row)
+    if answer_field:
         solution = final_answers.parse_solution(row, answer_field, text)
     place = places.parse_place(row, folder)
-    read = (*_OWN_FIELDS, *(image_files.IMAGE_FIELDS if images else ()), *(["place"] if place else ()))
-    read += (answer_field, "metric") if answer_field else ()
     repair = parse_repair(row)
-    read += REPAIR_FIELDS if repair else ()
+
+    # The fields that are not read become the task's metadata.
+    read: tuple[str, ...] = _OWN_FIELDS
+    if images:
+        read += image_files.IMAGE_FIELDS
+    if place:
+        read += ("place",)
+    if answer_field:
+        read += (answer_field, "metric")
+    if repair:
+        read += REPAIR_FIELDS
+
     task = Task(
         id=fields.read_name(row, "id", "task_id") or "",
         text=name_images(text, len(images)),
@@ -358,6 +379,7 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         metadata={key: value for key, value in row.items() if key not in read},
         **({} if solution else checks.parse_checks(row, read)),
     )
+
     if not task.has_checks and (empty := checks.find_empty_field(given)):
         task = replace(task, origin=replace(task.origin, empty_field=empty))
     if not task.checker:  # a checker decides instead, and may have flags of its own
@@ -365,6 +387,7 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         for case in task.cases:
             if reason := compare.explain_unusable(case.expected_stdout, rule):
                 raise BadInput(f"compare is {task.compare!r}, and a test's {reason}")
+
     try:
         shlex.split(cflags or "")
     except ValueError as e:
@@ -391,11 +414,19 @@ def _parse_few_shot(row: Row) -> tuple[Turn, ...]:
 
 def _parse_question(row: Row) -> tuple[str, tuple[Any, ...]]:
     """Return the prompt, and the messages before it."""
-    if not isinstance(row.get("prompt"), list):
-        turns: tuple[Turn, ...] = (Turn("user", fields.read_text_field(row, "prompt", "text") or ""),)
-    elif (turns := parse_turns(row["prompt"], "prompt"))[-1].role != "user":
-        raise BadInput(f"the last message of prompt is of role {turns[-1].role}; expected one of the user's")
-    *before, last = (*turns[:-1], *(unwrap_prompt(turns[-1].text) or turns[-1:]))
+    if isinstance(row.get("prompt"), list):
+        turns = parse_turns(row["prompt"], "prompt")
+        if turns[-1].role != "user":
+            raise BadInput(f"the last message of prompt is of role {turns[-1].role}; expected one of the user's")
+    else:
+        turns = (Turn("user", fields.read_text_field(row, "prompt", "text") or ""),)
+
+    # The user's text may itself be a conversation that a chat template has written.
+    unwrapped = unwrap_prompt(turns[-1].text)
+    if unwrapped:
+        turns = (*turns[:-1], *unwrapped)
+
+    *before, last = turns
     if last.role == "assistant" and before:  # the answer's beginning: a thought is left to the model's own template
         begun = re.sub(r"</?think>", "", last.text).lstrip()
         return before[-1].text + (f"\n\n{begun}" if begun else ""), tuple(before[:-1])

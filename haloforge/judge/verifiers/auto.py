@@ -19,6 +19,9 @@ from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT
 from haloforge.judge.verifiers.trial import assemble_answer
 
+_ALWAYS_SPLIT_KINDS = ("stdio", "compile_only", "answers", "sql", "line_repair")
+"""The kinds of tests that never run in the answer's process."""
+
 
 class _PythonTests(PythonTests):
     name = "auto"  # shown in error messages
@@ -45,71 +48,106 @@ class MultiLanguageVerifier(ProgramVerifier):
         """
         super().__init__(max_workers, **common)
         self.take_packages(python_packages)
-        shared = {name: getattr(self, name) for name in ("max_workers", "mounts", "allow_weak", "turns")}
-        self._powershell = PowerShellVerifier(**shared)
-        self._line_repair = LineRepairVerifier(compile_cpu_s=self.compile_cpu_s, **shared)
-        shared |= {"cpu_s": self.cpu_s, "memory_mb": self.memory_mb}
-        self._math = MathVerifier(**shared)
-        shared |= {"reference_multiple": self.reference_multiple, "reference_floor_s": self.reference_floor_s}
-        self._sql = SqlVerifier(**shared)
-        self._python = _PythonTests(trust=trust, python_packages=python_packages, **shared)
+
+        # The verifiers to which tasks are handed on share this one's sandbox slots and limits.
+        sandboxes = {name: getattr(self, name) for name in ("max_workers", "mounts", "allow_weak", "turns")}
+        limits: dict[str, Any] = {"cpu_s": self.cpu_s, "memory_mb": self.memory_mb}
+        reference_limits: dict[str, Any] = {
+            "reference_multiple": self.reference_multiple,
+            "reference_floor_s": self.reference_floor_s,
+        }
+
+        self._powershell = PowerShellVerifier(**sandboxes)
+        self._line_repair = LineRepairVerifier(compile_cpu_s=self.compile_cpu_s, **sandboxes)
+        self._math = MathVerifier(**sandboxes, **limits)
+        self._sql = SqlVerifier(**sandboxes, **limits, **reference_limits)
+        self._python = _PythonTests(
+            trust=trust, python_packages=python_packages, **sandboxes, **limits, **reference_limits
+        )
 
     def judge(self, answer: Answer) -> VerifyResult:
-        if answer.task.repair:
-            return self._line_repair.judge(answer)
-        if is_sql_task(answer.task):
-            return self._sql.judge(answer)
-        if has_final_answer(answer.task):
-            return self._math.judge(answer)
-        if has_python_tests(answer.task):
-            return self._python.judge(answer)
         task = answer.task
+        if task.repair:
+            return self._line_repair.judge(answer)
+        if is_sql_task(task):
+            return self._sql.judge(answer)
+        if has_final_answer(task):
+            return self._math.judge(answer)
+        if has_python_tests(task):
+            return self._python.judge(answer)
+
         language = extract.parse_language(task.language) if task.names_language else assemble_answer(answer).language
         if language == "powershell":
-            result = self._powershell.judge(answer)
-            is_own_choice = result.status == UNKNOWN and not answer.task.names_language
-            return replace(result, status=NO_CODE, reward=0.0) if is_own_choice else result
+            return self._judge_powershell(answer)
         return super().judge(answer)
+
+    def _judge_powershell(self, answer: Answer) -> VerifyResult:
+        result = self._powershell.judge(answer)
+
+        # An answer must not escape its verdict by choosing a language that cannot be judged here.
+        is_own_choice = not answer.task.names_language
+        if result.status == UNKNOWN and is_own_choice:
+            return replace(result, status=NO_CODE, reward=0.0)
+        return result
 
     def check(self, prompts: Sequence[Task]) -> None:
         self._math.check([task for task in prompts if has_final_answer(task)])
         self._sql.check([task for task in prompts if is_sql_task(task)])
-        prompts = [task for task in prompts if not (has_final_answer(task) or is_sql_task(task) or task.repair)]
-        if python := [task for task in prompts if has_python_tests(task)]:
-            self._python.check(python)
-        super().check([task for task in prompts if not has_python_tests(task)])
-        self._powershell.check([task for task in prompts if languages_of([task]) == ["powershell"]])
+
+        programs = [task for task in prompts if not (has_final_answer(task) or is_sql_task(task) or task.repair)]
+        with_python_tests = [task for task in programs if has_python_tests(task)]
+        if with_python_tests:
+            self._python.check(with_python_tests)
+        super().check([task for task in programs if not has_python_tests(task)])
+        self._powershell.check([task for task in programs if languages_of([task]) == ["powershell"]])
 
     def untrusted(self, prompts: Sequence[Task]) -> list[str]:
         if self._python.trust != SPLIT:
             return super().untrusted(prompts)
-        python = iter(self._python.untrusted([task for task in prompts if has_python_tests(task)]))
-        return [
-            next(python) if has_python_tests(task)
-            else "" if task.tests_kind in ("stdio", "compile_only", "answers", "sql", "line_repair")
-            else NOT_SPLIT if task.place
-            else "tests in its language share the answer's process"
-            for task in prompts
-        ]  # fmt: skip
+
+        python_reasons = iter(self._python.untrusted([task for task in prompts if has_python_tests(task)]))
+        reasons = []
+        for task in prompts:
+            if has_python_tests(task):
+                reasons.append(next(python_reasons))
+            elif task.tests_kind in _ALWAYS_SPLIT_KINDS:
+                reasons.append("")
+            elif task.place:
+                reasons.append(NOT_SPLIT)
+            else:
+                reasons.append("tests in its language share the answer's process")
+        return reasons
 
     def prepare(self, languages: Sequence[str] = ()) -> str:
         parsed = {name: extract.parse_language(name) for name in languages}
         if "python" in parsed.values():
             self._python.prepare()
-        if known := [name for name in languages if parsed[name] == "powershell"]:
-            self._powershell.prepare(known)
+
+        powershell_names = [name for name in languages if parsed[name] == "powershell"]
+        if powershell_names:
+            self._powershell.prepare(powershell_names)
         return super().prepare([name for name in languages if parsed[name] not in ("powershell", "sql")])
 
     def required_tools(self, language: str) -> tuple[str, ...]:
-        if extract.parse_language(language) == "powershell":
+        parsed = extract.parse_language(language)
+        if parsed == "powershell":
             return self._powershell.required_tools(language)
-        return () if extract.parse_language(language) == "sql" else super().required_tools(language)
+        if parsed == "sql":
+            return ()
+        return super().required_tools(language)
 
     def fingerprint(self) -> dict[str, Any] | None:
-        found, python = super().fingerprint(), self._python.fingerprint()
-        others = {"powershell": read_parser_versions(), "python": python, "math": self._math.fingerprint()}
-        others["sql"] = self._sql.fingerprint()
-        return found | others if found and python else None
+        own = super().fingerprint()
+        python = self._python.fingerprint()
+        if not own or not python:
+            return None
+        return {
+            **own,
+            "powershell": read_parser_versions(),
+            "python": python,
+            "math": self._math.fingerprint(),
+            "sql": self._sql.fingerprint(),
+        }
 
     def cleanup(self) -> None:
         self._powershell.cleanup()

@@ -47,7 +47,7 @@ def serialise_deciding_fields(task: Task) -> bytes:
 
 
 _ELSEWHERE = (
-    *("id", "metadata", "origin", "before", "few_shot", "images", "asked_as"),
-    *("solution", "place", "graded_as", "database", "repair"),
-)
+    "id", "metadata", "origin", "before", "few_shot", "images", "asked_as",
+    "solution", "place", "graded_as", "database", "repair",
+)  # fmt: skip
 _DECIDING = [field.name for field in dataclasses.fields(Task) if field.name not in _ELSEWHERE]

@@ -66,11 +66,14 @@ class LineRepairVerifier(Verifier):
         messages = outcome.stderr.decode(errors="replace")
 
         if not outcome.ok:
-            status, details = COMPILE_ERROR, "does not compile"
+            status = COMPILE_ERROR
+            details = "does not compile"
         elif self.small_edit and (objection := find_objection(repair, code, messages)):
-            status, details = WRONG_ANSWER, f"compiles, but {objection}"
+            status = WRONG_ANSWER
+            details = f"compiles, but {objection}"
         else:
-            status, details = PASSED, "compiles"
+            status = PASSED
+            details = "compiles"
 
         metadata: dict[str, Any] = {"language": "c"}
         if outcome.ended_by:

@@ -61,7 +61,7 @@ def run_self_test(names: Iterable[str] | None = None) -> tuple[str, list[SelfTes
 
     Args: names: of the verifiers; None: all.
     """
-    found = [one for name in names or VERIFIERS for one in _test_verifier(name)]
+    found = [result for name in names or VERIFIERS for result in _test_verifier(name)]
     return Verifier().level, found
 
 

@@ -59,7 +59,8 @@ class RaftBlock(Block):
     adaptive: bool = True
     """The run adapts its training samples to what it sees (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
     refine: bool = True
-    """A run from an adapter trains at `training.refining_rate`, unless you changed the learning rate."""
+    """After its first 640 samples, RAFT samples at temperature 1 and trains at `training.refining_rate`. A run from an
+    adapter has that rate at once. A temperature or learning rate that you changed stays."""
     dynamic_sampling: bool = False
     """Dynamic sampling, from a prompt's second turn on: prompts that were always solved
     rest, those that never were come back now and then, and their samples go to those that are solved sometimes. Off
@@ -145,7 +146,7 @@ class RaftBlock(Block):
         return self.prompts_per_update if isinstance(self.prompts_per_update, int) else None
 
     @property
-    def refines_adapters(self) -> bool:
+    def refines(self) -> bool:
         """Whether `refine` acts. It is for the recipe's small updates."""
         return self.refine and self.adaptive and self.prompts_per_update != "all" and not self.exploration_scale
 

@@ -16,6 +16,10 @@ SAMPLES_PER_STEP = 4
 LEARNING_RATES = {"lora": 2e-4, "qlora": 2e-4, "dora": 2e-4, "sparse": 2e-5, "full": 2e-5}
 REFINING_SHARE = 0.25
 """At the whole learning rate, RAFT loses a part of what references taught, and wrong answers break the model."""
+FIRST_SAMPLES = 640
+"""RAFT's first samples teach the easy part quickly. After so many, it goes on at the refining rate and temperature."""
+REFINING_TEMPERATURE = 1.0
+"""By then most prompts are always or never solved, and only more varied samples still find something new."""
 WARMUP_STEPS = 16
 """Adam's first steps move every weight by the whole rate, whatever the gradient. Four of them can break a model."""
 MIN_PROMPTS = 4

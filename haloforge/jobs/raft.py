@@ -169,8 +169,10 @@ def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
     ]
     if raft.objective_name != "raft":
         lines = [f"objective: {raft.objective_name}, on the samples of {step} prompts a step"]
-    elif raft.refines_adapters:
-        lines.append("raft.refine lowers the default rate for a run that starts from an adapter")
+    elif raft.refines:
+        lines.append(
+            f"after {recipe.FIRST_SAMPLES} samples, raft.refine lowers the default rate and raises the default temperature"
+        )
     return lines
 
 

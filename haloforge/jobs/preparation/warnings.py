@@ -49,7 +49,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
         ),
         (raft.prompts_per_update == "all", ON_POLICY_KEYS, "where a cycle is one update"),
         (
-            not (prepared.references or raft.refines_adapters or has_advantages),
+            not (prepared.references or raft.refines or has_advantages),
             "training.refining_rate",
             "without references or advantages (raft.objective), unless raft.refine acts on adaptive on-policy updates",
         ),

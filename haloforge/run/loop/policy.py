@@ -26,7 +26,7 @@ from haloforge.run.rollout.verified import is_solved
 
 log = logging.getLogger("haloforge")
 
-DECIDED = ("stop", "budget", "max_tokens", "exploration_scale")
+DECIDED = ("stop", "budget", "max_tokens", "exploration_scale", "temperature")
 """The fields of an `Update` that the policy decides."""
 END_OF_BLOCK = "\n```\n"
 RECENT_PROMPTS = 64
@@ -48,6 +48,12 @@ LAST_BUDGETS = 3
 class Decisions:
     budget: int | None = None
     stop: tuple[str, ...] = ()
+    samples: int = 0
+    """How many samples RAFT has drawn so far."""
+
+    @property
+    def is_refining(self) -> bool:
+        return self.samples >= recipe.FIRST_SAMPLES
 
 
 def observe_answers(
@@ -143,6 +149,8 @@ class SamplingPolicy:
         decided = self._decisions[min(seen, len(self._decisions) - 1)]
         scale = self._config.raft.exploration_scale if self.number_in_stage > 1 else None
         update = replace(self.updates[number - 1], exploration_scale=scale, stop=decided.stop)
+        if decided.is_refining and self._may_raise_temperature:
+            update = replace(update, temperature=recipe.REFINING_TEMPERATURE)
 
         can_continue_later = number + self.staleness < len(self.updates)
         if can_continue_later:
@@ -176,7 +184,15 @@ class SamplingPolicy:
 
         # A learning rate that the user chose stays, unless they also chose the refining rate.
         may_lower = bool(training.refining_rate) or training.learning_rate == recipe.LEARNING_RATES[config.method]
-        return self._is_from_adapter and config.raft.refines_adapters and may_lower
+        has_learned = self._is_from_adapter or self._decisions[-1].is_refining
+        return has_learned and config.raft.refines and may_lower
+
+    @property
+    def _may_raise_temperature(self) -> bool:
+        """A temperature that the user chose stays."""
+        generation = self._config.generation
+        is_default = generation.temperature == recipe.TEMPERATURE and generation.temperature_start is None
+        return is_default and self._config.raft.refines
 
     def _limit_budget(self, tokens: float) -> int | None:
         """Return the tokens after which an answer pauses, or None."""
@@ -194,7 +210,8 @@ class SamplingPolicy:
             del self._recent[0]
 
         lengths = [recent.get("observed", {}).get("long", 0) for recent in self._recent[-BUDGET_UPDATES:]]
-        self._decisions.append(Decisions(budget=self._limit_budget(fmean(lengths)), stop=self._decide_stop()))
+        samples = self._decisions[-1].samples + sum(update["prompts"].values())
+        self._decisions.append(Decisions(self._limit_budget(fmean(lengths)), self._decide_stop(), samples))
 
     def _decide_stop(self) -> tuple[str, ...]:
         """End answers with their first block of code, once recent ones show that this saves time and loses nothing."""

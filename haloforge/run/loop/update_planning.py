@@ -61,6 +61,8 @@ class Update:
     """Whether the references take the place of samples."""
     exploration_scale: float | None = None
     """The factor on the adapter that generates the samples. None: this update does not explore."""
+    temperature: float | None = None
+    """Takes the place of the config's temperature."""
     stop: tuple[str, ...] = ()
     """Texts that end the samples, beside those of the config (policy.py)."""
     budget: int | None = None

@@ -54,9 +54,9 @@ def train_raft(
     deadline = parse_deadline(None, hours)
     given = Settings(RaftConfig, config, settings)
     output = paths.resolve_output(given.resolve_alone().output_dir)
+    given.add_verifier(verifier, output)
     given.add_tasks("prompts", tasks, output)
     given.add_tasks("evaluation.prompts", eval_tasks, output)
-    given.add_verifier(verifier, output)
     return call_in_child(jobs.call_raft_job, given.resolve_with_folder(fresh), fresh, quiet, deadline, quiet=quiet)
 
 
@@ -123,8 +123,8 @@ def evaluate_model(
         tasks = list(tasks)
     name = name_model(model)
     file = paths.resolve_output(os.fspath(output or f"results/{name}-{name_tasks(tasks)}.json"))
-    given.add_tasks("prompts", tasks, file)
     given.add_verifier(verifier, file)
+    given.add_tasks("prompts", tasks, file)
     arguments = (given.resolve_alone(), os.fspath(model), file, samples, url, request or {}, fresh, quiet)
     return call_in_child(jobs.call_benchmark_job, *arguments, quiet=quiet)
 
@@ -161,8 +161,8 @@ def export_model(
     given = Settings(RaftConfig, config, settings)
     name = name_model(model)
     folder = paths.resolve_output(os.fspath(output or f"exports/{name}-{format}"))
-    given.add_tasks("prompts", tasks, folder)
     given.add_verifier(verifier, folder)
+    given.add_tasks("prompts", tasks, folder)
     options = {"quantize": quantize, "dtype": dtype, "llama_cpp": llama_cpp, "check": check}
     arguments = (os.fspath(model), format, str(folder), options, given.values.get("prompts"), given.resolve_alone())
     return call_in_child(jobs.call_export_job, *arguments, quiet=quiet)

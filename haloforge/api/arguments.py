@@ -27,7 +27,7 @@ from haloforge.judge.languages.sql.rows import is_sql_row
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls
 from haloforge.judge.verifiers import Verifier
 from haloforge.judge.verifiers.pickled import CLASS_NAME, digest_behaviour, format_verifier_module
-from haloforge.judge.verifiers.registry import VERIFIERS
+from haloforge.judge.verifiers.registry import VERIFIERS, choose_unread
 from haloforge.run.folders.output import ConfigT, resolve_config
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | RaftConfig | SftConfig | None
@@ -78,11 +78,15 @@ class Settings(Generic[ConfigT]):
         return resolve_config(self._kind, self._file, self.values, fresh, SOURCE)
 
     def add_tasks(self, key: str, tasks: Tasks | None, output: Path) -> None:
-        """Set `key` to the file of these tasks, which is written first if they are rows."""
+        """Set `key` to the file of these tasks, which is written first if they are rows. Call `add_verifier` first."""
         if isinstance(tasks, str | os.PathLike):
             self.values[key] = os.fspath(tasks)
         elif tasks is not None:
-            self.values[key] = str(_write_tasks(tasks, output))
+            self.values[key] = str(_write_tasks(tasks, output, self._is_for_reward_function()))
+
+    def _is_for_reward_function(self) -> bool:
+        config = self.resolve_alone()
+        return isinstance(config, RaftConfig) and choose_unread(config.verifier.type, {}) == "all"
 
     def add_verifier(self, verifier: VerifierLike | None, output: Path) -> None:
         """Name the verifier in the settings. A class or function of the user's is written to a file first."""
@@ -124,7 +128,7 @@ def _name_rows(text: str) -> str:
     return f"tasks-{hashlib.sha256(text.encode(errors='surrogatepass')).hexdigest()[:12]}"
 
 
-def _list_rows(tasks: Any) -> list[dict[str, Any]]:
+def _list_rows(tasks: Any, keeps_nulls: bool = False) -> list[dict[str, Any]]:
     if isinstance(tasks, Mapping):
         raise BadInput(f"tasks is a mapping with the keys {list(tasks)[:5]}; expected a list of rows, or one split")
     if hasattr(tasks, "iterrows"):  # a pandas DataFrame iterates over its column names
@@ -139,15 +143,16 @@ def _list_rows(tasks: Any) -> list[dict[str, Any]]:
     for number, row in enumerate(tasks, 1):
         if not isinstance(row, Mapping | str):
             raise BadInput(f"task {number} is a {type(row).__name__}; expected a dict, or the text of a prompt")
-        rows.append({"prompt": row} if isinstance(row, str) else drop_table_nulls(convert_types(_convert_paths(row))))
+        plain = {"prompt": row} if isinstance(row, str) else convert_types(_convert_paths(row))
+        rows.append(plain if keeps_nulls else drop_table_nulls(plain))
     if not rows:
         raise BadInput("the list of tasks is empty")
     return rows
 
 
-def _write_tasks(tasks: Any, output: Path) -> Path:
+def _write_tasks(tasks: Any, output: Path, keeps_nulls: bool) -> Path:
     lines = []
-    for number, row in enumerate(_list_rows(tasks), 1):
+    for number, row in enumerate(_list_rows(tasks, keeps_nulls), 1):
         if is_sql_row(row):
             refuse_address(str(row.get("database")))  # before its password is written
         files = {name: _locate_files(row[name], output) for name in PATH_FIELDS if name in row}

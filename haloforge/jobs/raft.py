@@ -170,9 +170,7 @@ def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
     if raft.objective_name != "raft":
         lines = [f"objective: {raft.objective_name}, on the samples of {step} prompts a step"]
     elif raft.refines:
-        lines.append(
-            f"after {recipe.FIRST_SAMPLES} samples, raft.refine lowers the default rate and raises the default temperature"
-        )
+        lines.append(f"after {recipe.FIRST_SAMPLES} samples, raft.refine changes a default rate and temperature")
     return lines
 
 

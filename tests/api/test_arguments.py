@@ -85,6 +85,16 @@ def test_a_function_is_a_verifier(sent, tmp_path, function, status, reward):
     assert (result.status, result.reward, result.trust) == (status, reward, "custom")
 
 
+def test_a_list_of_reward_functions_is_their_sum_and_gets_the_rows_as_they_stand(sent):
+    def has_no_hint(solution_str, extra_info):
+        return extra_info["hint"] is None
+
+    rows = [{"prompt": "Print 1.", "extra_info": {"hint": None}}]
+    config = sent(tasks=rows, verifier=[has_no_hint, (lambda completions: [-4], 0.5)])
+    (task,) = read_prompts(config.prompts, keep_unread="all")
+    assert judge(config, "1", task).reward == -1
+
+
 def test_a_name_a_class_and_an_instance_are_verifiers(sent):
     class Short(Verifier):
         def __init__(self, most=3):

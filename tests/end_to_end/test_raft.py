@@ -158,3 +158,34 @@ def test_a_deadline_ends_a_training_that_would_take_a_day(place):
     assert ("continue: " in output, "Traceback" in output) == (True, False), output
     assert (place / "late/cycle_1_kept.jsonl").read_text()
     assert nothing_left(place)
+
+
+REWARDS = """
+from haloforge.rewards import run_in_sandbox
+
+
+def compiles(completions, language, **_):
+    built = [run_in_sandbox(["/usr/bin/gcc", "-fsyntax-only", "a.c"], {"a.c": text}) for text in completions]
+    return [-1.0 if outcome.ok else -3.0 for outcome in built]
+
+
+def is_short(completion_ids):
+    return [-len(ids) for ids in completion_ids]
+
+
+REWARDS = [compiles, (is_short, 0.001)]
+"""
+
+
+def test_grpo_raises_the_mean_of_reward_functions_and_logs_each_step(place):
+    (place / "rewards.py").write_text(REWARDS)
+    settings = ("--verifier=rewards.py:REWARDS", "--objective=grpo", "--samples=12", "--cycles=4")
+    steps = ("--set=training.batch_size=1", "--set=training.refining_rate=1e-3", "--set=evaluation.every=4")
+    output = finish(command(place, "--config", "run.yaml", "--output", "scored", *settings, *steps))
+    assert "the mean reward on 2 held-out tasks" in output
+
+    first, *_, last = statistics(place / "scored")["cycles"][1:]
+    assert -3.2 < first["mean_reward"] < last["mean_reward"] < -1
+    row = json.loads((place / "scored/metrics.jsonl").read_text().splitlines()[0])
+    assert row["grad_norm"] > 0
+    assert {"clipped_share", "entropy", "reward", "equal_reward_share"} <= row.keys()

@@ -51,14 +51,28 @@ def test_what_the_user_has_set_wins(tmp_path):
     assert not any(value for row in read_updates(tmp_path / "off", 1) for value in row["decided"].values())
 
 
-@pytest.mark.parametrize("refine", [True, False])
-def test_a_run_that_learns_nothing_new_keeps_its_temperature_rate_and_adapter(tmp_path, refine):
+@pytest.mark.parametrize(("refine", "later"), [(True, (1.0, 5e-5)), (False, (0.7, 2e-4))])
+def test_after_its_first_samples_a_run_goes_on_warmer_and_at_a_quarter_of_the_rate(tmp_path, refine, later):
     run = make(tmp_path, solve_half, refine=refine, num_cycles=2)
     run.config.training.learning_rate = 2e-4
     play(run)
-    assert {request.temperature for request in run.generator.requests if request.for_training} == {0.7}
-    assert {rate for _, _, rate in run.trainer.updates} == {2e-4}
+
+    temperatures = {request.id: request.temperature for request in run.generator.requests}
+    updates = [row for cycle in (1, 2) for row in read_updates(tmp_path, cycle)]
+    drawn = 0
+    for row, (_, trained_ids, rate) in zip(updates, run.trainer.updates, strict=True):
+        assert (temperatures[trained_ids[0]], rate) == (later if drawn >= 640 else (0.7, 2e-4))
+        drawn += sum(row["prompts"].values())
+    assert drawn > 700
     assert set(run.generator.from_alpha.values()) == {10}
+
+
+def test_a_temperature_and_a_rate_that_the_user_chose_stay(tmp_path):
+    run = make(tmp_path, solve_half, num_cycles=2)
+    run.config.generation.temperature = 0.5
+    play(run)
+    assert {request.temperature for request in run.generator.requests if request.for_training} == {0.5}
+    assert {rate for _, _, rate in run.trainer.updates} == {0.001}
 
 
 @pytest.mark.parametrize(("refine", "rate"), [(True, 5e-5), (False, 2e-4)])

@@ -12,15 +12,15 @@ from __future__ import annotations
 import collections
 import operator
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
-from itertools import count
+from itertools import chain, count
 from typing import Any
 
 from haloforge.judge.languages.python.wire import MUTABLE, SIMPLE, InvalidMessage, Reader, Writer
 
 MAX_NEW_CONTAINERS = 2000
-"""A result with more containers than this arrives as a plain copy."""
+"""A result of which the answer keeps more containers than this arrives as a plain copy."""
 MAX_COMPARED_MEMBERS = 2_000_000
 """Each message looks at all shared containers. After so many members, which take about a tenth of a second, a
 container stays shared only until the next call. Otherwise many calls to an object with a large table would time out."""
@@ -41,57 +41,67 @@ class _Shared:
     """Whether this side sent it first."""
 
 
-def _count_references(shared: _Shared) -> int:
-    return sys.getrefcount(shared.container)
-
-
-_UNUSED = _count_references(_Shared([], []))
+_NOT_HELD = _Shared([], [])
+_UNUSED = sys.getrefcount(_NOT_HELD.container)
 """The count of a container that nothing else holds. It is measured, because versions of Python count differently."""
 
 
 class SharedContainers:
     """One side's copies of the containers that both sides hold."""
 
-    def __init__(self, is_tests_side: bool) -> None:
+    def __init__(self, is_tests_side: bool, copied: Collection[str] = ()) -> None:
+        """`copied` has the labels under which containers are sent as plain copies."""
         self.label = ""
         """The label that new containers get."""
         self.has_given_up = False
         """Whether a container that both sides held is no longer kept equal, because that took too long."""
         self._is_tests_side = is_tests_side
+        self._copied = copied
+        self._most_new = sys.maxsize if is_tests_side else MAX_NEW_CONTAINERS
         self._numbers = count(-1, -1) if is_tests_side else count(1)
         self._shared: dict[int, _Shared] = {}
         self._numbers_by_id: dict[int, int] = {}
-        self._recent: set[int] = set()
-        """The containers that have crossed since the last message was sent."""
-        self._written: set[int] = set()
-        """Those that the next message has,"""
+        self._arrived: set[int] = set()
+        """The containers that have arrived since the last message was sent."""
         self._new: set[int] = set()
-        """and those of them that cross for the first time."""
+        """Those that cross for the first time with the next message,"""
+        self._resent: set[int] = set()
+        """and those that it has again."""
         self._compared = 0
 
     # -- for Writer and Reader --
 
     def number(self, container: Any) -> int | None:
         """Return the number under which a container is sent; None if it is sent as a plain copy."""
+        if self.label in self._copied:
+            return None
+
         number = self._numbers_by_id.get(id(container))
-        if number is None:
-            if self._has_too_many_new():
-                return None
-            number = next(self._numbers)
-            self._add(number, container, is_own=True)
-            self._new.add(number)
-        self._written.add(number)
-        self._recent.add(number)
+        if number is not None:
+            self._resent.add(number)
+            return number
+        if len(self._new) >= self._most_new:
+            return None
+
+        number = next(self._numbers)
+        if number in self._shared:  # a lying answer has used the number
+            self.forget([number])
+        self._add(number, container, is_own=True)
+        self._new.add(number)
         return number
 
     def adopt(self, number: int, received: Any) -> Any:
-        """Return this side's copy of a container that has arrived."""
+        """Return this side's copy of a container that has arrived. Raises InvalidMessage."""
+        if type(number) is not int:
+            raise InvalidMessage("an invalid number of a container")
         if not isinstance(received, MUTABLE):  # such as an array of objects, which stays on its side
             return received
-        if number not in self._shared:
-            self._add(number, received, is_own=False)
-        self._recent.add(number)
-        return self._shared[number].container
+
+        self._arrived.add(number)
+        if number in self._shared:
+            return self._shared[number].container
+        self._add(number, received, is_own=False)
+        return received
 
     # -- sending --
 
@@ -104,33 +114,43 @@ class SharedContainers:
         if not self._shared:
             return {}
         is_costly = self._compared > MAX_COMPARED_MEMBERS
-        numbers = self._recent if is_costly and is_callback else self._shared.keys()
-        changed = [number for number in numbers - self._new if self._has_changed(number)]
-        changes = [self._describe(number, writer) for number in changed]
+        is_brief = is_costly and is_callback  # then only what has just crossed is looked at
+        recent = self._arrived | self._resent
+        numbers = recent if is_brief else self._shared.keys()
+        changes = [self._describe(number, writer) for number in self._find_changed(numbers - self._new, recent)]
 
-        forgotten = self._forget_unused(numbers)
-        if self._has_too_many_new():  # some of their members have no number, and would go stale
-            forgotten += self.forget(self._written)
+        written = self._new | self._resent
+        forgotten = self._forget_unused(self._arrived | written if is_brief else self._shared)
+        if len(self._new) >= self._most_new:  # some of their members have no number, and would go stale
+            forgotten += self.forget(written)
         elif is_costly and self._is_tests_side and not is_callback:
-            given_up = self.forget(self._shared.keys() - self._written)
+            given_up = self.forget(self._shared.keys() - written)
             self.has_given_up = self.has_given_up or bool(given_up)
             forgotten += given_up
 
-        self._recent.clear()
-        self._written.clear()
+        self._arrived.clear()
+        self._resent.clear()
         self._new.clear()
         return {"changes": changes, "forget": forgotten} if changes or forgotten else {}
 
-    def _has_changed(self, number: int) -> bool:
-        shared = self._shared.get(number)
-        if shared is None:
-            return False
-        now = shared.container if type(shared.container) is list else _list_members(shared.container)
-        has_members = isinstance(shared.container, _WITH_MEMBERS)  # the others are listed as their bytes
-        if number not in self._recent:  # or it costs less than it did to send it
-            self._compared += _MEMBERS_PER_CONTAINER + (len(now) if has_members else len(now[-1]) // 64)
-        is_same = operator.is_ if has_members else operator.eq
-        return len(now) != len(shared.members) or not all(map(is_same, now, shared.members))
+    def _find_changed(self, numbers: set[int], recent: set[int]) -> list[int]:
+        """Return the numbers of the containers that have changed. Those in `recent` have just crossed."""
+        changed = []
+        for number in numbers:
+            shared = self._shared.get(number)
+            if shared is None:
+                continue
+
+            container = shared.container
+            now = container if type(container) is list else _list_members(container)
+            has_members = isinstance(container, _WITH_MEMBERS)  # the others are listed as their bytes
+            if number not in recent:  # or it costs less than it did to send it
+                self._compared += _MEMBERS_PER_CONTAINER + (len(now) if has_members else len(now[-1]) // 64)
+
+            is_same = operator.is_ if has_members else operator.eq
+            if len(now) != len(shared.members) or not all(map(is_same, now, shared.members)):
+                changed.append(number)
+        return changed
 
     def _describe(self, number: int, writer: Writer) -> list[Any]:
         """Return the change of a container as [number, members, [[place, earlier place], …]]."""
@@ -151,14 +171,21 @@ class SharedContainers:
     def _forget_unused(self, numbers: Iterable[int]) -> list[int]:
         """Forget the containers that only this table still holds, and return their numbers."""
         # A container frees its members. This side numbers its own from the outside in, and gets the others inside out.
-        waiting = [number for number in numbers if number in self._shared]
-        own = [number for number in waiting if self._shared[number].is_own]
-        received = [number for number in reversed(waiting) if not self._shared[number].is_own]
+        own: list[int] = []
+        received: list[int] = []
+        for number in numbers:
+            shared = self._shared.get(number)
+            if shared and shared.is_own:
+                own.append(number)
+            elif shared:
+                received.append(number)
 
         forgotten = []
-        for number in (*own, *received):
-            if _count_references(self._shared[number]) <= _UNUSED:
-                self._numbers_by_id.pop(id(self._shared.pop(number).container), None)
+        for number in chain(own, reversed(received)):
+            shared = self._shared[number]
+            if sys.getrefcount(shared.container) <= _UNUSED:
+                del self._shared[number]
+                self._numbers_by_id.pop(id(shared.container), None)
                 forgotten.append(number)
         return forgotten
 
@@ -187,23 +214,24 @@ class SharedContainers:
 
     def forget(self, numbers: Iterable[int]) -> list[int]:
         """Stop keeping these containers equal, and return the numbers of those that were shared."""
-        known = [number for number in set(numbers) if number in self._shared]
-        for number in known:
-            self._numbers_by_id.pop(id(self._shared.pop(number).container), None)
+        known = []
+        for number in set(numbers):
+            shared = self._shared.pop(number, None)
+            if shared:
+                self._numbers_by_id.pop(id(shared.container), None)
+                known.append(number)
         return known
 
     def _add(self, number: int, container: Any, is_own: bool) -> None:
-        if number in self._shared:  # a lying answer has used the number
-            self.forget([number])
-        self._shared[number] = _Shared(container, _list_members(container), self.label, is_own)
+        members = container.copy() if type(container) is list else _list_members(container)
+        self._shared[number] = _Shared(container, members, self.label, is_own)
         self._numbers_by_id[id(container)] = number
-
-    def _has_too_many_new(self) -> bool:
-        return not self._is_tests_side and len(self._new) >= MAX_NEW_CONTAINERS
 
 
 def _list_members(container: Any) -> list[Any]:
     """Return what a container holds: of a dict its keys and then its values. No method of a subclass is called."""
+    if type(container) is dict:
+        return [*container, *container.values()]
     if isinstance(container, list):
         return list.copy(container)
     if isinstance(container, dict):

@@ -136,8 +136,11 @@ class Serving:
         function = self.objects[request["r"]]
         arguments = [self.reader.read(x) for x in request["a"]]
         keywords = {name: self.reader.read(x) for name, x in request["k"].items()}
-        value = function(*arguments, **keywords)
+        returned = [function(*arguments, **keywords)]  # a variable would count as one more holder of the value
+        if type(returned[0]) in (list, dict) and not isinstance(function, type):
+            return self.writer.write_unshared(returned)[0]
 
+        (value,) = returned
         if isinstance(value, types.CoroutineType):
             return self._awaited(value, "a")
         if isinstance(value, types.AsyncGeneratorType):

@@ -107,15 +107,14 @@ class RemoteSolution:
         self.reason = ""
         """GONE | REFUSED | BROKEN where there is a failure."""
         self.kinds: dict[str, set[str]] = {}
-        self.copied = copied
         self.references: dict[int, Any] | None = {} if keeps_identity else None
         self.changed: set[str] = set()
         """Labels of the calls whose arguments the answer has changed, at once or later."""
         self.syntax_error: str | None = None
         self.out_of_memory = False
         """Whether a MemoryError came."""
-        self.containers = SharedContainers(is_tests_side=True)
-        self.writer = Writer(self._write_special, self._number_container)
+        self.containers = SharedContainers(is_tests_side=True, copied=copied)
+        self.writer = Writer(self._write_special, self.containers.number)
         self.reader = Reader(self._read_special, _JUDGING | _READING, self.containers.adopt)
         self.reader.too_long = self._too_long  # type: ignore[method-assign]
         self.label = ""
@@ -453,9 +452,6 @@ class RemoteSolution:
             return self.writer.write(value)
         except NotPlainData as e:
             self.fail(f"the tests give the answer {e}; they can only give it plain data and functions")
-
-    def _number_container(self, container: Any) -> int | None:
-        return None if self.containers.label in self.copied else self.containers.number(container)
 
     def _write_special(self, value: Any, depth: int) -> Any:
         if isinstance(value, (Reference, Class)):

@@ -14,11 +14,12 @@ import fractions
 import json
 import pathlib
 import re
+import select
 import socket
 import sys
 import types
 from collections.abc import Callable, Iterator
-from itertools import islice
+from itertools import chain, islice
 from typing import Any
 
 MAX_MESSAGE_BYTES = 16 << 20
@@ -53,6 +54,9 @@ class Wire:
     def __init__(self, sock: socket.socket) -> None:
         self._sock = sock
         self._buffer = bytearray()
+        self._poll = select.poll()
+        self._poll.register(sock, select.POLLIN)
+        self._decoder = json.JSONDecoder(parse_constant=self._constant)
         self.nan = False
         """Whether the last message received has a NaN."""
 
@@ -74,8 +78,10 @@ class Wire:
         data = self._read(length)
         self.nan = False
         try:
-            long = parse_short_int if _LONG_NUMBER.search(data) else None  # mostly a text with digits
-            message = json.loads(data, parse_constant=self._constant, parse_int=long)
+            if _LONG_NUMBER in data.translate(_DIGITS_AS_ZEROS):  # mostly a text with digits
+                message = json.loads(data.decode(), parse_constant=self._constant, parse_int=parse_short_int)
+            else:
+                message = self._decoder.decode(data.decode())
         except (ValueError, RecursionError) as e:
             raise InvalidMessage(f"not JSON: {e}") from None
         if type(message) is not dict:
@@ -88,6 +94,8 @@ class Wire:
 
     def quiet(self) -> bool:
         """Whether there is no unread message from the other side."""
+        if not self._buffer and not self._poll.poll(0):  # cheaper than the exception below
+            return True
         try:
             return not self._buffer and not self._sock.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
         except BlockingIOError:
@@ -110,7 +118,9 @@ class Wire:
 
 
 _MOST_DIGITS = 4300
-_LONG_NUMBER = re.compile(rb"\d{%d}" % _MOST_DIGITS)
+_DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"000000000")
+_LONG_NUMBER = b"0" * _MOST_DIGITS
+"""With all digits as zeros, a plain search finds a long number. A regular expression would start anew at each digit."""
 
 
 def parse_short_int(number: str) -> int:
@@ -127,6 +137,8 @@ _to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 _SCALARS = frozenset((type(None), bool, float, str))
 SIMPLE = _SCALARS | {int}
+_KEY_TYPES = frozenset((str,))
+"""What JSON's own objects can have as keys."""
 _FACTORIES = {kind.__name__: kind for kind in (int, float, str, list, dict, set, tuple, bool)}
 _VIEWS = {type({}.keys()): "keys", type({}.values()): "values", type({}.items()): "items"}
 _SOME: tuple[Any, ...] = ([], (), "", b"", {}, set(), range(0), {}.values(), {}.items(), reversed([]))
@@ -136,6 +148,8 @@ _ITERATORS: tuple[type, ...] = (
 )  # fmt: skip
 MUTABLE: tuple[type[Any], ...] = (list, dict, set, bytearray, collections.deque)
 """Types whose values can change in place; numpy's array is added if numpy is installed."""
+(_ONE_HOLDER,) = map(sys.getrefcount, [object()])
+"""The count of a member that only its list holds. It is measured, because versions of Python count differently."""
 
 
 class Writer:
@@ -159,8 +173,27 @@ class Writer:
             return value if value.bit_length() < _LONGEST_INT_BITS else {"z": hex(value)}
 
         number = self._number(value) if self._number and issubclass(kind, MUTABLE) else None
-        content = self.write_content(value, depth)
+        if kind is list and depth < MAX_NESTING and _all_simple(value):  # most containers are such lists
+            content = value.copy()
+        else:
+            content = self.write_content(value, depth)
         return content if number is None else {"#": [number, content]}
+
+    def write_unshared(self, values: list[Any], depth: int = 0) -> list[Any]:
+        """Encode the members of a list that nobody else holds.
+
+        A member that only this list holds gets no number: no one is left to change it, or to see it change.
+        """
+        holders = list(map(sys.getrefcount, values))
+        written = []
+        for value, count in zip(values, holders, strict=True):
+            if count > _ONE_HOLDER:
+                written.append(self.write(value, depth))
+            elif type(value) is list and depth < MAX_NESTING:
+                written.append(value if _all_simple(value) else self.write_unshared(value, depth + 1))
+            else:
+                written.append(self.write_content(value, depth))
+        return written
 
     def write_content(self, value: Any, depth: int = 0) -> Any:
         """Like `write`, but the value itself gets no number."""
@@ -170,7 +203,7 @@ class Writer:
         if depth >= MAX_NESTING:
             raise NotPlainData(f"a value nested deeper than {MAX_NESTING}")
         if kind is list:
-            return value[:] if _all_simple(value) else _items(value, self, depth + 1)
+            return _items(value, self, depth + 1)
         if kind in _WRITERS:
             return _WRITERS[kind](value, self, depth + 1)
         if isinstance(value, datetime.tzinfo | enum.Enum):
@@ -186,9 +219,14 @@ class Writer:
 
 
 def _all_simple(values: list[Any]) -> bool:
-    return SIMPLE.issuperset(map(type, values)) and not any(
-        x.bit_length() >= _LONGEST_INT_BITS for x in values if type(x) is int
-    )
+    """Whether JSON holds all these values as they are."""
+    for value in values:
+        if type(value) is int:
+            if value.bit_length() >= _LONGEST_INT_BITS:
+                return False
+        elif type(value) not in _SCALARS:
+            return False
+    return True
 
 
 def to_plain_base(value: Any) -> Any:
@@ -206,11 +244,11 @@ def describe_family(kind: type) -> list[Any]:
 
 
 def _items(values: Any, writer: Writer, depth: int) -> list[Any]:
-    return [writer.write(value, depth) for value in values]
+    return [value if type(value) in _SCALARS else writer.write(value, depth) for value in values]
 
 
 def _pairs(values: dict[Any, Any], writer: Writer, depth: int) -> list[Any]:
-    return [writer.write(part, depth) for pair in values.items() for part in pair]
+    return _items(chain.from_iterable(values.items()), writer, depth)
 
 
 def _fields(value: tuple[Any, ...]) -> list[str] | None:
@@ -221,9 +259,12 @@ def _fields(value: tuple[Any, ...]) -> list[str] | None:
 
 
 def _dict(value: dict[Any, Any], writer: Writer, depth: int) -> Any:
-    if set(map(type, value)) == {str} and _all_simple(list(value.values())):
-        return {"o": value.copy()}
-    return {"d": _pairs(value, writer, depth)}
+    if not _KEY_TYPES.issuperset(map(type, value)):
+        return {"d": _pairs(value, writer, depth)}
+    written = {}
+    for key, member in value.items():
+        written[key] = member if type(member) in _SCALARS else writer.write(member, depth)
+    return {"o": written}
 
 
 def _default(value: collections.defaultdict[Any, Any], writer: Writer, depth: int) -> Any:
@@ -322,10 +363,18 @@ class Reader:
         if kind is list:
             if not SIMPLE.issuperset(map(type, value)):
                 for at, item in enumerate(value):
-                    value[at] = self._read(item, depth + 1)
-            self.empty = self.empty or ("" if value else "list")
+                    if type(item) not in SIMPLE:
+                        value[at] = self._read(item, depth + 1)
+            elif not value:
+                self.empty = self.empty or "list"
             return value
+
         ((tag, inner),) = value.items()
+        if tag == "#":
+            number, content = inner
+            container = self._read(content, depth)  # the number is no level of the value
+            return self.adopt(number, container) if self.adopt else container
+
         reader = _READERS.get(tag)
         if reader is None:
             return self.special(value, depth)
@@ -337,18 +386,16 @@ class Reader:
     def _integers(self, values: Any, depth: int) -> list[int]:
         return [_expect(int, value) for value in self._items(values, depth)]
 
-    def _pairs(self, values: Any, depth: int) -> list[tuple[Any, Any]]:
-        flat = self._items(values, depth)
-        return list(zip(flat[::2], flat[1::2], strict=True))
-
-    def _numbered(self, value: Any, depth: int) -> Any:
-        number, content = value
-        container = self._read(content, depth - 1)  # the number is no level of the value
-        return self.adopt(_expect(int, number), container) if self.adopt else container
+    def _pairs(self, values: Any, depth: int) -> Iterator[tuple[Any, Any]]:
+        flat = iter(self._items(values, depth))
+        return zip(flat, flat, strict=True)
 
     def _plain_dict(self, value: Any, depth: int) -> dict[str, Any]:
-        if type(value) is not dict or not SIMPLE.issuperset(map(type, value.values())):
+        if type(value) is not dict:
             raise InvalidMessage("an invalid dict")
+        for key, member in value.items():
+            if type(member) not in SIMPLE:
+                value[key] = self._read(member, depth)
         return value
 
     def _complex(self, value: Any, depth: int) -> complex:
@@ -418,7 +465,6 @@ def _expect(kind: type, value: Any) -> Any:
 
 
 _READERS: dict[str, Callable[[Reader, Any, int], Any]] = {
-    "#": Reader._numbered,
     "z": lambda r, v, d: int(v, 16),
     "t": lambda r, v, d: tuple(r._items(v, d)),
     "o": Reader._plain_dict,

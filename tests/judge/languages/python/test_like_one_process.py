@@ -143,6 +143,18 @@ def judge(verifier, code, tests, **fields):
     [
         ("assert f(3) == int and f([]) is list", "f = type", "def f(x): return float"),
         ("a = f(1)\nf(2)\nassert a == [1]", "def f(x): return [x]", "def f(x, a=[]):\n    a.append(x)\n    return a"),
+        (
+            "a = f()\na[0][0].append(1)\nassert a == [[[1], [1]]]",
+            "def f(): return [[[]] * 2]", "def f(): return [[[], []]]",
+        ),
+        (
+            "f()[0][0].append(1)\nassert f() == [[[1]]]",
+            "kept = []\ndef f(): return [[kept]]", "def f(): return [[[]]]",
+        ),
+        (
+            "f()['a'].append(1)\nassert f() == {'a': [1]}",
+            "kept = []\ndef f(): return {'a': kept}", "def f(): return {'a': []}",
+        ),
         ("assert f() is f()", "class A: pass\na = A()\ndef f(): return a", "class A: pass\ndef f(): return A()"),
         (
             "from decimal import Decimal\nassert f(3) is Decimal",

@@ -39,6 +39,9 @@ _COMMENT = re.compile(
 """What follows "the answer is" in a remark about the answer."""
 _SAYS_SOMETHING = re.compile(r"\w|(?<!\\)[()\[\]{}<>]")
 """Markup alone is no answer, but brackets may be one."""
+_OPEN_GROUP = re.compile(r"(?:\\[a-zA-Z]++ ?\{|\{\\[a-zA-Z])(?:[^{}]++|\{[^{}]*+\})*+\Z")
+"""A group of LaTeX that is not yet closed at the end of a text."""
+_LONGEST_GROUP = 500
 _OPTION = re.compile(r"\**\(?[A-J]\)?\**\.?")
 _DISPLAY = re.compile(r"\\\[.*?\\\]|\$\$.*?\$\$|\\begin\{(\w+\*?)\}.*?\\end\{\1\}|```\w*\n(?P<fenced>.*?)```", re.S)
 _BULLETS = re.compile(r"(?:(?:[-*•]|\d[.)]) [^\n]*(?:\n|\Z))+")
@@ -212,7 +215,7 @@ def _find_labels(text: str) -> list[_Mark]:
     for found, following in pairwise([*_LABEL.finditer(text), None][-_MOST_MARKS:]):
         assert found
         rest = text[found.end() : following.start() if following else None][:_MOST_LABELLED_CHARACTERS]
-        start = len(rest) - len(re.sub(r"\A(?:[*_]{1,3}(?=\s)|\*\*|\s*\})?[\s:]*(?:(?<=\n)> )?", "", rest))
+        start = _skip_markup(text[max(0, found.end() - _LONGEST_GROUP) : found.end()], rest)
         content, length = _read_announced(rest[start:])
         if following and length == len(rest) - start:  # the next label stands in the same line
             content = _SENTENCE_END.split(content)[0]
@@ -221,6 +224,13 @@ def _find_labels(text: str) -> list[_Mark]:
         if _SAYS_SOMETHING.search(content) and not is_comment:
             labels.append(_Mark(found.start(), found.end() + start + length, _balance_markup(content, found[0])))
     return labels
+
+
+def _skip_markup(before: str, rest: str) -> int:
+    """Return where the answer begins in the text behind a label. `before` ends with the label."""
+    # A brace ends `\text{The answer is }`. Where nothing has opened it, it is a part of the answer.
+    brace = r"|\s*\}" if _OPEN_GROUP.search(before) else ""
+    return len(rest) - len(re.sub(rf"\A(?:[*_]{{1,3}}(?=\s)|\*\*{brace})?[\s:]*(?:(?<=\n)> )?", "", rest))
 
 
 def _read_announced(text: str) -> tuple[str, int]:

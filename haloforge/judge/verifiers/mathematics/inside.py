@@ -139,11 +139,25 @@ def is_right(answer: str, expected: str, is_marked: bool = True, question: str =
 
 def _equals(wanted: list[Any], found: list[Any]) -> bool:
     """Compare parsed answers. A list such as "1/2 or 0.5" matches if each of its members does."""
+    if wanted and _names_several_unknowns(wanted[0]):  # without their names, only the order tells the values apart
+        found = [one for one in found if _has_names(one) or _equals_in_order(wanted[0], one)]
     return verify(wanted, found, timeout_seconds=None) or any(
         isinstance(reading, sympy.FiniteSet)
         and all(verify(wanted, member, timeout_seconds=None) for member in reading.args)
         for reading in found
     )
+
+
+def _names_several_unknowns(value: Any) -> bool:
+    """Whether a list is like `x=1, y=2`. In `x_1=1, x_2=2`, the values are roots for one unknown."""
+    members = _list_members(value)
+    if not all(isinstance(member, sympy.Eq) for member in members):
+        return False
+    return len({str(member.lhs).partition("_")[0] for member in members}) > 1
+
+
+def _has_names(value: Any) -> bool:
+    return all(member.has(sympy.Eq) for member in _list_members(value))
 
 
 def _equals_in_order(wanted: Any, found: Any) -> bool:
@@ -201,6 +215,30 @@ def _equal_relatively(first: Any, second: Any, *precision: int) -> bool:
         return is_equal
 
 
+_are_equivalent = grader.sympy_compare_relational
+_solve_alike = grader.sympy_solve_and_compare
+
+
+def _equal_relations(first: Any, second: Any, *precision: int) -> bool:
+    """Stands in for math-verify's comparison of relations, to which `1 + 1 = 2` is `3 = 3`.
+
+    An equation without variables is compared side by side. That includes `I = 8`, because `I` is read as a constant.
+    """
+    if not (isinstance(first, sympy.Eq) and isinstance(second, sympy.Eq)) or first.free_symbols:
+        return _are_equivalent(first, second, *precision)
+    return any(
+        grader.sympy_expr_eq(first.lhs, left, *precision) and grader.sympy_expr_eq(first.rhs, right, *precision)
+        for left, right in (second.args, second.args[::-1])
+    )
+
+
+def _have_same_solutions(first: Any, second: Any, *precision: int) -> bool:
+    """Stands in for math-verify's last resort, to which all equations that it finds no solution for are equal."""
+    if not _solve_alike(first, second, *precision):
+        return False
+    return not isinstance(first, sympy.Eq) or bool(sympy.solve(first, first.free_symbols))
+
+
 def compare(argument: bytes) -> None:
     """Prints whether one of the `answers` equals one of the `expected`."""
     request = json.loads(argument)
@@ -214,6 +252,8 @@ def compare(argument: bytes) -> None:
 
 logging.disable()
 grader.sympy_numeric_eq = _equal_relatively
+grader.sympy_compare_relational = _equal_relations
+grader.sympy_solve_and_compare = _have_same_solutions
 # Warm up, so that every sandbox inherits what the first use compiles and imports.
 for _one, _other in (("1,000", "so it is 1/2."), (r"\frac{x+1}{\sqrt{2}}", r"(3, \pi]"), ("x^2", r"2x \cdot 0.5")):
     is_right(_other, _one)

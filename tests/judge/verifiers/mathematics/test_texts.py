@@ -46,6 +46,15 @@ def passes():
         ("(1, 2), (3, 4)", "(1,2),(3,4)", "(3, 4), (1, 2)"),
         ("2*x**3 - 5*x", "-5*x + 2*x**3", "2*x**3 + 5*x"),
         ("x=1, y=2", "y=2, x=1", "x=2, y=1"),
+        ("x=1, y=2", "(1, 2)", "2, 1"),
+        ("x_1=1, x_2=2", "2, 1", "1, 3"),
+        ("F=5,I=8", "I=8, F=5", "F=5,I=9"),
+        ("i=4, j=2", "j=2, i=4", "i=3, j=2"),
+        ("e=1/2", "e=0.5", "e=1/3"),
+        ("f(1)=3", "3=f(1)", "f(1)=2"),
+        (r"4 \cdot 6=24", "6*4=24", "1=1"),
+        ("x^2+2=0", "x^2=-2", "x^2+1=0"),
+        ("y=2x+1", "2y=4x+2", "y=2x"),
         ("[3, 1, 2]", "[3,1,2]", "[1, 2, 3]"),
         ("[5, 5]", "[5,5]", "5"),
         ("[[1, 2], [3, 4]]", "[[1, 2],\n [3, 4]]", "[[3, 4], [1, 2]]"),
@@ -111,6 +120,14 @@ def test_the_order_of_a_list_counts_unless_the_question_asks_for_a_set(passes, q
 
 def test_an_answer_behind_a_label_needs_no_letter_or_digit(passes):
     assert [passes(f"The stack is [ <. So the answer is {reply}.", "> ]") for reply in ("> ]", "] >")] == [True, False]
+
+
+def test_a_brace_behind_a_label_belongs_to_the_answer_unless_it_ends_latex(passes):
+    reply = "The stack is < {. So the answer is } >."
+    assert passes(reply, "} >")
+    assert not passes(reply, ">")
+    assert passes(r"\text{The \emph{final} answer is } up", "up")
+    assert passes(r"{\bf Answer: } up", "up")
 
 
 def test_a_fraction_must_be_reduced_where_the_question_says_so(passes):

@@ -1,4 +1,4 @@
-"""Has a checkpoint answer validation or test tasks, through the same generator and verifiers as training tasks."""
+"""Runs a checkpoint on validation or test tasks, with the same generator and verifiers as in training."""
 
 from __future__ import annotations
 
@@ -45,9 +45,10 @@ class Answering:
         requests: Sequence[SampleRequest],
         files: Sequence[RowFile],
     ) -> list[VerifiedSample]:
-        """Return the requests' verified answers; at the deadline, those of the tasks before the first unfinished one.
+        """Generate and verify the answers to these requests with the checkpoint's weights.
 
-        Later tasks that are finished have the short answers, so they would distort the rate. Their samples stay.
+        At the deadline, only the tasks before the first unfinished one are returned. Later tasks that did finish tend
+        to have short answers, so they would bias the rate. Their samples stay on disk for a resumed run.
         """
         tasks = {request.prompt.id: request.prompt for request in requests}
         stage = self.monitor.make_stage(name, checkpoint.cycle, total=len(requests))
@@ -63,15 +64,18 @@ class Answering:
 
 
 def _keep_finished_beginning(requests: Sequence[SampleRequest], files: Sequence[RowFile]) -> list[VerifiedSample]:
-    """Keep only the verdicts of the tasks before the first unfinished one, so that all readers count the same."""
+    """Return the answers of the tasks before the first unfinished one.
+
+    The other verdicts are removed from their file, so that every reader of the file counts the same tasks.
+    """
     rows = RolloutRows(*files)
-    finished: set[str] = set()
-    for _, of_task in groupby(requests, key=lambda request: request.prompt.id):
-        wanted = {request.id for request in of_task}
-        if not wanted <= rows.results.keys():
+    finished_ids: set[str] = set()
+    for _, task_requests in groupby(requests, key=lambda request: request.prompt.id):
+        request_ids = {request.id for request in task_requests}
+        if not request_ids <= rows.results.keys():
             break
-        finished |= wanted
+        finished_ids |= request_ids
 
     _, verdicts = files
-    write_text(verdicts.path, "".join(format_json_line(row) for row in verdicts.read() if row["id"] in finished))
-    return rows.select(finished)
+    write_text(verdicts.path, "".join(format_json_line(row) for row in verdicts.read() if row["id"] in finished_ids))
+    return rows.select(finished_ids)

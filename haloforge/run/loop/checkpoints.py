@@ -1,6 +1,6 @@
 """The `validate` stage: saves checkpoints, scores them on the validation tasks, and keeps the best as `final_model`.
 
-What is decided stands in decisions.py. This file feeds it from the run folder, and writes the outcome back.
+The selection logic is in decisions.py. This file gives it the scores from the run folder, and stores its results.
 """
 
 from __future__ import annotations
@@ -48,15 +48,15 @@ class Checkpoints:
 
     @property
     def expected_seconds(self) -> float:
-        """The time that a validation takes, judged by the latest."""
+        """The expected duration of a validation, which is that of the latest one."""
         return self._entries[-1].get("seconds", {}).get("validate", 0.0) if self._entries else 0.0
 
     # ── when to validate ────────────────────────────────────────────────────────────────────────────────────────
 
     async def validate_start(self) -> None:
-        """Store the run's interval, and score the start point. Like each validation, this may raise TimeIsUp."""
-        followed = self.control_of.statistics["run"] if self.control_of else {}
-        interval = followed.get("interval") or choose_interval(len(self.tasks), self.config.in_flight)
+        """Store the run's validation interval, and score the start point. Any validation may raise TimeIsUp."""
+        controlled_run = self.control_of.statistics["run"] if self.control_of else {}
+        interval = controlled_run.get("interval") or choose_interval(len(self.tasks), self.config.in_flight)
         self.folder.statistics["run"].setdefault("interval", interval)
 
         if not self._entries:
@@ -66,10 +66,10 @@ class Checkpoints:
             self.folder.save()
 
     async def validate_update(self, cycle: Cycle) -> None:
-        """Validate the update that was just trained, if that is due. A clear loss ends a cycle on references."""
+        """Validate the update that was just trained, if due. A significant regression ends an SFT cycle early."""
         has_just_trained = cycle.done and cycle.done[-1]["report"]
         if has_just_trained and not cycle.is_finished:
-            await self._validate_within(cycle, is_ending=False)
+            await self._validate_mid_cycle(cycle, is_ending=False)
 
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
         if cycle.is_of_references and not self.control_of and self.find_clear_loss(samples):
@@ -82,7 +82,7 @@ class Checkpoints:
         if not cycle.get("trained") or not self._is_new(samples):
             return
 
-        # In these cases the cycle's end is a checkpoint, whatever the count of samples.
+        # In these cases the end of the cycle is validated even if the interval has not passed.
         may_end_sft = "references" in cycle
         may_stop_early = self.config.early_stopping.enabled and number % (self.config.evaluation.every or 1) == 0
         has_no_model_yet = not self._list_validated_counts()
@@ -93,13 +93,13 @@ class Checkpoints:
             await self._add({"cycle": number, "update": None, "samples": samples, "position": number}, is_due)
 
     async def validate_newest(self, open_cycle: Cycle | None) -> None:
-        """Give the weights that the command ends with their chance to be selected."""
+        """Validate the last weights that this command trained, so that they can be selected."""
         if open_cycle and open_cycle.trained:
-            await self._validate_within(open_cycle, is_ending=True)
+            await self._validate_mid_cycle(open_cycle, is_ending=True)
         else:
             await self.validate_cycle(self.folder.last_trained(len(self.folder.statistics["cycles"])), is_ending=True)
 
-    async def _validate_within(self, cycle: Cycle, is_ending: bool) -> None:
+    async def _validate_mid_cycle(self, cycle: Cycle, is_ending: bool) -> None:
         newest = cycle.trained[-1]
         update = newest["update"]
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done[:update])
@@ -120,21 +120,27 @@ class Checkpoints:
         return is_validation_due(self.folder.statistics["run"]["interval"], self._list_validated_counts(), samples)
 
     def _list_validated_counts(self) -> list[int]:
+        # Leaves out the start point, and the checkpoints that were saved only because a command ended.
         return [entry["samples"] for entry in self._entries[1:] if not entry.get("is_closing")]
 
-    # ── what follows from it ────────────────────────────────────────────────────────────────────────────────────
+    # ── selection and rollback ──────────────────────────────────────────────────────────────────────────────────
 
     def find_clear_loss(self, samples: int) -> str | None:
-        """Describe the clear loss of the last checkpoint up to this count of samples, unless the run has gone back."""
-        steering = [entry for entry in self._entries if not entry.get("is_closing") and entry["samples"] <= samples]
-        return None if steering[-1].get("is_abandoned") else steering[-1].get("clear_loss")
+        """Describe the significant regression of the last scheduled checkpoint up to `samples`.
+
+        Returns None if that checkpoint did not regress, or was rolled back.
+        """
+        scheduled_entries = [
+            entry for entry in self._entries if not entry.get("is_closing") and entry["samples"] <= samples
+        ]
+        return None if scheduled_entries[-1].get("is_abandoned") else scheduled_entries[-1].get("clear_loss")
 
     def go_back(self, healthy_before: float = np.inf) -> Checkpoint:
-        """Abandon all checkpoints after the best one, and return that. `store` makes it last."""
+        """Roll back to the best checkpoint and return it. Call `store` to persist this."""
         return self._lineage.go_back(healthy_before).checkpoint
 
     def store(self) -> None:
-        """Write down what has become of each checkpoint, link `final_model`, and free the disk."""
+        """Record which checkpoints are abandoned or removed, link `final_model`, and delete unneeded weights."""
         if not self._entries[1:]:
             return self.folder.save()  # nothing is trained, so there is no final_model
 
@@ -150,13 +156,13 @@ class Checkpoints:
         remove_unneeded_models(self.folder, self.control_of)
 
     def describe_selected(self) -> str:
-        """A sentence for an error message, on what the user is left with."""
+        """Return a sentence for an error message that says which model the user still has."""
         if not self.folder.best.cycle:
             return "The start point is as it was"
         return f"The best model before that is kept: {self.folder.path / 'final_model'}"
 
     async def _add(self, entry: CheckpointEntry, is_due: bool) -> None:
-        lineage = self._lineage  # it is read from the entries, so this comes before the new one
+        lineage = self._lineage  # built from the entries on first use, so read it before appending
         scores = await self._score(entry)
         if not is_due:
             entry["is_closing"] = True
@@ -166,6 +172,7 @@ class Checkpoints:
         if "validation" in entry:
             gain = estimate_gain(scores, lineage.start.scores, lineage.groups)
             entry |= {"gain": gain.mean, "error": gain.error}
+
         loss = lineage.find_loss(look=len(self._list_validated_counts())) if is_due else None
         if loss:
             is_reward = has_reward_function(self.folder.statistics)
@@ -179,20 +186,24 @@ class Checkpoints:
     # ── scores ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _score(self, entry: CheckpointEntry) -> Scores:
-        """Have the checkpoint answer the validation tasks, and note its mean score. A part of them decides nothing."""
+        """Run the checkpoint on the validation tasks, and store its mean score in `entry`.
+
+        Raises:
+            TimeIsUp: the deadline came before all tasks were scored. A partial score is never used.
+        """
         if not self.tasks:
             return np.empty(0)
 
         checkpoint = get_checkpoint(entry)
         requests = [self.answering.make_greedy_request(task, checkpoint.cycle) for task in self.tasks.values()]
-        began = time.monotonic()
+        start_time = time.monotonic()
         verified = await self.answering.answer(
             "validate", checkpoint, requests, self.folder.validation_rows(checkpoint)
         )
         if len(verified) < len(requests):
             log.warning("the deadline came before this model was validated; the same command goes on from here")
             raise TimeIsUp
-        entry["seconds"] = {"validate": time.monotonic() - began}
+        entry["seconds"] = {"validate": time.monotonic() - start_time}
 
         scores = self._read_scores(checkpoint)
         if not np.isnan(scores).all():
@@ -211,6 +222,7 @@ class Checkpoints:
         scores: dict[str, float | None] = dict.fromkeys(self.tasks)
         for row in verdicts.read():
             task = self.tasks.get(parse_prompt_id(row["id"]).removeprefix("eval/"))
+            # Index 0 is the greedy answer; `Answering.make_greedy_request` builds these ids.
             if task and row["id"].endswith("/0") and row["status"] not in UNDECIDED:
                 scores[task.id] = compute_score(row["status"], row["reward"], row["metadata"], task.has_checks)
         return make_scores(scores.values())

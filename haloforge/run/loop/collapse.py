@@ -1,8 +1,8 @@
-"""Notices a collapse of the training rewards, which shows harm long before the next validation does, at no cost.
+"""Detects a collapse of the training rewards, which shows harm long before the next validation and costs nothing.
 
-Each update has other prompts, which may just be hard. But they come in a random order, so for a model that has not
-changed, the newest prompts are a random part of all recent ones. That gives the standard error of their mean reward.
-Like decisions.py, this reads no file.
+Each update has different prompts, which may just be hard. But prompts come in random order, so if the model has not
+changed, the newest prompts are a random subset of all recent ones. That gives the standard error of their mean reward.
+Like decisions.py, this module reads no file.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ RECENT_PROMPTS = 1024
 MIN_PROMPTS = 16
 """Fewer prompts than this on either side can all fail, or all pass, by chance."""
 SHARE_LEFT = 0.5
-"""A collapse leaves at most this share of the rewards. Smaller losses are for validation to find."""
+"""A collapse leaves at most this share of the mean reward. Smaller drops are left to validation."""
 COLLAPSE_Z = 4.5
-"""The fall in standard errors. It is high because a night asks after each of hundreds of updates."""
+"""The minimum drop, in standard errors. It is high because the test runs after each of hundreds of updates."""
 
 
 class Collapse(NamedTuple):
     updates: int
-    """How many of the newest updates show it."""
+    """The number of newest updates that come after the drop."""
     before: float
     after: float
-    """The mean rewards."""
+    """The mean rewards before and after the drop."""
 
 
 def find_collapse(rewards: Sequence[Sequence[float] | NDArray[np.float64]]) -> Collapse | None:
@@ -38,27 +38,28 @@ def find_collapse(rewards: Sequence[Sequence[float] | NDArray[np.float64]]) -> C
         rewards: for each update in order, the mean reward of each of its prompts.
     """
     recent = list(rewards[-1:])
-    prompts = 0
+    prompt_count = 0
     for update in reversed(rewards[:-1]):
-        if prompts >= RECENT_PROMPTS:
+        if prompt_count >= RECENT_PROMPTS:
             break
         recent.append(update)
-        prompts += len(update)
+        prompt_count += len(update)
     if len(recent) < 2:
         return None
 
-    # Each border between two updates is tried as the moment of the collapse, from the newest back.
+    # Try each boundary between two updates as the moment of the collapse. `values` is ordered newest first.
     values = np.concatenate(recent)
     count_after = np.cumsum([len(update) for update in recent[:-1]])
     count_before = len(values) - count_after
     after, before = _split_mean(values, count_after)
 
-    # Where passes are rare, a few lucky early prompts would look like a fall. Their own larger variance prevents that.
+    # Where passes are rare, a few lucky early prompts would look like a drop. So use the variance before the boundary
+    # if it is larger than the overall variance.
     _, squares_before = _split_mean(values**2, count_after)
     variance = np.maximum(values.var(), squares_before - before**2)
     error = np.sqrt(variance / count_before + variance / count_after)
 
-    floor = min(0.0, values.min())  # a reward function may give less than nothing
+    floor = min(0.0, values.min())  # a reward function may return negative rewards
     has_enough_prompts = np.minimum(count_before, count_after) >= MIN_PROMPTS
     has_halved = (after - floor < SHARE_LEFT * (before - floor)) & has_enough_prompts
     z = np.divide(before - after, error, out=np.zeros_like(error), where=has_halved)
@@ -69,6 +70,6 @@ def find_collapse(rewards: Sequence[Sequence[float] | NDArray[np.float64]]) -> C
 
 
 def _split_mean(values: NDArray[np.float64], counts: NDArray[np.intp]) -> tuple[NDArray[np.float64], ...]:
-    """For each count, return the mean of so many first values, and that of the others."""
+    """For each count n, return the mean of the first n values and the mean of the rest."""
     totals = np.cumsum(values)[counts - 1]
     return totals / counts, (values.sum() - totals) / (len(values) - counts)

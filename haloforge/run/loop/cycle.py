@@ -55,7 +55,7 @@ log = logging.getLogger("haloforge")
 
 
 class Cycle:
-    """The state of one cycle, as far as its files in the run folder have come."""
+    """The state of one cycle, restored from its files in the run folder."""
 
     def __init__(
         self, prompts: TrainingPrompts, policy: SamplingPolicy, monitor: Monitor, initial_adapter: Path | None
@@ -75,7 +75,7 @@ class Cycle:
         self.initial_adapter = initial_adapter
         """The adapter that the cycle began with. None: the base model."""
 
-        # The updates that an earlier command has finished.
+        # Load the updates that an earlier command finished.
         self._updates_file = folder.rows(self.number, "updates")
         self._kept_file = folder.rows(self.number, "kept")
         self.done = folder.read_updates([self.number])
@@ -83,7 +83,7 @@ class Cycle:
         for entry in self.done:
             policy.observe(entry, is_new=False)
 
-        # The samples that it has left behind.
+        # Load the samples that the earlier command left on disk.
         self.waiting = self._read_waiting()
         """The kept samples that have not been trained on yet."""
         self.paused = PausedAnswers(folder.rows(self.number, "paused"), since=len(self.done) - self.staleness)
@@ -93,7 +93,7 @@ class Cycle:
 
         self.stage = self._make_stage()
         self.show_trained(0.0)
-        self._shown = ExitStack()
+        self._progress_stack = ExitStack()
         self._is_open = False
         self._recorded_at = time.monotonic()
 
@@ -117,18 +117,18 @@ class Cycle:
         del self.plan[len(self.done) :]
 
     def list_continued(self, update: int) -> list[Sample]:
-        """The paused answers that go on in this update: those of the last update that it waits for."""
+        """List the paused answers that resume in this update: those paused `1 + staleness` updates earlier."""
         return sorted(self.paused.of_update(update - 1 - self.staleness), key=lambda sample: sample.id)
 
     @contextmanager
     def pause(self) -> Iterator[None]:
-        """Give the progress line to another stage, whose time counts for no update."""
+        """Suspend the cycle's progress line while another stage runs. That time is not charged to any update."""
         was_shown = self._is_open
-        self._shown.close()
+        self._progress_stack.close()
         yield
         if was_shown:
             self.stage.ended = None
-            self._shown.enter_context(self._monitor.progress.during(self.stage))
+            self._progress_stack.enter_context(self._monitor.progress.during(self.stage))
         self._recorded_at = time.monotonic()
 
     @property
@@ -150,7 +150,7 @@ class Cycle:
         return self.find_adapter(update - 1 - self.staleness)
 
     def describe_fallback(self, adapter: Path | None) -> str:
-        """A sentence for an error message that names this adapter, or the cycle's initial one if it is gone."""
+        """Return a sentence for an error message that names `adapter`, or the cycle's initial adapter if it is gone."""
         adapter = adapter if adapter and adapter.exists() else self.initial_adapter
         return f"The model before that is kept: {adapter}" if adapter else "The start point is as it was"
 
@@ -165,9 +165,9 @@ class Cycle:
             closing(self._updates_file),
             closing(self._kept_file),
             closing(self.paused),
-            self._shown,
+            self._progress_stack,
         ):
-            self._shown.enter_context(self._monitor.progress.during(self.stage))
+            self._progress_stack.enter_context(self._monitor.progress.during(self.stage))
             for entry in self.done:
                 self.show_log_rows(entry["report"].get("log", []))
             self._is_open = True
@@ -176,12 +176,12 @@ class Cycle:
 
     def show_training_stage(self) -> None:
         """Replace the progress line of the samples by one that counts optimizer steps."""
-        self._shown.close()
+        self._progress_stack.close()
         stage = self._monitor.make_stage("train", self.number, unit="steps")
-        self.stage = self._shown.enter_context(self._monitor.progress.during(stage))
+        self.stage = self._progress_stack.enter_context(self._monitor.progress.during(stage))
 
     def show_trained(self, share_of_update: float) -> None:
-        """References are verified at once, so their progress is that of the training."""
+        """In an SFT cycle, show the progress of training, because the references are verified almost at once."""
         if self.is_of_references:
             sizes = [*(len(update.counts) for update in self.plan), 0]  # after the last update, none is under way
             finished = len(self.done)
@@ -193,7 +193,7 @@ class Cycle:
             self._monitor.progress.row(self.number, row)
 
     def keep(self, selection: Selection) -> None:
-        """Let the samples wait for training, and append them to cycle_N_kept.jsonl with any `weight`."""
+        """Queue the kept samples for training, and append them to cycle_N_kept.jsonl, with their weights if any."""
         for judged in selection.kept:
             row = make_verdict_row(judged.sample, self._prompts[judged.sample.prompt_id].text, judged.result)
             weight = selection.weights.get(judged.sample.id, 1.0)
@@ -201,24 +201,25 @@ class Cycle:
             self.waiting.append(make_training_example(judged.sample, weight))
 
     def _read_waiting(self) -> list[TrainingExample]:
+        """Read the samples that were kept since the last update that trained."""
         last_trained = max((entry["update"] for entry in self.trained), default=0)
-        count = sum(entry["kept"] for entry in self.done[last_trained:])
-        if not count:
+        waiting_count = sum(entry["kept"] for entry in self.done[last_trained:])
+        if not waiting_count:
             return []
 
-        # They are the last rows of the kept file. Their tokens are only in the file of samples.
-        weights = {row["id"]: row.get("weight", 1.0) for row in deque(self._kept_file.read(), maxlen=count)}
-        stored = self._folder.rows(self.number, TRAINING_FILES.samples).read()
-        samples = {row["id"]: parse_sample_row(row) for row in stored if row["id"] in weights}
+        # They are the last rows of the kept file, but only the samples file has their tokens.
+        weights = {row["id"]: row.get("weight", 1.0) for row in deque(self._kept_file.read(), maxlen=waiting_count)}
+        sample_rows = self._folder.rows(self.number, TRAINING_FILES.samples).read()
+        samples = {row["id"]: parse_sample_row(row) for row in sample_rows if row["id"] in weights}
         return [make_training_example(samples[id_], weight) for id_, weight in weights.items()]
 
     def describe(self, update: Update, rollout: Rollout, selection: Selection) -> UpdateEntry:
         """Return the update's row, as far as it is known before training."""
-        good = find_good(rollout.verified, self._prompts)
-        solved = [judged for judged in rollout.verified if judged.sample.id in good]
+        good_ids = find_good(rollout.verified, self._prompts)
+        solved = [judged for judged in rollout.verified if judged.sample.id in good_ids]
         answers = (*self.paused.of_update(update.number), *(judged.sample for judged in rollout.verified))
-        new = [sample for sample in answers if sample.prompt_id in update.counts]
-        observes = self._config.raft.adaptive and not self.is_of_references
+        new_samples = [sample for sample in answers if sample.prompt_id in update.counts]
+        should_observe = self._config.raft.adaptive and not self.is_of_references
 
         return {
             "update": update.number,
@@ -233,7 +234,7 @@ class Cycle:
             "tokens": rollout.tokens,
             "seconds": {**rollout.seconds, "train": 0.0},
             "report": {},
-            "observed": observe_answers(rollout.verified, new, self._prompts) if observes else {},
+            "observed": observe_answers(rollout.verified, new_samples, self._prompts) if should_observe else {},
             "decided": {name: getattr(update, name) for name in DECIDED},
         }
 
@@ -249,13 +250,13 @@ class Cycle:
 
     def record(self, entry: UpdateEntry, rollout: Rollout) -> None:
         """Write the update's row. From here on, a resumed run does not repeat the update."""
-        began = self._recorded_at
+        start_time = self._recorded_at
         self._recorded_at = time.monotonic()
-        entry["seconds"]["updates"] = self._recorded_at - began
+        entry["seconds"]["updates"] = self._recorded_at - start_time
         if entry["report"]:
             self.waiting = []
 
-        # All that the row speaks of must be on the disk before the row is.
+        # Everything that the row refers to must reach the disk before the row does.
         self.rows.release(rollout.verified)
         self.paused.release(before=entry["update"] - self.staleness)
         sync_paths(self._kept_file.path)
@@ -275,8 +276,8 @@ class Cycle:
         )
 
         # The newest adapters stay: one may still be sampled from, and one is the fallback if the last is damaged.
-        for old in self.trained[: -2 - self.staleness]:
-            shutil.rmtree(self._folder.update_adapter(self.number, old["update"]), ignore_errors=True)
+        for old_entry in self.trained[: -2 - self.staleness]:
+            shutil.rmtree(self._folder.update_adapter(self.number, old_entry["update"]), ignore_errors=True)
 
         warn_of_empty_updates(self.number, self._config, self.done)
         if self.number_in_stage == 1:
@@ -291,6 +292,7 @@ class Cycle:
             totals.update(cast(dict[str, int], {**update["seconds"], "updates": measure_update(update)}))
             left_out.update(update["left_out"])
         seconds = cast(StageSeconds, dict(totals))
+
         verified = self.rows.select()
 
         entry = self._folder.cycle(self.number)
@@ -319,27 +321,27 @@ class Cycle:
             log.info("cycle %d: %d samples in %.1f s, %s", self.number, entry["samples"], seconds, rates)
 
         kept = entry["kept"]
-        least = self._config.raft.min_samples
-        if kept < least:
+        min_samples = self._config.raft.min_samples
+        if kept < min_samples:
             log.warning(
                 "Cycle %d: only %d samples are good enough to train on, fewer than raft.min_samples %d; training on "
                 "these",
                 self.number,
                 kept,
-                least,
+                min_samples,
             )
 
         reasons = skip_reasons.join_skip_reasons(entry, self._config.model_dump()) or "none"
         if kept:
-            what = f"{entry['samples']} {'references' if self.is_of_references else 'samples'}"
-            log.info("cycle %d: training on %d of %s; left out: %s", self.number, kept, what, reasons)
+            total_text = f"{entry['samples']} {'references' if self.is_of_references else 'samples'}"
+            log.info("cycle %d: training on %d of %s; left out: %s", self.number, kept, total_text, reasons)
         else:
             log.warning(
                 "Cycle %d: no sample can be trained on, so the model stays as it is; left out: %s", self.number, reasons
             )
 
     def write_adapter(self, weights: Path, into: Path, leave_out: Sequence[str] = TRAINING_STATE) -> None:
-        """Store these weights for good, with a report that covers all updates so far."""
+        """Save these weights permanently in `into`, with a report that covers all updates so far."""
         with make_folder(into) as stored:
             ignored = shutil.ignore_patterns(*leave_out, UPDATE_REPORT_FILE)
             shutil.copytree(weights, stored, ignore=ignored, copy_function=_link_or_copy)
@@ -361,29 +363,31 @@ class Cycle:
             "log": [row for report in reports for row in report["log"]],
         }
 
-        measured = [reported for reported in reports if "entropy" in reported]  # earlier releases did not measure it
-        if measured:
-            report["entropy_before"] = measured[0]["entropy_before"]
-            report["entropy"] = fmean(reported["entropy"] for reported in measured)
+        with_entropy = [
+            update_report for update_report in reports if "entropy" in update_report
+        ]  # earlier releases did not measure it
+        if with_entropy:
+            report["entropy_before"] = with_entropy[0]["entropy_before"]
+            report["entropy"] = fmean(update_report["entropy"] for update_report in with_entropy)
         return report
 
     def _drop_unfinished_updates(self) -> None:
-        """Go back to the last update whose adapter is whole."""
+        """Drop the updates after the last one whose adapter was written completely."""
         while self.newest_adapter and not is_adapter_whole(self.newest_adapter):
             self.done.pop()
 
-        # The rows of any later update are cut off their files.
+        # Truncate both files to the remaining updates.
         self._updates_file.open(keep_while=lambda row: row["update"] <= len(self.done))
-        kept = sum(entry["kept"] for entry in self.done)
-        places = itertools.count()
-        self._kept_file.open(keep_while=lambda _: next(places) < kept)
+        kept_count = sum(entry["kept"] for entry in self.done)
+        row_numbers = itertools.count()
+        self._kept_file.open(keep_while=lambda _: next(row_numbers) < kept_count)
 
     def reuse_first_samples(self, folder: RunFolder, files: RolloutFiles) -> None:
-        """Take over the run's first update's samples from files that hold samples of the same start point."""
+        """Reuse samples of the same start point from other files (a forecast's or another run's) in update 1."""
         if self.number > 1 or self.done or self.is_of_references:
             return
 
-        # An answer beyond the update's budget would have paused there, and gone on under other weights.
+        # Skip answers beyond the update's token budget: they would have paused, and resumed under newer weights.
         stored = RolloutRows(*(folder.rows(1, name) for name in files))
         budget = self.policy.plan(1).budget or math.inf
         for prompt_id, count in self.plan[0].counts.items():

@@ -1,7 +1,7 @@
-"""The decisions of a run: when to validate, which checkpoint is the best, and when to go back to it.
+"""The decisions of a run: when to validate, which checkpoint is the best, and when to roll back to it.
 
-Nothing here reads or writes a file, so benchmarks/bench_night.py can put these very rules through thousands of nights.
-checkpoints.py carries them out, and docs/concepts/night.md explains them.
+This module does no I/O, so benchmarks/bench_night.py can test the same rules on thousands of simulated runs.
+checkpoints.py carries the decisions out, and docs/concepts/night.md explains them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SAMPLES_PER_ANSWER = 8
 FIRST_INTERVALS = (1 / 4, 1 / 4, 1 / 2)
 """The first intervals are these shares of a whole one, because harm mostly shows early."""
 NEIGHBOURS = 2
-"""A checkpoint's scores are averaged with those of so many checkpoints on either side."""
+"""A checkpoint's scores are averaged with those of this many checkpoints on either side."""
 
 
 def choose_interval(validation_tasks: int, batch: int) -> int:
@@ -33,9 +33,9 @@ def choose_interval(validation_tasks: int, batch: int) -> int:
 
 
 def is_validation_due(interval: int, validated_at: Sequence[int], samples: int) -> bool:
-    """Whether to validate after `samples` samples. `validated_at` are the counts at the trained checkpoints so far."""
-    done = len(validated_at)
-    share = FIRST_INTERVALS[done] if done < len(FIRST_INTERVALS) else 1
+    """Whether to validate after `samples` samples. `validated_at` has the sample counts of earlier validations."""
+    validation_count = len(validated_at)
+    share = FIRST_INTERVALS[validation_count] if validation_count < len(FIRST_INTERVALS) else 1
     return samples - max(validated_at, default=0) >= share * interval
 
 
@@ -48,13 +48,13 @@ class Candidate:
     """The run's count of samples when it was saved."""
     scores: Scores
     is_closing: bool = False
-    """It was saved only because a command ended. It can be delivered, but does not steer training: else a run over
-    several nights would differ from an unbroken one."""
+    """The checkpoint was saved only because a command ended. It can be selected, but never influences training, so that
+    a resumed run equals an uninterrupted one."""
     has_weights: bool = True
 
 
 class _Average(NamedTuple):
-    """A checkpoint's scores with less luck in them, and their gain over the start point."""
+    """A checkpoint's scores smoothed with its neighbours', and their gain over the start point."""
 
     scores: Scores
     gain: Gain
@@ -72,10 +72,11 @@ class Lineage:
 
     @property
     def steering(self) -> list[Candidate]:
+        """The regularly scheduled checkpoints. Only these influence training."""
         return [candidate for candidate in self.trained if not candidate.is_closing]
 
     def add(self, new: Candidate) -> None:
-        """Append a checkpoint, and give up the weights of those that can hardly become the best any more."""
+        """Append a checkpoint, and mark the weights of those that are unlikely to become the best for deletion."""
         self.trained.append(new)
 
         # The averages of the newest checkpoints still change, as neighbours arrive.
@@ -87,23 +88,23 @@ class Lineage:
             candidate.has_weights = candidate.has_weights and candidate in needed
 
     def select(self) -> Candidate:
-        """Return the checkpoint to deliver."""
+        """Return the checkpoint that becomes `final_model`."""
         return self._find_best(self.trained)
 
     def find_loss(self, look: int) -> Gain | None:
-        """Return the newest checkpoint's loss against the best before it, if that loss is clear.
+        """Return the newest checkpoint's regression from the best earlier one, if it is significant.
 
         Args:
             look: the number of this validation in the run, from 1.
         """
         *earlier, newest = self.steering
-        # The best one's own scores were lucky, which is why it is the best. Its average has less of that luck.
+        # The best checkpoint's raw scores are biased upwards by its selection, so compare with its smoothed scores.
         best = self._find_best(earlier)
         gain = estimate_gain(newest.scores, self._average(best, earlier).scores, self.groups)
         return gain if gain.is_clear_loss(look) else None
 
     def go_back(self, before: float = np.inf) -> Candidate:
-        """Abandon all that came after the best checkpoint, and return that.
+        """Roll back: abandon all checkpoints after the best one, and return the best.
 
         Args:
             before: only checkpoints with fewer samples than this can be trusted.
@@ -113,37 +114,39 @@ class Lineage:
         return best
 
     def _find_best(self, candidates: Sequence[Candidate]) -> Candidate:
-        """Return the leader if it promises a gain, and else the start point."""
+        """Return the leader if its gain is promising, and otherwise the start point."""
         leader = self._find_leader(candidates)
         return leader if self._average(leader, candidates).gain.is_promising else self.start
 
     def _find_leader(self, candidates: Sequence[Candidate]) -> Candidate:
-        """Return the trained checkpoint with the highest average. Of equal ones it is the latest."""
+        """Return the trained checkpoint with the highest smoothed score. Ties go to the latest."""
         available = [candidate for candidate in reversed(candidates) if candidate.has_weights]
-        return max(available, key=lambda each: self._average(each, candidates).gain.mean, default=self.start)
+        return max(
+            available, key=lambda checkpoint: self._average(checkpoint, candidates).gain.mean, default=self.start
+        )
 
     def _average(self, candidate: Candidate, candidates: Sequence[Candidate]) -> _Average:
-        """Average a checkpoint's scores with its neighbours', of which the nearer ones weigh more."""
+        """Average a checkpoint's scores with those of its neighbours. Nearer neighbours get more weight."""
         if candidate is self.start:
             return _Average(candidate.scores, Gain())
 
-        place = candidates.index(candidate)
-        first = max(0, place - NEIGHBOURS)
-        window = candidates[first : place + NEIGHBOURS + 1]
+        position = candidates.index(candidate)
+        window_start = max(0, position - NEIGHBOURS)
+        window = candidates[window_start : position + NEIGHBOURS + 1]
         key = (candidate, *window)
         if key in self._averages:
             return self._averages[key]
 
         total = np.zeros_like(candidate.scores)
-        weights = 0
-        for index, neighbour in enumerate(window, first):
+        weight_sum = 0
+        for index, neighbour in enumerate(window, window_start):
             # A neighbour that is significantly better or worse is another model, and says nothing about this one.
             if neighbour is candidate or not self._differ(neighbour, candidate):
-                weight = NEIGHBOURS + 1 - abs(index - place)
+                weight = NEIGHBOURS + 1 - abs(index - position)
                 total += weight * np.where(np.isnan(neighbour.scores), candidate.scores, neighbour.scores)
-                weights += weight
+                weight_sum += weight
 
-        scores = total / weights
+        scores = total / weight_sum
         self._averages[key] = _Average(scores, estimate_gain(scores, self.start.scores, self.groups))
         return self._averages[key]
 

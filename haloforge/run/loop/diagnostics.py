@@ -26,15 +26,16 @@ MAX_SHARED_PROGRAMS = 0.25
 MIN_LENGTH_LEFT = 0.5
 """Without tests, haloforge warns if the kept programs' median length falls below this share of the first cycle's."""
 EMPTY_UPDATES = 4
+"""The number of consecutive updates over which MIN_SOLVED_SHARE is checked."""
 MIN_SOLVED_SHARE = 0.02
-"""haloforge warns, once a cycle, if so many updates in a row have a smaller share of right samples than this."""
+"""haloforge warns, once a cycle, if those updates have a smaller share of correct samples than this."""
 MIN_ANSWERS = 16
 """Fewer answers than this say nothing about a setting."""
-_CASE = re.compile(r"^case \d+ of \d+: ")
+_CASE_PREFIX = re.compile(r"^case \d+ of \d+: ")
 
 
 def warn_of_empty_updates(cycle: int, config: RaftConfig, done: Sequence[UpdateEntry]) -> None:
-    """Warn, right after the update that shows it, that a cycle has almost nothing to learn from."""
+    """Warn that a cycle has almost nothing to learn from, once, after the first update that shows it."""
 
     def count(end: int, key: Literal["solved", "prompts"]) -> int:
         return sum(sum(update[key].values()) for update in done[end - EMPTY_UPDATES : end])
@@ -61,7 +62,7 @@ def warn_of_empty_updates(cycle: int, config: RaftConfig, done: Sequence[UpdateE
 
 
 def warn_of_unfinished_answers(cycle: int, config: RaftConfig, done: Sequence[UpdateEntry]) -> None:
-    """Name the setting that ends most answers before they are finished, once, as soon as an update shows that."""
+    """Warn once if most answers are truncated or repetitive, and name the setting that is responsible."""
     reasons = (*skip_reasons.AT_TOKEN_LIMIT, skip_reasons.REPETITIVE)
     unfinished = Counter[str]()
     answers = 0
@@ -95,8 +96,8 @@ def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
 
 
 def _warn_of_low_entropy(folder: RunFolder, cycle: int) -> Iterator[str]:
-    sampled = map(folder.cycle, folder.list_sampled_cycles(cycle + 1))
-    entropy = {entry["cycle"]: entry["entropy"] for entry in sampled if "entropy" in entry}
+    sampled_cycles = map(folder.cycle, folder.list_sampled_cycles(cycle + 1))
+    entropy = {entry["cycle"]: entry["entropy"] for entry in sampled_cycles if "entropy" in entry}
     first = min(entropy, default=cycle)
     if cycle in entropy and entropy[cycle] < 0.5 * entropy[first]:
         yield (
@@ -113,7 +114,7 @@ def _warn_of_unknown(folder: RunFolder, cycle: int) -> Iterator[str]:
     if unknown > MAX_UNKNOWN_SHARE * total:
         rows = folder.rows(cycle, TRAINING_FILES.verdicts).read()
         # "case 3 of 9: …" is one reason, whichever case it was.
-        reasons = Counter(_CASE.sub("", row.get("details", "")) for row in rows if row["status"] == UNKNOWN)
+        reasons = Counter(_CASE_PREFIX.sub("", row.get("details", "")) for row in rows if row["status"] == UNKNOWN)
         reason, count = reasons.most_common(1)[0]
         yield (
             f"{unknown} of {total} samples are unknown: they count in no rate and are not trained on; the most "
@@ -145,11 +146,11 @@ def _strip(row: Row) -> str:
 
 
 def _find_shared_programs(rows: list[Row]) -> Iterator[str]:
-    alike: dict[str, list[Row]] = {}
+    rows_by_program: dict[str, list[Row]] = {}
     for row in rows:
-        alike.setdefault(_strip(row), []).append(row)
+        rows_by_program.setdefault(_strip(row), []).append(row)
 
-    shared = [group for group in alike.values() if len({row["prompt"] for row in group}) > 1]
+    shared = [group for group in rows_by_program.values() if len({row["prompt"] for row in group}) > 1]
     count = sum(map(len, shared))
     if count > MAX_SHARED_PROGRAMS * len(rows):
         yield (
@@ -168,13 +169,13 @@ def _find_shrinking(folder: RunFolder, cycle: int, rows: list[Row]) -> Iterator[
 
 
 def _warn_of_refused(entry: CycleEntry) -> Iterator[str]:
-    samples = entry.get("refused", {})
+    refused = entry.get("refused", {})
     for figures in entry.get("eval", {}).values():
-        samples = samples | figures.get("refused", {})
-    if samples:
-        first = ", ".join(f"{prompt_id} ({count} samples)" for prompt_id, count in list(samples.items())[:5])
+        refused = refused | figures.get("refused", {})
+    if refused:
+        listed = ", ".join(f"{prompt_id} ({count} samples)" for prompt_id, count in list(refused.items())[:5])
         yield (
-            f"no sample passed {len(samples)} prompts: their tests use objects that cannot cross between the two "
-            f"sandboxes: {first}{', …' if len(samples) > 5 else ''}; give these rows a reference, or in_process: true "
+            f"no sample passed {len(refused)} prompts: their tests use objects that cannot cross between the two "
+            f"sandboxes: {listed}{', …' if len(refused) > 5 else ''}; give these rows a reference, or in_process: true "
             "(docs/reference/languages.md#tests-that-need-more-than-plain-data)"
         )

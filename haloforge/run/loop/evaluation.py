@@ -1,6 +1,7 @@
-"""The `evaluate` stage: measures models on the held-out sets, for the report. Nothing is decided by these figures.
+"""The `evaluate` stage: measures models on the held-out sets for the report. No decision uses these results.
 
-The start point and the selected checkpoint are always measured, and the ends of cycles for the table by cycle.
+The start point and the selected checkpoint are always measured. The ends of cycles are measured for the per-cycle
+table.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from haloforge.run.rollout.verified import get_score, select_decided
 log = logging.getLogger("haloforge")
 
 MAX_TIME_SHARE = 0.15
-"""A measurement that the user has not asked for is left out if evaluation would then take more of the run."""
+"""An optional evaluation is skipped if evaluation would then take more than this share of the run's time."""
 DEFAULT_SAMPLES = 4
 MAX_DEFAULT_ANSWERS = 256
 """Unless the user says otherwise, pass@1 is measured only where that takes no more answers than this."""
@@ -56,7 +57,7 @@ class Evaluator:
     """Another run, whose samples of the start point are reused."""
 
     async def complete_cycle(self, number: int) -> None:
-        """Measure a cycle's model if that is due, and mark the cycle as complete. Cycle 0 has the start point.
+        """Evaluate a cycle's model if due, and mark the cycle as complete. Cycle 0 is the start point.
 
         Raises:
             TimeIsUp: the deadline has ended the measurement, which a resumed run then finishes.
@@ -77,7 +78,7 @@ class Evaluator:
 
     @property
     def expected_seconds(self) -> float:
-        """The time that a measurement takes, judged by the latest. That of the start may have more answers."""
+        """The expected duration of an evaluation, estimated from the latest one."""
         statistics = self.folder.statistics
         entries = sorted([*statistics["cycles"], *statistics["checkpoints"]], key=lambda entry: entry["cycle"])
         measured = [entry for entry in entries if "evaluate" in entry.get("seconds", {})]
@@ -87,10 +88,11 @@ class Evaluator:
         seconds = measured[-1]["seconds"]["evaluate"]
         if measured[-1]["cycle"]:
             return seconds
+        # The start point may have been given more requests than a trained model gets.
         return seconds * self._count_requests(cycle=1) / max(1, self._count_requests(cycle=0))
 
     def list_temperatures(self, cycle: int) -> list[float]:
-        """The temperature of each answer to a held-out prompt."""
+        """List the temperature of each answer to a held-out prompt. The first answer is greedy."""
         settings = self.config.evaluation
         samples = settings.samples
         if samples is None:
@@ -99,8 +101,8 @@ class Evaluator:
             is_cheap = is_few and not self.answering.deadline and self._is_cheap(1 + DEFAULT_SAMPLES, first_sampled)
             samples = DEFAULT_SAMPLES if is_cheap or settings.base_temperatures else 0
 
-        others = settings.base_temperatures if cycle == 0 else ()
-        return [0.0] + [temperature for temperature in (1.0, *others) for _ in range(samples)]
+        extra_temperatures = settings.base_temperatures if cycle == 0 else ()
+        return [0.0] + [temperature for temperature in (1.0, *extra_temperatures) for _ in range(samples)]
 
     def collect_held_out(self) -> dict[str, Task]:
         return {id_: prompt for members in self.held_out.values() for id_, prompt in members.items()}
@@ -121,10 +123,10 @@ class Evaluator:
         return answers * len(self.collect_held_out()) <= CHEAP_SHARE * self.prompts.count_samples(cycle)
 
     def _can_afford(self) -> bool:
-        """Whether evaluation stays within its share of the time, even if the run's last measurement follows at once."""
+        """Whether evaluation stays within MAX_TIME_SHARE after two more: this one and the run's final one."""
         spent = self.monitor.sheet.read()
-        coming = 2 * self.expected_seconds
-        return spent.get("evaluate", 0.0) + coming <= MAX_TIME_SHARE * (spent[WALL_CLOCK] + coming)
+        upcoming_s = 2 * self.expected_seconds
+        return spent.get("evaluate", 0.0) + upcoming_s <= MAX_TIME_SHARE * (spent[WALL_CLOCK] + upcoming_s)
 
     async def _measure(self, checkpoint: Checkpoint) -> None:
         """Measure the held-out sets. At the deadline, record what is finished and raise TimeIsUp."""
@@ -139,9 +141,10 @@ class Evaluator:
         elif get_split(self.folder.statistics)["validation_set"]:
             _reuse_samples(self.folder.validation_rows(checkpoint)[0], samples, requests)
 
-        began = time.monotonic()
+        start_time = time.monotonic()
         verified = await self.answering.answer("evaluate", checkpoint, requests, [samples, verdicts])
-        entry.setdefault("seconds", {})["evaluate"] = time.monotonic() - began
+
+        entry.setdefault("seconds", {})["evaluate"] = time.monotonic() - start_time
         entry.pop("eval_unfinished", None)
         entry["eval"] = {name: _summarise(verified, members) for name, members in self.held_out.items()}
         rates = "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items())
@@ -172,7 +175,7 @@ class Evaluator:
         prompts = self.collect_held_out()
         temperatures = self.list_temperatures(cycle)
 
-        # If a deadline ends the measurement, the finished prompts are then a random part.
+        # Shuffle, so that the prompts finished before a deadline are a random subset.
         ids = shuffle_ids(prompts, self.config.seed) if self.answering.deadline else list(prompts)
         for prompt_id in ids:
             greedy = self.answering.make_greedy_request(prompts[prompt_id], cycle)
@@ -185,18 +188,18 @@ class Evaluator:
 
 
 def _reuse_samples(source: RowFile, target: RowFile, requests: Sequence[SampleRequest]) -> None:
-    """Begin a file of samples with those of the same weights that another file has."""
+    """Initialise `target` with the requested samples from `source`, which the same weights generated."""
     if source.path.exists() and not target.path.exists():
-        wanted = {(request.id, request.temperature) for request in requests}
-        rows = (row for row in source.read() if (row["id"], row["temperature"]) in wanted)
+        requested = {(request.id, request.temperature) for request in requests}
+        rows = (row for row in source.read() if (row["id"], row["temperature"]) in requested)
         write_text(target.path, "".join(map(format_json_line, rows)))
 
 
 def _summarise(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Evaluation:
-    """The figures of one held-out set. Answers that had the few-shot context are counted apart."""
-    of_set = [judged for judged in verified if judged.sample.prompt_id in prompts]
-    zero_shot = [judged for judged in of_set if not judged.sample.bare_prompt_token_ids]
-    few_shot = select_decided([judged for judged in of_set if judged.sample.bare_prompt_token_ids])
+    """Compute the metrics of one held-out set. Few-shot answers are counted separately."""
+    set_samples = [judged for judged in verified if judged.sample.prompt_id in prompts]
+    zero_shot = [judged for judged in set_samples if not judged.sample.bare_prompt_token_ids]
+    few_shot = select_decided([judged for judged in set_samples if judged.sample.bare_prompt_token_ids])
 
     figures = metrics.summarise_evaluation(zero_shot, prompts)
     if few_shot:

@@ -28,14 +28,14 @@ def link_final_model(folder: RunFolder, selected: Checkpoint, start_adapter: Pat
 
 
 def write_model_card(folder: RunFolder) -> None:
-    """Give the selected checkpoint its card and tokenizer. The start point is not ours to change."""
+    """Write a model card and tokenizer into the selected checkpoint. The start point is never modified."""
     base = folder.statistics["run"].get("base")
     if folder.best.cycle and base:
         make_portable(folder.locate(folder.best), Path(base), folder.path.name, folder.statistics)
 
 
 def remove_unneeded_models(folder: RunFolder, control_of: RunFolder | None) -> None:
-    """Bound the run's disk use. With a number of cycles, the adapter of each cycle stays."""
+    """Delete the weights that are no longer needed. A run with a fixed number of cycles keeps each cycle's."""
     statistics = folder.statistics
     candidates = [get_checkpoint(entry) for entry in statistics["checkpoints"] if not entry.get("is_removed")]
     needed = {folder.locate(checkpoint) for checkpoint in (*candidates, (control_of or folder).raft_start)}
@@ -50,7 +50,7 @@ def remove_unneeded_models(folder: RunFolder, control_of: RunFolder | None) -> N
     for entry in statistics["cycles"]:
         model = folder.final(entry["cycle"])
         if entry["cycle"] < trained[-RESUMING_CYCLES] and model not in needed and model.exists():
-            # Noted first, or a resumed run would take the cycle for one that it has to train again.
+            # Record the removal first, or a resumed run would see the missing adapter and train the cycle again.
             entry["is_removed"] = True
             folder.save()
             folder.remove_model(model)

@@ -1,7 +1,7 @@
-"""`haloforge forecast`: has a run anything to learn from, and how long will a cycle take?
+"""`haloforge forecast`: estimates whether a run has anything to learn from, and how long a cycle will take.
 
-It generates cycle 1's samples for random prompts until its time is up. They are stored in the run folder, and the
-run's first update reuses its own, unless it trains on references.
+It generates cycle 1's samples for random prompts until its time is up, and stores them in the run folder. The run's
+first update reuses those of its prompts, unless it is SFT on references.
 """
 
 from __future__ import annotations
@@ -86,17 +86,17 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
     await run.weights.check_start(run.merged)
 
     stage = run.monitor.make_stage("forecast", 1)
-    began = time.monotonic()
-    requests = _make_requests_until(began + seconds, run.training_prompts)
+    start_time = time.monotonic()
+    requests = _make_requests_until(start_time + seconds, run.training_prompts)
     files = [run.folder.rows(1, name) for name in FORECAST_FILES]
     rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)
     verified = rollout.verified
 
-    per_sample_s = (time.monotonic() - began) / max(1, stage.done - stage.cached)
+    per_sample_s = (time.monotonic() - start_time) / max(1, stage.done - stage.cached)
     per_token_s = await _measure_training_speed(run.trainer, run.weights, verified)
-    held_out = sum(map(len, run.held_out.values())) * len(run.evaluator.list_temperatures(1))
+    held_out_samples = sum(map(len, run.held_out.values())) * len(run.evaluator.list_temperatures(1))
 
-    result = _summarise(verified, run.training_prompts, held_out, per_sample_s, per_token_s)
+    result = _summarise(verified, run.training_prompts, held_out_samples, per_sample_s, per_token_s)
     run.folder.write_json(FORECAST_FILE, asdict(result))
     return result
 
@@ -125,10 +125,10 @@ async def _measure_training_speed(trainer: Trainer, weights: WeightSync, verifie
         return 0.0
 
     async with weights.trainers_turn():
-        began = time.monotonic()
+        start_time = time.monotonic()
         await trainer.score(examples, "current")
-        took = time.monotonic() - began
-    return TRAINING_TO_SCORING_RATIO * took / tokens
+        elapsed_s = time.monotonic() - start_time
+    return TRAINING_TO_SCORING_RATIO * elapsed_s / tokens
 
 
 def _summarise(
@@ -140,22 +140,22 @@ def _summarise(
 ) -> Forecast:
     config = training_prompts.config
     prompts = training_prompts.by_id
-    count = config.raft.samples_per_prompt
+    samples_per_prompt = config.raft.samples_per_prompt
     decided = [judged for judged in verified if judged.result.status not in UNDECIDED]
-    groups = {id_: group for id_, group in group_by_prompt(decided).items() if len(group) == count}
+    groups = {id_: group for id_, group in group_by_prompt(decided).items() if len(group) == samples_per_prompt}
     outcomes = count_prompt_outcomes([judged for group in groups.values() for judged in group], prompts)
 
-    # A cycle trains on the share of good samples that these have shown.
-    good = find_good(decided, prompts)
-    passed = [judged for judged in decided if judged.sample.id in good]
+    # Extrapolate the tokens to train on from the good samples among these.
+    good_ids = find_good(decided, prompts)
+    passed = [judged for judged in decided if judged.sample.id in good_ids]
     tokens = sum(len(judged.sample.prompt_token_ids) + len(judged.sample.token_ids) for judged in passed)
-    per_cycle = len(training_prompts.choose(1))
-    share = config.raft.keep_top_percent * per_cycle / max(1, len(group_by_prompt(verified)))
-    sampling_s = per_sample_s * (per_cycle * count + held_out_samples)
+    prompts_per_cycle = len(training_prompts.choose(1))
+    share = config.raft.keep_top_percent * prompts_per_cycle / max(1, len(group_by_prompt(verified)))
+    sampling_s = per_sample_s * (prompts_per_cycle * samples_per_prompt + held_out_samples)
     training_s = per_token_s * tokens * share * config.training.epochs
 
-    all_of = _count_kinds(decided, prompts)
-    passed_of = _count_kinds(passed, prompts)
+    total_by_kind = _count_kinds(decided, prompts)
+    passed_by_kind = _count_kinds(passed, prompts)
     return Forecast(
         prompts=len(prompts),
         tried=len(groups),
@@ -166,7 +166,7 @@ def _summarise(
         cut_off=sum(judged.sample.finish_reason == "length" for judged in verified) / max(1, len(verified)),
         no_code=sum(judged.result.status == NO_CODE for judged in verified) / max(1, len(verified)),
         cycle_s=sampling_s + training_s,
-        kinds={kind: [passed_of[kind], all_of[kind]] for kind in sorted(all_of)},
+        kinds={kind: [passed_by_kind[kind], total_by_kind[kind]] for kind in sorted(total_by_kind)},
         has_references=bool(training_prompts.references),
     )
 

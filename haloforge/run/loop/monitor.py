@@ -1,4 +1,4 @@
-"""Where the loop's stages report their progress and book their time."""
+"""Bundles the progress listener and the time sheet that the loop's stages report to."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Partial rollouts: long answers pause at the end of an update, and go on in a later one."""
+"""Partial rollouts: long answers pause at the end of an update, and resume in a later one."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from haloforge.run.folders.run import make_sample_row, parse_sample_row
 
 
 class PausedAnswers:
-    """The answers that used up the token budget of update `since` or a later one, also kept in cycle_N_paused.jsonl.
+    """The answers that used up the token budget of update `since` or later. They are stored in cycle_N_paused.jsonl.
 
-    No update waits for its longest answers while the engine stands nearly empty. They pause, and go on beside a later
-    update's samples, under its weights. Only counts of tokens decide that, so a resumed run pauses the same answers.
+    Waiting for an update's longest answers would leave the engine nearly idle. So they pause, and resume with a later
+    update's samples, under that update's weights. Pausing depends only on token counts, so a resumed run pauses the
+    same answers.
     """
 
     def __init__(self, file: RowFile, since: int) -> None:
@@ -34,7 +35,7 @@ class PausedAnswers:
         self._file.append({"update": update, **make_sample_row(sample, "")})
 
     def release(self, before: int) -> None:
-        """Force the answers to the disk, and forget those of the updates before this one, which have gone on."""
+        """Flush the file to disk, and forget the answers of update `before - 1`, which have been resumed."""
         sync_paths(self._file.path)
         self._by_update.pop(before - 1, None)
 

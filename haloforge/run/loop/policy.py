@@ -1,7 +1,8 @@
 """The sampling policy: plans which prompts are sampled next, and how, from the run's earlier updates.
 
-Each update's row stores what was observed. Decisions follow from those rows alone, so a resumed run makes the same
-ones, and a control, which reads the rows of its run, makes that run's. Held-out prompts are answered without them.
+Each update's row stores what was observed, and decisions depend only on those rows. So a resumed run repeats its
+decisions, and a control run, which reads the rows of the real run, repeats that run's. The decisions do not apply to
+held-out prompts.
 """
 
 from __future__ import annotations
@@ -30,18 +31,21 @@ DECIDED = ("stop", "budget", "max_tokens", "exploration_scale", "temperature")
 """The fields of an `Update` that the policy decides."""
 END_OF_BLOCK = "\n```\n"
 RECENT_PROMPTS = 64
+"""Decisions look back over at least this many prompts."""
 MIN_RIGHT_ANSWERS = 16
-"""Decisions look back over this many prompts, and further until this many right answers are among their samples."""
+"""They look further back until the samples include this many correct answers."""
 MIN_PROSE_SHARE = 0.1
-"""Answers are ended with their first block of code once this share of all text comes behind it."""
+"""Generation stops after the first code block once more than this share of all text comes after it."""
 MAX_HARMED_SHARE = 0.02
-"""Ending them there may change the program of at most this share of the answers, and of no right one."""
+"""Stopping there may change the extracted program of at most this share of the answers, and of no correct one."""
 MIN_BUDGET = 64
+"""The smallest token budget. An answer pauses when it has used up an update's budget."""
 FIRST_BUDGET_SHARE = 0.25
+"""The first budget, as a share of `generation.max_new_tokens`."""
 BUDGET_UPDATES = 2
-"""An update gives each answer the tokens in which nine of ten recent ones ended; at first, a share of the limit."""
+"""Later budgets are the 90th percentile of the answers' lengths, averaged over this many updates."""
 LAST_BUDGETS = 3
-"""In a cycle's last update nothing can pause, so an answer gets this many budgets at most."""
+"""Answers cannot pause in a cycle's last update, so they are truncated after this many budgets."""
 
 
 @dataclass(frozen=True)
@@ -59,27 +63,27 @@ class Decisions:
 def observe_answers(
     verified: Sequence[VerifiedSample], new: Sequence[Sample], prompts: Mapping[str, Task]
 ) -> dict[str, int]:
-    """Count what decisions need to know of an update's answers.
+    """Collect the statistics of an update's answers that the policy decides by.
 
     Args:
-        new: the answers that began in this update. One that is paused is taken to be half done.
+        new: the answers that began in this update. A paused one is assumed to be half done.
     """
     lengths = sorted(map(_estimate_length, new)) or [0]
     ninth_decile = lengths[len(lengths) * 9 // 10]
-    seen = Counter(answers=len(verified), long=ninth_decile)
+    counts = Counter(answers=len(verified), long=ninth_decile)
 
     for judged in verified:
         text = judged.sample.text
         task = prompts[judged.sample.prompt_id]
 
-        # An answer would be harmed if its program changed when it is ended with its first block of code.
+        # An answer is harmed if stopping after its first code block would change the extracted program.
         head, end, prose = text.partition(END_OF_BLOCK)
         is_harmed = bool(prose.strip()) and not _has_same_program(judged, head + end, task)
 
-        seen.update(characters=len(text), prose=len(prose), thinking=int(shows_thought(text)), harmed=int(is_harmed))
+        counts.update(characters=len(text), prose=len(prose), thinking=int(shows_thought(text)), harmed=int(is_harmed))
         if is_solved(judged, task) and judged.sample.finish_reason == "stop":
-            seen.update(right=1, right_harmed=int(is_harmed))
-    return dict(+seen)
+            counts.update(right=1, right_harmed=int(is_harmed))
+    return dict(+counts)
 
 
 def _estimate_length(sample: Sample) -> int:
@@ -101,8 +105,8 @@ class SamplingPolicy:
     """Plans the samples of one cycle, and is the only reader of the run's history.
 
     Args:
-        staleness: the number of updates by which the weights that generate samples are behind. 0 is on-policy.
-        is_from_adapter: the run began from an adapter, whose knowledge the whole learning rate would weaken.
+        staleness: how many updates the sampling weights lag behind the trained ones. 0 is on-policy.
+        is_from_adapter: the run began from an adapter, whose knowledge the full learning rate would weaken.
     """
 
     def __init__(
@@ -111,9 +115,9 @@ class SamplingPolicy:
         config = prompts.config
         folder = prompts.folder
         self._config = config
-        followed = RunFolder(control_of) if control_of else folder
-        self._followed = {row["update"]: row for row in followed.read_updates([cycle])} if control_of else {}
-        """In a control, its run's updates of this cycle, which take the place of its own."""
+        history_folder = RunFolder(control_of) if control_of else folder
+        self._followed = {row["update"]: row for row in history_folder.read_updates([cycle])} if control_of else {}
+        """In a control run: the real run's updates of this cycle, which replace the control's own."""
 
         self.cycle = cycle
         self.staleness = staleness
@@ -127,8 +131,8 @@ class SamplingPolicy:
 
         self._recent: list[UpdateEntry] = []
         self._decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
-        """The n-th holds after the first n updates of `history`."""
-        self.history = followed.read_updates(folder.list_sampled_cycles(cycle))
+        """Entry n has the decisions that apply after the first n updates of `history`."""
+        self.history = history_folder.read_updates(folder.list_sampled_cycles(cycle))
         """RAFT's updates so far."""
         self._earlier_updates = len(self.history)
         self.updates = plan_updates(prompts, cycle, self.history, control_of)
@@ -140,30 +144,30 @@ class SamplingPolicy:
         return sum("undone" in row for row in self.history)
 
     def plan(self, number: int) -> Update:
-        """Return an update with the decisions that follow from the updates whose training its samples come after."""
+        """Return update `number`, with the decisions that follow from the updates trained before it is sampled."""
         if self.is_of_references:
             return self.updates[number - 1]
 
         # Sampling runs ahead, so it has not seen the last `staleness` updates.
-        seen = self._earlier_updates + max(0, number - 1 - self.staleness)
-        decided = self._decisions[min(seen, len(self._decisions) - 1)]
+        updates_seen = self._earlier_updates + max(0, number - 1 - self.staleness)
+        decisions = self._decisions[min(updates_seen, len(self._decisions) - 1)]
         scale = self._config.raft.exploration_scale if self.number_in_stage > 1 else None
-        update = replace(self.updates[number - 1], exploration_scale=scale, stop=decided.stop)
-        if decided.is_refining and self._may_raise_temperature:
+        update = replace(self.updates[number - 1], exploration_scale=scale, stop=decisions.stop)
+        if decisions.is_refining and self._may_raise_temperature:
             update = replace(update, temperature=recipe.REFINING_TEMPERATURE)
 
         can_continue_later = number + self.staleness < len(self.updates)
         if can_continue_later:
-            return replace(update, budget=decided.budget)
+            return replace(update, budget=decisions.budget)
 
-        # One endless answer would hold up the cycle's end. A limit that the user chose stays, though.
+        # A non-terminating answer would hold up the end of the cycle. A limit that the user set is respected.
         is_default_limit = self._config.generation.max_new_tokens == GenerationBlock().max_new_tokens
-        if is_default_limit and decided.budget and number > 1 + self.staleness:
-            return replace(update, max_tokens=LAST_BUDGETS * decided.budget)
+        if is_default_limit and decisions.budget and number > 1 + self.staleness:
+            return replace(update, max_tokens=LAST_BUDGETS * decisions.budget)
         return update
 
     def observe(self, update: UpdateEntry, is_new: bool) -> None:
-        """Take a finished update into account. The decisions that a new one brings are logged."""
+        """Add a finished update to the history. If it is new, log the decisions that it changes."""
         if self.is_of_references:
             return
 
@@ -189,7 +193,7 @@ class SamplingPolicy:
 
     @property
     def _may_raise_temperature(self) -> bool:
-        """A temperature that the user chose stays."""
+        """Whether the temperature may be raised, which it never is if the user chose one."""
         generation = self._config.generation
         is_default = generation.temperature == recipe.TEMPERATURE and generation.temperature_start is None
         return is_default and self._config.raft.refines
@@ -214,23 +218,24 @@ class SamplingPolicy:
         self._decisions.append(Decisions(self._limit_budget(fmean(lengths)), self._decide_stop(), samples))
 
     def _decide_stop(self) -> tuple[str, ...]:
-        """End answers with their first block of code, once recent ones show that this saves time and loses nothing."""
-        seen = Counter[str]()
+        """Choose the stop strings: the end of the first code block, once that saves time and loses nothing."""
+        counts = Counter[str]()
         for recent in self._recent:
-            seen.update(recent.get("observed"))
-        if seen["thinking"]:  # a thought has drafts of code
+            counts.update(recent.get("observed"))
+        if counts["thinking"]:  # a reasoning trace may contain draft code blocks
             return ()
 
         may_decide = self._config.raft.adaptive and not self._config.generation.stop
-        has_evidence = seen["right"] >= MIN_RIGHT_ANSWERS and _is_enough(self._recent)
-        is_safe = not seen["right_harmed"] and seen["harmed"] <= MAX_HARMED_SHARE * seen["answers"]
-        saves_time = seen["prose"] > MIN_PROSE_SHARE * seen["characters"]
+        has_evidence = counts["right"] >= MIN_RIGHT_ANSWERS and _is_enough(self._recent)
+        is_safe = not counts["right_harmed"] and counts["harmed"] <= MAX_HARMED_SHARE * counts["answers"]
+        saves_time = counts["prose"] > MIN_PROSE_SHARE * counts["characters"]
         if may_decide and has_evidence and is_safe and saves_time:
             return (END_OF_BLOCK,)
         return self._decisions[-1].stop
 
 
 def _is_enough(updates: Sequence[UpdateEntry]) -> bool:
-    prompts = sum(len(update["prompts"]) for update in updates)
-    right = sum(sum(update["solved"].values()) for update in updates)
-    return prompts >= RECENT_PROMPTS and right >= MIN_RIGHT_ANSWERS
+    """Whether these updates have enough prompts and correct answers to base a decision on."""
+    prompt_count = sum(len(update["prompts"]) for update in updates)
+    correct_count = sum(sum(update["solved"].values()) for update in updates)
+    return prompt_count >= RECENT_PROMPTS and correct_count >= MIN_RIGHT_ANSWERS

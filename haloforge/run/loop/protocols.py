@@ -21,7 +21,7 @@ UPDATE_REPORT_FILE = "update_report.json"
 class Generator(sampling.Generator, Protocol):
     """Generates and scores tokens with the base model, or with the adapter that was loaded last.
 
-    If it shares a GPU with the trainer by turns, `sleep` frees the memory and `wake` reloads the same weights.
+    If it takes turns with the trainer on one GPU, `sleep` frees the memory and `wake` reloads the same weights.
     Otherwise both do nothing.
     """
 
@@ -37,10 +37,10 @@ class Generator(sampling.Generator, Protocol):
 
 
 class Trainer(Protocol):
-    """Trains an adapter or a full model. It holds the current weights, and the previous ones, which began the cycle.
+    """Trains an adapter or a full model. It holds the current weights, and the previous ones from the cycle's start.
 
-    `update` writes the new weights and a report into a folder. With a `part` it also saves the optimizer's state and
-    the average of recent weights, which the next update continues. Without examples it writes what it holds.
+    `update` writes the new weights and a report into a folder. With a `part` it also saves the optimizer state and the
+    weight average, which the next update continues. Without examples it saves the current weights unchanged.
     `write_random_adapter` switches to random weights and writes them.
     `sleep` and `wake` work as the generator's do; the trainer starts asleep.
     """
@@ -65,7 +65,7 @@ class Trainer(Protocol):
 
 
 class References(Protocol):
-    """The right answers that came with the tasks."""
+    """The reference solutions that came with the tasks."""
 
     @property
     def texts(self) -> Mapping[str, str]: ...

@@ -23,7 +23,7 @@ async def run_raft(run: RaftRun) -> Statistics:
     """
     await run.resume()
 
-    with suppress(TimeIsUp):  # a measurement that the deadline ends is finished by the next command
+    with suppress(TimeIsUp):  # the next command finishes an evaluation that the deadline interrupts
         await run.checkpoints.validate_start()
         await run.evaluator.complete_cycle(0)
 
@@ -39,7 +39,7 @@ async def run_raft(run: RaftRun) -> Statistics:
 
 
 async def train_cycles(run: RaftRun) -> Cycle | None:
-    """Train the cycles that the run folder still lacks. Return the one that the deadline leaves open, if it does."""
+    """Train the remaining cycles. If the deadline interrupts one, return that cycle."""
     for number in schedule_cycles(run.folder, run.config, run.num_cycles):
         if not is_cycle_trained(run.folder, number):
             cycle = await train_updates(run, number)
@@ -69,5 +69,5 @@ async def train_updates(run: RaftRun, number: int) -> Cycle:
                 entry = await run.training.train(cycle, entry, selection)
             cycle.record(entry, rollout)
 
-            await run.checkpoints.validate_update(cycle)  # after every so many samples
+            await run.checkpoints.validate_update(cycle)  # only if the validation interval has passed
     return cycle

@@ -1,9 +1,10 @@
 """Decides which of a run's first cycles are SFT on the tasks' references, and where RAFT starts after them.
 
-References can teach far more than a model's own answers, or do harm, and only validation tells which. So they get up to
-three cycles, which a clear loss ends at once. RAFT then starts from the best checkpoint, which may be the start point.
+References can teach far more than a model's own answers, or do harm, and only validation tells which. So SFT gets up to
+three cycles, and a significant regression ends it at once. RAFT then starts from the best checkpoint, which may be the
+start point.
 
-Such a cycle is like any other, but its samples are the references. They too must pass their tests.
+An SFT cycle works like any other, with the references as its samples. They too must pass their tests.
 """
 
 from __future__ import annotations
@@ -34,10 +35,10 @@ class ReferenceStage:
     config: RaftConfig
     folder: RunFolder
     control_of: RunFolder | None
-    """A control makes the decisions of its run, so that the two differ only in RAFT's selection."""
+    """A control run copies the real run's decisions, so that the two differ only in RAFT's selection."""
 
     def begin_cycle(self, cycle: int) -> None:
-        """Record that a new cycle is on references, or else end them. RAFT begins with a new optimizer."""
+        """Decide whether a new cycle is SFT, and end the SFT stage if it is not. RAFT starts with a new optimizer."""
         folder = self.folder
         if not folder.has_begun(cycle) and cycle not in folder.reference_cycles:
             if self._is_on_references(cycle):
@@ -67,7 +68,7 @@ class ReferenceStage:
         return is_running and cycle <= MAX_CYCLES and not is_last and not has_lost
 
     def _find_obstacle(self, references: References) -> str | None:
-        """Say why the references are not tried, if so."""
+        """Return the reason for skipping SFT on the references, or None if there is none."""
         statistics = self.folder.statistics
         if statistics["run"]["num_cycles"] == 1:
             return "the last cycle is always RAFT's, so ask for two or more"
@@ -76,7 +77,7 @@ class ReferenceStage:
         if len(references.texts) < MIN_REFERENCES and not get_split(statistics)["validation_set"]:
             return f"{len(references.texts)} of them are too few"
 
-        # Bare references would train the thinking out of the model.
+        # References without reasoning would train a thinking model to stop thinking.
         model_thinks = any(shows_thought(row["completion"]) for row in self._read_start_answers())
         references_think = all(map(shows_thought, references.texts.values()))
         if model_thinks and not references_think and self.config.raft.references is not True:
@@ -84,7 +85,7 @@ class ReferenceStage:
         return None
 
     def _answers_bare(self) -> bool:
-        """Whether the model mostly answers with nothing but a program. Its references then get no fence either."""
+        """Whether the model mostly answers with bare code. If so, the references get no Markdown fences either."""
         if self.control_of:
             return bool(self.control_of.statistics["run"].get("bare_references"))
 
@@ -98,7 +99,7 @@ class ReferenceStage:
         return list(verdicts.read())
 
     def _choose_raft_start(self) -> None:
-        """Go back to the best checkpoint, and drop the cycles on references that came after it."""
+        """Roll back to the best checkpoint, and mark the SFT cycles after it as dropped."""
         best = self.control_of.raft_start if self.control_of else self.checkpoints.go_back()
         for number in self.folder.reference_cycles:
             self.folder.cycle(number)["references"] = "kept" if number <= best.cycle else "dropped"

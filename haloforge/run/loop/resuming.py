@@ -1,4 +1,4 @@
-"""Reads from a run folder how far its run has come."""
+"""Reads a run's progress from its folder, for resuming."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def is_cycle_trained(folder: RunFolder, cycle: int) -> bool:
 
 
 def is_adapter_whole(adapter: Path) -> bool:
-    """Whether the weights, the report, and any optimizer's state and average have all reached the disk."""
+    """Whether the weights, the report, and the optimizer state and weight average (if any) are fully written."""
     optimizer = adapter / OPTIMIZER_FILE
     has_report = bool(read_json_object(adapter / UPDATE_REPORT_FILE))
     has_weights = is_whole(adapter) and is_whole(find_average(adapter))
@@ -32,7 +32,7 @@ def is_adapter_whole(adapter: Path) -> bool:
 
 
 def find_average(adapter: Path) -> Path:
-    """Return the weights of an update that are measured and delivered: its average, if it has one."""
+    """Return the weights of an update that are evaluated and can be selected: the weight average, if it has one."""
     return adapter / AVERAGE_FOLDER if (adapter / AVERAGE_FOLDER).exists() else adapter
 
 

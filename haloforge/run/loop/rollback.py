@@ -1,4 +1,4 @@
-"""Decides, before each update of RAFT is trained, whether the run goes back to its best checkpoint instead."""
+"""Decides, before each RAFT update is trained, whether to roll back to the best checkpoint instead."""
 
 from __future__ import annotations
 
@@ -20,36 +20,37 @@ class RollbackGuard:
     config: RaftConfig
     folder: RunFolder
     is_control: bool
-    """A control never goes back, because how bad it gets is its result."""
+    """A control run never rolls back, because its degradation is what it measures."""
 
     def decide(self, cycle: Cycle, entry: UpdateEntry) -> Rollback | None:
-        """Go back after a collapse of the rewards or a clear loss in validation, at most `raft.max_undos` times.
+        """Roll back after a reward collapse or a validation regression, at most `raft.max_undos` times.
 
         Raises:
-            RunStopped: the rewards have collapsed, and the run may not go back again.
+            RunStopped: the rewards have collapsed, and no rollback is left.
         """
         if self.is_control or cycle.is_of_references:
             return None
 
-        # The decision is stored before it is carried out, so a run that was interrupted in between finds it here.
+        # A rollback is stored before it is carried out, so a run that was interrupted in between finds it here.
         for stored in self.folder.statistics["rollbacks"]:
             if (stored["cycle"], stored["update"]) == (cycle.number, entry["update"]):
                 return stored
 
-        may_go_back = cycle.policy.count_undos() < self.config.raft.max_undos
+        may_roll_back = cycle.policy.count_undos() < self.config.raft.max_undos
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
         updates = [*self._list_comparable_updates(cycle), entry]
         collapse = find_collapse([update["rewards"] for update in updates]) if entry["rewards"] else None
         if collapse is None:
             reason = self.checkpoints.find_clear_loss(samples)
-            return self._go_back(cycle, entry, reason, samples) if reason and may_go_back else None
+            return self._go_back(cycle, entry, reason, samples) if reason and may_roll_back else None
 
-        # The weights that gave the first bad samples were trained before those were drawn.
-        suspect = updates[-collapse.updates - cycle.staleness : -1]
-        healthy_before = samples - sum(sum(update["prompts"].values()) for update in suspect)
-        if may_go_back:
+        # The harm was done before the first bad samples were drawn, so distrust the checkpoints since then.
+        suspect_updates = updates[-collapse.updates - cycle.staleness : -1]
+        healthy_before = samples - sum(sum(update["prompts"].values()) for update in suspect_updates)
+        if may_roll_back:
             return self._go_back(cycle, entry, self._describe(collapse), healthy_before)
 
+        # No rollback is left: keep the best healthy checkpoint, and stop.
         self.checkpoints.go_back(healthy_before)
         self.checkpoints.store()
         raise RunStopped(
@@ -71,7 +72,7 @@ class RollbackGuard:
         return rollback
 
     def _list_comparable_updates(self, cycle: Cycle) -> list[UpdateEntry]:
-        """List the updates since the last rollback that were sampled as the newest was."""
+        """List the updates since the last rollback that used the same sampling settings as the newest."""
         earlier = cycle.policy.history if self.config.cycles_sample_alike else cycle.done
         updates = list(takewhile(lambda update: "undone" not in update, reversed(earlier)))[::-1]
         if len(updates) < len(earlier):

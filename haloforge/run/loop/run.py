@@ -1,4 +1,4 @@
-"""`RaftRun` holds what a run is made of, and gives each stage of the loop the parts that it needs."""
+"""`RaftRun` holds the components of a run, and builds each stage of the loop from them."""
 
 from __future__ import annotations
 
@@ -40,7 +40,8 @@ from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.sampling import RolloutRunner, Verifier
 
 MEASUREMENT_MARGIN = 1.5
-"""The last measurements get this many times the time of those before, which a single endless answer can cost."""
+"""The time reserved for the final evaluations is this multiple of the latest ones' duration, because a single
+non-terminating answer can add that much."""
 
 
 @dataclass
@@ -61,14 +62,14 @@ class RaftRun:
     merged: bool = False
     """The generator is given full models, because it cannot serve this run's weights as an adapter."""
     overlaps: bool = False
-    """Generator and trainer can work at the same time, so an update is generated while the one before it trains."""
+    """Generator and trainer can work at the same time, so an update is generated while the previous one trains."""
     deadline: Deadline | None = None
-    """No update is started that would end, with its measurement, after this."""
+    """No update is started unless it and the final evaluations are expected to end before this."""
     cache: VerdictCache = field(default_factory=VerdictCache)
     progress: ProgressListener = field(default_factory=ProgressListener)
     sheet: TimeSheet = field(default_factory=TimeSheet)
     engines: Sequence[Generator] = ()
-    """The single engines, if `generator` is a group of them."""
+    """The individual engines, if `generator` is a group of them."""
     replay: Sequence[TrainingExample] = ()
     """The answers to ordinary tasks that each update mixes in."""
     references: References | None = None
@@ -135,20 +136,20 @@ class RaftRun:
 
     @cached_property
     def _followed(self) -> RunFolder | None:
-        """The run that this one is the control of."""
+        """In a control run, the folder of the real run."""
         return RunFolder.read(self.control_of) if self.control_of else None
 
     @cached_property
     def _same_start(self) -> RunFolder | None:
-        """That run, if it sampled the same start point with the same settings."""
+        """In a control run, the real run's folder, if it sampled the same start point with the same settings."""
         other = self._followed
         if other is None:
             return None
 
-        ours = rename_former_keys(self.folder.statistics["run"].get("identity", {}))
-        theirs = rename_former_keys(other.statistics["run"].get("identity", {}))
-        differs_only_in_raft = {**ours, "raft": None} == {**theirs, "raft": None}
-        return other if ours and differs_only_in_raft else None
+        our_identity = rename_former_keys(self.folder.statistics["run"].get("identity", {}))
+        their_identity = rename_former_keys(other.statistics["run"].get("identity", {}))
+        differs_only_in_raft = {**our_identity, "raft": None} == {**their_identity, "raft": None}
+        return other if our_identity and differs_only_in_raft else None
 
     def get_training_deadline(self, margin: float = MEASUREMENT_MARGIN) -> Deadline | None:
         """Return when training must end, so that the last validation and the test of the selected model still fit."""
@@ -165,8 +166,8 @@ class RaftRun:
         rename_cycle_files(self.folder)
 
         # The page shows each task beside its answers.
-        is_own_set = self.validation not in self.held_out.values()
-        sets = {VALIDATION_SET: self.validation, **self.held_out} if is_own_set else self.held_out
+        is_separate_set = self.validation not in self.held_out.values()
+        sets = {VALIDATION_SET: self.validation, **self.held_out} if is_separate_set else self.held_out
         write_excerpts(self.folder.path, self.prompts, sets)
 
         for entry in self.folder.statistics["cycles"]:

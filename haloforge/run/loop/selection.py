@@ -36,7 +36,7 @@ def select_samples(
         count = len(selection.kept) if update.control_count is None else update.control_count
         return select_uniform(verified, count, seed)
 
-    if update.max_tokens:  # this limit cut the answers off, and not generation.max_new_tokens
+    if update.max_tokens:  # the update's own limit truncated these answers, not generation.max_new_tokens
         for reason in (skip_reasons.CUT_OFF, skip_reasons.RIGHT_BUT_CUT_OFF):
             if reason in selection.left_out:
                 selection.left_out[skip_reasons.OVERLONG] += selection.left_out.pop(reason)

@@ -36,7 +36,7 @@ def count_cycles(
     if deadline and config.generation.temperature_start is None:
         return None
 
-    # An earlier night may have gone further. Its last cycle is then finished.
+    # An earlier command may have trained more cycles than the default. If so, finish the one that it had begun.
     begun = _count_complete_cycles(folder) + folder.is_mid_cycle
     return max(config.cycles_without_deadline, begun)
 
@@ -50,7 +50,7 @@ def _number_cycles(num_cycles: int | None) -> Iterator[int]:
 
 
 def schedule_cycles(folder: RunFolder, config: RaftConfig, num_cycles: int | None) -> Iterator[int]:
-    """Yield the number of each cycle that is still to be run. Whether there is another is decided after each."""
+    """Yield the number of each remaining cycle, checking the stop rules after each."""
     for cycle in _number_cycles(num_cycles):
         if not is_cycle_complete(folder, cycle):
             yield cycle
@@ -74,20 +74,20 @@ def is_finished(folder: RunFolder, config: RaftConfig, num_cycles: int | None) -
 def schedule_updates(cycle: Cycle, folder: RunFolder, get_deadline: Callable[[], Deadline | None]) -> Iterator[Update]:
     """Yield the cycle's pending updates, as long as one more is expected to end before the deadline."""
     latest_cycles = range(cycle.number - TIMED_UPDATES, cycle.number + 1)
-    stored = [measure_update(update) for update in folder.read_updates(latest_cycles)]
+    stored_durations = [measure_update(update) for update in folder.read_updates(latest_cycles)]
     resumed_at = len(cycle.done)
 
     while not cycle.is_finished:
-        # One slow update of an earlier night must not keep all later nights from starting.
-        recent = [measure_update(update) for update in cycle.done[resumed_at:][-TIMED_UPDATES:]]
-        if stored and not recent:
-            recent = [median_low(stored[-TIMED_UPDATES:])]
+        # Of an earlier command's updates take the median, so that one slow update cannot block every later command.
+        recent_durations = [measure_update(update) for update in cycle.done[resumed_at:][-TIMED_UPDATES:]]
+        if stored_durations and not recent_durations:
+            recent_durations = [median_low(stored_durations[-TIMED_UPDATES:])]
 
         deadline = get_deadline()
-        if deadline and recent:
+        if deadline and recent_durations:
             # Where generation runs ahead, the samples of one more update are finished before the run ends.
-            ahead = min(1 + cycle.staleness, len(cycle.plan) - len(cycle.done))
-            needed_s = ahead * max(recent)
+            updates_to_finish = min(1 + cycle.staleness, len(cycle.plan) - len(cycle.done))
+            needed_s = updates_to_finish * max(recent_durations)
             if needed_s >= deadline.seconds_left:
                 log.info("another update needs about %s, and the last measurements follow", format_duration(needed_s))
                 return announce_end(cycle)
@@ -142,15 +142,17 @@ def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> 
 
 
 def stop_if_nothing_kept(folder: RunFolder, config: RaftConfig) -> None:
-    """Raise RunStopped, with the reasons, if the last two cycles had nothing to train on, nor did references teach."""
+    """Raise RunStopped, with the reasons, if the last two cycles kept no sample and no SFT cycle was kept."""
     cycle = _count_complete_cycles(folder)
     if folder.has_kept_references or folder.is_mid_cycle or not _has_kept_nothing(folder, cycle):
         return
 
-    both = [folder.cycle(number) for number in (cycle - 1, cycle)]
-    reasons = "".join(f"\n  {line}" for line in skip_reasons.format_skip_reasons(both, config.model_dump()))
+    last_two_cycles = [folder.cycle(number) for number in (cycle - 1, cycle)]
+    reasons = "".join(f"\n  {line}" for line in skip_reasons.format_skip_reasons(last_two_cycles, config.model_dump()))
 
     best = folder.statistics["best_cycle"]
-    so_far = "the model was not changed" if best is None else f"final_model is the model {folder.best.moment}"
+    model_status = "the model was not changed" if best is None else f"final_model is the model {folder.best.moment}"
     advice = skip_reasons.suggest_changes(None if best is None else folder.path / "final_model")
-    raise RunStopped(f"nothing was kept in cycles {cycle - 1} and {cycle}; {so_far}\nTheir samples:{reasons}\n{advice}")
+    raise RunStopped(
+        f"nothing was kept in cycles {cycle - 1} and {cycle}; {model_status}\nTheir samples:{reasons}\n{advice}"
+    )

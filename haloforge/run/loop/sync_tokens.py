@@ -1,7 +1,7 @@
 """Chooses the tokens that engine and trainer both score in a sync check.
 
-The check compares two programs on equal tokens, so these need not make sense. Prompts would be most of its cost, and
-are cut off but for their end.
+The check only compares two implementations on the same tokens, so the tokens need not make sense. Prompts would be most
+of the cost, so only their last tokens are kept.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from haloforge.run.loop.training_prompts import make_training_example
 
 CONTEXT_TOKENS = 8
 ANSWER_TOKENS = 24
-"""A sample is cut down to so many tokens from its prompt's end and from its answer's beginning."""
+"""A sample is truncated to the last CONTEXT_TOKENS of its prompt and the first ANSWER_TOKENS of its answer."""
 NOISE_CONTEXT_KEY = "noise_context"
-"""A run's statistics have this key beside `noise`, unless an earlier release measured that on whole samples."""
+"""Stored beside `noise` in the statistics. It is missing if an earlier release measured noise on whole samples."""
 MIN_TOKENS = 40
 MAX_TOKENS = 2000
 """The range of sampled tokens that both sides score after a cycle."""
@@ -45,9 +45,9 @@ DECODING_TEMPERATURE = 2.0
 
 
 def select_sampled_tokens(folder: RunFolder, cycle: int, samples: int) -> list[TrainingExample]:
-    """Choose from a cycle of so many samples: kept ones first, spread over the prompts in a fixed order."""
+    """Choose samples to score from a cycle with `samples` samples: kept ones first, spread over the prompts."""
     run = folder.statistics["run"]
-    # A stored noise holds only for tokens of the kind that it was measured on.
+    # A stored noise level is valid only for the kind of sequence that it was measured on.
     scores_whole_samples = run.get("noise") is not None and NOISE_CONTEXT_KEY not in run
     min_tokens = RELIABLE_TOKENS if scores_whole_samples else MIN_TOKENS
     min_samples = samples / SAMPLES_PER_CHECKED_SAMPLE
@@ -121,8 +121,8 @@ async def decode_and_score(engine: Generator) -> list[DecodedToken]:
     return tokens
 
 
-async def _render(generator: Generator, prompt: Task, most: int) -> TrainingExample:
-    """Return at most `most` tokens to score."""
+async def _render(generator: Generator, prompt: Task, max_tokens: int) -> TrainingExample:
+    """Have the engine tokenize a prompt, and return a sequence to score: at most `max_tokens` for a text prompt."""
     if not prompt.images:
         prompt = replace(prompt, text=prompt.text[-START_CHARACTERS:], before=())
     length = START_IMAGE_TOKENS if prompt.images else 1
@@ -135,5 +135,5 @@ async def _render(generator: Generator, prompt: Task, most: int) -> TrainingExam
         return make_training_example(sample)
 
     # The first token has no context, so it gets no score.
-    tokens = (sample.prompt_token_ids + sample.token_ids)[-most - 1 :]
+    tokens = (sample.prompt_token_ids + sample.token_ids)[-max_tokens - 1 :]
     return TrainingExample(sample.id, tokens[:1], tokens[1:])

@@ -65,7 +65,8 @@ class Training:
     monitor: Monitor
     replay: Sequence[TrainingExample] = ()
     deadline: Deadline | None = None
-    """Ends an update's training, with TimeIsUp. A whole cycle's goes on, because it may fit into no night."""
+    """Interrupts an update's training with TimeIsUp. A cycle that is one single update is not interrupted, because it
+    might never fit into a command's time."""
 
     async def resume(self, cycle: Cycle) -> None:
         """Give the trainer the newest adapter of an interrupted cycle, or the weights that RAFT starts from."""
@@ -75,7 +76,7 @@ class Training:
                 await self.trainer.restore(cycle.newest_adapter or cycle.initial_adapter, cycle.initial_adapter)
 
     async def train(self, cycle: Cycle, entry: UpdateEntry, selection: Selection) -> UpdateEntry:
-        """Train on the kept samples once they answer enough prompts, and return the update's row with the report."""
+        """Train on the kept samples once they cover enough prompts, and return the update's row with the report."""
         cycle.keep(selection)
         number = entry["update"]
         is_last = entry["update"] == len(cycle.plan)
@@ -90,13 +91,13 @@ class Training:
         keeps_gpu = cycle.is_of_references  # the next update samples nothing
 
         async with keep_deadline(deadline), self.weights.training_step(cycle.number, is_last, keeps_gpu):
-            began = time.monotonic()
+            start_time = time.monotonic()
             with self.monitor.sheet.spend("train"):
                 report = await self._run_trainer(cycle, entry, [*cycle.waiting, *replay])
-            return entry | {"report": report, "seconds": entry["seconds"] | {"train": time.monotonic() - began}}
+            return entry | {"report": report, "seconds": entry["seconds"] | {"train": time.monotonic() - start_time}}
 
     async def roll_back(self, cycle: Cycle, entry: UpdateEntry, rollback: Rollback) -> UpdateEntry:
-        """Make the best checkpoint this update's adapter, and return its row. Training goes on with a new optimizer."""
+        """Save the best checkpoint as this update's adapter, and return the update's row. The optimizer is reset."""
         best = Checkpoint(rollback["to_cycle"], rollback["to_update"])
         into = self.folder.update_adapter(cycle.number, entry["update"])
         async with self.weights.trainers_turn():
@@ -120,7 +121,7 @@ class Training:
         }
 
     async def _save_unchanged(self, cycle: Cycle, into: Path) -> None:
-        """Have the trainer write the weights that it holds, which is what an update without examples does."""
+        """Save the trainer's current weights, by running an update without examples."""
         await self.trainer.update([], 0.0, 0, cycle.number, into, lambda _: None)
 
     def _choose_learning_rate(self, cycle: Cycle) -> float:
@@ -129,16 +130,16 @@ class Training:
 
     def _choose_replay(self, kept: int, seed: int) -> list[TrainingExample]:
         """Draw answers to replay. Their number is rounded at random, so that small updates get their share too."""
-        chance = random.Random(seed)
-        count = int(self.config.replay.ratio * kept + chance.random())
-        return chance.sample(self.replay, min(count, len(self.replay)))
+        rng = random.Random(seed)
+        count = int(self.config.replay.ratio * kept + rng.random())
+        return rng.sample(self.replay, min(count, len(self.replay)))
 
     async def _run_trainer(self, cycle: Cycle, entry: UpdateEntry, examples: list[TrainingExample]) -> dict[str, Any]:
         """Return the trainer's report. Its log has the update's rewards, and counts steps from the cycle's start."""
         raft = self.config.raft
         update = entry["update"]
         into = self.folder.update_adapter(cycle.number, update)
-        earlier_steps = sum(earlier["report"]["optimizer_steps"] for earlier in cycle.trained)
+        earlier_steps = sum(earlier_entry["report"]["optimizer_steps"] for earlier_entry in cycle.trained)
 
         if raft.update_size:
             min_steps = recipe.MIN_REFERENCE_STEPS if cycle.is_of_references else 0
@@ -200,7 +201,7 @@ class Training:
         final = self.folder.final(cycle.number)
         newest = cycle.newest_adapter
         if newest:
-            # The cycle's model is the average of the weights, but training goes on from the last step's.
+            # The cycle's model is the weight average, but training continues from the last step's weights.
             average = find_average(newest)
             keeps_optimizer = self.config.training.keep_optimizer and self.config.raft.update_size
             if keeps_optimizer or average != newest:
@@ -209,9 +210,9 @@ class Training:
             return
 
         # Nothing was trained, so the cycle ends with the model that it began with.
-        earlier = self.weights.get_delivered(cycle.number) if self.folder.last_trained(cycle.number) else None
-        if earlier:
-            cycle.write_adapter(earlier, final)
+        previous_adapter = self.weights.get_delivered(cycle.number) if self.folder.last_trained(cycle.number) else None
+        if previous_adapter:
+            cycle.write_adapter(previous_adapter, final)
         else:
             await self._save_unchanged(cycle, final)
 
@@ -223,7 +224,7 @@ class Training:
         report.setdefault("updates", int(report["trained"]))
         entry.update(cast(CycleEntry, {name: report[name] for name in REPORTED_KEYS if name in report}))
 
-        # The first training is the first time that anybody measures the start point's entropy.
+        # The start point's entropy is first measured at the beginning of the first training.
         if "entropy_before" in report and "entropy" not in self.folder.cycle(0):
             self.folder.cycle(0)["entropy"] = report["entropy_before"]
             self.monitor.progress.cycle(self.folder.cycle(0))
@@ -232,7 +233,7 @@ class Training:
         self.folder.save()
 
         self.folder.remove_update_adapters(cycle)
-        # The one before stays, from which this cycle is trained again if it turns out to be damaged.
+        # Keep the previous cycle's state, to retrain this cycle from if its adapter turns out to be damaged.
         self.folder.remove_training_states(range(self.folder.last_trained(cycle - 1)))
         self.monitor.progress.trained(cycle, report.get("log", []))
 

@@ -33,7 +33,7 @@ class TrainingPrompts:
         return any(prompt.is_scored for prompt in self.by_id.values())
 
     def get_references(self) -> References | None:
-        """The references, in the form of the model's own answers."""
+        """Return the references, without Markdown fences if the model itself answers without them."""
         if self.references and self.folder.statistics["run"].get("bare_references"):
             return self.references.without_fences
         return self.references
@@ -62,7 +62,7 @@ class TrainingPrompts:
         return len(self.choose(cycle)) * self.config.raft.samples_per_prompt
 
     def count_in_stage(self, cycle: int) -> int:
-        """The cycle's number among those of its kind, from 1. Schedules begin anew after the references."""
+        """Return the cycle's number within its stage (SFT or RAFT), from 1. Schedules restart after SFT."""
         return cycle if cycle in self.folder.reference_cycles else cycle - len(self.folder.reference_cycles)
 
     def make_requests(
@@ -75,12 +75,12 @@ class TrainingPrompts:
             prefills: the text that the answers begin with, by prompt id.
         """
         settings = self.config.generation
-        own_cycle = self.count_in_stage(cycle)
-        skipped = len(self.folder.reference_cycles)
-        temperature = settings.temperature_at(own_cycle, self.config.cycles_without_deadline - skipped)
+        cycle_in_stage = self.count_in_stage(cycle)
+        sft_cycles = len(self.folder.reference_cycles)
+        temperature = settings.temperature_at(cycle_in_stage, self.config.cycles_without_deadline - sft_cycles)
         if counts is None:
             counts = dict.fromkeys(self.choose(cycle), self.config.raft.samples_per_prompt)
-        has_few_shot = settings.few_shot_cycles is None or own_cycle <= settings.few_shot_cycles
+        has_few_shot = settings.few_shot_cycles is None or cycle_in_stage <= settings.few_shot_cycles
 
         for id_, count in counts.items():
             prompt = self.by_id[id_]
@@ -104,6 +104,7 @@ class TrainingPrompts:
                 )
 
     def continue_request(self, paused: Sample, prefills: Mapping[str, str]) -> SampleRequest:
+        """Rebuild the request of a paused sample, so that it resumes after the tokens generated so far."""
         *_, request = self.make_requests(paused.cycle, {paused.prompt_id: paused.index + 1}, prefills)
         return replace(request, begun=paused.token_ids)
 

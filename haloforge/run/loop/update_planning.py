@@ -26,13 +26,14 @@ DEFAULT_UPDATE_SIZE = 16
 MIN_FULL_UPDATES = 10
 """An update grows to the recipe's number of samples, as long as a cycle keeps this many updates."""
 BATCHES_AHEAD = 4
+"""An update that is generated ahead has up to this many engine batches, so that it outlasts both the longest answer and
+the training of the previous update."""
 MIN_UPDATES = 15
-"""An update that is generated ahead has up to this many of the engine's batches, so that it outlasts the longest answer
-and the training before it, as long as a cycle keeps this many updates."""
+"""BATCHES_AHEAD applies only as far as a cycle keeps this many updates."""
 MIN_BATCHES_AHEAD = 1.5
-"""With exactly one batch, the engine would run half empty until the training before has ended."""
+"""With exactly one batch, the engine would run half empty until the previous update is trained."""
 MAX_UPDATE_REFERENCES = 256
-"""Validation can only follow an update, and a larger one would hide harm for long."""
+"""The size limit of an SFT update. Validation runs only between updates, so a larger one would hide harm too long."""
 ALWAYS_SOLVED_PERIOD = 4
 """A prompt that is always solved is sampled once in this many cycles."""
 NEVER_SOLVED_PERIOD = 3
@@ -62,13 +63,13 @@ class Update:
     exploration_scale: float | None = None
     """The factor on the adapter that generates the samples. None: this update does not explore."""
     temperature: float | None = None
-    """Takes the place of the config's temperature."""
+    """Overrides the config's temperature."""
     stop: tuple[str, ...] = ()
-    """Texts that end the samples, beside those of the config (policy.py)."""
+    """Stop strings, in addition to the config's (see policy.py)."""
     budget: int | None = None
-    """An answer pauses after this many tokens, and goes on beside the samples of a later update."""
+    """An answer pauses after this many tokens, and resumes in a later update."""
     max_tokens: int | None = None
-    """Where the cycle has no such later update, an answer is cut off after this many further tokens."""
+    """If the cycle has no later update to resume in, an answer is truncated after this many further tokens."""
 
 
 class PromptOutcome(NamedTuple):
@@ -91,7 +92,7 @@ def decide_update_size(
     gpu_engines: int = 0,
     overlaps: bool = False,
 ) -> RaftConfig:
-    """Return the config with `raft.prompts_per_update: auto` decided. A control follows its run.
+    """Return the config with `raft.prompts_per_update: auto` resolved. A control run copies the real run's size.
 
     Args:
         prompts: the number of training prompts.
@@ -135,7 +136,7 @@ def decide_update_size(
 
 
 def _count_update_prompts(config: RaftConfig, prompts: int, gpu_engines: int, overlaps: bool) -> int:
-    """Return the most prompts that the recipe, a full batch or generating ahead asks for."""
+    """Return an update's number of prompts: the largest that the recipe, a full batch or generating ahead needs."""
     per_batch = gpu_engines * config.in_flight // config.raft.samples_per_prompt
     per_cycle = config.raft.count_cycle_prompts(prompts)
 
@@ -155,7 +156,7 @@ def read_update_size(folder: Path) -> int | Literal["all"]:
 def plan_updates(
     prompts: TrainingPrompts, cycle: int, history: Sequence[UpdateEntry], control_of: Path | None
 ) -> list[Update]:
-    """Plan a cycle. A control run gets the prompts, prefills and numbers of kept samples that its run had."""
+    """Plan a cycle. A control run copies the real run's prompts, prefills and numbers of kept samples."""
     raft = prompts.config.raft
     adapts = raft.dynamic_sampling or raft.prefill_from_reference
     outcomes = _find_latest_outcomes(history) if adapts else {}
@@ -184,7 +185,7 @@ class _CyclePlan(NamedTuple):
     """For each update, the number of samples by prompt id."""
     prefills: dict[str, str]
     kept_counts: Sequence[int] = ()
-    """In a control, how many samples its run kept in each update."""
+    """In a control run, how many samples the real run kept in each update."""
 
 
 def _divide_cycle(prompts: TrainingPrompts, cycle: int, outcomes: Mapping[str, PromptOutcome]) -> list[dict[str, int]]:
@@ -203,7 +204,7 @@ def _divide_cycle(prompts: TrainingPrompts, cycle: int, outcomes: Mapping[str, P
 
 
 def _follow_run(prompts: TrainingPrompts, cycle: int, control_of: Path, own_groups: list[dict[str, int]]) -> _CyclePlan:
-    """Plan a control's cycle as its run's went. Where the run has no such updates, the control's own groups stay."""
+    """Copy a control run's plan from the real run. If that has no updates in this cycle, use `own_groups`."""
     run = RunFolder.read(control_of)
     if run.has_begun(cycle) and "trained" not in run.cycle(cycle):
         raise BadInput(f"{control_of} (raft.control_of) is in the middle of cycle {cycle}: let it finish that first")
@@ -221,16 +222,18 @@ def _follow_run(prompts: TrainingPrompts, cycle: int, control_of: Path, own_grou
 
 
 def _split_references(counts: Mapping[str, int], size: int, done: Sequence[UpdateEntry]) -> list[dict[str, int]]:
-    """Divide a cycle on references. Updates that an earlier release has cut differently stay as they were."""
+    """Split an SFT cycle into updates. Finished updates that an earlier release split differently are kept."""
     size = min(size, MAX_UPDATE_REFERENCES)
     groups = split_evenly(counts, size)
     finished = [update["prompts"] for update in done]
     if finished == groups[: len(finished)]:
         return groups
 
-    trained = {id_ for group in finished for id_ in group}
-    left = [id_ for id_ in counts if id_ not in trained]
-    return finished + [dict.fromkeys(left[first : first + size], 1) for first in range(0, len(left), size)]
+    trained_ids = {id_ for group in finished for id_ in group}
+    remaining_ids = [id_ for id_ in counts if id_ not in trained_ids]
+    return finished + [
+        dict.fromkeys(remaining_ids[first : first + size], 1) for first in range(0, len(remaining_ids), size)
+    ]
 
 
 def _require_prompts(prompts: TrainingPrompts, groups: Sequence[Mapping[str, int]], control_of: Path) -> None:
@@ -244,13 +247,13 @@ def _require_prompts(prompts: TrainingPrompts, groups: Sequence[Mapping[str, int
 
 def _plan_prefills(prompts: TrainingPrompts, outcomes: Mapping[str, PromptOutcome]) -> dict[str, str]:
     """Give an unsolved prompt half of its reference, and halve a prefill each time that a sample passes with it."""
-    room = prompts.config.generation.max_new_tokens
+    max_new_tokens = prompts.config.generation.max_new_tokens
     prefills = {}
-    for id_, last in outcomes.items():
+    for id_, outcome in outcomes.items():
         prompt = prompts.by_id[id_]
         if not prompt.form.gap:
-            lines = last.prefill.count("\n") // 2 if last.solved else None
-            prefills[id_] = make_prefill(prompt, room, lines)
+            lines = outcome.prefill.count("\n") // 2 if outcome.solved else None
+            prefills[id_] = make_prefill(prompt, max_new_tokens, lines)
     return prefills
 
 
@@ -273,24 +276,24 @@ def allocate_samples(
     """
 
     def is_due(id_: str) -> bool:
-        last = outcomes.get(id_)
-        if last is None or last.is_solved_sometimes:
+        outcome = outcomes.get(id_)
+        if outcome is None or outcome.is_solved_sometimes:
             return True
-        if last.solved and last.prefill:  # it has yet to be solved with less help
+        if outcome.solved and outcome.prefill:  # it has yet to be solved with less help
             return True
 
         # The offset spreads the prompts' turns evenly over the cycles.
-        period = ALWAYS_SOLVED_PERIOD if last.solved else NEVER_SOLVED_PERIOD
+        period = ALWAYS_SOLVED_PERIOD if outcome.solved else NEVER_SOLVED_PERIOD
         return (derive_seed(0, id_) + cycle) % period == 0
 
     due = [id_ for id_ in ids if is_due(id_)] or ids  # a cycle is never empty
     counts = dict.fromkeys(due, samples)
 
-    # The resting prompts' samples are shared out evenly.
+    # Share the skipped prompts' samples evenly among the prompts that are solved sometimes.
     sometimes_solved = [id_ for id_ in due if id_ in outcomes and outcomes[id_].is_solved_sometimes]
-    free = samples * (len(ids) - len(due))
-    for place, id_ in enumerate(sometimes_solved):
-        extra = (place + 1) * free // len(sometimes_solved) - place * free // len(sometimes_solved)
+    spare_samples = samples * (len(ids) - len(due))
+    for index, id_ in enumerate(sometimes_solved):
+        extra = (index + 1) * spare_samples // len(sometimes_solved) - index * spare_samples // len(sometimes_solved)
         counts[id_] = min(samples + extra, MAX_SAMPLES_FACTOR * samples)
     return counts
 
@@ -301,12 +304,12 @@ def split_evenly(counts: Mapping[str, int], samples: int) -> list[dict[str, int]
     group_count = math.ceil(total / samples)
 
     groups: list[dict[str, int]] = []
-    before = 0
+    samples_so_far = 0
     for id_, count in counts.items():
-        if before * group_count // total == len(groups):
+        if samples_so_far * group_count // total == len(groups):
             groups.append({})
         groups[-1][id_] = count
-        before += count
+        samples_so_far += count
     return groups
 
 

@@ -9,7 +9,7 @@ There are three checks, all decided in haloforge.engine.sync_check, on tokens th
 
 The first and the last also compare the log-probabilities of a few sampled tokens with the engine's own scores of them.
 
-If generator and trainer share a GPU by turns, the trainer scores in the turn in which it trains. So the GPU changes
+If generator and trainer take turns on one GPU, the trainer scores in the turn in which it trains. So the GPU changes
 hands once in each direction.
 """
 
@@ -79,7 +79,7 @@ class _Served(NamedTuple):
 class WeightSync:
     generator: Generator
     engines: Sequence[Generator]
-    """The generator's single engines, each of which is checked."""
+    """The generator's individual engines, each of which is checked."""
     trainer: Trainer
     prompts: TrainingPrompts
     folder: RunFolder
@@ -95,7 +95,7 @@ class WeightSync:
     """Taken in the turn of a cycle's last update, for the check that follows it."""
 
     def get_delivered(self, cycle: int) -> Path | None:
-        """The model that the run has after this cycle. Before any training it is the start adapter, if there is one."""
+        """Return the run's model after this cycle. Before any training it is the start adapter, if there is one."""
         trained = self.folder.last_trained(cycle)
         raft_start = self.folder.raft_start
         return self.locate(raft_start if raft_start.cycle == trained else Checkpoint(trained))
@@ -105,7 +105,7 @@ class WeightSync:
         return self.folder.locate(checkpoint) if checkpoint.cycle else self.start_adapter
 
     def get_adapter(self, cycle: int) -> Path | None:
-        """The weights from which training and sampling go on after this cycle."""
+        """Return the weights from which training and sampling continue after this cycle."""
         state = self.folder.training_state(self.folder.last_trained(cycle))
         return state if state.exists() else self.get_delivered(cycle)
 
@@ -142,30 +142,30 @@ class WeightSync:
 
     @asynccontextmanager
     async def pin(self, adapter: Path | None, cycle: int, scale: float | None = None) -> AsyncIterator[None]:
-        """Give the requests that are made in the block this update's adapter, or a scaled copy of it.
+        """Serve `adapter`, multiplied by `scale` if given, to the requests that are made inside the block.
 
-        Without an adapter they get the weights that the cycle began with. Requests that were made before go on with
-        their own adapter, so the engine has two at most.
+        With no adapter, they get the weights that the cycle began with. Earlier requests finish with their own adapter,
+        so the engine holds at most two.
         """
         async with self._in_use:
             await self.wake_generator()
-            wanted = _Served(adapter or self.get_adapter(cycle - 1), scale)
-            if wanted != self._served:
-                await self._serve(wanted, cycle)
-                self._served = wanted
+            target = _Served(adapter or self.get_adapter(cycle - 1), scale)
+            if target != self._served:
+                await self._serve(target, cycle)
+                self._served = target
             yield
 
-    async def _serve(self, wanted: _Served, cycle: int) -> None:
-        if wanted.adapter is None:
+    async def _serve(self, target: _Served, cycle: int) -> None:
+        if target.adapter is None:
             if self._served.adapter:
                 await self.generator.unload_adapter()
-        elif wanted.scale:
-            scaled = self.folder.scaled_adapter(cycle, wanted.adapter)
-            scale_adapter(wanted.adapter, wanted.scale, scaled)
+        elif target.scale:
+            scaled = self.folder.scaled_adapter(cycle, target.adapter)
+            scale_adapter(target.adapter, target.scale, scaled)
             await self._load(scaled, cycle)
             shutil.rmtree(scaled)
         else:
-            await self._load(wanted.adapter, cycle)
+            await self._load(target.adapter, cycle)
 
     def pin_checkpoint(self, checkpoint: Checkpoint) -> AbstractAsyncContextManager[None]:
         """Like `pin`, for a checkpoint. A cycle that has not trained ends with the model that it began with."""
@@ -174,28 +174,28 @@ class WeightSync:
         return self.pin(adapter, checkpoint.cycle)
 
     async def _load(self, adapter: Path, cycle: int) -> None:
-        began = time.monotonic()
+        start_time = time.monotonic()
         with self.monitor.sheet.spend("swap"):
             await self.generator.load_adapter(adapter, cycle)
         with self.monitor.sheet.spend("proofs"):
             check_tensors(await self.generator.inspect_adapter())
-        self._update_sync_s += time.monotonic() - began
+        self._update_sync_s += time.monotonic() - start_time
 
     # ── after a cycle ───────────────────────────────────────────────────────────────────────────────────────────
 
     @asynccontextmanager
     async def training_step(self, cycle: int, is_last_update: bool, keeps_gpu: bool) -> AsyncIterator[None]:
         """The trainer's turn for one update, with the scoring that the cycle's check needs before and after it."""
-        # The engines score before the turn, in which they may be asleep.
+        # The engines score first, because they may be asleep during the trainer's turn.
         sequences = self._select_noise_sequences(cycle)
         if sequences:
             await self.wake_generator()
         with self.monitor.sheet.spend("proofs"):
-            engines = await self._score_in_each_engine(sequences) if sequences else []
+            engine_scores = await self._score_in_each_engine(sequences) if sequences else []
 
         async with self.trainers_turn(keeps_gpu and not is_last_update):
             if sequences:
-                await self._measure_noise(sequences, engines)
+                await self._measure_noise(sequences, engine_scores)
             yield
             if is_last_update:
                 self._final_scores = await self._score_in_trainer(cycle)
@@ -221,7 +221,7 @@ class WeightSync:
 
     async def _load_and_check(self, cycle: int, scores: _TrainerScores | None) -> None:
         monitor = self.monitor
-        began = time.monotonic()
+        load_start = time.monotonic()
         adapter = self.get_adapter(cycle)
         assert adapter is not None, "the cycle has trained"
 
@@ -229,13 +229,13 @@ class WeightSync:
             with monitor.sheet.spend("swap"):
                 await self.generator.load_adapter(adapter, cycle)
                 self._served = _Served(adapter)
-            loaded = time.monotonic()
-            self.folder.cycle(cycle)["swap"] = {"seconds": loaded - began, "proof": None}
+            load_end = time.monotonic()
+            self.folder.cycle(cycle)["swap"] = {"seconds": load_end - load_start, "proof": None}
 
             result = await self._check_served(scores)
             await self.generator.drop_previous()
-            self._record_check(cycle, result, began, loaded)
-            log.info("cycle %d: weights synced and checked in %.2f s", cycle, time.monotonic() - began)
+            self._record_check(cycle, result, load_start, load_end)
+            log.info("cycle %d: weights synced and checked in %.2f s", cycle, time.monotonic() - load_start)
 
     async def _check_served(self, scores: _TrainerScores | None) -> dict[str, Any]:
         """Return the record of the engine that agrees least with the trainer. Raise WeightSyncFailed if one fails."""
@@ -243,14 +243,14 @@ class WeightSync:
         if scores is None:
             return check_tensors(tensors)
 
-        # Two things part the engine's scores from the trainer's even if all is well: other kernels, and rounding.
+        # Even after a correct sync, the two sides' scores differ for two reasons: different kernels, and rounding.
         new = scores.new.logprobs
         previous = scores.previous.logprobs
         rounding = math.hypot(rms_difference(new, scores.rounded.logprobs), scores.rounded.rounding)
         noise = self.folder.statistics["run"]["noise"]
 
-        engines = await self._score_in_each_engine(scores.sequences)
-        checks = [check_sync(tensors, engine, new, previous, noise, rounding) for engine in engines]
+        engine_scores = await self._score_in_each_engine(scores.sequences)
+        checks = [check_sync(tensors, logprobs, new, previous, noise, rounding) for logprobs in engine_scores]
         worst = max(checks, key=lambda check: check.rms_new)
         return await self._add_decoding_check(tensors, worst.record())
 
@@ -258,13 +258,13 @@ class WeightSync:
         """Check each engine's decoding, and add the largest difference to the record. A merged model needs none."""
         if isinstance(served, MergedModel):
             return result
-        engines = await asyncio.gather(*map(decode_and_score, self.engines))
-        return result | {"decoding": max(check_decoding(served.adapter, tokens) for tokens in engines)}
+        tokens_by_engine = await asyncio.gather(*map(decode_and_score, self.engines))
+        return result | {"decoding": max(check_decoding(served.adapter, tokens) for tokens in tokens_by_engine)}
 
-    def _record_check(self, cycle: int, result: dict[str, Any], began: float, loaded: float) -> None:
+    def _record_check(self, cycle: int, result: dict[str, Any], load_start: float, load_end: float) -> None:
         entry = self.folder.cycle(cycle)
-        entry["swap"] = {"seconds": loaded - began, "proof": {**result, "seconds": time.monotonic() - loaded}}
-        entry.setdefault("seconds", {})["swap"] = loaded - began + self._update_sync_s
+        entry["swap"] = {"seconds": load_end - load_start, "proof": {**result, "seconds": time.monotonic() - load_end}}
+        entry.setdefault("seconds", {})["swap"] = load_end - load_start + self._update_sync_s
         self.folder.save()
 
     async def _score_in_trainer(self, cycle: int) -> _TrainerScores | None:
@@ -293,11 +293,13 @@ class WeightSync:
             return []
         return self._select_sequences(0) or self._select_sequences(cycle)
 
-    async def _measure_noise(self, sequences: Sequence[TrainingExample], engines: Sequence[TokenLogprobs]) -> None:
+    async def _measure_noise(
+        self, sequences: Sequence[TrainingExample], engine_scores: Sequence[TokenLogprobs]
+    ) -> None:
         """Record how far the two sides' scores differ while they still hold the same weights."""
         with self.monitor.sheet.spend("proofs"):
-            trainer = await self.trainer.score(sequences, "current")
-        noise = max(rms_difference(engine, trainer.logprobs) for engine in engines)
+            trainer_scores = await self.trainer.score(sequences, "current")
+        noise = max(rms_difference(logprobs, trainer_scores.logprobs) for logprobs in engine_scores)
         self.folder.statistics["run"] |= {"noise": _find_margin(sequences) * noise, NOISE_CONTEXT_KEY: CONTEXT_TOKENS}
         self.folder.save()
 
@@ -316,31 +318,33 @@ class WeightSync:
             return
 
         monitor = self.monitor
-        started = time.monotonic()
+        start_time = time.monotonic()
         adapter = self.start_adapter or self.folder.path / "random"
         with monitor.progress.during(monitor.make_stage(STAGE_NAME, 0)), monitor.sheet.spend("proofs"):
             sequences = await make_start_tokens(self.generator, self.prompts.by_id, is_random=not self.start_adapter)
-            engine_bases = await self._score_in_each_engine(sequences)
-            trainer, trainer_base = await self._score_start_in_trainer(sequences, adapter)
+            all_base_scores = await self._score_in_each_engine(sequences)
+            trainer_scores, trainer_base_scores = await self._score_start_in_trainer(sequences, adapter)
 
-            began = time.monotonic()
+            load_start = time.monotonic()
             await self.generator.load_adapter(adapter, 0)
-            loaded = time.monotonic()
+            load_end = time.monotonic()
 
             tensors = await self.generator.inspect_adapter()
-            engines = await self._score_in_each_engine(sequences)
-            for engine_base, engine in zip(engine_bases, engines, strict=True):
-                result = check_first_sync(tensors, engine_base, engine, trainer_base, trainer, _find_margin(sequences))
+            all_adapter_scores = await self._score_in_each_engine(sequences)
+            for base_scores, adapter_scores in zip(all_base_scores, all_adapter_scores, strict=True):
+                result = check_first_sync(
+                    tensors, base_scores, adapter_scores, trainer_base_scores, trainer_scores, _find_margin(sequences)
+                )
             result = await self._add_decoding_check(tensors, result)
 
             if self.start_adapter:
                 await self.generator.drop_previous()
-                self._record_check(0, result, began, loaded)
+                self._record_check(0, result, load_start, load_end)
                 self._served = _Served(adapter)
             else:
                 await self.generator.unload_adapter()
                 shutil.rmtree(adapter)
-        log.info("the weight sync works, checked in %.2f s", time.monotonic() - started)
+        log.info("the weight sync works, checked in %.2f s", time.monotonic() - start_time)
 
     async def _score_start_in_trainer(self, sequences: list[TrainingExample], adapter: Path) -> list[TokenLogprobs]:
         """Return the trainer's scores with and without the adapter. A random one is written to `adapter` first."""

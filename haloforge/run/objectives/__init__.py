@@ -1,6 +1,6 @@
 """Training objectives: which samples of an update are trained on, with which weights, and by which loss.
 
-Each module here is a value of `raft.objective`, and has its `Objective` under the name OBJECTIVE. So a further
+Each module here is a value of `raft.objective`, and defines its `Objective` under the name OBJECTIVE. So a new
 objective is one new file. docs/concepts/objectives.md has the formulas.
 """
 

@@ -29,7 +29,7 @@ def _weigh(
     raft: RaftBlock,
     _seed: int,
 ) -> Selection:
-    """Keep all samples that have a verdict, but for prompts whose rewards are equal: those have no gradient."""
+    """Weight each decided sample by its advantage. Skip prompts whose rewards are all equal: they have no gradient."""
     weights: dict[str, float] = {}
     for rewards in list_rewards(verified, prompts, raft):
         if len(set(rewards.values())) > 1:

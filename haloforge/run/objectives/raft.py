@@ -15,6 +15,7 @@ from haloforge.run.rollout.verified import drop_duplicates, group_by_prompt, has
 from haloforge.trainer.loss import CrossEntropy
 
 ROUNDING = 1e-9
+"""Keeps a floating-point error in `share * count` from being rounded up to one more sample."""
 
 
 def select_best(
@@ -40,7 +41,7 @@ def select_best(
         for judged in group[count:]:
             reasons[judged.sample.id] = skip_reasons.BEYOND_SHARE if within_share <= cap else skip_reasons.BEYOND_CAP
 
-    # The best of the others fill up to `min_samples`.
+    # Fill up to `min_samples` with the best of the remaining samples.
     kept_ids = {judged.sample.id for judged in kept}
     others = [judged for judged in ranked if judged.sample.id not in kept_ids]
     kept += others[: max(0, raft.min_samples - len(kept))]

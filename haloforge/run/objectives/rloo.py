@@ -1,4 +1,4 @@
-"""RLOO (Ahmadian et al. 2024, arXiv:2402.14740): a sample's baseline is the mean reward of its prompt's others."""
+"""RLOO (Ahmadian et al. 2024, arXiv:2402.14740): the baseline is the mean reward of the prompt's other samples."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a verdict is worth for training: whether its sample may be imitated, and its reward beside the others."""
+"""Turns verdicts into training signal: whether a sample may be imitated, and its reward within its group."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ DEFAULT_THRESHOLD = 0.5
 
 
 def score_sample(judged: VerifiedSample) -> float:
-    """Return the reward, or for a rewarded failure the share of its tests that passed.
+    """Return the reward, or for a failure with a nonzero reward the share of its tests that passed.
 
-    A failure's reward tells how far the program got, so an empty one earns more than one that crashes on its last test.
+    A failure's reward only says how far the program got, so by reward an empty program would outrank one that crashes
+    on its last test.
     """
     result = judged.result
     is_partial = result.reward and result.total and not result.success
@@ -28,8 +29,8 @@ def find_skip_reasons(
     verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], raft: RaftBlock
 ) -> dict[str, str | None]:
     """Return, by sample id, why a sample may not be imitated, or None if it may."""
-    good = find_good(verified, prompts)
-    return {judged.sample.id: _find_skip_reason(judged, judged.sample.id in good, raft) for judged in verified}
+    good_ids = find_good(verified, prompts)
+    return {judged.sample.id: _find_skip_reason(judged, judged.sample.id in good_ids, raft) for judged in verified}
 
 
 def _find_skip_reason(judged: VerifiedSample, is_good: bool, raft: RaftBlock) -> str | None:
@@ -69,10 +70,10 @@ def _explain_missing_end(sample: Sample, is_right: bool) -> str:
 def list_rewards(
     verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], raft: RaftBlock
 ) -> list[dict[str, float]]:
-    """List, for each prompt, the rewards of its samples by id. Samples without a verdict have none.
+    """List, for each prompt, the rewards of its samples by id. Samples with an undecided verdict are left out.
 
-    A reward function's number counts as it is. Any other verdict counts as 1 if its sample may be imitated, and else as
-    0, so that a program which merely compiles gains nothing.
+    A reward function's value is used unchanged. Any other verdict gives 1 if the sample may be imitated and 0 if not,
+    so that a program which merely compiles gains nothing.
     """
     reasons = find_skip_reasons(verified, prompts, raft)
 

@@ -65,30 +65,30 @@ def summarise_samples(verified: Sequence[VerifiedSample], prompts: Mapping[str, 
 
 
 def _count(names: Iterable[str | None]) -> dict[str, int]:
-    """Count the names in their alphabetical order. Empty ones are left out."""
+    """Count the names, and sort the result alphabetically. Empty names are left out."""
     return dict(sorted(Counter(filter(None, names)).items()))
 
 
 def _compute_compile_rate(decided: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> float | None:
     programs = [judged.result for judged in decided if prompts[judged.sample.prompt_id].tests_kind != "answers"]
 
-    # A user's class that only says pass or fail tells nothing about compiling.
+    # A custom verifier that only reports pass or fail says nothing about compiling.
     if all(result.level == "custom" and result.status not in (COMPILED, COMPILE_ERROR) for result in programs):
         return None
     return ratio(sum(result.status in BUILT for result in programs), len(programs))
 
 
 def _compute_timeout_share(decided: Sequence[VerifiedSample]) -> float | None:
-    """Return the share of the verifiers' CPU time that went into programs which did not end."""
-    fresh = [judged.result for judged in decided if not judged.result.cached]
-    lost_s = sum(result.cpu_s for result in fresh if result.status == TIMEOUT)
-    return ratio(lost_s, sum(result.cpu_s for result in fresh))
+    """Return the share of the verifiers' CPU time that was spent on programs that timed out."""
+    uncached = [judged.result for judged in decided if not judged.result.cached]
+    timeout_s = sum(result.cpu_s for result in uncached if result.status == TIMEOUT)
+    return ratio(timeout_s, sum(result.cpu_s for result in uncached))
 
 
 def list_prompt_rewards(
     verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], counts: Mapping[str, int]
 ) -> list[float]:
-    """List each prompt's mean reward, or the share of its `counts` requests that gave a right, finished answer."""
+    """List each prompt's mean reward, or the share of its `counts` requests that gave a correct, finished answer."""
     groups = group_by_prompt(select_decided(verified))
     rewards = []
     for id_, count in counts.items():
@@ -104,13 +104,13 @@ def list_prompt_rewards(
 
 def count_prompt_outcomes(decided: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> dict[str, int]:
     """Count the prompts that these samples solve always, sometimes and never."""
-    good = find_good(decided, prompts)
+    good_ids = find_good(decided, prompts)
     groups = group_by_prompt(decided).values()
-    return count_outcomes((sum(judged.sample.id in good for judged in group), len(group)) for group in groups)
+    return count_outcomes((sum(judged.sample.id in good_ids for judged in group), len(group)) for group in groups)
 
 
 def count_outcomes(prompts: Iterable[tuple[int, int]]) -> dict[str, int]:
-    """Count prompts as solved always, sometimes and never, given each one's numbers of solving and of all samples."""
+    """Count the prompts solved always, sometimes and never, given a (solved, total) pair of samples for each."""
     counts = dict.fromkeys(("always", "sometimes", "never"), 0)
     for solved, samples in prompts:
         if solved == samples:
@@ -129,9 +129,9 @@ def find_commonest_reason(verified: Sequence[VerifiedSample]) -> str:
 
 
 def count_refused(verified: Sequence[VerifiedSample]) -> dict[str, int]:
-    """Count by prompt the samples from which its Python tests needed more than plain data, the largest count first.
+    """Count, by prompt, the samples whose Python tests needed objects that cannot cross between the two sandboxes.
 
-    Prompts that some sample passes are left out, because there the fault lies with the samples.
+    The largest count comes first. Prompts that some sample passes are left out, because there the samples are at fault.
     """
     passed = {judged.sample.prompt_id for judged in verified if judged.result.success}
     counts = Counter(judged.sample.prompt_id for judged in verified if judged.result.metadata.get("refused"))
@@ -158,25 +158,25 @@ def summarise_evaluation(verified: Sequence[VerifiedSample], prompts: Mapping[st
         "prompts": len({judged.sample.prompt_id for judged in verified}),
         "criterion": name_criterion(prompts),
     }
-    others = {}
+    other_temperatures = {}
     for temperature, group in sorted(by_temperature.items()):
-        # A prompt's samples are alike, so each prompt is one observation.
-        by_prompt = []
-        for id_, of_prompt in group_by_prompt(group).items():
-            by_prompt.append(fmean(get_score(judged, prompts[id_]) for judged in of_prompt))
-        mean, half = compute_mean_with_interval(by_prompt)
+        # A prompt's samples are correlated, so each prompt is one observation.
+        prompt_means = []
+        for id_, prompt_samples in group_by_prompt(group).items():
+            prompt_means.append(fmean(get_score(judged, prompts[id_]) for judged in prompt_samples))
+        mean, half_width = compute_mean_with_interval(prompt_means)
 
         if temperature == 0:
-            result |= {"greedy": mean, "greedy_ci": half}
+            result |= {"greedy": mean, "greedy_ci": half_width}
             if any("lenient" in judged.result.metadata for judged in group):
                 result["greedy_lenient"] = sum(map(is_solved_leniently, group)) / len(group)
         elif temperature == 1:
-            result |= {"pass_at_1": mean, "pass_at_1_ci": half}
+            result |= {"pass_at_1": mean, "pass_at_1_ci": half_width}
         else:
-            others[f"{temperature:g}"] = mean
+            other_temperatures[f"{temperature:g}"] = mean
 
-    if others:
-        result["temperatures"] = others
+    if other_temperatures:
+        result["temperatures"] = other_temperatures
     refused = count_refused(verified)
     if refused:
         result["refused"] = refused
@@ -213,24 +213,24 @@ def ratio(part: float, whole: float) -> float | None:
 
 
 class BusyClock:
-    """Counts the seconds during which at least one thing is being done."""
+    """Counts the seconds during which at least one `with` block is active. Overlaps count once."""
 
     def __init__(self) -> None:
-        self._before = 0.0
+        self._finished_s = 0.0
         self._going = 0
-        self._since = 0.0
+        self._busy_since = 0.0
 
     def __enter__(self) -> BusyClock:
         if self._going == 0:
-            self._since = time.monotonic()
+            self._busy_since = time.monotonic()
         self._going += 1
         return self
 
     def __exit__(self, *_: object) -> None:
         self._going -= 1
         if self._going == 0:
-            self._before += time.monotonic() - self._since
+            self._finished_s += time.monotonic() - self._busy_since
 
     @property
     def seconds(self) -> float:
-        return self._before + (time.monotonic() - self._since if self._going else 0.0)
+        return self._finished_s + (time.monotonic() - self._busy_since if self._going else 0.0)

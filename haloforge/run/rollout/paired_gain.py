@@ -2,7 +2,7 @@
 
 A run asks three questions of it, each with a threshold on `Gain.z`:
 
-    is a checkpoint worth delivering?       `is_promising`, on validation tasks: lenient
+    is a checkpoint worth selecting?        `is_promising`, on validation tasks: lenient
     has training clearly done harm?         `is_clear_loss`, on validation tasks: strict
     may the report say "Better"?            `is_significant`, on test tasks: 95%
 """
@@ -25,9 +25,9 @@ Groups = NDArray[np.intp]
 """The number of each task's group. Tasks of one group are won and lost together, so they count as one observation."""
 
 PROMISING_Z = 1 / 3
-"""To throw away a gain is as bad as to deliver a loss, so a small lead is enough."""
+"""Discarding a gain is as bad as selecting a regression, so a small lead is enough."""
 FALSE_ALARM_RATE = 0.02
-"""The chance that the first look calls an equal model a clear loss. The n-th look gets an n-th of it."""
+"""The chance that the first validation wrongly reports a regression. The n-th validation gets this divided by n."""
 
 ROUNDING = 1e-12
 """Averaged scores that differ by less than this are equal."""
@@ -59,7 +59,7 @@ class Gain:
         return self.p_value < CHANCE_LEVEL
 
     def is_clear_loss(self, look: int) -> bool:
-        """Whether the loss is beyond chance, although the run has asked this `look` times by now."""
+        """Whether this is a significant regression, corrected for being the run's `look`-th test."""
         return self.z < _NORMAL.inv_cdf(FALSE_ALARM_RATE / look)
 
 
@@ -85,7 +85,7 @@ def estimate_gain(scores: Scores, baseline: Scores, groups: Groups) -> Gain:
 
 
 def make_scores(values: Iterable[float | None]) -> Scores:
-    """None stands for an answer without a verdict."""
+    """Build an array of scores. None, an answer without a verdict, becomes NaN."""
     return np.array([math.nan if value is None else value for value in values], dtype=float)
 
 

@@ -18,9 +18,10 @@ COUNTED_METADATA = ("node", "refused", "check_only")
 
 
 class RolloutRows:
-    """Reads both files once. A verdict that was lost to a fault of the verifiers counts as missing.
+    """The rows of a samples file and a verdicts file, which are read once.
 
-    Samples of the prompts in `released` are loaded as `release` leaves them.
+    A verdict that was lost to a fault of the verifiers counts as missing. Samples of the prompts in `released` are
+    loaded without their text and tokens, as after `release`.
     """
 
     def __init__(self, samples_file: RowFile, verdicts_file: RowFile, *, released: Container[str] = ()) -> None:
@@ -32,10 +33,12 @@ class RolloutRows:
             self.samples[sample.id] = _shrink_sample(sample) if sample.prompt_id in released else sample
 
         for row in verdicts_file.read():
-            known = self.samples.get(row["id"])
-            if known and row["status"] != INFRA_ERROR:
+            stored_sample = self.samples.get(row["id"])
+            if stored_sample and row["status"] != INFRA_ERROR:
                 result = parse_verdict_row(row)
-                self.results[known.id] = _shrink_result(result) if known.prompt_id in released else result
+                self.results[stored_sample.id] = (
+                    _shrink_result(result) if stored_sample.prompt_id in released else result
+                )
 
     def release(self, verified: Iterable[VerifiedSample]) -> None:
         """Force these samples to the disk, and keep in memory only what statistics need: no text and no tokens."""
@@ -54,8 +57,8 @@ class RolloutRows:
 
     def select(self, ids: Collection[str] | None = None) -> list[VerifiedSample]:
         """Return the samples with these ids (None: all) that have a verdict, sorted by prompt and index."""
-        wanted = self.results if ids is None else [id_ for id_ in ids if id_ in self.results]
-        return sort_by_prompt([VerifiedSample(self.samples[id_], self.results[id_]) for id_ in wanted])
+        selected_ids = self.results if ids is None else [id_ for id_ in ids if id_ in self.results]
+        return sort_by_prompt([VerifiedSample(self.samples[id_], self.results[id_]) for id_ in selected_ids])
 
     def count_into(self, stage: Stage, prompts: Mapping[str, Task]) -> None:
         """Add the stored samples and verdicts to a stage's counts."""
@@ -74,9 +77,9 @@ def _shrink_sample(sample: Sample) -> Sample:
 
     So a range of that length stands in for the tokens, and a digest for the text.
     """
-    as_many = cast(tuple[int, ...], range(len(sample.token_ids)))
+    placeholder_ids = cast(tuple[int, ...], range(len(sample.token_ids)))
     emptied = replace(sample, prompt_token_ids=(), seen=None, bare_prompt_token_ids=None, logprobs=None)
-    return replace(emptied, text=_digest(sample.text), token_ids=as_many)
+    return replace(emptied, text=_digest(sample.text), token_ids=placeholder_ids)
 
 
 def _shrink_result(result: VerifyResult) -> VerifyResult:

@@ -2,9 +2,9 @@
 
 It needs a generator, a verifier and two files of rows, but no trainer and no run folder.
 
-A prompt's samples are asked for together, and each is verified as soon as it is finished. Only a reward function waits
+A prompt's samples are requested together, and each is verified as soon as it is finished. Only a reward function waits
 for all of them. The next prompt follows once fewer than `generation.batch_size` × `raft.samples_per_prompt` requests
-are open; `Backlog` says when they pause.
+are open. `Backlog` holds requests back while the verifiers catch up.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class RolloutRunner:
         on_requested: Callable[[], None] = lambda: None,
         on_paused: Callable[[Sample], None] = lambda _: None,
     ) -> Rollout:
-        """Generate and verify what `rows` lack of these requests, within a stage that is running already.
+        """Generate and verify the requested samples that `rows` lacks, within a stage that is already running.
 
         Args:
             prompts: every prompt that the requests and the stored rows name, by id.
@@ -144,7 +144,7 @@ class _Filling:
         self._open_requests = 0
         self._request_finished = asyncio.Event()
         self._batches: asyncio.Queue[list[Sample] | None] = asyncio.Queue()
-        """What waits for the verifiers. None ends them."""
+        """The batches that wait to be verified. None tells the workers to stop."""
         in_flight = self.runner.in_flight
         self._backlog = Backlog(high=in_flight, low=max(4 * self.runner.verifier.slots, in_flight // 4))
 
@@ -153,9 +153,9 @@ class _Filling:
             verifying.create_task(fill_slots(lambda: self.runner.verifier.slots, self._verify_batches))
 
             async with asyncio.TaskGroup() as requesting:
-                for _, of_prompt in groupby(requests, key=lambda request: request.prompt.id):
+                for _, prompt_requests in groupby(requests, key=lambda request: request.prompt.id):
                     await self._wait_for_room()
-                    self._request(list(of_prompt), requesting)
+                    self._request(list(prompt_requests), requesting)
                 await asyncio.sleep(0)  # lets the last requests start
                 on_requested()
             self._batches.put_nowait(None)
@@ -170,6 +170,7 @@ class _Filling:
         """Ask for those samples of one prompt that are not stored yet."""
         ids = [request.id for request in requests]
         self.asked += ids
+        # A reward function scores a prompt's samples together. Any other verifier takes them one by one.
         batches = [ids] if requests[0].prompt.is_scored else [[id_] for id_ in ids]
 
         by_id = dict(zip(ids, requests, strict=True))

@@ -19,8 +19,9 @@ def compute_wilson_interval(share: float, count: int) -> tuple[float, float]:
 def mcnemar(won: int, lost: int) -> float:
     """Return the p-value of McNemar's exact test: the chance of so uneven a split if both models were equally good."""
     n = won + lost
-    splits = ways = 1
+    # Sum the binomial coefficients C(n, 0) to C(n, min(won, lost)).
+    tail_count = coefficient = 1
     for i in range(min(won, lost)):
-        ways = ways * (n - i) // (i + 1)
-        splits += ways
-    return min(1.0, 2 * splits / 2**n)
+        coefficient = coefficient * (n - i) // (i + 1)
+        tail_count += coefficient
+    return min(1.0, 2 * tail_count / 2**n)

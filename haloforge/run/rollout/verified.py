@@ -1,4 +1,4 @@
-"""Filters and groups verified samples."""
+"""Scores, filters and groups verified samples."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ def is_solved(judged: VerifiedSample, prompt: Task) -> bool:
 
 
 def is_solved_leniently(judged: VerifiedSample) -> bool:
-    """Whether a query is right, or right but for its presentation."""
+    """Whether an SQL query is correct, or differs from a correct one only in how it presents its result."""
     return judged.result.success or bool(judged.result.metadata.get("lenient"))
 
 
 def solves(status: str, metadata: Mapping[str, Any], has_checks: bool) -> bool:
-    """A prompt with tests is solved by `passed`; one without by `compiled`, where it was built and not only checked."""
+    """Whether a verdict solves its prompt: `passed`, or without tests `compiled` by a full build, not just a check."""
     built = status == COMPILED and not metadata.get("check_only")
     return status == PASSED or (built and not has_checks)
 
 
 def compute_score(status: str, reward: float | None, metadata: Mapping[str, Any], has_checks: bool) -> float:
-    """Return what a decided verdict counts in every figure: a reward function's number, or else 1 if it solves."""
+    """Return the score that all metrics use: a reward function's value, or else 1 if solved and 0 if not."""
     if status == SCORED and reward is not None:
         return reward
     return float(solves(status, metadata, has_checks))
@@ -39,14 +39,14 @@ def get_score(judged: VerifiedSample, prompt: Task) -> float:
 
 
 def find_good(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> set[str]:
-    """Return the ids of the samples that solve their prompt, or that a reward function puts above its mean."""
-    good = set()
+    """Return the ids of the samples that solve their prompt, or whose reward is above their prompt's mean."""
+    good_ids = set()
     for id_, group in group_by_prompt(select_decided(verified)).items():
         scores = [get_score(judged, prompts[id_]) for judged in group]
-        # This mean is exact. With a rounded one, equal rewards could all lie above it.
-        bar = statistics.mean(scores) if prompts[id_].is_scored else 0.0
-        good |= {judged.sample.id for judged, score in zip(group, scores, strict=True) if score > bar}
-    return good
+        # `statistics.mean` is exact. With a rounded mean, equal rewards could all lie above it.
+        threshold = statistics.mean(scores) if prompts[id_].is_scored else 0.0
+        good_ids |= {judged.sample.id for judged, score in zip(group, scores, strict=True) if score > threshold}
+    return good_ids
 
 
 def select_decided(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
@@ -61,10 +61,10 @@ def hash_sample(seed: int, judged: VerifiedSample) -> str:
 
 def drop_duplicates(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
     """Keep, for each prompt, the first sample with each distinct program."""
-    first: dict[tuple[str, str], VerifiedSample] = {}
+    first_by_program: dict[tuple[str, str], VerifiedSample] = {}
     for judged in verified:
-        first.setdefault((judged.sample.prompt_id, judged.result.code or judged.sample.text), judged)
-    return list(first.values())
+        first_by_program.setdefault((judged.sample.prompt_id, judged.result.code or judged.sample.text), judged)
+    return list(first_by_program.values())
 
 
 def group_by_prompt(verified: Sequence[VerifiedSample]) -> dict[str, list[VerifiedSample]]:

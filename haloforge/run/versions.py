@@ -25,9 +25,9 @@ RECORDED_PACKAGES = (
 
 def collect_versions() -> dict[str, str]:
     """Return the versions of the relevant software on this node, by name. Absent packages are left out."""
-    found = {"haloforge": __version__, "code": digest_code(), "python": platform.python_version()}
-    found |= {"kernel": platform.release(), "machine": platform.machine()}
+    versions = {"haloforge": __version__, "code": digest_code(), "python": platform.python_version()}
+    versions |= {"kernel": platform.release(), "machine": platform.machine()}
     for name in RECORDED_PACKAGES:
         with suppress(metadata.PackageNotFoundError):
-            found[name] = metadata.version(name)
-    return found
+            versions[name] = metadata.version(name)
+    return versions

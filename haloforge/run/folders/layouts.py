@@ -15,8 +15,8 @@ from haloforge.core.ownership import has_content, is_json_with
 
 LOCK_FILE = ".lock"
 _LOCK_TEXT = re.compile(rb"pid \d+ on \S+")
-_SIDE_FORMS = ("{}.part", ".{}.part", ".{}.old", ".{}.link", ".{}.spare", "..{}.spare.part")
-"""The names under which an entry is written, replaced or kept twice."""
+_TEMPORARY_NAME_PATTERNS = ("{}.part", ".{}.part", ".{}.old", ".{}.link", ".{}.spare", "..{}.spare.part")
+"""Patterns for the temporary and backup names of an entry, used while it is written or replaced."""
 
 
 @dataclass(frozen=True)
@@ -29,12 +29,12 @@ class Layout:
     record_key: str
     """A key that the record has had in every release."""
     first_file: str
-    """Is created with the lock. The two show whose folder it is until there is a record."""
+    """A file that is created with the lock. Until the record exists, these two show which command owns the folder."""
     names: tuple[str, ...]
     """All other entries, as shell patterns."""
 
     def owns(self, folder: Path) -> bool:
-        """Whether this command, in any release, has taken the folder."""
+        """Whether the folder belongs to this command, in any release."""
         if self.has_record(folder):
             return True
         if any(layout.has_record(folder) for layout in LAYOUTS):
@@ -50,7 +50,7 @@ class Layout:
         if not folder.is_dir():
             return []
         names = (LOCK_FILE, self.record, self.first_file, *self.names)
-        patterns = [form.format(name) for name in names for form in ("{}", *_SIDE_FORMS)]
+        patterns = [form.format(name) for name in names for form in ("{}", *_TEMPORARY_NAME_PATTERNS)]
         return sorted(path for path in folder.iterdir() if any(fnmatchcase(path.name, name) for name in patterns))
 
     def list_foreign_entries(self, folder: Path) -> list[Path]:

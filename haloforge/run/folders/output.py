@@ -1,7 +1,7 @@
-"""An output folder: locked while a command writes it, free of half-written files, and for one run only.
+"""An output folder, which belongs to one run, is locked while a command writes it, and has no half-written files.
 
-This is the common part of RAFT's run folder and SFT's output folder, and it resolves a command's settings, because a
-folder's earlier settings count too. haloforge.run.folders.run and haloforge.run.folders.sft know what the files mean.
+This is the common part of RAFT's run folder and SFT's output folder. It also resolves a command's settings, because
+those stored in the folder apply too. haloforge.run.folders.run and haloforge.run.folders.sft interpret the files.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ DECIDED_KEYS = (
     "raft.prompts_per_update",
     "generation.project_form",
 )
-"""The keys whose `auto` is decided once, by the devices and the model that a run begins with."""
+"""The keys whose `auto` is resolved only once, for the devices and the model that a run begins with."""
 DEMO_CONFIG = "demo.yaml"
 EARLIER_DEMO_VALUES = {"raft.samples_per_prompt": 4, "training.learning_rate": 1e-3}
-"""The demo's config, and those of its values in version 0.1.0 that have changed. Its runs resume with them."""
+"""The demo config's values in version 0.1.0 that have since changed. Runs of that version resume with them."""
 ConfigT = TypeVar("ConfigT", bound=RaftConfig | SftConfig)
 
 
@@ -61,7 +61,7 @@ class OutputFolder:
     LAYOUT: Layout | None = None
     """The names that the command writes. Without a layout, the folder is only locked."""
     SPARED_FILES: tuple[str, ...] = ()
-    """Files that are written twice, because nothing could rebuild them."""
+    """Files that are written with a backup copy, because nothing could rebuild them."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -70,8 +70,8 @@ class OutputFolder:
     @contextlib.contextmanager
     def hold(self, fresh: bool) -> Iterator[None]:
         """Keep the folder open while the block runs. If `fresh`, an earlier one is moved aside first."""
-        if fresh and (aside := self.set_aside()):
-            log.info("--fresh: the earlier run is now %s", aside)
+        if fresh and (backup := self.set_aside()):
+            log.info("--fresh: the earlier run is now %s", backup)
         with contextlib.closing(self):
             self.open()
             yield
@@ -107,7 +107,7 @@ class OutputFolder:
         """Raise BadInput if the command would replace something that it did not write. This check writes nothing.
 
         Args:
-            fresh: the earlier run will be moved aside, so it is not in the way, even if it is another command's.
+            fresh: the earlier run will be moved aside, so it is no conflict, even if another command wrote it.
         """
         foreign = self.list_foreign_entries()
         owner = find_owner(self.path)
@@ -126,33 +126,33 @@ class OutputFolder:
 
     def require_inputs_stay(self, inputs: Iterable[Path]) -> None:
         """Raise BadInput if --fresh would move one of the command's inputs."""
-        moved = _list_earlier_run(self.path)
-        if not moved:
+        moved_entries = _list_earlier_run(self.path)
+        if not moved_entries:
             return
 
         folder = self.path.resolve()
         for given in inputs:
             # The path may pass through a link that is moved, or be a link to something that is moved.
-            places = [part.parent.resolve() / part.name for part in (given, *given.parents)]
+            traversed_paths = [part.parent.resolve() / part.name for part in (given, *given.parents)]
             target = given.resolve()
-            places += [target, *target.parents]
-            if target == folder or any(folder / entry.name in places for entry in moved):
+            traversed_paths += [target, *target.parents]
+            if target == folder or any(folder / entry.name in traversed_paths for entry in moved_entries):
                 raise BadInput(
                     f"--fresh would move {given} aside with the earlier run, but this command reads it; choose "
                     "another --output, or use a copy that lies elsewhere"
                 )
 
     def load(self) -> None:
-        """Read the stored statistics, in a kind of folder that has any."""
+        """Read the stored statistics. Subclasses whose folders have statistics override this."""
 
     def require_place(self) -> None:
         """Raises BadInput if the folder cannot be created or written. This check writes nothing."""
-        there = next(path for path in (self.path, *self.path.parents) if path.exists())
-        if not there.is_dir():
-            raise BadInput(f"cannot create output folder {self.path}: {there} is a file; choose another --output")
-        if not os.access(there, os.W_OK) or os.statvfs(there).f_bavail == 0:
+        parent = next(path for path in (self.path, *self.path.parents) if path.exists())
+        if not parent.is_dir():
+            raise BadInput(f"cannot create output folder {self.path}: {parent} is a file; choose another --output")
+        if not os.access(parent, os.W_OK) or os.statvfs(parent).f_bavail == 0:
             raise BadInput(
-                f"cannot write output folder {self.path}: {there} is read-only or full; choose another --output"
+                f"cannot write output folder {self.path}: {parent} is read-only or full; choose another --output"
             )
 
     def close(self) -> None:
@@ -161,7 +161,7 @@ class OutputFolder:
             self._lock = None
 
     def set_aside(self) -> Path | None:
-        """Move an earlier run to `<name>.before-<time>` (--fresh), and return that; None where there is no run.
+        """Move an earlier run to `<name>.before-<time>` (--fresh), and return that path; None if there is no run.
 
         Whatever else the folder has stays where it is.
 
@@ -173,24 +173,27 @@ class OutputFolder:
             return None
 
         folder = self.path.resolve()
-        aside = _name_aside(folder)
+        backup = _choose_backup_path(folder)
         with contextlib.closing(OutputFolder(folder)) as locked:
             locked.open()  # refused while another driver writes it
             earlier_run = _list_earlier_run(folder)
             has_other_entries = len(earlier_run) < len(list(folder.iterdir()))
+
             try:
+                # Move entry by entry if the folder itself has to stay: it has other files, is a link, or is in use as
+                # cwd.
                 if has_other_entries or self.path.is_symlink() or Path.cwd().is_relative_to(folder):
-                    aside.mkdir()
+                    backup.mkdir()
                     for entry in earlier_run:
-                        entry.rename(aside / entry.name)
+                        entry.rename(backup / entry.name)
                 else:
-                    folder.rename(aside)
+                    folder.rename(backup)
             except OSError as e:
                 raise BadInput(
-                    f"cannot move the run in {self.path} to {aside}: {e.strerror}; move it yourself, or choose "
+                    f"cannot move the run in {self.path} to {backup}: {e.strerror}; move it yourself, or choose "
                     "another --output"
                 ) from e
-        return aside
+        return backup
 
     def write_json(self, name: str, value: Any) -> None:
         self.write_text(name, json.dumps(value, indent=1, ensure_ascii=False) + "\n")
@@ -203,11 +206,11 @@ class OutputFolder:
             files.write_text(self.path / name, text)
 
     def read_text(self, name: str) -> str:
-        """Read a file, or its spare copy if the file has lost its end."""
+        """Read a file, or its backup copy if the file is truncated."""
         text = (self.path / name).read_bytes()
-        spare = self.path / f".{name}.spare"
-        whole = spare.read_bytes() if spare.exists() else text
-        return (whole if whole.startswith(text.rstrip(b"\0")) else text).decode()
+        backup = self.path / f".{name}.spare"
+        backup_text = backup.read_bytes() if backup.exists() else text
+        return (backup_text if backup_text.startswith(text.rstrip(b"\0")) else text).decode()
 
     def read_config(self) -> dict[str, Any] | None:
         """The resolved config that this run was started with, or None in a new folder."""
@@ -238,18 +241,18 @@ class OutputFolder:
 
 def list_named_paths(config: Block) -> list[Path]:
     """List the existing files and folders that the settings name, apart from the output folder."""
-    found = []
-    waiting: list[Any] = [config.model_dump(mode="json", exclude={"output_dir"}, exclude_defaults=True)]
-    while waiting:
-        value = waiting.pop()
+    named_paths = []
+    stack: list[Any] = [config.model_dump(mode="json", exclude={"output_dir"}, exclude_defaults=True)]
+    while stack:
+        value = stack.pop()
         if isinstance(value, dict):
-            waiting += value.values()
+            stack += value.values()
         elif isinstance(value, list):
-            waiting += value
+            stack += value
         elif isinstance(value, str) and value:
-            with contextlib.suppress(BadInput, OSError, ValueError, RuntimeError):  # most texts are no paths
-                found.append(paths.find_input(value, "input"))
-    return found
+            with contextlib.suppress(BadInput, OSError, ValueError, RuntimeError):  # most strings are not paths
+                named_paths.append(paths.find_input(value, "input"))
+    return named_paths
 
 
 def _list_earlier_run(folder: Path) -> list[Path]:
@@ -258,11 +261,11 @@ def _list_earlier_run(folder: Path) -> list[Path]:
     return owner.list_entries(folder) if owner else []
 
 
-def _name_aside(folder: Path) -> Path:
+def _choose_backup_path(folder: Path) -> Path:
     while True:
-        aside = folder.with_name(f"{folder.name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
-        if not aside.exists():
-            return aside
+        backup = folder.with_name(f"{folder.name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
+        if not backup.exists():
+            return backup
         time.sleep(0.2)  # the name is free again in the next second
 
 
@@ -273,50 +276,58 @@ def resolve_config(
     fresh: bool = False,
     typed_in: str = "command line",
 ) -> ResolvedConfig[ConfigT]:
-    """Combine typed values, the config file, the output folder's settings (unless fresh) and defaults, in this order.
+    """Resolve a command's settings.
 
-    In a new folder, LlamaHome's environment variables count where nothing else names a value.
+    In order of precedence: typed values, the config file, the output folder's settings (unless `fresh`), defaults. In a
+    new folder, LlamaHome's environment variables override the defaults.
     """
     with suggest_upload(config_name or ""):
         file = schema.find_config(config_name) if config_name else None
     layers = [schema.read_layer(file)] if file else []
     layers.append(ConfigLayer(typed_in, typed))
-    around = read_environment(schema.list_keys(kind), os.environ)
+
+    environment_values = read_environment(schema.list_keys(kind), os.environ)
     if any(layer.values.get("sft_checkpoint") for layer in layers):
-        around.pop("LLAMA_MODEL", None)  # the checkpoint knows its base
-    variables = [ConfigLayer(f"environment variable {name}", values) for name, values in around.items()]
-    resolved = schema.resolve(kind, [*variables, *layers])
+        environment_values.pop("LLAMA_MODEL", None)  # the checkpoint knows its base
+    environment_layers = [
+        ConfigLayer(f"environment variable {name}", values) for name, values in environment_values.items()
+    ]
+    resolved = schema.resolve(kind, [*environment_layers, *layers])
+
+    # Resolve again if the output folder holds a run, with that run's settings as the lowest layer.
     folder = OutputFolder(paths.resolve_output(resolved.config.output_dir))
     if fresh and file:
         folder.require_inputs_stay([file])
-    if not fresh and (before := folder.read_config()) is not None:
-        if set(before) - set(kind.model_fields):
+    if not fresh and (stored := folder.read_config()) is not None:
+        if set(stored) - set(kind.model_fields):
             raise BadInput(f"{folder.path} holds the results of another command; choose another --output")
-        begun = _read_earlier_values(kind, before) | schema.find_changed_values(kind, before)
-        layers = [ConfigLayer(layer.source, _drop_decided_autos(layer.values, begun)) for layer in layers]
+        run_values = _read_earlier_values(kind, stored) | schema.find_changed_values(kind, stored)
+        layers = [ConfigLayer(layer.source, _drop_decided_autos(layer.values, run_values)) for layer in layers]
         if config_name and Path(config_name).name == DEMO_CONFIG:
-            layers[0] = ConfigLayer(layers[0].source, _drop_new_demo_values(layers[0].values, schema.flatten(before)))
-        layers.insert(0, ConfigLayer(f"run folder {folder.path}", begun))
+            layers[0] = ConfigLayer(layers[0].source, _drop_new_demo_values(layers[0].values, schema.flatten(stored)))
+        layers.insert(0, ConfigLayer(f"run folder {folder.path}", run_values))
         resolved = schema.resolve(kind, layers)
     return resolved
 
 
-def _read_earlier_values(kind: type[Block], before: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the behaviour of a run that was started before some keys existed, if their default differs from it."""
-    known = schema.flatten(before)
+def _read_earlier_values(kind: type[Block], stored: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the former behaviour for each key of EARLIER_VALUES that did not exist when the run was started."""
+    stored_values = schema.flatten(stored)
     keys = schema.list_keys(kind)
-    return {key: value for key, value in EARLIER_VALUES.items() if key in keys and key not in known}
+    return {key: value for key, value in EARLIER_VALUES.items() if key in keys and key not in stored_values}
 
 
-def _drop_new_demo_values(values: Mapping[str, Any], before: Mapping[str, Any]) -> dict[str, Any]:
+def _drop_new_demo_values(values: Mapping[str, Any], stored: Mapping[str, Any]) -> dict[str, Any]:
     """Drop the demo's current values for a run that was started with the earlier ones."""
     return {
-        key: value for key, value in values.items() if key not in before or EARLIER_DEMO_VALUES.get(key) != before[key]
+        key: value for key, value in values.items() if key not in stored or EARLIER_DEMO_VALUES.get(key) != stored[key]
     }
 
 
-def _drop_decided_autos(values: Mapping[str, Any], begun: Mapping[str, Any]) -> dict[str, Any]:
-    """Drop each `auto` that the folder's first run has decided already, so that its choice stays."""
+def _drop_decided_autos(values: Mapping[str, Any], run_values: Mapping[str, Any]) -> dict[str, Any]:
+    """Drop each `auto` that the run has already resolved, so that the resolved value stays."""
     return {
-        key: value for key, value in values.items() if not (key in DECIDED_KEYS and key in begun and value == "auto")
+        key: value
+        for key, value in values.items()
+        if not (key in DECIDED_KEYS and key in run_values and value == "auto")
     }

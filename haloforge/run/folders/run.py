@@ -1,9 +1,9 @@
 """The run folder of RAFT: its statistics, its rows of samples and verdicts, and its adapters.
 
 A lock allows one writer at a time. Rows are appended and flushed one by one, so that a killed run
-loses at most the row that was being written; whole files are written aside and renamed.
+loses at most the row that was being written; whole files are written under a temporary name and renamed.
 
-The writer is the driver. An adapter's folder contains the report of its training, so the two appear together.
+Only the driver writes. An adapter's folder contains the report of its training, so the two appear together.
 statistics.py defines what is stored.
 """
 
@@ -39,11 +39,10 @@ from haloforge.run.folders.upgrading import upgrade_statistics
 log = logging.getLogger("haloforge")
 
 STATISTICS_FILE = layouts.RAFT.record
-# Each pair names a cycle's file of samples and its file of verdicts, as `RunFolder.rows` takes them.
 
 
 class RolloutFiles(NamedTuple):
-    """The names of a stage's two files of rows, without their cycle."""
+    """The names of a stage's samples file and verdicts file, as `RunFolder.rows` takes them."""
 
     samples: str
     verdicts: str
@@ -54,7 +53,7 @@ EVALUATION_FILES = RolloutFiles("eval_samples", "eval_verified")
 VALIDATION_FILES = RolloutFiles("validation_samples", "validation_verified")
 FORECAST_FILES = RolloutFiles("forecast_samples", "forecast_verified")
 VALIDATION_SET = "validation"
-"""A held-out set of this name validates, so that no training prompt has to."""
+"""A held-out set of this name is used for validation, so that no training prompts need to be set aside."""
 TEST_SET = "heldout"
 """The name of a test set that the user has not named."""
 
@@ -91,7 +90,7 @@ class RunFolder(OutputFolder):
             upgrade_statistics(self)
 
     def list_foreign_entries(self) -> list[Path]:
-        """Also lists a `final_model` that somebody has put in the place of the run's link."""
+        """Also lists a `final_model` that somebody has put in place of the run's symlink."""
         foreign = super().list_foreign_entries()
         model = self.path / "final_model"
         if not foreign and has_content(model) and not model.is_symlink() and not self._is_copy_of_best(model):
@@ -112,18 +111,20 @@ class RunFolder(OutputFolder):
         return RowFile(self.path / f"cycle_{cycle}_{name}.jsonl")
 
     def cycle(self, number: int) -> CycleEntry:
-        """The statistics of a cycle, created where there are none yet; change it, then `save()`."""
+        """Return a cycle's statistics entry, creating it if needed. Call `save()` after changing it."""
         for entry in self.statistics["cycles"]:
             if entry["cycle"] == number:
                 return entry
-        new: CycleEntry = {"cycle": number}
-        self.statistics["cycles"].append(new)
+        new_entry: CycleEntry = {"cycle": number}
+        self.statistics["cycles"].append(new_entry)
         self.statistics["cycles"].sort(key=lambda e: e["cycle"])
-        return new
+        return new_entry
 
     def last_trained(self, cycle: int) -> int:
-        """The last cycle up to this one whose training counts; 0: there is none, so the start point is served."""
-        trained = (e["cycle"] for e in self.statistics["cycles"] if e.get("trained") and not is_dropped(e))
+        """Return the last cycle up to this one that trained and was not dropped. 0 means the start point."""
+        trained = (
+            entry["cycle"] for entry in self.statistics["cycles"] if entry.get("trained") and not is_dropped(entry)
+        )
         return max((number for number in trained if number <= cycle), default=0)
 
     def has_begun(self, cycle: int) -> bool:
@@ -131,7 +132,7 @@ class RunFolder(OutputFolder):
 
     @property
     def reference_cycles(self) -> dict[int, str]:
-        """What became of each cycle on references. They are the run's first."""
+        """The outcome of each SFT cycle (tried, kept or dropped), by number. These are the run's first cycles."""
         return {entry["cycle"]: entry["references"] for entry in self.statistics["cycles"] if "references" in entry}
 
     @property
@@ -144,7 +145,7 @@ class RunFolder(OutputFolder):
 
     @property
     def raft_start(self) -> Checkpoint:
-        """The checkpoint on references that RAFT starts from, or else the start point."""
+        """The SFT checkpoint that RAFT starts from, or else the start point."""
         kept = [entry for entry in self.statistics["cycles"] if entry.get("references") == "kept"]
         return Checkpoint(kept[-1]["cycle"], kept[-1].get("kept_update")) if kept else Checkpoint(0)
 
@@ -160,7 +161,7 @@ class RunFolder(OutputFolder):
         return self.path / f"cycle_{cycle}_final"
 
     def training_state(self, cycle: int) -> Path:
-        """The cycle's last adapter with its optimizer, if the next cycle continues these and not the final one."""
+        """The folder of the cycle's last weights and optimizer state, if the next cycle continues from those."""
         return self.path / f"cycle_{cycle}_state"
 
     def remove_training_states(self, cycles: Iterable[int]) -> None:
@@ -168,10 +169,10 @@ class RunFolder(OutputFolder):
             self.remove_model(state)
 
     def remove_model(self, model: Path) -> None:
-        """Remove a folder of weights. It is renamed first, because half of one would count as damaged."""
-        aside = self.path / ".removed"
-        shutil.rmtree(aside, ignore_errors=True)
-        shutil.rmtree(model.rename(aside))
+        """Remove a folder of weights. It is renamed first, because a half-deleted folder would look damaged."""
+        trash = self.path / ".removed"
+        shutil.rmtree(trash, ignore_errors=True)
+        shutil.rmtree(model.rename(trash))
 
     def update_adapter(self, cycle: int, update: int) -> Path:
         return self.path / f"cycle_{cycle}_update_{update}"
@@ -182,7 +183,7 @@ class RunFolder(OutputFolder):
 
     @property
     def best(self) -> Checkpoint:
-        """The checkpoint that `final_model` is."""
+        """The checkpoint that `final_model` links to."""
         return get_best(self.statistics)
 
     def evaluation_rows(self, checkpoint: Checkpoint) -> list[RowFile]:
@@ -209,7 +210,7 @@ class RunFolder(OutputFolder):
         return self.is_mid_cycle or self.statistics["run"].get("is_open", False)
 
     def scaled_adapter(self, cycle: int, whole: Path) -> Path:
-        """The copy of an adapter that explores. It is removed with the updates' adapters."""
+        """The folder for an adapter's scaled copy, used for exploration. It is removed with the updates' adapters."""
         return self.path / f"cycle_{cycle}_update_scaled_{whole.name}"
 
     def read_updates(self, cycles: Iterable[int]) -> list[UpdateEntry]:
@@ -221,20 +222,21 @@ class RunFolder(OutputFolder):
 
     def link(self, name: str, target: Path) -> None:
         """Point `name` at a folder: a relative link inside the run folder, an absolute one outside."""
-        aside = self.path / f".{name}.link"
-        aside.unlink(missing_ok=True)
-        inside = target.parent == self.path
-        aside.symlink_to(target.name if inside else target.absolute(), target_is_directory=True)
+        temp_link = self.path / f".{name}.link"
+        temp_link.unlink(missing_ok=True)
+        is_inside = target.parent == self.path
+        temp_link.symlink_to(target.name if is_inside else target.absolute(), target_is_directory=True)
+
         current = self.path / name
         if current.is_dir() and not current.is_symlink():
             # `open` has accepted it as a copy of a checkpoint, but it may have changed since.
-            kept = current.with_name(f"{name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
-            current.rename(kept)
-            log.warning("%s was a folder, not the run's link; it is now %s", current, kept)
-        aside.replace(current)
+            backup = current.with_name(f"{name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
+            current.rename(backup)
+            log.warning("%s was a folder, not the run's link; it is now %s", current, backup)
+        temp_link.replace(current)
 
     def unlink(self, name: str) -> None:
-        """Remove a link of `link`, if it is there."""
+        """Remove a symlink that `link` created, if it exists."""
         if (self.path / name).is_symlink():
             (self.path / name).unlink()
 

@@ -41,7 +41,7 @@ class SftFolder(OutputFolder):
     def __init__(self, path: Path) -> None:
         super().__init__(path)
         self.statistics: dict[str, Any] = {"schema": 1, "run": {}, "finished": False}
-        self._note: tuple[dict[str, Any], dict[str, Any], dict[str, str]] | None = None
+        self._pending_record: tuple[dict[str, Any], dict[str, Any], dict[str, str]] | None = None
         self._metrics = RowFile(path / METRICS_FILE)
         self._board: TensorBoardLog | None = None
 
@@ -51,11 +51,11 @@ class SftFolder(OutputFolder):
             self.statistics = json.loads((self.path / STATISTICS).read_text(encoding="utf-8"))
 
     def list_foreign_entries(self) -> list[Path]:
-        """Also lists the models that another trainer has saved here since this folder was taken."""
+        """Also lists the models that another trainer has saved here since this command first used the folder."""
         if foreign := super().list_foreign_entries():
             return foreign
         models = [path for path in layouts.SFT.list_entries(self.path) if OWN_FILES.fullmatch(path.name)]
-        if not (self.path / STATISTICS).exists():  # ours are written after the statistics
+        if not (self.path / STATISTICS).exists():  # our models are always written after the statistics
             return models
         return [path for path in models if checkpoints.is_of_another_trainer(path)]
 
@@ -73,27 +73,27 @@ class SftFolder(OutputFolder):
 
     @property
     def is_cut_short(self) -> bool:
-        """Whether a deadline has ended the training. Earlier releases called it finished, and said so in a notice."""
+        """Whether a deadline ended the training. Earlier releases marked such a training finished, with a notice."""
         has_notice = any(text.startswith(checkpoints.TIME_WAS_UP) for text in self.statistics.get("notices", ()))
         return bool(self.statistics.get("cut_short", has_notice))
 
     def begin(self, identity: Mapping[str, Any], config: dict[str, Any], versions: dict[str, str]) -> None:
-        """Remember what is trained here. Raises BadInput if the folder holds another training.
+        """Register the training's identity and settings. Raises BadInput if the folder holds another training.
 
-        It is written with the first log row. Only then has the trainer accepted all settings, so the next command does
-        not take over a refused one.
+        They are written only with the first log row, when the trainer has accepted all settings. That way the next
+        command does not inherit a setting that was refused.
         """
         self.require_same_identity(identity)
-        self._note = (dict(identity), config, versions)
+        self._pending_record = (dict(identity), config, versions)
 
     def _record(self) -> None:
-        if self._note is not None:
-            identity, config, versions = self._note
+        if self._pending_record is not None:
+            identity, config, versions = self._pending_record
             self.statistics["run"] |= {"identity": identity, "name": self.path.name}
             self.write_config(config)
             self.write_json("versions.json", versions)
             self.write_json(STATISTICS, self.statistics)
-            self._note = None
+            self._pending_record = None
 
     def require_same_identity(self, identity: Mapping[str, Any]) -> None:
         before = self.statistics["run"].get("identity")
@@ -104,35 +104,43 @@ class SftFolder(OutputFolder):
         return next(reversed(checkpoints.list_complete_checkpoints(self.path)), None)
 
     def find_resume_point(self, asked: Path | None) -> tuple[Path | None, Path | None]:
-        """Prepare to continue from the checkpoint asked for, else from the newest complete one, else from the start.
+        """Prepare to resume from the checkpoint `asked`, else from the newest complete one, else from the start.
 
-        Returns that checkpoint, and the best one so far by eval_loss. What a killed driver or the steps after it left
-        is removed: half-arrived folders, later or broken checkpoints, metrics rows of later steps. Raises BadInput
-        where `asked` is no whole checkpoint of this folder, or its best one is gone.
+        Removes what a killed driver or later steps left: partly transferred folders, later or broken checkpoints, and
+        metrics rows of later steps.
+
+        Returns:
+            The checkpoint to resume from, and the best one so far by eval_loss.
+
+        Raises:
+            BadInput: `asked` is not a complete checkpoint of this folder, or its best checkpoint is gone.
         """
         if asked is not None:
             checkpoints.require_complete(asked)
         chosen = self.path / asked.name if asked else self.find_newest_checkpoint()
         step = (checkpoints.parse_step(chosen) or 0) if chosen else 0
+
         best = checkpoints.read_eval_history(chosen).best if chosen else None
         best_path = checkpoints.get_checkpoint_path(self.path, best[0]) if best else None
-        if best_path is not None and (why := checkpoints.explain_incomplete(best_path)):
+        if best_path is not None and (reason := checkpoints.explain_incomplete(best_path)):
             raise BadInput(
-                f"{chosen} needs the best checkpoint so far, {best_path.name}, but {why}; resume from an earlier "
+                f"{chosen} needs the best checkpoint so far, {best_path.name}, but {reason}; resume from an earlier "
                 "checkpoint, or start again with --fresh"
             )
+
         with stop_on_write_error(self.path):
             self._remove_later_than(step)
             self._open_metrics(step)
         return chosen, best_path
 
     def _remove_later_than(self, step: int) -> None:
-        whole = checkpoints.list_complete_checkpoints(self.path)
-        kept = {path for path in whole if (checkpoints.parse_step(path) or 0) <= step}
+        complete_checkpoints = checkpoints.list_complete_checkpoints(self.path)
+        kept = {path for path in complete_checkpoints if (checkpoints.parse_step(path) or 0) <= step}
         if self.is_cut_short:  # the deadline's model stays usable until a new one replaces it
             kept.add(self.final_model)
+
         for path in [path for path in self.path.iterdir() if OWN_FILES.fullmatch(path.name) and path not in kept]:
-            if path in whole:
+            if path in complete_checkpoints:
                 log.warning("removed %s: the training continues from step %d", path, step)
             shutil.rmtree(path)
 
@@ -141,6 +149,7 @@ class SftFolder(OutputFolder):
         self._metrics.close()  # it is open after a restart
         kept = [row for row in self._metrics.read() if row["step"] <= step] if step else []
         self.write_text(METRICS_FILE, "".join(map(format_json_line, kept)))
+
         remove_event_files(self.path / LOGS_FOLDER)
         self._board = TensorBoardLog(self.path / LOGS_FOLDER)
         for row in kept:
@@ -157,9 +166,9 @@ class SftFolder(OutputFolder):
     def on_checkpoint(self, arrived: Path, limit: int | None) -> None:
         """Keep the newest `limit` checkpoints and the best one; None keeps all."""
         best = checkpoints.read_eval_history(arrived).best
-        whole = checkpoints.list_complete_checkpoints(self.path)
+        complete_checkpoints = checkpoints.list_complete_checkpoints(self.path)
         with stop_on_write_error(self.path):
-            for path in checkpoints.select_superfluous(whole, limit, best[0] if best else None):
+            for path in checkpoints.select_superfluous(complete_checkpoints, limit, best[0] if best else None):
                 shutil.rmtree(path)
 
     def finish(self, report: SftReport) -> None:

@@ -10,12 +10,13 @@ from collections.abc import Iterable
 from typing import Any, Literal, NamedTuple, NotRequired, Required, TypedDict
 
 SAMPLES_PER_REFERENCE = 4
-"""In the run's count of samples a reference weighs this much, since each is trained on, and most samples are not."""
+"""In the run's sample count, a reference counts as this many samples: every reference is trained on, most samples are
+not."""
 
 
 REWARD = "reward"
-"""The criterion where a reward function scores the samples. Figures that are shares elsewhere are then mean rewards,
-and a training sample counts as solving if it is above its prompt's mean."""
+"""The criterion when a reward function scores the samples. Pass rates are then replaced by mean rewards, and a training
+sample counts as solved if its reward is above its prompt's mean."""
 
 
 class StageSeconds(TypedDict, total=False):
@@ -37,7 +38,7 @@ class StageSeconds(TypedDict, total=False):
 
 
 class Evaluation(TypedDict, total=False):
-    """Figures of one held-out set. A figure is absent where no such sample has a verdict."""
+    """The metrics of one held-out set. A metric is absent if no sample of its kind has a verdict."""
 
     prompts: int
     criterion: str
@@ -50,7 +51,7 @@ class Evaluation(TypedDict, total=False):
     """Mean share of solved samples at temperature 1, over the prompts."""
     pass_at_1_ci: float | None
     greedy_lenient: float
-    """The greedy share if the presentation of a query's rows is forgiven; SQL only."""
+    """The greedy share if the presentation of a query's rows is ignored; SQL only."""
     greedy_with_help: float
     """The greedy share with the few-shot context before each prompt; cycle 0 only."""
     temperatures: dict[str, float]
@@ -93,9 +94,9 @@ class CycleEntry(HeldOutFigures, total=False):
     references: Literal["tried", "kept", "dropped"]
     """Present if the cycle trains on references instead of samples. `tried` lasts until RAFT begins."""
     kept_update: int
-    """In the last kept cycle on references, the update that RAFT starts from, if that is not the cycle's end."""
+    """In the last kept SFT cycle, the update that RAFT starts from, if that is not the cycle's end."""
     is_removed: bool
-    """The cycle's adapter was removed, to bound the disk that a run without a number of cycles takes."""
+    """The cycle's adapter was deleted to limit disk use, in a run without a fixed number of cycles."""
 
     # generate and verify
     samples: int
@@ -106,9 +107,9 @@ class CycleEntry(HeldOutFigures, total=False):
     pass_rate: float | None
     """Share of the verified samples that solve their prompt."""
     mean_reward: float | None
-    """Takes the place of `pass_rate` with a reward function."""
+    """Replaces `pass_rate` if a reward function scores the samples."""
     compile_rate: float | None
-    """Share of the verified programs that compile; None where answers are no programs."""
+    """Share of the verified programs that compile; None if the answers are not programs."""
     undecided_because: str
     """The commonest reason for samples to have no decided verdict."""
     statuses: dict[str, int]
@@ -118,14 +119,14 @@ class CycleEntry(HeldOutFigures, total=False):
     levels: dict[str, int]
     """Samples by the sandbox's level."""
     refused: dict[str, int]
-    """Samples by prompt whose Python tests wanted more than plain data, where no sample passed."""
+    """By prompt that no sample passed: the samples whose Python tests needed objects that cannot cross sandboxes."""
     finish_reasons: dict[str, int]
     """Samples by why they ended, such as stop or length."""
     prompts_solved: int
     outcomes: dict[str, int]
     """The numbers of prompts that their samples solve `always`, `sometimes` and `never`."""
     distinct_solutions: int
-    """Different right programs among the samples."""
+    """The number of distinct correct programs among the samples."""
     timeout_share: float | None
     """Share of the verifiers' CPU time that went into time-outs."""
     tokens: int
@@ -184,19 +185,19 @@ class CheckpointEntry(HeldOutFigures, total=False):
     error: float
     """The paired gain over the start point on those tasks, and its standard error."""
     clear_loss: str
-    """Describes the loss against the best checkpoint before it, if that was beyond chance."""
+    """Describes the regression from the best earlier checkpoint, if that was significant."""
     is_closing: bool
-    """It was saved only because a command ended, so it does not steer training."""
+    """The checkpoint was saved only because a command ended, so it does not influence training."""
     is_abandoned: bool
-    """The run went back to an earlier checkpoint."""
+    """The run rolled back to an earlier checkpoint."""
     is_removed: bool
     """It cannot be selected any more, so its weights need not be kept."""
     has_cycle_files: bool
-    """Its test rows are still under the names of the cycle's end, where earlier releases wrote them."""
+    """Its test rows still have the file names of the cycle's end, as earlier releases wrote them."""
 
 
 class Rollback(TypedDict):
-    """One entry of `rollbacks` in raft_statistics.json: an update that went back to the best checkpoint."""
+    """One entry of `rollbacks` in raft_statistics.json: an update that rolled back to the best checkpoint."""
 
     cycle: int
     update: int
@@ -211,9 +212,9 @@ class Split(TypedDict):
     test: list[str]
     validation: list[str]
     unused: list[str]
-    """Tasks that say nearly the same as a validation task."""
+    """Near-duplicates of validation tasks."""
     validation_set: str | None
-    """The held-out set that validates, in place of `validation`."""
+    """The name of the held-out set that is used for validation instead of `validation`."""
     groups: dict[str, dict[str, int]]
     """The number of each held-out task's group, by set and id."""
 
@@ -242,11 +243,11 @@ class UpdateEntry(TypedDict):
     reward_figures: NotRequired[dict[str, float]]
     """`reward`, the mean over the samples, and `equal_reward_share`, of the prompts whose rewards are all equal."""
     undone: NotRequired[str]
-    """Why the run went back here, in place of training. The update's adapter is then a copy of the best checkpoint."""
+    """Why the run rolled back here instead of training. The update's adapter is then a copy of the best checkpoint."""
     observed: NotRequired[dict[str, int]]
-    """Counts of the answers' lengths and forms, from which later updates are steered."""
+    """Statistics of the answers' lengths and forms, from which the sampling policy plans later updates."""
     decided: NotRequired[dict[str, Any]]
-    """The `stop`, `budget`, `max_tokens` and `exploration_scale` of this update's samples."""
+    """The `stop`, `budget`, `max_tokens`, `exploration_scale` and `temperature` of this update's samples."""
 
 
 class Statistics(TypedDict):
@@ -309,7 +310,7 @@ def find_test_figures(statistics: Statistics, checkpoint: Checkpoint) -> HeldOut
 
 
 def get_whole_figures(entry: HeldOutFigures) -> dict[str, Evaluation]:
-    """The held-out figures, unless they are of only some prompts, and so compare with no other cycle's."""
+    """Return the held-out metrics, or {} if they cover only some prompts and so cannot be compared."""
     return {} if "eval_unfinished" in entry else entry.get("eval", {})
 
 

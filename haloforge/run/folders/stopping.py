@@ -1,7 +1,7 @@
 """Stops a run from another process, as Ctrl-C in its terminal would.
 
-A process id in a file proves nothing: the folder may be a copy, and the id another program's by now. So the signal goes
-only to a process of which the kernel says that it holds the lock in this very folder.
+A pid in a file cannot be trusted: the folder may be a copy, and the pid may have been reused. So a process is signalled
+only if the kernel reports that it holds this folder's lock.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from haloforge.progress.listeners import PROGRESS_FILE
 from haloforge.run.folders.layouts import LOCK_FILE
 
 SILENT_S = 30.0
-"""A driver that has written no progress.json for so many seconds hangs, or has ended."""
+"""A driver that has not written progress.json for this many seconds is hung or has ended."""
 _HOLDER = re.compile(r"pid (?P<pid>[1-9][0-9]*) on (?P<host>\w[\w.-]*)")
-_PIDFD_SEND_SIGNAL = 424  # by its number, because conda's Python lacks the function
+_PIDFD_SEND_SIGNAL = 424  # the syscall's number, because conda's Python lacks signal.pidfd_send_signal
 
 
 @dataclass(frozen=True)
@@ -48,10 +48,11 @@ def stop_run(folder: Path, lock_name: str = LOCK_FILE) -> StopResult:
     holder = find_driver(folder, lock_name)
     if holder is None:
         return StopResult("not_running", "the run is not running")
-    named = _HOLDER.fullmatch(holder)
-    if named is None:
+    match = _HOLDER.fullmatch(holder)
+    if match is None:
         return StopResult("elsewhere", "the folder does not say who writes it: press Ctrl-C where the run was started")
-    if _interrupt(int(named["pid"]), lock):
+
+    if _interrupt(int(match["pid"]), lock):
         return StopResult("stopping", "the run is stopping; the same command continues it")
     message = f"the driver ({holder}) cannot be reached from here: stop it there, as the user who started it"
     return StopResult("elsewhere", message, format_stop_command(holder))
@@ -64,16 +65,16 @@ def find_driver(folder: Path, lock_name: str = LOCK_FILE) -> str | None:
 
 def format_stop_command(driver: str) -> str | None:
     """Return the shell command that stops a driver, or None if its name is not that of a process."""
-    if (named := _HOLDER.fullmatch(driver)) is None:
+    if (match := _HOLDER.fullmatch(driver)) is None:
         return None
-    ssh = "" if named["host"] == socket.gethostname() else f"ssh {named['host']} "
-    return f"{ssh}kill {named['pid']}"
+    ssh = "" if match["host"] == socket.gethostname() else f"ssh {match['host']} "
+    return f"{ssh}kill {match['pid']}"
 
 
 def can_stop_here(folder: Path) -> bool:
     """Whether `stop_run` would reach the driver. Sends nothing."""
-    named = _HOLDER.fullmatch(find_lock_holder(folder / LOCK_FILE) or "")
-    return named is not None and _holds_lock(Path("/proc", named["pid"]), folder / LOCK_FILE)
+    match = _HOLDER.fullmatch(find_lock_holder(folder / LOCK_FILE) or "")
+    return match is not None and _holds_lock(Path("/proc", match["pid"]), folder / LOCK_FILE)
 
 
 def _find_remote_driver(folder: Path) -> str | None:
@@ -90,20 +91,20 @@ def _find_remote_driver(folder: Path) -> str | None:
 def _interrupt(pid: int, lock: Path) -> bool:
     """Signal the process if it holds the lock. Its handle is opened first, so a reused process id is never hit."""
     process = Path("/proc", str(pid))
-    with ExitStack() as until_end:
+    with ExitStack() as stack:
         try:
             handle = os.open(process, os.O_RDONLY | os.O_DIRECTORY)
-            until_end.callback(os.close, handle)
-            number = _choose_signal(process)
+            stack.callback(os.close, handle)
+            signum = _choose_signal(process)
         except OSError:
             return False
-        return _holds_lock(process, lock) and not ctypes.CDLL(None).syscall(_PIDFD_SEND_SIGNAL, handle, number, None, 0)
+        return _holds_lock(process, lock) and not ctypes.CDLL(None).syscall(_PIDFD_SEND_SIGNAL, handle, signum, None, 0)
 
 
 def _choose_signal(process: Path) -> int:
     """Choose SIGINT, or SIGTERM for a shell's background job, which ignores SIGINT. Both end a run cleanly."""
-    ignored = int((process / "status").read_bytes().partition(b"\nSigIgn:")[2].split()[0], 16)
-    return int(signal.SIGTERM if ignored >> (signal.SIGINT - 1) & 1 else signal.SIGINT)
+    ignored_mask = int((process / "status").read_bytes().partition(b"\nSigIgn:")[2].split()[0], 16)
+    return int(signal.SIGTERM if ignored_mask >> (signal.SIGINT - 1) & 1 else signal.SIGINT)
 
 
 def _holds_lock(process: Path, lock: Path) -> bool:

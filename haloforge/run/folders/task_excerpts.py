@@ -1,4 +1,4 @@
-"""The tasks of a run as people read them, so that its folder explains its verdicts wherever it is copied to.
+"""Readable excerpts of a run's tasks, stored in its folder so that a copy of the folder still explains its verdicts.
 
 The tests of one task can have many megabytes, so long ones are shortened. Reference solutions are left out.
 """
@@ -74,5 +74,9 @@ def _list_parts(task: Task) -> Iterator[tuple[str, str | None]]:
         yield title, "\n\n".join(f"{turn.role}: {turn.text}" for turn in turns)
 
 
-def _shorten(text: str, most: int) -> str:
-    return text if len(text) <= most else f"{text[:most]}\n… and {len(text) - most:,} more characters"
+def _shorten(text: str, max_characters: int) -> str:
+    return (
+        text
+        if len(text) <= max_characters
+        else f"{text[:max_characters]}\n… and {len(text) - max_characters:,} more characters"
+    )

@@ -1,4 +1,4 @@
-"""Scalars for TensorBoard, in event files that it reads while they grow. tensorboard is imported late; no torch."""
+"""Writes scalars to event files that TensorBoard can read live. Imports tensorboard lazily, and needs no torch."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 _OWN_EVENT_FILE = re.compile(r"events\.out\.tfevents\.\d+\.\d{6}")
-"""Other writers put the name of their host after the time."""
+"""Matches only our files, which end with a timestamp. Other writers append their host name."""
 
 
 class TensorBoardLog:
-    """The scalars of one folder. A tag and step that the folder has already is not written again, so a resumed
-    run may report all of its figures once more.
+    """Writes the scalars of one folder.
+
+    A (tag, step) pair that the folder already has is skipped, so a resumed run can report all its metrics again.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -27,17 +28,18 @@ class TensorBoardLog:
         from tensorboard.compat.proto.summary_pb2 import Summary
         from tensorboard.summary.writer.record_writer import RecordWriter
 
-        fresh = {tag: value for tag, value in values.items() if (tag, step) not in self._written}
-        if not fresh:
+        new_values = {tag: value for tag, value in values.items() if (tag, step) not in self._written}
+        if not new_values:
             return
-        summary = Summary(value=[Summary.Value(tag=tag, simple_value=value) for tag, value in fresh.items()])
+
+        summary = Summary(value=[Summary.Value(tag=tag, simple_value=value) for tag, value in new_values.items()])
         self._file.parent.mkdir(parents=True, exist_ok=True)
         with self._file.open("ab", buffering=0) as file:
-            writer = RecordWriter(file)  # not an EventFileWriter, whose thread meets a full disk with a traceback
+            writer = RecordWriter(file)  # EventFileWriter's thread would print a traceback on a full disk
             if not file.tell():
                 writer.write(Event(wall_time=time.time(), file_version="brain.Event:2").SerializeToString())
             writer.write(Event(wall_time=time.time(), step=step, summary=summary).SerializeToString())
-        self._written |= {(tag, step) for tag in fresh}
+        self._written |= {(tag, step) for tag in new_values}
 
 
 def remove_event_files(folder: Path) -> None:
@@ -48,7 +50,7 @@ def remove_event_files(folder: Path) -> None:
 
 
 def _scalars(folder: Path) -> Iterator[tuple[str, int]]:
-    """Tag and step of every scalar in a folder's event files; a torn last record is left out."""
+    """Yield the tag and step of every scalar in a folder's event files. A truncated last record is skipped."""
     files = sorted(folder.glob("events.out.tfevents.*"))
     if not files:
         return

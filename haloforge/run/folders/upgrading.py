@@ -1,6 +1,6 @@
 """Reads the statistics of runs up to version 0.4.0, which stored neither a split nor a list of checkpoints.
 
-Both follow from what such a folder has. Only a run that goes on writes them down.
+Both are reconstructed from the folder's contents. They are saved only if the run is continued.
 """
 
 from __future__ import annotations
@@ -58,13 +58,13 @@ def upgrade_statistics(folder: Folder) -> None:
             if was_validated or (checkpoint == get_best(folder.statistics) and statistics["best_cycle"] is not None):
                 statistics["checkpoints"].append(entry)
 
-    # A start point whose measurement the deadline has ended is validated when the run goes on.
+    # If a deadline interrupted the start point's evaluation, it is validated when the run continues.
     if not any(cycle.get("complete") for cycle in statistics["cycles"]):
         statistics["checkpoints"] = []
 
 
 def rename_cycle_files(folder: Folder) -> None:
-    """Give the test rows of a checkpoint within a cycle their own names, before the cycle's end needs theirs."""
+    """Rename the test files of mid-cycle checkpoints, which earlier releases stored under the cycle's own names."""
     for entry in folder.statistics["checkpoints"]:
         checkpoint = get_checkpoint(entry)
         if entry.pop("has_cycle_files", False):
@@ -76,7 +76,7 @@ def rename_cycle_files(folder: Folder) -> None:
 
 
 def _recover_split(folder: Folder) -> Split:
-    """Without validation tasks, the run's first held-out set selected, and goes on doing so."""
+    """Reconstruct the split. A run without validation tasks selected by its first held-out set, and still does."""
     run = folder.statistics["run"]
     sets = _list_held_out(folder)
     validation = run.pop("validation", [])
@@ -93,7 +93,7 @@ def _recover_split(folder: Folder) -> Split:
 
 
 def _list_held_out(folder: Folder) -> dict[str, list[str]]:
-    """Return the ids of the held-out tasks by set. The first releases wrote no excerpts, so there the answers tell."""
+    """Return the ids of the held-out tasks by set: from the excerpts, or for the first releases from the answers."""
     sets: dict[str, list[str]] = {}
     for row in RowFile(folder.path / EXCERPTS_FILE).read():
         if not row["held_out"]:
@@ -110,22 +110,26 @@ def _list_held_out(folder: Folder) -> dict[str, list[str]]:
 def _recover_checkpoints(folder: Folder, cycle: dict[str, Any]) -> Iterator[CheckpointEntry]:
     """Yield the measured models of one cycle whose weights are still there."""
     number = cycle["cycle"]
-    within: dict[int, dict[str, Any]] = {int(at): {"eval": sets} for at, sets in cycle.get("earlier_evals", {}).items()}
-    if latest := cycle.pop("eval_update", None):
-        within[latest] = {"has_cycle_files": True}
+    figures_by_update: dict[int, dict[str, Any]] = {
+        int(update_key): {"eval": sets} for update_key, sets in cycle.get("earlier_evals", {}).items()
+    }
+    if latest_update := cycle.pop("eval_update", None):
+        figures_by_update[latest_update] = {"has_cycle_files": True}
         for key in cycle.keys() & {"eval", "eval_unfinished", "validation"}:
-            within[latest][key] = cycle.pop(key)
+            figures_by_update[latest_update][key] = cycle.pop(key)
 
-    found: list[dict[str, Any]] = []
-    for update, figures in sorted(within.items()):
+    entries: list[dict[str, Any]] = []
+    for update, figures in sorted(figures_by_update.items()):
         if folder.locate(Checkpoint(number, update)).exists():
             samples = count_samples(folder.statistics, number, folder.read_updates([number])[:update])
-            found.append({"update": update, "samples": samples, **figures})
+            entries.append({"update": update, "samples": samples, **figures})
     if not number or cycle.get("trained"):
         rate = {"validation": cycle["validation"]} if "validation" in cycle else {}
-        found.append({"update": None, "samples": count_samples(folder.statistics, number), "position": number, **rate})
+        entries.append(
+            {"update": None, "samples": count_samples(folder.statistics, number), "position": number, **rate}
+        )
 
-    for entry in found:
+    for entry in entries:
         if cycle.get("references") == "dropped" and Checkpoint(number, entry["update"]) != get_best(folder.statistics):
             entry |= {"is_abandoned": True, "is_removed": True}
         yield cast(CheckpointEntry, {"cycle": number, **entry})

@@ -11,18 +11,19 @@ from haloforge.run.folders.statistics import Statistics, UpdateEntry, is_dropped
 from haloforge.run.reports import skip_reasons
 
 MIN_WON = 6
-"""McNemar's test calls no fewer won tasks a gain, even if none is lost."""
+"""McNemar's test needs at least this many won tasks, with none lost, to call a gain significant."""
 FEW_HELD_OUT = 60
 """With fewer held-out tasks, no gain of ten points is significant."""
 ENOUGH_HELD_OUT = 100
-"""The number of tasks that shows a gain of ten points, also as 15 won and 5 lost."""
+"""Enough tasks to detect a gain of ten points, even if it consists of 15 wins and 5 losses."""
 FEW_VALIDATION = 40
-"""The simulated nights of benchmarks/bench_night.py have at least this many validation tasks."""
+"""Checkpoint selection was simulated (benchmarks/bench_night.py) only with at least this many validation tasks."""
 FEW_STEPS = 50
+"""Fewer optimizer steps than this hardly change a model."""
 
 
 def explain_few_validation(count: int) -> str:
-    """Say what follows from so few validation tasks. The run trains all the same."""
+    """Explain the risk of having so few validation tasks. The run trains anyway."""
     consequence = "may keep a worse model or throw away a better one" if count else "delivers its last model unchecked"
     return (
         f"{count} validation task{'s are' if count != 1 else ' is'} too few to decide which checkpoint is best, so the "
@@ -32,24 +33,26 @@ def explain_few_validation(count: int) -> str:
 
 
 def explain_few_held_out(held_out: int, tasks: int, has_file: bool = False) -> str:
-    """Say what so few held-out tasks can show, and how to get enough. `tasks` counts those for training too."""
-    shown = f"only a gain of {MIN_WON / held_out * 100:.0f} points or more" if held_out >= MIN_WON else "no gain"
+    """Explain what gain so few held-out tasks can detect, and how to get enough. `tasks` includes training tasks."""
+    gain = f"only a gain of {MIN_WON / held_out * 100:.0f} points or more" if held_out >= MIN_WON else "no gain"
     remedy = f"name a file of them with --set evaluation.prompts=FILE, or bring {4 * ENOUGH_HELD_OUT} tasks"
     if has_file:
         remedy = "add tasks to evaluation.prompts"
     elif tasks >= 4 * ENOUGH_HELD_OUT:
+        # The share is rounded up to a whole percent.
         remedy = f"--set evaluation.holdout={-(-100 * ENOUGH_HELD_OUT // tasks) / 100:g} holds out so many"
 
     noun = "task" if held_out == 1 else "tasks"
-    return f"{held_out} held-out {noun} can show {shown}; about {ENOUGH_HELD_OUT} would show one of 10 points: {remedy}"
+    return f"{held_out} held-out {noun} can show {gain}; about {ENOUGH_HELD_OUT} would show one of 10 points: {remedy}"
 
 
 def list_obstacles(outcomes: Mapping[str, int], prompts: int, cut_off: float, no_code: float) -> Iterator[str]:
-    """Yield what keeps a cycle's samples from teaching, each with its remedy.
+    """Yield the reasons why a cycle's samples teach little, each with its remedy.
 
     Args:
         outcomes: how many of the `prompts` are solved `always`, and how many `never`.
-        cut_off, no_code: the shares of samples that reached the limit of tokens, and that have no program.
+        cut_off: the share of samples that were truncated at the token limit.
+        no_code: the share of samples without a program.
     """
     if cut_off > 0.1:
         yield f"{cut_off:.0%} of the answers are cut off: raise --max-new-tokens (generation.max_new_tokens)"
@@ -69,20 +72,26 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     cycles = run.statistics["cycles"]
     if settings.get("raft", {}).get("selection") == "uniform":
         return "this is a control, which trains on samples whatever their verdicts: compare it with its run"
+
     open_cycle = cycles[-1]["cycle"] + 1  # it may have updates, but no entry yet
     is_raft_trained = any(run.read_updates(run.list_sampled_cycles(before=open_cycle + 1)))
     if run.reference_cycles and not (is_raft_trained or run.best.cycle):
         return "the references have not helped on the validation tasks, and RAFT has not trained: let the run go on"
+
     if is_worse and (rate := settings.get("training", {}).get("learning_rate")):
         return f"the steps are too large: try --learning-rate {rate / 3:.1g} (in a new run)"
+
+    # Optimizer steps so far, including those of an unfinished cycle.
     steps = sum(entry.get("optimizer_steps", 0) for entry in cycles if not is_dropped(entry))
     open_updates = run.read_updates(entry["cycle"] for entry in cycles if "trained" not in entry)
     steps += sum(update["report"].get("optimizer_steps", 0) for update in open_updates)
+
     last_sampled = run.list_sampled_cycles(before=cycles[-1]["cycle"] + 1)[-1:]
     if obstacle := _find_obstacle(run.read_updates(last_sampled)):
         was_cut_short = run.is_mid_cycle and steps < FEW_STEPS
         alternative = f"; or let this one go on beyond its {steps} steps" if was_cut_short else ""
         return f"{obstacle} (in a new run){alternative}"
+
     if steps < FEW_STEPS:
         return f"{steps} optimizer steps hardly change a model: let the run go on"
     if run.reference_cycles:
@@ -93,19 +102,23 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
 
 
 def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:
-    """Return a cycle's first obstacle. Its updates tell it also where a deadline has ended the cycle."""
-    asked = Counter[str]()
+    """Return a cycle's first obstacle. It is computed from the updates, so it works for interrupted cycles too."""
+    requested = Counter[str]()
     solved = Counter[str]()
-    left_out = Counter[str]()
+    skip_counts = Counter[str]()
     for update in updates:
-        asked.update(update["prompts"])
+        requested.update(update["prompts"])
         solved.update(update["solved"])
-        left_out.update(update["left_out"])
-    if not (samples := asked.total()):
+        skip_counts.update(update["left_out"])
+    if not (samples := requested.total()):
         return None
-    outcomes = {"always": sum(solved[id_] >= asked[id_] for id_ in asked), "never": len(asked.keys() - solved.keys())}
-    cut_off = sum(left_out[reason] for reason in skip_reasons.AT_TOKEN_LIMIT)
-    return next(list_obstacles(outcomes, len(asked), cut_off / samples, left_out[NO_CODE] / samples), None)
+
+    outcomes = {
+        "always": sum(solved[id_] >= requested[id_] for id_ in requested),
+        "never": len(requested.keys() - solved.keys()),
+    }
+    cut_off = sum(skip_counts[reason] for reason in skip_reasons.AT_TOKEN_LIMIT)
+    return next(list_obstacles(outcomes, len(requested), cut_off / samples, skip_counts[NO_CODE] / samples), None)
 
 
 def explain_no_training(statistics: Statistics) -> str:

@@ -1,6 +1,6 @@
 """A run's curves: `metrics.jsonl`, and TensorBoard folders for the run and for each cycle's update.
 
-The driver writes them. After a resume it gets all figures again, but nothing is written twice.
+The driver writes them. A resumed run reports all metrics again, but nothing is written twice.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ CYCLE_FIGURES = (
 )
 """Figures of a cycle's statistics that go to `<run>/logs`, besides `seconds/…` and `eval/<set>/…`."""
 STEP_FIGURES = ("grad_norm", "clipped_share", "entropy", "reward", "equal_reward_share")
-"""What a log row has besides its loss and learning rate, where it is known."""
+"""The optional metrics of a log row, besides its loss and learning rate."""
 
 
 def make_metrics_row(cycle: int, row: Mapping[str, float]) -> dict[str, float | None]:
-    always = {name: row.get(name) for name in METRICS_KEYS}
-    return {"cycle": cycle} | always | {name: row[name] for name in STEP_FIGURES if name in row}
+    base_metrics = {name: row.get(name) for name in METRICS_KEYS}
+    return {"cycle": cycle} | base_metrics | {name: row[name] for name in STEP_FIGURES if name in row}
 
 
 def select_step_scalars(row: Mapping[str, float]) -> dict[str, float]:
@@ -70,7 +70,7 @@ class Curves(ProgressListener):
         self._add(cycle, int(row["step"]), select_step_scalars(row))
 
     def trained(self, cycle: int, rows: list[dict[str, float]]) -> None:
-        """Write the update's rows again if the driver ended before it had the last one."""
+        """Rewrite the cycle's rows if the file differs from the report, as it does after an interrupted driver."""
         written = [row for row in self._rows.read() if row["cycle"] == cycle]
         if written != [make_metrics_row(cycle, row) for row in rows]:
             self._restart(cycle)
@@ -82,7 +82,7 @@ class Curves(ProgressListener):
 
     def cycle(self, entry: Mapping[str, Any]) -> None:
         self._run.add(entry["cycle"], select_cycle_scalars(entry))
-        if "entropy" in entry and entry.get("optimizer_steps"):  # the steps of earlier releases have none
+        if "entropy" in entry and entry.get("optimizer_steps"):  # earlier releases logged no entropy per step
             self._add(entry["cycle"], entry["optimizer_steps"], {"entropy": entry["entropy"]})
 
     def close(self, how: str) -> None:

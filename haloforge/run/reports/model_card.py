@@ -1,4 +1,4 @@
-"""Makes a trained model an ordinary Hugging Face model: its card, and for an adapter its base's id and tokenizer."""
+"""Makes a trained model a standard Hugging Face model: writes its card, and an adapter's base id and tokenizer."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from haloforge.trainer.merging import list_tokenizer_files
 
 
 def make_portable(model: Path, base: Path, name: str, statistics: Statistics | None = None) -> None:
-    """Let a model's folder load by itself on another machine. `statistics` are those of its run; None for an SFT."""
+    """Make a model's folder loadable on another machine. `statistics` are those of its RAFT run; None for SFT."""
     if config := read_adapter_config(model):
         for file in list_tokenizer_files(base):
             if not (model / file.name).exists():  # the adapter may have a chat template of its own
@@ -40,19 +40,24 @@ def write_card(model: Path, base: Path, name: str, statistics: Statistics | None
     ]
     if hub_id:
         lines.append(f"base_model: {hub_id}")
+
     lines += [
         f"---\n\n# {name}\n",
         f"{hub_id or base.name}{revision}, trained with [haloforge](https://github.com/haloforge/haloforge).",
     ]
+
     if statistics:
-        how = f"This is cycle {name_best(statistics)} of a RAFT run; {describe_references(statistics)}."
-        lines += [how, ""]
+        origin = f"This is cycle {name_best(statistics)} of a RAFT run; {describe_references(statistics)}."
+        lines += [origin, ""]
         if rates := format_test_rates(statistics, get_best(statistics)):
-            before = format_test_rates(statistics, Checkpoint(0))
+            start_rates = format_test_rates(statistics, Checkpoint(0))
             if has_reward_function(statistics):
-                lines += [f"The mean reward of its greedy answers is {rates}. Before training, it was {before}.", ""]
+                lines += [
+                    f"The mean reward of its greedy answers is {rates}. Before training, it was {start_rates}.",
+                    "",
+                ]
             else:
-                lines += [f"Its greedy answers solve {rates}. Before training, they solved {before}.", ""]
+                lines += [f"Its greedy answers solve {rates}. Before training, they solved {start_rates}.", ""]
         lines.append(markdown(statistics, only_held_out=True))
     write_text(model / "README.md", "\n".join(lines) + "\n")
 
@@ -74,8 +79,10 @@ def format_serve_command(model: Path) -> str:
     if not config:
         return format_command("vllm", "serve", model)
 
-    words = ["vllm", "serve", str(config.get("base_model_name_or_path"))]
+    arguments = ["vllm", "serve", str(config.get("base_model_name_or_path"))]
     if config.get("revision"):
-        words += ["--revision", config["revision"]]
+        arguments += ["--revision", config["revision"]]
     rank = next((allowed for allowed in VLLM_RANKS if allowed >= config.get("r", 0)), VLLM_RANKS[-1])
-    return format_command(*words, "--enable-lora", "--max-lora-rank", str(rank), "--lora-modules", f"trained={model}")
+    return format_command(
+        *arguments, "--enable-lora", "--max-lora-rank", str(rank), "--lora-modules", f"trained={model}"
+    )

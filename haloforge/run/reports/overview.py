@@ -1,4 +1,4 @@
-"""How far a whole run is, as a share and as one line that stays at the top of a job's log."""
+"""A run's overall progress, as a fraction and as one line that stays at the top of a job's log."""
 
 from __future__ import annotations
 
@@ -24,15 +24,16 @@ from haloforge.run.folders.statistics import (
 )
 
 LINE_BYTES = 160
+"""The pinned line always has this length, so that it can be overwritten in place."""
 
 
 class Overview(ProgressListener):
-    """Follows the stages of a run, and passes its share and its line to `publish` every few seconds."""
+    """Follows the stages of a run, and calls `publish(fraction_done, line)` every few seconds."""
 
     def __init__(
         self, folder: RunFolder, samples: int, deadline: Deadline | None, publish: Callable[[float, str], None]
     ) -> None:
-        """Args: samples: the number of samples in a cycle."""
+        """`samples` is the number of samples in a cycle."""
         self._folder = folder
         self._samples = samples
         self._deadline = deadline
@@ -42,7 +43,7 @@ class Overview(ProgressListener):
         """The latest stage of each name."""
         self._stage: Stage | None = None
         self._cycles_done = 0.0
-        self._published = 0.0
+        self._published_at = 0.0
 
     def begin(self, stage: Stage) -> None:
         self._stage = stage
@@ -50,9 +51,9 @@ class Overview(ProgressListener):
 
     def tick(self) -> None:
         stage = self._stage
-        if stage is None or time.monotonic() - self._published < FILE_EVERY_S:
+        if stage is None or time.monotonic() - self._published_at < FILE_EVERY_S:
             return
-        self._published = time.monotonic()
+        self._published_at = time.monotonic()
 
         title = format_title(stage.record())
         if stage.updates:
@@ -81,15 +82,15 @@ class Overview(ProgressListener):
         return f"about {hours} h {minutes} min left" if hours else f"about {minutes} min left"
 
     def _estimate_seconds_left(self, stage: Stage) -> float | None:
-        """Expect the coming cycles at the pace of the latest, or before the first at that of the evaluation."""
-        rates = {name: seen.rate for name, seen in self._stages.items() if seen.rate and seen.eta_s is not None}
+        """Estimate the time left from the latest cycle's speed, or before the first cycle from the evaluation's."""
+        rates = {name: latest.rate for name, latest in self._stages.items() if latest.rate and latest.eta_s is not None}
         rate = next((rates[name] for name in ("learn", "generate & verify", "evaluate") if name in rates), None)
         if rate is None or stage.cycles is None or stage.cycle is None:
             return None
 
         # These stages follow a cycle's samples.
-        closing = rates.keys() & {"train", "validate", "evaluate"}
-        closing_s = sum((self._stages[name].total or 0) / rates[name] for name in closing)
+        closing_stages = rates.keys() & {"train", "validate", "evaluate"}
+        closing_s = sum((self._stages[name].total or 0) / rates[name] for name in closing_stages)
 
         this_cycle_s = stage.eta_s
         if this_cycle_s is None:
@@ -104,32 +105,34 @@ class Overview(ProgressListener):
 def format_rates(folder: RunFolder) -> str:
     """Format the greedy rates of the selected model and the start: on all held-out tasks, or else in validation."""
     statistics = folder.statistics
-    shown = [folder.best, Checkpoint(0)] if folder.best.cycle else [Checkpoint(0)]
+    checkpoints = [folder.best, Checkpoint(0)] if folder.best.cycle else [Checkpoint(0)]
 
     is_reward = has_reward_function(statistics)
-    style = ".3f" if is_reward else ".0%"
-    what = "tasks, mean reward" if is_reward else "tasks solved"
+    number_format = ".3f" if is_reward else ".0%"
+    label = "tasks, mean reward" if is_reward else "tasks solved"
 
-    tested = []
-    validated = []
-    for checkpoint in shown:
+    test_rates = []
+    validation_rates = []
+    for checkpoint in checkpoints:
         figures = get_whole_figures(find_test_figures(statistics, checkpoint))
-        sets = [of_set for of_set in figures.values() if "greedy" in of_set]
+        sets = [set_figures for set_figures in figures.values() if "greedy" in set_figures]
         if sets:
-            rate = fmean([of_set["greedy"] for of_set in sets], [of_set["prompts"] for of_set in sets])
-            tested.append(f"{rate:{style}} {checkpoint.moment}")
+            rate = fmean(
+                [set_figures["greedy"] for set_figures in sets], [set_figures["prompts"] for set_figures in sets]
+            )
+            test_rates.append(f"{rate:{number_format}} {checkpoint.moment}")
 
         entry = find_checkpoint_entry(statistics, checkpoint)
         if entry and "validation" in entry:
-            validated.append(f"{entry['validation']:{style}} {checkpoint.moment}")
+            validation_rates.append(f"{entry['validation']:{number_format}} {checkpoint.moment}")
 
-    if len(validated) > len(tested):
-        return f"validation {what}: {', '.join(validated)}"
-    return f"held-out {what}: {', '.join(tested) or 'not measured'}"
+    if len(validation_rates) > len(test_rates):
+        return f"validation {label}: {', '.join(validation_rates)}"
+    return f"held-out {label}: {', '.join(test_rates) or 'not measured'}"
 
 
 class PinnedLine:
-    """A line that is rewritten in its place in a job's log. Ray's dashboard opens a log at its beginning."""
+    """A line that is overwritten in place at the top of a job's log, where Ray's dashboard opens the log."""
 
     def __init__(self) -> None:
         """Print the line, if this is a job whose standard output is its log."""
@@ -139,7 +142,7 @@ class PinnedLine:
             self._offset = os.lseek(1, 0, os.SEEK_CUR) - LINE_BYTES - 1
 
     def write(self, text: str) -> None:
-        if self._offset is not None:  # opened anew, because standard output can only append
+        if self._offset is not None:  # reopen the file, because standard output can only append
             with suppress(OSError), open("/proc/self/fd/1", "r+b") as log:
                 log.seek(self._offset)
                 log.write(self._fit(text))

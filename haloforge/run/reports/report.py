@@ -1,4 +1,4 @@
-"""A run's figures as tables and notes, for `haloforge status` and the log. It imports rich late."""
+"""A run's metrics as tables and notes, for `haloforge status` and the log. rich is imported lazily."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 TABLE_WIDTH = 100
 """The most terminal columns that a table takes."""
 SET_NAME_WIDTH = 40
-"""A longer title of a held-out set's column is folded, so that its two columns fit one table."""
+"""A held-out set's column title is wrapped at this width, so that the set's two columns fit into one table."""
 
 StageName = Literal["generate", "verify", "train", "swap", "evaluate"]
 STAGES: dict[StageName, str] = {
@@ -53,7 +53,7 @@ PART_TITLES: dict[Part, str] = {
 """The titles of the parts of a run's wall clock, by their keys in raft_statistics.json."""
 
 STATUS_TITLES = {"drawn": "generated"}
-"""The titles of those figures of an actor's status whose JSON key says it differently."""
+"""Display titles for the fields of an actor's status, where they differ from the JSON key."""
 
 Columns = dict[str, list[str]]
 """Table columns by title, each with one cell per cycle; – where a cycle has no such figure."""
@@ -68,7 +68,7 @@ def build_cycle_tables(statistics: Statistics) -> list[Table]:
 
 
 def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
-    """Build the table of the validated checkpoints, if any lies within a cycle. Else the cycles' table has them."""
+    """Build the table of validated checkpoints. It is omitted if all are ends of cycles, which have their own."""
     if not _has_validated_within_cycle(statistics):
         return []
 
@@ -77,10 +77,10 @@ def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
     for entry in entries:
         checkpoint = get_checkpoint(entry)
         gain = f"{entry['gain']:+.3f} ±{Z_95 * entry['error']:.3f}" if "gain" in entry else "–"
-        fate = "abandoned" if entry.get("is_abandoned") else ""
+        note = "abandoned" if entry.get("is_abandoned") else ""
         if checkpoint == get_best(statistics):
-            fate = "selected"
-        rows.append([checkpoint.moment, str(entry["samples"]), format_share(entry["validation"]), gain, fate])
+            note = "selected"
+        rows.append([checkpoint.moment, str(entry["samples"]), format_share(entry["validation"]), gain, note])
     return [_build_table(rows)]
 
 
@@ -101,10 +101,11 @@ def _pack(cycles: Sequence[CycleEntry], groups: Iterable[Columns]) -> list[Colum
 
 def build_time_table(seconds: Mapping[str, float]) -> Table:
     """Build the table of where the wall clock went. `other` is the time that no part accounts for."""
-    whole = seconds[WALL_CLOCK]
+    total_s = seconds[WALL_CLOCK]
+    # Leave out the parts that would be shown as 0.0.
     parts = {title: seconds[part] for part, title in PART_TITLES.items() if seconds.get(part, 0) >= 0.05}
-    parts |= {"other": whole - sum(parts.values()), "wall clock": whole}
-    rows = [[title, f"{part:.1f}", f"{part / whole:.0%}"] for title, part in parts.items()]
+    parts |= {"other": total_s - sum(parts.values()), "wall clock": total_s}
+    rows = [[title, f"{part:.1f}", f"{part / total_s:.0%}"] for title, part in parts.items()]
     return _build_table([["time", "seconds", "share"], *rows])
 
 
@@ -141,19 +142,24 @@ def _collect_seconds(cycles: Sequence[CycleEntry]) -> Columns:
 
 def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
     """Yield the columns of the validation prompts, and of each held-out set."""
-    is_own_set = not get_split(statistics)["validation_set"]
-    if is_own_set and any("validation" in entry for entry in statistics["cycles"]):
+    is_separate_set = not get_split(statistics)["validation_set"]
+    if is_separate_set and any("validation" in entry for entry in statistics["cycles"]):
         yield {"validation": [format_share(entry.get("validation")) for entry in statistics["cycles"]]}
+
     for name in _sets(statistics):
         figures = [entry.get("eval", {}).get(name, {}) for entry in statistics["cycles"]]
         columns = {
-            f"{name} greedy": [format_share(of_set.get("greedy"), of_set.get("greedy_ci")) for of_set in figures]
+            f"{name} greedy": [
+                format_share(set_figures.get("greedy"), set_figures.get("greedy_ci")) for set_figures in figures
+            ]
         }
-        if any("greedy_lenient" in of_set for of_set in figures):
-            columns[f"{name} lenient"] = [format_share(of_set.get("greedy_lenient")) for of_set in figures]
+        if any("greedy_lenient" in set_figures for set_figures in figures):
+            columns[f"{name} lenient"] = [format_share(set_figures.get("greedy_lenient")) for set_figures in figures]
         if _has_pass_at_1(statistics):
             title = f"{name} at T = 1" if has_reward_function(statistics) else f"{name} pass@1"
-            columns[title] = [format_share(of_set.get("pass_at_1"), of_set.get("pass_at_1_ci")) for of_set in figures]
+            columns[title] = [
+                format_share(set_figures.get("pass_at_1"), set_figures.get("pass_at_1_ci")) for set_figures in figures
+            ]
         yield columns
 
 
@@ -170,7 +176,7 @@ def _build_table(rows: Sequence[Sequence[str]]) -> Table:
     from rich.text import Text
 
     table = Table(box=box.SIMPLE_HEAD, padding=(0, 0, 0, 1), pad_edge=False, show_edge=False)
-    for title in rows[0]:  # as Text, because the name of a held-out set is the user's and no markup
+    for title in rows[0]:  # as Text, so that a user's set name is not parsed as markup
         table.add_column(Text(title), justify="right", overflow="fold", max_width=SET_NAME_WIDTH)
     for row in rows[1:]:
         table.add_row(*row)
@@ -188,21 +194,28 @@ def list_notes(statistics: Statistics) -> list[str]:
     lines = []
     for name in _sets(statistics):
         figures = statistics["cycles"][0].get("eval", {}).get(name, {})
-        others = ", ".join(f"T = {t}: {format_share(v)}" for t, v in figures.get("temperatures", {}).items())
-        if (helped := figures.get("greedy_with_help")) is not None:
-            lines.append(f"start point on {name} with few-shot context: {format_share(helped)} greedy")
-        if others:
-            lines.append(f"start point on {name} ({figures['prompts']} prompts) at other temperatures: {others}")
+        other_temperatures = ", ".join(
+            f"T = {temperature}: {format_share(rate)}" for temperature, rate in figures.get("temperatures", {}).items()
+        )
+        if (few_shot_rate := figures.get("greedy_with_help")) is not None:
+            lines.append(f"start point on {name} with few-shot context: {format_share(few_shot_rate)} greedy")
+        if other_temperatures:
+            lines.append(
+                f"start point on {name} ({figures['prompts']} prompts) at other temperatures: {other_temperatures}"
+            )
+
     if has_reward_function(statistics):
         lines.append("figures are mean rewards; kept: samples that were trained on")
     elif len(statistics["cycles"]) > 1:
         lines.append("always/some/never: prompts that all, some or none of their samples solve")
         lines.append("kept: samples that were trained on; distinct: different correct programs among a cycle's samples")
+
     for entry in statistics["cycles"]:
         if (missing := entry.get("eval_unfinished")) is not None:
             lines.append(f"cycle {entry['cycle']}'s figures lack {missing} held-out prompts, because the deadline came")
     if _has_validated_within_cycle(statistics):
         lines.append("gain: over the start point in validation, ± what chance gives in 95% of cases")
+
     best = get_best(statistics)
     if best.update and (rates := format_test_rates(statistics, best)):
         lines.append(f"the selected model, {best.moment}, greedy: {rates}")
@@ -212,6 +225,7 @@ def list_notes(statistics: Statistics) -> list[str]:
             f"in update {rollback['update']} of cycle {rollback['cycle']} the run went back to the model "
             f"{target.moment}: {rollback['reason']}"
         )
+
     if _sets(statistics):
         sampled = "; pass@1 is at T = 1.0" if _has_pass_at_1(statistics) and not has_reward_function(statistics) else ""
         lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")
@@ -253,38 +267,43 @@ def name_best(statistics: Statistics) -> str:
 
 def describe_references(statistics: Statistics) -> str:
     """Say whether `final_model` was trained on references."""
-    tried = {entry["cycle"]: entry for entry in statistics["cycles"] if "references" in entry}
-    best = statistics["best_cycle"] or 0  # it may lie within a cycle whose end was dropped
-    used = [str(cycle) for cycle in tried if cycle <= best and (best in tried or not is_dropped(tried[cycle]))]
-    if used:
-        noun = "cycles" if len(used) > 1 else "cycle"
-        return f"the model was trained on the tasks' references, in {noun} {', '.join(used)}"
-    return "the run trained on no references" if not tried else "references were tried, and are not in the model"
+    sft_cycles = {entry["cycle"]: entry for entry in statistics["cycles"] if "references" in entry}
+    best_cycle = statistics["best_cycle"] or 0  # the checkpoint may be inside a cycle whose end was dropped
+    used_cycles = [
+        str(cycle)
+        for cycle in sft_cycles
+        if cycle <= best_cycle and (best_cycle in sft_cycles or not is_dropped(sft_cycles[cycle]))
+    ]
+    if used_cycles:
+        noun = "cycles" if len(used_cycles) > 1 else "cycle"
+        return f"the model was trained on the tasks' references, in {noun} {', '.join(used_cycles)}"
+    return "the run trained on no references" if not sft_cycles else "references were tried, and are not in the model"
 
 
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
     """Compare a run's held-out greedy rates with its control's."""
-    of_run, of_control, moment = choose_comparable(run, control)
-    verified = get_whole_figures(find_test_figures(run, of_run))
-    unverified = get_whole_figures(find_test_figures(control, of_control))
-    if not (of_run.cycle or of_control.cycle):
+    run_checkpoint, control_checkpoint, moment = choose_comparable(run, control)
+    run_figures = get_whole_figures(find_test_figures(run, run_checkpoint))
+    control_figures = get_whole_figures(find_test_figures(control, control_checkpoint))
+    if not (run_checkpoint.cycle or control_checkpoint.cycle):
         return []
     return [
         f"{name} {moment}, greedy: {format_share(figures.get('greedy'))} with the verifier, "
-        f"{format_share(unverified[name].get('greedy'))} in this control without it"
-        for name, figures in verified.items()
-        if name in unverified
+        f"{format_share(control_figures[name].get('greedy'))} in this control without it"
+        for name, figures in run_figures.items()
+        if name in control_figures
     ]
 
 
 def choose_comparable(first: Statistics, second: Statistics) -> tuple[Checkpoint, Checkpoint, str]:
-    """Return the checkpoints by which two runs are compared, and words for them.
+    """Return the checkpoints at which two runs are compared, and a description of that point.
 
-    That is the last cycle that both have measured, so that neither had longer to learn. Else it is what each selected.
+    That is the last cycle that both have evaluated, so that both trained equally long. If there is none, it is each
+    run's selected checkpoint.
     """
-    in_first = {entry["cycle"] for entry in first["cycles"] if get_whole_figures(entry)}
-    in_second = {entry["cycle"] for entry in second["cycles"] if get_whole_figures(entry)}
-    common = Checkpoint(max(in_first & in_second, default=0))
+    first_cycles = {entry["cycle"] for entry in first["cycles"] if get_whole_figures(entry)}
+    second_cycles = {entry["cycle"] for entry in second["cycles"] if get_whole_figures(entry)}
+    common = Checkpoint(max(first_cycles & second_cycles, default=0))
     if common.cycle:
         return common, common, common.moment
     return get_best(first), get_best(second), "at the selected checkpoint"
@@ -293,17 +312,17 @@ def choose_comparable(first: Statistics, second: Statistics) -> tuple[Checkpoint
 def estimate_next_machine(cycles: Sequence[CycleEntry]) -> list[str]:
     """Say how much time one more machine could save. A run of less than a minute gets no estimate."""
     by_cycle = [entry.get("seconds", {}) for entry in cycles]
-    shared = sum(seconds.get("generate_and_verify", 0.0) for seconds in by_cycle)
-    training = sum(seconds.get("train", 0.0) for seconds in by_cycle)
-    other = sum(seconds.get("swap", 0.0) + seconds.get("evaluate", 0.0) for seconds in by_cycle)
-    whole = shared + training + other
-    if whole < 60 or not shared:
+    rollout_s = sum(seconds.get("generate_and_verify", 0.0) for seconds in by_cycle)
+    training_s = sum(seconds.get("train", 0.0) for seconds in by_cycle)
+    other_s = sum(seconds.get("swap", 0.0) + seconds.get("evaluate", 0.0) for seconds in by_cycle)
+    total_s = rollout_s + training_s + other_s
+    if total_s < 60 or not rollout_s:
         return []
 
     machines = max(1, *(len(entry.get("verified_by", {})) for entry in cycles))
     return [
-        f"sampling and verifying took {shared / whole:.0%} of the cycles, training {training / whole:.0%}; "
-        f"one more such machine would save at most {shared / whole / (machines + 1):.0%}"
+        f"sampling and verifying took {rollout_s / total_s:.0%} of the cycles, training {training_s / total_s:.0%}; "
+        f"one more such machine would save at most {rollout_s / total_s / (machines + 1):.0%}"
     ]
 
 
@@ -326,8 +345,8 @@ def explain_left_out(statistics: Statistics) -> list[str]:
     if not reasons:
         return []
     samples = sum(entry["samples"] for entry in counted)
-    others = samples - sum(entry["kept"] for entry in counted)
-    return [f"not trained on: {others} of {samples} samples", *(f"  {line}" for line in reasons)]
+    left_out = samples - sum(entry["kept"] for entry in counted)
+    return [f"not trained on: {left_out} of {samples} samples", *(f"  {line}" for line in reasons)]
 
 
 def format_status(status: dict[str, Any]) -> str:

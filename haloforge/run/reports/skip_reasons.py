@@ -1,6 +1,6 @@
 """Why samples are not trained on, in words, each with the setting or the prompt to change.
 
-A reason is the status of a verdict that solves nothing, or one of the names here.
+A reason is either the status of a verdict that does not solve its prompt, or one of the constants here.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ AT_TOKEN_LIMIT = (CUT_OFF, CUT_OFF_IN_THOUGHT, RIGHT_BUT_CUT_OFF)
 
 class SkipReason(NamedTuple):
     description: str
-    """The words that follow the count of such samples."""
+    """The text that follows the number of such samples in a message."""
     advice: str = ""
     key: str = ""
     """The setting that causes it, which is shown with its value in the run."""
@@ -92,20 +92,21 @@ def suggest_changes(final_model: Path | None) -> str:
 
 
 def format_skip_reasons(entries: Iterable[CycleEntry], settings: Mapping[str, Any]) -> list[str]:
-    """Format one line per reason, with the number of these cycles' samples that it left out, the largest first.
+    """Format one line per reason, with the number of samples skipped for it in these cycles, largest first.
 
     Args:
         settings: the run's identity, which has the values of the keys that are named.
     """
     counts = Counter[str]()
-    why = ""
+    undecided_reason = ""
     for entry in entries:
         counts.update(entry.get("left_out", {}))
-        why = entry.get("undecided_because") or why
+        undecided_reason = entry.get("undecided_because") or undecided_reason
+
     width = len(str(max(counts.values(), default=0)))
-    known = {**SKIP_REASONS, r.UNKNOWN: _explain_unknown(why)} if why else SKIP_REASONS
+    reasons = {**SKIP_REASONS, r.UNKNOWN: _explain_unknown(undecided_reason)} if undecided_reason else SKIP_REASONS
     return [
-        f"{count:>{width}} {_format_reason(known.get(reason, SkipReason(reason)), settings)}"
+        f"{count:>{width}} {_format_reason(reasons.get(reason, SkipReason(reason)), settings)}"
         for reason, count in counts.most_common()
     ]
 
@@ -116,9 +117,9 @@ def join_skip_reasons(entry: CycleEntry, settings: Mapping[str, Any]) -> str:
 
 def _explain_unknown(why: str) -> SkipReason:
     """Turn the commonest `details` of the unknown verdicts into advice."""
-    other = re.search(r"^verifier \S+ cannot judge [\w+#-]+;", why)
+    is_other_language = re.search(r"^verifier \S+ cannot judge [\w+#-]+;", why)
     advice = "; leave --verifier out, or ask for a language that it knows (generation.tell_language: true)"
-    return SkipReason("could not be verified", f"mostly because {why}{advice if other else ''}")
+    return SkipReason("could not be verified", f"mostly because {why}{advice if is_other_language else ''}")
 
 
 def _format_reason(reason: SkipReason, settings: Mapping[str, Any]) -> str:

@@ -22,9 +22,9 @@ from haloforge.run.folders.stopping import SILENT_S
 from haloforge.run.reports import report
 
 RUN_FOLDER_PATTERNS = ("models/*", "runs/*", "improved/*/run", "runs/*/run", "*/run")
-"""Where run folders are looked for, under the working directory and HALOFORGE_HOME. `improve` names its own `run`."""
+"""Where to look for run folders, under the working directory and HALOFORGE_HOME. `improve` calls its folder `run`."""
 RUN_FILES = (CONFIG_FILE, STATISTICS_FILE, PROGRESS_FILE)
-"""One of these is in every run folder; the last is the first that is written."""
+"""Every run folder has at least one of these. PROGRESS_FILE is written first."""
 ROW_FILES = ("samples", "verified", "kept", "updates", "eval_samples", "eval_verified")
 SUMMARY_FIGURES = (
     "cycle",
@@ -66,7 +66,7 @@ class RunStatus:
         return Launch(**self.progress.get("launch", {}))
 
     def format_continuation(self) -> str:
-        """The command that goes on with the run."""
+        """Format the command that continues the run."""
         return format_continuation(self.statistics, self.launch, self.folder.absolute())
 
     @property
@@ -87,16 +87,16 @@ class RunStatus:
             return "finished"
 
         stage = self.progress.get("stage")
-        how = self.progress.get("how")
-        if how == "finished":  # the command ended in order, although cycles are left
+        reason = self.progress.get("how")
+        if reason == "finished":  # the command ended normally, but cycles are left
             stage = None
-            how = "its deadline had come"
+            reason = "its deadline had come"
 
         headline = f"stopped in cycle {self.cycle}"
         if stage:
             headline += f" while in “{stage['name']}”"
-        if how:
-            headline += f" ({how})"
+        if reason:
+            headline += f" ({reason})"
         if not report.has_given_up(self.statistics):
             headline += "; the same command continues it"
         return headline
@@ -145,13 +145,13 @@ class RunStatus:
         best = get_best(self.statistics)
         entry = find_checkpoint_entry(self.statistics, best)
         validation = entry.get("validation") if entry else None
-        tested = find_test_figures(self.statistics, best).get("eval")
-        return {**best._asdict(), "validation": validation, "eval": tested}
+        test_figures = find_test_figures(self.statistics, best).get("eval")
+        return {**best._asdict(), "validation": validation, "eval": test_figures}
 
     def _warn_of_silence(self) -> list[str]:
-        silent = time.time() - self.progress.get("updated_at", 0.0)
-        hangs = self.state == "running" and self.progress and silent > SILENT_S
-        return [f"the driver has not reported for {format_duration(silent)}"] if hangs else []
+        silent_s = time.time() - self.progress.get("updated_at", 0.0)
+        is_hung = self.state == "running" and self.progress and silent_s > SILENT_S
+        return [f"the driver has not reported for {format_duration(silent_s)}"] if is_hung else []
 
     def lines(self) -> list[str]:
         """The run's state, its stage's progress, and the row counts of the cycle's files, as lines of text."""
@@ -165,7 +165,7 @@ class RunStatus:
 
 
 def format_continuation(statistics: Statistics, launch: Launch, folder: Path) -> str:
-    """Format the command that goes on with a run. One that trained until a deadline needs another."""
+    """Format the command that continues a run. A run without a number of cycles needs a new deadline."""
     is_open_ended = statistics["run"].get("num_cycles", 0) is None
     deadline = ["--hours", "8"] if is_open_ended else []
     return launch.format_raft("--output", folder, *deadline)
@@ -232,6 +232,7 @@ def find_run_folder(run: str | None) -> Path:
     """
     if run is not None:
         return paths.find_input(run, "run folder", Path.is_dir)
+
     places = [(root, pattern) for root in (Path.cwd(), paths.home()) for pattern in RUN_FOLDER_PATTERNS]
     folders = [folder for root, pattern in places for folder in root.glob(pattern) if is_run_folder(folder)]
     if not folders:

@@ -1,4 +1,4 @@
-"""Weights & Biases and MLflow behind one interface. What they are sent, and when, is in `tracking`."""
+"""Weights & Biases and MLflow behind one interface. tracking.py decides what they are sent, and when."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class WandbTracker:
             config=dict(settings),
             id=id,
             resume="allow" if id else None,
-            # The log has what programs printed, and the command line may have secrets.
+            # Upload neither the console, which has the programs' output, nor the command line, which may have secrets.
             settings=self._wandb.Settings(console="off", quiet=True, x_disable_meta=True, disable_git=True),
         )
         return self._run.id
@@ -66,8 +66,8 @@ class MlflowTracker:
         client = self._client = self._mlflow.MlflowClient()
         if id is None:
             name = os.environ.get("MLFLOW_EXPERIMENT_NAME", PROJECT)
-            known = client.get_experiment_by_name(name)
-            experiment = known.experiment_id if known else client.create_experiment(name)
+            existing = client.get_experiment_by_name(name)
+            experiment = existing.experiment_id if existing else client.create_experiment(name)
             id = client.create_run(experiment, run_name=folder.name).info.run_id
             client.log_batch(id, params=[self._mlflow.entities.Param(key, str(v)) for key, v in settings.items()])
         else:

@@ -1,7 +1,7 @@
-"""Sends a training's curves to the trackers of `watching.trackers`. One that is slow or fails costs only its curves.
+"""Sends a training's curves to the trackers of `watching.trackers`. A slow or failing tracker never stops training.
 
-`<folder>/tracker_NAME.json` has the id of the tracker's run and how far each curve has come. So a training that is
-continued goes on in the same run, and repeats no point.
+`<folder>/tracker_NAME.json` has the id of the tracker's run and the last point sent of each curve. So a resumed
+training continues the same tracker run, and repeats no point.
 """
 
 from __future__ import annotations
@@ -84,11 +84,12 @@ class Tracking(ProgressListener):
             state = json.loads(file.read_text(encoding="utf-8")) if file.exists() else {"id": None, "sent": {}}
             state["id"] = self._tracker.open(folder, settings, state["id"])
             write_text(file, json.dumps(state))
+
             while point := self._points.get():
                 axis, position, figures = point
-                if new := {name: value for name, value in figures.items() if position > state["sent"].get(name, -1)}:
-                    self._tracker.log(axis, position, new)
-                    state["sent"] |= dict.fromkeys(new, position)
+                if unsent := {name: value for name, value in figures.items() if position > state["sent"].get(name, -1)}:
+                    self._tracker.log(axis, position, unsent)
+                    state["sent"] |= dict.fromkeys(unsent, position)
                     write_text(file, json.dumps(state))
             self._tracker.close(self._finished)
         except Exception as e:

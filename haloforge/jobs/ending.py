@@ -1,4 +1,4 @@
-"""The last lines of a run and of `haloforge status`: whether the model is better, where it is, and what to type."""
+"""The closing summary of a run and of `haloforge status`: whether the model improved, where it is, and next steps."""
 
 from __future__ import annotations
 
@@ -27,6 +27,8 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
     samples.look_for_changes()
     config = run.read_config() or {}
     finding = judge_run(statistics, samples)
+
+    # The verdict, and what happened during the run.
     lines = [f"{finding.word}: {finding.reason}"]
     if state != "running" and (cause := _explain(run, config, finding, samples)):
         lines.append(f"likely cause: {cause}")
@@ -37,6 +39,8 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
         lines.append(f"restarts after a failure: {restarts}; their causes are in {log_file}")
     if rollbacks := statistics["rollbacks"]:
         lines.append(f"went back to the best checkpoint: {len(rollbacks)}×, last because {rollbacks[-1]['reason']}")
+
+    # The model, and the commands to go on with.
     lines += _describe_model(run)
     can_go_on = not report.has_given_up(statistics)
     if can_go_on and state == "stopped":
@@ -51,44 +55,56 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
 
 
 def _explain(run: RunFolder, config: dict[str, Any], finding: findings.Finding, samples: SampleIndex) -> str | None:
-    """Say why the run shows no gain; None if it does, or has not come so far."""
-    tried = report.list_trained(run.statistics)
+    """Say why the run shows no gain. None if it shows one, or is not far enough to tell."""
+    trained_flags = report.list_trained(run.statistics)
     checkpoints = run.statistics["checkpoints"]
-    if tried and not any(tried):
+
+    if trained_flags and not any(trained_flags):
         return advice.explain_no_training(run.statistics)
-    if tried and finding.word in (findings.TOO_FEW, findings.NOT_MEASURED) and finding.tasks < advice.FEW_HELD_OUT:
+    if (
+        trained_flags
+        and finding.word in (findings.TOO_FEW, findings.NOT_MEASURED)
+        and finding.tasks < advice.FEW_HELD_OUT
+    ):
         has_file = bool(config.get("evaluation", {}).get("prompts"))
         return f"{advice.explain_few_held_out(finding.tasks, len(samples.tasks.rows), has_file)} (in a new run)"
     if finding.word in (findings.WORSE, findings.NO_CHANGE, findings.NO_GAIN):
-        has_lost = any("clear_loss" in entry and entry["cycle"] not in run.reference_cycles for entry in checkpoints)
-        is_worse = finding.word == findings.WORSE or has_lost or bool(run.statistics["rollbacks"])
+        has_regressed = any(
+            "clear_loss" in entry and entry["cycle"] not in run.reference_cycles for entry in checkpoints
+        )
+        is_worse = finding.word == findings.WORSE or has_regressed or bool(run.statistics["rollbacks"])
         return advice.explain_no_gain(run, is_worse)
     return None
 
 
 def _count_verdicts(run: RunFolder) -> Counter[str]:
     """Count the verdicts on training samples by node. The statistics lack those of a cycle that is not complete."""
-    counted = {entry["cycle"]: entry["verified_by"] for entry in run.statistics["cycles"] if "verified_by" in entry}
-    rows = run.rows(max(counted, default=0) + 1, TRAINING_FILES.verdicts).read()
-    latest = Counter(row["metadata"]["node"] for row in rows if "node" in row["metadata"] and not row.get("cached"))
-    return sum(map(Counter, counted.values()), latest)
+    counts_by_cycle = {
+        entry["cycle"]: entry["verified_by"] for entry in run.statistics["cycles"] if "verified_by" in entry
+    }
+    rows = run.rows(max(counts_by_cycle, default=0) + 1, TRAINING_FILES.verdicts).read()
+    open_cycle_counts = Counter(
+        row["metadata"]["node"] for row in rows if "node" in row["metadata"] and not row.get("cached")
+    )
+    return sum(map(Counter, counts_by_cycle.values()), open_cycle_counts)
 
 
 def _describe_model(run: RunFolder) -> Iterator[str]:
     statistics = run.statistics
     model = run.path / "final_model"
-    tried = report.list_trained(statistics)
+    trained_flags = report.list_trained(statistics)
     best = statistics["best_cycle"]
-    if best is not None and any(tried):
+
+    if best is not None and any(trained_flags):
         is_adapter = (model / "adapter_config.json").exists()
         adapter = f", a LoRA adapter of {name_model(Path(statistics['run']['base']))}" if is_adapter else ""
         yield f"model: {model} (best cycle: {report.name_best(statistics) if best else '0, the start point'}{adapter})"
         yield report.describe_references(statistics)
         proofs = (entry["swap"]["proof"] or {} for entry in statistics["cycles"] if "swap" in entry)
         if not (is_adapter and any(proof.get("decided_by", "").startswith("merged") for proof in proofs)):
-            yield f"use: {format_serve_command(model)}"  # else vLLM serves only its export
+            yield f"use: {format_serve_command(model)}"  # vLLM can serve a merged-only adapter only after its export
         yield f"export: {format_command('haloforge', 'export', model.parent)}"
-    elif any(tried):
+    elif any(trained_flags):
         yield f"there is no final_model yet; {report.describe_references(statistics)}"
-    elif tried:
+    elif trained_flags:
         yield "the model was not changed, because no sample could be trained on"

@@ -40,14 +40,14 @@ def resolve_config(
 ) -> ResolvedConfig[RaftConfig]:
     """Combine typed values, the config file, the run folder's settings (unless fresh) and defaults, in this order.
 
-    A new control takes its recipe from its run, which an earlier release may have begun with another.
+    A new control run inherits the real run's recipe, which may differ from today's defaults.
     """
     resolved = output_folder.resolve_config(RaftConfig, config_name, typed, fresh)
     config = resolved.config
     if not config.raft.control_of:
         return resolved
     if not fresh and RunFolder(paths.resolve_output(config.output_dir)).read_config():
-        return resolved  # a control that has begun keeps its own recipe
+        return resolved  # a resumed control run keeps its own recipe
 
     control_settings = schema.flatten(config.model_dump())
     stored = RunFolder(paths.resolve_output(config.raft.control_of)).read_config()
@@ -100,9 +100,9 @@ def run_job(
         folder.hold(fresh),
         stop_on_disk_error(folder.path),
         log_to_file(folder.path / LOG_FILE),
-        ExitStack() as at_end,
+        ExitStack() as exit_stack,
     ):
-        at_end.callback(lambda: pinned.write(f"ended, as the last lines say · {format_rates(folder)}"))
+        exit_stack.callback(lambda: pinned.write(f"ended, as the last lines say · {format_rates(folder)}"))
         log.info("run folder: %s", folder.path)
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
         _require_same_run(folder, config, prepared)
@@ -134,9 +134,9 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
     if not fresh and prepared.start.has_weights:
         _require_same_run(folder, config, prepared)
 
-    done = sum(1 for entry in folder.statistics["cycles"] if entry["cycle"] and entry.get("complete"))
+    cycles_done = sum(1 for entry in folder.statistics["cycles"] if entry["cycle"] and entry.get("complete"))
     cycles = config.raft.num_cycles or f"{config.cycles_without_deadline}, or until a deadline"
-    resumes = f", continues after cycle {done} of {cycles}" if folder.statistics["cycles"] else ""
+    resumes = f", continues after cycle {cycles_done} of {cycles}" if folder.statistics["cycles"] else ""
     samples = len(prepared.training) * config.raft.samples_per_prompt
     held_out = ", ".join(f"{name} {len(prompts)}" for name, prompts in prepared.test_sets.items()) or "none"
 
@@ -197,7 +197,7 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
 
 def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedRun) -> None:
     """Raise BadInput, with the differing settings, if the folder holds another run."""
-    before = folder.statistics["run"].get("identity")
-    if before is not None:
-        prepared.start.renew_digest(before)
-        folder.require_same(schema.fill_defaults(before), prepared.identity(config))
+    stored_identity = folder.statistics["run"].get("identity")
+    if stored_identity is not None:
+        prepared.start.renew_digest(stored_identity)
+        folder.require_same(schema.fill_defaults(stored_identity), prepared.identity(config))

@@ -50,20 +50,26 @@ async def set_up_run(
 ) -> AsyncIterator[RaftRun]:
     """Place and start generator, verifiers and trainer, and yield the run that they make up."""
     sheet.book_remainder("start")
-    folder.load()  # after a restart, only what was saved counts
-    file = ProgressFile(folder.path)
-    file.facts["launch"] = asdict(read_launch())
-    listeners = (file, Curves(folder.path), *start_trackers(config, folder.path))
+    folder.load()  # after a restart, discard any state that was not saved
+    progress_file = ProgressFile(folder.path)
+    progress_file.facts["launch"] = asdict(read_launch())
+    listeners = (progress_file, Curves(folder.path), *start_trackers(config, folder.path))
+
     async with (
         start_job(folder.path.name, config.cluster, quiet, watch, *listeners) as (cluster, progress),
-        AsyncExitStack() as open_until_end,
+        AsyncExitStack() as stack,
     ):
-        file.facts |= {"dashboard": cluster.dashboard, "ray_address": cluster.address, "namespace": cluster.namespace}
+        # Set up the progress displays.
+        progress_file.facts |= {
+            "dashboard": cluster.dashboard,
+            "ray_address": cluster.address,
+            "namespace": cluster.namespace,
+        }
         num_cycles = count_cycles(folder, config, deadline, prepared.control_of)
-        move_bar = open_until_end.enter_context(show_progress_bar(cluster, num_cycles))
+        move_bar = stack.enter_context(show_progress_bar(cluster, num_cycles))
 
         def publish(share: float, line: str) -> None:
-            file.facts["overview"] = line
+            progress_file.facts["overview"] = line
             move_bar(share)
             pinned.write(line)
 
@@ -71,15 +77,20 @@ async def set_up_run(
         progress.add(Overview(folder, samples, deadline, publish))
         metrics = RayMetrics(folder.path.name)
         progress.add(metrics)
+
+        # Plan the cluster, and resolve the settings that depend on the plan.
         assert prepared.first_prompt is not None
-        longest = prepared.first_prompt.longest_tokens
+        longest_prompt_tokens = prepared.first_prompt.longest_tokens
         sizes = prepared.first_prompt.sizes
-        plan = await plan_cluster(cluster, config, prepared.start.base_dir, prepared.every_prompt, longest, sizes)
-        place = TrainingPlacement(plan.trainer, 1 if plan.gpus.trainer_gpus else 0)
+        plan = await plan_cluster(
+            cluster, config, prepared.start.base_dir, prepared.every_prompt, longest_prompt_tokens, sizes
+        )
+        placement = TrainingPlacement(plan.trainer, 1 if plan.gpus.trainer_gpus else 0)
         with sheet.spend("base_model"):
-            start = await ensure_trained(prepared.start, cluster, place, progress)
+            start = await ensure_trained(prepared.start, cluster, placement, progress)
         folder.statistics["run"]["base"] = start.base_dir
         adapter = Path(start.adapter_dir) if start.adapter_dir else None
+
         gpu_engines = 0 if plan.gpus.mode == "cpu" else len(plan.engines)
         config = decide_update_size(
             plan.config,
@@ -91,13 +102,17 @@ async def set_up_run(
         )
         if deadline and not (config.raft.update_size or config.raft.prompts_per_cycle):
             log.warning("here a cycle is one update, which the deadline cannot end: raft.prompts_per_cycle shortens it")
+
+        # Start the actors.
         with progress.during(Stage("start engine, trainer and verifiers")):
-            actors = await open_until_end.enter_async_context(start_actors(cluster, start, plan))
+            actors = await stack.enter_async_context(start_actors(cluster, start, plan))
         _record_identity(folder, config, prepared, plan.nodes)
-        file.facts["machines"] = actors.verifier.fingerprints.keys()  # a view, which shows those that join
-        watched = {engine.name: engine.status for engine in actors.generator.engines}
-        watched["trainer-0"] = actors.trainer.status
-        await open_until_end.enter_async_context(watch_gpus(metrics, watched))
+        # a live view, so machines that join later appear too
+        progress_file.facts["machines"] = actors.verifier.fingerprints.keys()
+        status_by_actor = {engine.name: engine.status for engine in actors.generator.engines}
+        status_by_actor["trainer-0"] = actors.trainer.status
+        await stack.enter_async_context(watch_gpus(metrics, status_by_actor))
+
         run = RaftRun(
             config,
             folder,
@@ -111,7 +126,7 @@ async def set_up_run(
             overlaps=plan.overlaps,
             deadline=deadline,
             control_of=prepared.control_of,
-            cache=open_until_end.enter_context(closing(open_run_cache(config, actors.verifier.fingerprints))),
+            cache=stack.enter_context(closing(open_run_cache(config, actors.verifier.fingerprints))),
             progress=progress,
             sheet=sheet,
             engines=actors.generator.engines,
@@ -125,7 +140,7 @@ async def set_up_run(
 
 
 def _record_identity(folder: RunFolder, config: RaftConfig, prepared: PreparedRun, nodes: dict[str, Any]) -> None:
-    """Store what the run is. This waits until the actors have started, so that no refused setting is kept for later."""
+    """Store the run's identity and settings. Call it after the actors start, so that no refused setting is stored."""
     folder.statistics["run"] |= {"identity": prepared.identity(config), "name": folder.path.name}
     folder.statistics["run"]["split"] = prepared.split
     if prepared.left_out:

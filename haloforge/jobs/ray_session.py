@@ -1,4 +1,4 @@
-"""The frame of every job on Ray: the connection to the cluster, the progress, and an end on SIGTERM or a hang."""
+"""What every job on Ray needs: the cluster connection, progress reporting, and an end on SIGTERM or a hang."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ async def start_job(
     from haloforge.actors.cluster import connect
 
     progress = ListenerGroup(watch, *listeners, *make_terminal_listeners(quiet))
-    with closing_progress(progress), ExitStack() as until_end:
-        engine_server = [until_end.enter_context(link_to_engine_server())] if is_engine_server_offered() else []
-        cluster = until_end.enter_context(connect(name, settings, *engine_server))
-        until_end.enter_context(cancel_on_sigterm())  # after Ray, which sets signal handlers of its own
+    with closing_progress(progress), ExitStack() as stack:
+        engine_server = [stack.enter_context(link_to_engine_server())] if is_engine_server_offered() else []
+        cluster = stack.enter_context(connect(name, settings, *engine_server))
+        stack.enter_context(cancel_on_sigterm())  # after Ray, which sets signal handlers of its own
         async with ticking(progress), watch.end_if_hung():
             if settings.gpus:
                 await cluster.wait_for_gpus(settings.gpus, "cluster.gpus")

@@ -1,10 +1,10 @@
 """Restarts a run, an SFT or a benchmark if a process dies or hangs, or a GPU fails. Each resumes from its folder.
 
-The driver itself restarts after the loss of an engine, a trainer or a Ray worker. With `--keep-going`, a small parent
-process also restarts the driver, which dies with Ray's head.
+The driver restarts the job after losing an engine, a trainer or a Ray worker. The driver itself dies with Ray's head
+node; with `--keep-going`, a small parent process restarts it.
 
-The whole run restarts, not only the lost actor. That costs a start of all actors, but it uses the one path that is
-exact already, and plans anew with the nodes that are left.
+The whole run restarts, not only the lost actor. That costs a start of all actors, but it reuses the resume path, which
+is already exact, and plans again with the remaining nodes.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ FINAL_EXITS = (
     errors.EXIT_INTERRUPTED,
     errors.EXIT_TERMINATED,
 )
+"""The exit codes after which the driver is not restarted."""
 MAX_FAILURES = 3
 """A run is given up after this many failures in a row without new results in between."""
 PAUSE_FACTOR = 10
@@ -40,15 +41,15 @@ PAUSE_FACTOR = 10
 MIN_PAUSE_S = 120.0
 """A shorter pause never counts as a hang, because the machine may be busy with something else for a moment."""
 FIRST_PAUSE_S = 1800.0
-"""The minimum until a whole cycle has been seen."""
+"""Replaces MIN_PAUSE_S until a whole cycle has been observed."""
 SLOW_PAUSE_S = 6 * 3600.0
-"""The minimum for a benchmark on a CPU."""
+"""Replaces FIRST_PAUSE_S for a benchmark on a CPU."""
 START_PAUSE_S = 4500.0
 """The limit for a stage that starts Ray or actors. An engine that hangs tries twice, for half an hour each."""
 PATIENCE_GROWTH = 3
 """The limit grows by this factor after each hang, in case the work is merely slow, until a whole cycle has passed."""
 PARENT_PATIENCE = 4
-"""The parent waits this many times as long, because a driver that still responds handles a hang itself."""
+"""The parent waits this many times as long as the driver, because a responsive driver handles a hang itself."""
 CLEANUP_S = 3.0
 """The pause before a restart, in which the last attempt's processes end and free their memory."""
 
@@ -70,7 +71,7 @@ def keep_going(build_command: Callable[[bool], Sequence[str]], folder: Path) -> 
     """Run a command, restart it if it crashes or hangs, and return its final exit code.
 
     Args:
-        build_command: is told whether an earlier attempt has begun to write the run folder.
+        build_command: returns the command, given whether an earlier attempt has begun to write the run folder.
 
     Raises:
         RunStopped: it has failed MAX_FAILURES times without progress.
@@ -85,6 +86,8 @@ def keep_going(build_command: Callable[[bool], Sequence[str]], folder: Path) -> 
 
 
 class FailureCount:
+    """Counts the consecutive failures between which the folder gained no new results."""
+
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._count = 0
@@ -92,9 +95,9 @@ class FailureCount:
 
     def add(self, cause: str) -> None:
         """Count a failure and wait until the run may restart. Raises RunStopped after too many without progress."""
-        before = self._work
+        previous_work = self._work
         self._work = measure_results(self._folder)
-        self._count = self._count + 1 if self._work == before else 1
+        self._count = self._count + 1 if self._work == previous_work else 1
         if self._count == MAX_FAILURES:
             raise errors.RunStopped(f"the run ended {self._count} times at the same work, and is given up: {cause}")
         log.warning("%s: %s", RESTART_NOTICE, cause)
@@ -102,8 +105,8 @@ class FailureCount:
 
 
 def measure_results(folder: Path) -> dict[str, int]:
-    """Measure what grows with each sample, verdict, update, cycle and checkpoint, and with nothing else."""
-    sizes = {found.name: 0 for pattern in ("cycle_*_final", "checkpoint-*[0-9]") for found in folder.glob(pattern)}
+    """Return the sizes of the result files and the names of the checkpoints. Only real progress changes these."""
+    sizes = {path.name: 0 for pattern in ("cycle_*_final", "checkpoint-*[0-9]") for path in folder.glob(pattern)}
     for file in (*folder.glob("cycle_*.jsonl"), *folder.glob("*samples.jsonl"), *folder.glob("*verified.jsonl")):
         with suppress(FileNotFoundError):
             sizes[file.name] = file.stat().st_size
@@ -111,7 +114,7 @@ def measure_results(folder: Path) -> dict[str, int]:
 
 
 class RunWatch(ProgressListener):
-    """Detects a hung job: in its driver as a listener, and in the driver's parent from its progress.json."""
+    """Detects a hung job. The driver uses it as a progress listener; the driver's parent polls progress.json."""
 
     def __init__(self, folder: Path, clock: Callable[[], float] = time.monotonic, patience: int = 1) -> None:
         self._patience = self._usual_patience = patience
@@ -131,14 +134,14 @@ class RunWatch(ProgressListener):
         self._moved_at = self._clock()
         self._is_starting = True
         self._cycles: set[int] = set()
-        """The cycles in which this attempt was seen. Once there are three, the middle one was seen whole."""
+        """The cycles that this attempt has been seen in. With three, the middle one was observed from start to end."""
 
     def expect_slow_work(self) -> None:
         """Allow for hours without a sign of life, which a benchmark's first answer may take on a CPU."""
         self._first_pause_s = SLOW_PAUSE_S
 
     def note_work(self, count: int) -> None:
-        """Take a count of work that the stage does not show. Each change of it is progress."""
+        """Report a count of work that the stage does not show. Any change of it counts as progress."""
         self._work = count
 
     @asynccontextmanager
@@ -171,7 +174,7 @@ class RunWatch(ProgressListener):
         return read_json_object(self._file).get("started_at") not in (None, self._earlier_start)
 
     def hangs(self, pid: int) -> bool:
-        """Whether that driver has stood still for too long. Before its first report it may be downloading a model."""
+        """Whether driver `pid` is hung. Never true before its first report, when it may be downloading a model."""
         progress = read_json_object(self._file)
         if progress.get("pid") != pid:
             self._begin_attempt()
@@ -179,12 +182,14 @@ class RunWatch(ProgressListener):
         return self._stands_still(progress.get("stage") or {})
 
     def _stands_still(self, stage: Mapping[str, Any]) -> bool:
+        """Record the stage's current position, and return whether it has been unchanged for too long."""
         name = stage.get("name", "start Ray")
         now = self._clock()
         position = [name, self._work, *(stage.get(key) for key in ("cycle", "done", "drawn", "loss"))]
         pause = now - self._moved_at
+
         if position != self._position:
-            if not self._is_starting:  # a start says nothing about the pauses of the work
+            if not self._is_starting:  # start-up time says nothing about the normal pauses of the work
                 self._longest_pause_s = max(self._longest_pause_s, pause)
             self._position = position
             self._moved_at = now

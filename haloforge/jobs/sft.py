@@ -58,8 +58,8 @@ def find_checkpoint(name: str, fresh: bool) -> Path:
         raise BadInput(
             "--fresh moves the output folder aside, with the checkpoint that --resume names: use only one of them"
         )
-    there = paths.resolve_output(name)
-    return there if there.exists() else paths.find_input(name, "checkpoint (--resume)")
+    as_output = paths.resolve_output(name)
+    return as_output if as_output.exists() else paths.find_input(name, "checkpoint (--resume)")
 
 
 def run_job(
@@ -78,6 +78,7 @@ def run_job(
     config, prepared, folder = _check_inputs(resolved.config, fresh, checkpoint)
     warn_of_idle_settings(config, (deadline is None, "training.deadline_decay", "without --hours"))
     prepared.start.fetch_weights()
+
     with folder.hold(fresh), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE):
         log.info("output folder: %s", folder.path)
         _require_same_training(folder, config, prepared)
@@ -121,8 +122,8 @@ def _check_inputs(config: SftConfig, fresh: bool, checkpoint: Path | None) -> tu
 
 def _require_same_training(folder: SftFolder, config: SftConfig, prepared: PreparedSft) -> None:
     """Raise BadInput, with the differing settings, if the folder holds another training."""
-    if before := folder.statistics["run"].get("identity"):
-        prepared.start.renew_digest(before)
+    if stored_identity := folder.statistics["run"].get("identity"):
+        prepared.start.renew_digest(stored_identity)
         folder.require_same_identity(prepared.identity(config))
 
 
@@ -130,7 +131,7 @@ async def _train_on_ray(
     config: SftConfig,
     prepared: PreparedSft,
     folder: SftFolder,
-    asked: Iterator[Path | None],
+    requested_checkpoint: Iterator[Path | None],
     quiet: bool,
     deadline: Deadline | None,
     watch: RunWatch,
@@ -142,21 +143,25 @@ async def _train_on_ray(
 
     trackers = start_trackers(config, folder.path)
     async with start_job(folder.path.name, config.cluster, quiet, watch, *trackers) as (cluster, progress):
-        place = place_training(cluster, config)
+        # Place the trainer, and resolve the settings that depend on its device.
+        placement = place_training(cluster, config)
         ranks = config.training.ranks
-        device = detect_node_device(cluster, place.node, bool(place.gpus))
+        device = detect_node_device(cluster, placement.node, bool(placement.gpus))
         config = apply_device_format(config, device)
-        place = replace(place, env={**device.variables, **place.env})
+        placement = replace(placement, env={**device.variables, **placement.env})
         config = resolve_targets(config, prepared.start.base_dir)
-        ram = devices.read_memory_bytes(Path("/"), "MemTotal") if place.node is cluster.here else None
-        gpu = get_node_gpus(place.node)[0] if place.gpus else None
+        ram = devices.read_memory_bytes(Path("/"), "MemTotal") if placement.node is cluster.here else None
+        gpu = get_node_gpus(placement.node)[0] if placement.gpus else None
         require_trainer_memory(config, prepared.start.base_dir, gpu, ram)
+
         folder.begin(prepared.identity(config), config.model_dump(mode="json"), collect_versions())
-        trains_in = "bfloat16" if config.hardware.bf16 else "float32"
-        threads = "1 GPU" if place.gpus else f"{place.threads} CPUs"
-        each = f" for each of {ranks} ranks" if ranks > 1 else ""
-        log.info("training on %s, %s%s, in %s", place.node, threads, each, trains_in)
-        resumed, best = folder.find_resume_point(next(asked, None))  # a restart goes on from the newest checkpoint
+        dtype = "bfloat16" if config.hardware.bf16 else "float32"
+        resources = "1 GPU" if placement.gpus else f"{placement.threads} CPUs"
+        per_rank = f" for each of {ranks} ranks" if ranks > 1 else ""
+        log.info("training on %s, %s%s, in %s", placement.node, resources, per_rank, dtype)
+
+        # The iterator yields the --resume checkpoint only once, so a restart continues from the newest one.
+        resumed, best = folder.find_resume_point(next(requested_checkpoint, None))
         if resumed:
             log.info("continuing from %s", resumed)
 
@@ -172,12 +177,14 @@ async def _train_on_ray(
             figures = ", ".join(f"{name} {row[name]:.4g}" for name in METRICS_KEYS[1:] if name in row)
             log.info("step %d: %s", row["step"], figures)
 
-        start = await ensure_trained(prepared.start, cluster, replace(place, ranks=1), progress)
-        job = build_sft_job(config, start, prepared.rows, place.threads, deadline.seconds_left if deadline else None)
+        start = await ensure_trained(prepared.start, cluster, replace(placement, ranks=1), progress)
+        job = build_sft_job(
+            config, start, prepared.rows, placement.threads, deadline.seconds_left if deadline else None
+        )
         with progress.during(Stage("train", unit="steps")) as stage:
             report = await train_in_actor(
                 cluster,
-                place,
+                placement,
                 job,
                 folder.final_model,
                 on_log,
@@ -187,11 +194,13 @@ async def _train_on_ray(
                 on_work=watch.note_work,
                 is_hung=watch.has_stalled,
             )
+
     record_prompt_format(folder.final_model, config)
     make_portable(folder.final_model, Path(start.base_dir), folder.path.name)
     if report.cut_short:
         mark_as_cut_short(folder.final_model, report.update.optimizer_steps)
     folder.finish(report)
+
     steps = report.update.optimizer_steps
     if steps < FEW_STEPS and not report.cut_short:
         log.warning(
@@ -212,9 +221,9 @@ async def _train_on_ray(
 def place_training(cluster: Cluster, config: SftConfig) -> TrainingPlacement:
     from haloforge.actors.sft import choose_placement
 
-    asked = config.placement
+    settings = config.placement
     ranks = config.training.ranks
-    place = choose_placement(cluster, asked.mode != "cpu", asked.trainer_node, config.hardware.env, ranks)
+    place = choose_placement(cluster, settings.mode != "cpu", settings.trainer_node, config.hardware.env, ranks)
     if not place.gpus:
         warn_of_idle_settings(config, ON_A_CPU)
     return place
@@ -272,6 +281,7 @@ def _show_result(folder: SftFolder) -> None:
         show(
             f"cut short: the deadline came after step {result['optimizer_steps']}; the same command goes on from there"
         )
+
     options = "--checkpoint", folder.final_model, "--output", "models/raft-sft", "--tasks", "FILE"
     show(
         f"model: {folder.final_model}",

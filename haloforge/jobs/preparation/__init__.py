@@ -1,4 +1,4 @@
-"""Finds what is wrong with a job's inputs before anything expensive starts; `raft.py` and `sft.py` have the order.
+"""Checks a job's inputs before anything expensive starts. `raft.py` and `sft.py` run the checks in order.
 
-Not here: CPUs and GPUs of the cluster (haloforge.actors.planning), for which Ray must be up.
+The cluster's CPUs and GPUs are checked in haloforge.actors.planning, because that needs Ray to be running.
 """

@@ -1,4 +1,4 @@
-"""Keeps what a model is measured with out of what it is trained on."""
+"""Keeps evaluation data out of the training data."""
 
 from __future__ import annotations
 
@@ -19,16 +19,18 @@ MIN_LEAK_CHARACTERS = 40
 
 
 def drop_benchmark_tasks(prompts: Mapping[str, Task], file: str) -> dict[str, Task]:
-    """The prompts without those that a public benchmark measures with. Raises BadInput if nothing is left."""
-    if measured := [prompt for prompt in prompts.values() if prompt.origin.is_measured]:
-        words = f"prompts of {file} are tasks that {measured[0].origin.set_name} measures with"
-        if len(measured) == len(prompts):
-            raise BadInput(f"all {words}, for evaluation only. Take other rows, or set train_on_evaluation_data: true")
+    """Drop the prompts that are test tasks of a public benchmark. Raises BadInput if none is left."""
+    if benchmark_tasks := [prompt for prompt in prompts.values() if prompt.origin.is_measured]:
+        summary = f"prompts of {file} are tasks that {benchmark_tasks[0].origin.set_name} measures with"
+        if len(benchmark_tasks) == len(prompts):
+            raise BadInput(
+                f"all {summary}, for evaluation only. Take other rows, or set train_on_evaluation_data: true"
+            )
         log.warning(
             "%d of %d %s, and are not trained on; train_on_evaluation_data: true trains on them",
-            len(measured),
+            len(benchmark_tasks),
             len(prompts),
-            words,
+            summary,
         )
     return {id_: prompt for id_, prompt in prompts.items() if not prompt.origin.is_measured}
 
@@ -36,29 +38,31 @@ def drop_benchmark_tasks(prompts: Mapping[str, Task], file: str) -> dict[str, Ta
 def drop_leaks(
     prompts: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]], skips_boilerplate: bool = True
 ) -> dict[str, Task]:
-    """The prompts without those that say nearly the same as held-out ones, or show the same images.
+    """Drop the prompts that are near-duplicates of held-out ones, or show the same images.
 
     Raises BadInput if none are left.
     """
-    measured = [(id_, prompt.subject) for group in held_out.values() for id_, prompt in group.items()]
+    held_out_texts = [(id_, prompt.subject) for group in held_out.values() for id_, prompt in group.items()]
     ids = list(prompts)
     texts = [prompts[id_].subject for id_ in ids]
-    if found := find_leaks(texts, measured, one_author=True, skips_boilerplate=skips_boilerplate):
-        first = f"{ids[found[0].text_index]!r} is like {found[0].measured_name!r} ({found[0].reason})"
-        if len(found) == len(ids):
+
+    if leaks := find_leaks(texts, held_out_texts, one_author=True, skips_boilerplate=skips_boilerplate):
+        example = f"{ids[leaks[0].text_index]!r} is like {leaks[0].measured_name!r} ({leaks[0].reason})"
+        if len(leaks) == len(ids):
             raise BadInput(
-                f"every prompt is like a held-out one; {first}. Hold out other tasks (haloforge data split), or set "
+                f"every prompt is like a held-out one; {example}. Hold out other tasks (haloforge data split), or set "
                 "train_on_evaluation_data"
             )
         log.warning(
             "%d of %d prompts are not trained on, because they are like held-out ones: %s; train_on_evaluation_data: "
             "true trains on them",
-            len(found),
+            len(leaks),
             len(ids),
-            first,
+            example,
         )
-    gone = {leak.text_index for leak in found}
-    return {id_: prompts[id_] for at, id_ in enumerate(ids) if at not in gone}
+
+    leaked_indices = {leak.text_index for leak in leaks}
+    return {id_: prompts[id_] for index, id_ in enumerate(ids) if index not in leaked_indices}
 
 
 def find_shown_tasks(prompts: Iterable[Task], candidates: Iterable[Task]) -> list[Task]:
@@ -66,11 +70,11 @@ def find_shown_tasks(prompts: Iterable[Task], candidates: Iterable[Task]) -> lis
     contexts = {prompt.few_shot for prompt in prompts if prompt.few_shot}
     if not contexts:
         return []
-    shown = ShownCode(normalise_text("\n".join(turn.text for turn in turns)) for turns in contexts)
+    context_index = ShownCode(normalise_text("\n".join(turn.text for turn in turns)) for turns in contexts)
 
     def is_shown(text: str) -> bool:
-        plain = normalise_text(text)
-        return len(plain) >= MIN_LEAK_CHARACTERS and shown.has(plain)
+        normalised = normalise_text(text)
+        return len(normalised) >= MIN_LEAK_CHARACTERS and context_index.has(normalised)
 
     return [task for task in candidates if is_shown(task.text) or is_shown(task.reference or "")]
 
@@ -84,10 +88,10 @@ def refuse_leaked_answers(prompts: Iterable[Task], held_out: Iterable[Task]) -> 
 
 
 def drop_leaked_rows(rows: Sequence[SftRow], held_out: Sequence[Task]) -> list[SftRow]:
-    """Return the replayed rows without those that answer a held-out task, or one that says nearly the same."""
+    """Drop the replay rows that answer a held-out task or a near-duplicate of one."""
     # A row may have the prompt as it was asked, with an instruction or a schema around the question.
-    measured = [(task.id, text) for task in held_out for text in {task.text, task.subject}]
-    leaks = find_leaks([row.prompt or row.completion for row in rows], measured, one_author=True)
+    held_out_texts = [(task.id, text) for task in held_out for text in {task.text, task.subject}]
+    leaks = find_leaks([row.prompt or row.completion for row in rows], held_out_texts, one_author=True)
     if leaks:
         log.warning(
             "%d of %d rows of replay.file are left out, because they answer held-out tasks such as %r",

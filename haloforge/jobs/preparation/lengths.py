@@ -31,7 +31,7 @@ def fit_answer_length(config: RaftConfig) -> RaftConfig:
 
 
 def fit_to_context(config: RaftConfig, base_dir: str) -> RaftConfig:
-    """If generation.max_new_tokens is unset and the context is too short for its default, lower it to half of that."""
+    """If generation.max_new_tokens is unset and its default does not fit the context, set it to half the context."""
     context = config.generation.max_model_len or read_context_length(base_dir)
     is_set = "max_new_tokens" in config.generation.model_fields_set
     if is_set or not context or context >= config.generation.max_new_tokens + MIN_PROMPT_TOKENS:
@@ -43,7 +43,7 @@ def fit_to_context(config: RaftConfig, base_dir: str) -> RaftConfig:
 def check_lengths(
     config: RaftConfig, base_dir: str, prompts: Sequence[Task], forms: Sequence[Form | None] = ()
 ) -> RenderedPrompt:
-    """Refuse prompts that leave no room for their answer in the model's context; one position is for scoring.
+    """Refuse prompts that leave no room for their answer in the context, of which one position is kept for scoring.
 
     Returns the first prompt as the model gets it, and the length of the longest.
 
@@ -53,19 +53,23 @@ def check_lengths(
     from haloforge.model.rendering import count_prompt_tokens, load_tokenizer, render_prompt, warn_of_unused_variables
 
     generation = config.generation
-    known = read_context_length(base_dir)
-    limit = generation.max_model_len or known
-    if known and limit and limit > known:
-        raise BadInput(f"generation.max_model_len is {limit}, but {base_dir} has a context of {known} tokens: lower it")
+    model_context = read_context_length(base_dir)
+    limit = generation.max_model_len or model_context
+    if model_context and limit and limit > model_context:
+        raise BadInput(
+            f"generation.max_model_len is {limit}, but {base_dir} has a context of {model_context} tokens: lower it"
+        )
+
     if has_images := bool(count_most_images(prompts)):
         require_vision_model(base_dir)
     tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)
     warn_of_unused_variables(tokenizer, config.model.chat_template_kwargs)
+
     room = limit - 1 - generation.max_new_tokens if limit else None
     if room is not None and room < 1:
         raise BadInput(
             f"generation.max_new_tokens {generation.max_new_tokens} leaves no room for a prompt in a context of "
-            f"{limit} tokens: lower it" + (" or raise generation.max_model_len" if limit != known else "")
+            f"{limit} tokens: lower it" + (" or raise generation.max_model_len" if limit != model_context else "")
         )
 
     forms = forms or [None] * len(prompts)
@@ -75,16 +79,20 @@ def check_lengths(
     if has_images:
         images = ImageTokenCounter(base_dir, config.model.max_pixels, config.model.trust_remote_code)
         lengths = [n + images.count_extra_tokens(prompt.images) for prompt, n in zip(prompts, lengths, strict=True)]
+
     long = [(p.id, n) for p, n in zip(prompts, lengths, strict=True) if room is not None and n > room]
     if long:
-        first = ", ".join(f"{id_} ({n} tokens)" for id_, n in long[:3])
+        listed = ", ".join(f"{id_} ({n} tokens)" for id_, n in long[:3])
         raise BadInput(
             f"{len(long)} of {len(prompts)} prompts are longer than the {room} tokens left for them (context {limit}, "
-            f"generation.max_new_tokens {generation.max_new_tokens}): {first}{', …' if len(long) > 3 else ''}; "
+            f"generation.max_new_tokens {generation.max_new_tokens}): {listed}{', …' if len(long) > 3 else ''}; "
             "shorten or remove them, lower generation.max_new_tokens or raise generation.max_model_len"
         )
-    shown = prompts[0]
-    ids = render_prompt(tokenizer, shown.text, generation.system_prompt, shown.before, forms[0], len(shown.images))
+
+    first_prompt = prompts[0]
+    ids = render_prompt(
+        tokenizer, first_prompt.text, generation.system_prompt, first_prompt.before, forms[0], len(first_prompt.images)
+    )
     example = tokenizer.decode(ids, clean_up_tokenization_spaces=False)
     sizes = PromptSizes(len(lengths), sum(lengths) // len(lengths), has_images)
     return RenderedPrompt(str(example), lengths[0], max(lengths), sizes)

@@ -33,15 +33,15 @@ def require_sft_memory(config: SftConfig, model_dir: str) -> None:
     if engine_link.is_engine_server_offered():
         engine_link.release_engine(only_gpu=_has_spare_ram(config, model_dir))
     if machine := measure_alone(config):
-        largest = max(machine.gpus, key=lambda gpu: gpu.total_bytes, default=None)
+        largest_gpu = max(machine.gpus, key=lambda gpu: gpu.total_bytes, default=None)
         ram = devices.read_memory_bytes(Path("/"), "MemTotal")
         bf16 = formats.choose_trainer_bf16(config.hardware.bf16, machine.device)
-        sized = config.with_values({"hardware.bf16": bf16})
-        require_trainer_memory(sized, model_dir, largest, ram)
+        resolved = config.with_values({"hardware.bf16": bf16})
+        require_trainer_memory(resolved, model_dir, largest_gpu, ram)
 
 
 def _has_spare_ram(config: SftConfig, model_dir: str) -> bool:
-    """Whether the trainer's weights take at most half of the RAM that a kept engine leaves."""
+    """Whether the trainer's weights take at most half of the RAM that is free while the engine keeps running."""
     available = devices.read_memory_bytes(Path("/"), "MemAvailable") or 0
     try:
         require_trainer_memory(config, model_dir, None, max(1, available // 2))

@@ -1,4 +1,4 @@
-"""Calls a user's reward once before a run, so that a mistake in it shows before any model is loaded."""
+"""Calls a user's reward function or verifier once, so that a mistake in it shows before any model is loaded."""
 
 from __future__ import annotations
 

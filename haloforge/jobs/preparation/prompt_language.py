@@ -1,6 +1,6 @@
 """Finds prompts that do not tell the model the language or the function that its answer must have.
 
-The model gets a row's text in its chat template, and nothing else: neither `language` nor the tests. Nothing is added
+The model gets only a row's text in its chat template, and sees neither `language` nor the tests. Nothing is added
 to a text unless the config says so, because a model should be prompted in RAFT as it was in SFT.
 """
 
@@ -44,7 +44,7 @@ class RenderedPrompt:
     sizes: PromptSizes = UNKNOWN_PROMPTS
 
     def lines(self) -> list[str]:
-        """Format the prompt for a terminal, behind a bar so that it cannot pass for a message of haloforge."""
+        """Format the prompt for a terminal. Lines start with a bar, so they cannot pass for haloforge's messages."""
         text = self.text
         left_out = len(text) - MAX_SHOWN_CHARACTERS
         if left_out > 0:
@@ -57,7 +57,7 @@ class RenderedPrompt:
 
 
 def add_language_hint(prompt: Task, languages: Collection[str], system_prompt: str | None = None) -> Task:
-    """The prompt, with its language at the end of the text if nothing else names it (generation.tell_language)."""
+    """Append the language to the prompt's text, unless it is named already (generation.tell_language)."""
     language = find_unnamed_language(prompt, languages, system_prompt)
     return replace(prompt, text=f"{prompt.text.rstrip()}\n\nWrite the answer in {language}.") if language else prompt
 
@@ -70,18 +70,18 @@ def describe_missing_hints(
     Args:
         languages: the languages that the verifier takes.
     """
-    looked_at = prompts[:MAX_CHECKED_PROMPTS]
-    of = f"of {len(looked_at)} prompts" if len(looked_at) == len(prompts) else f"of the first {len(looked_at)} prompts"
+    checked = prompts[:MAX_CHECKED_PROMPTS]
+    of = f"of {len(checked)} prompts" if len(checked) == len(prompts) else f"of the first {len(checked)} prompts"
 
-    silent = _find_lacks(looked_at, lambda prompt: find_unnamed_language(prompt, languages, system_prompt))
-    if silent:
+    unnamed = _find_missing(checked, lambda prompt: find_unnamed_language(prompt, languages, system_prompt))
+    if unnamed:
         yield (
-            f"nothing in {len(silent)} {of} says in which language to answer: {_list_first(silent)}. The model "
+            f"nothing in {len(unnamed)} {of} says in which language to answer: {_list_first(unnamed)}. The model "
             "gets a prompt's text, and not its `language`: say it there, or let haloforge add it with "
             "the setting generation.tell_language=true"
         )
 
-    nameless = _find_lacks(looked_at, lambda prompt: find_unnamed_function(prompt, system_prompt))
+    nameless = _find_missing(checked, lambda prompt: find_unnamed_function(prompt, system_prompt))
     if nameless:
         yield (
             f"nothing in {len(nameless)} {of} names the function that their tests call: {_list_first(nameless)}. "
@@ -90,26 +90,26 @@ def describe_missing_hints(
         )
 
 
-def _find_lacks(prompts: Sequence[Task], find: Callable[[Task], str | None]) -> list[tuple[Task, str]]:
-    """Pair each prompt that lacks something with what that is."""
-    lacks = [(prompt, find(prompt)) for prompt in prompts]
-    return [(prompt, lack) for prompt, lack in lacks if lack]
+def _find_missing(prompts: Sequence[Task], find: Callable[[Task], str | None]) -> list[tuple[Task, str]]:
+    """Return (prompt, missing name) for each prompt for which `find` reports something missing."""
+    pairs = [(prompt, find(prompt)) for prompt in prompts]
+    return [(prompt, missing) for prompt, missing in pairs if missing]
 
 
 def find_unnamed_language(prompt: Task, languages: Collection[str], system_prompt: str | None) -> str | None:
     """Return the language of the answer, such as "C or C++", if the model is not told it."""
     declared = parse_language(prompt.language) if prompt.names_language else detect_tests_language(prompt)
     if declared:
-        wanted = [declared]
+        accepted = [declared]
     elif len(languages) == 1 or set(languages) == {"c", "cpp"}:
-        wanted = sorted(languages)
+        accepted = sorted(languages)
     else:  # the verifier takes whatever language the model chooses
         return None
 
     text = _join_visible_text(prompt, system_prompt)
-    if any(names_language(text, language) for language in wanted):
+    if any(names_language(text, language) for language in accepted):
         return None
-    return " or ".join(map(get_title, wanted))
+    return " or ".join(map(get_title, accepted))
 
 
 def find_unnamed_function(prompt: Task, system_prompt: str | None) -> str | None:
@@ -124,15 +124,15 @@ def _join_visible_text(prompt: Task, system_prompt: str | None) -> str:
     return "\n\n".join(filter(None, (system_prompt, *(turn.text for turn in prompt.before), prompt.text)))
 
 
-def _list_first(found: Sequence[tuple[Task, str]]) -> str:
+def _list_first(pairs: Sequence[tuple[Task, str]]) -> str:
     """List the first prompts with what each lacks. A prompt without an id of its own is named by its text."""
     listed = []
-    for prompt, lack in found[:MAX_LISTED]:
+    for prompt, missing in pairs[:MAX_LISTED]:
         is_digest = re.fullmatch("[0-9a-f]{16}", prompt.id)
         name = shorten(prompt.text, 40) if is_digest else prompt.id
-        listed.append(f"{name!r} ({lack})")
+        listed.append(f"{name!r} ({missing})")
 
-    if len(found) > MAX_LISTED:
+    if len(pairs) > MAX_LISTED:
         listed.append("…")
     return ", ".join(listed)
 
@@ -144,5 +144,5 @@ def names_language(text: str, language: str) -> bool:
         return True
 
     code = extract_code(text)
-    shown = code.language or detect_language(code.code)
-    return shown == language or {shown, family} == {"c", "cpp"}
+    code_language = code.language or detect_language(code.code)
+    return code_language == language or {code_language, family} == {"c", "cpp"}

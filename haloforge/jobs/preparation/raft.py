@@ -1,4 +1,4 @@
-"""Reads a run's inputs, checks them and its tools, and returns what the run is made of."""
+"""Reads and checks a RAFT run's inputs and tools, and returns them as a `PreparedRun`."""
 
 from __future__ import annotations
 
@@ -56,15 +56,15 @@ class PreparedRun:
     held_out: dict[str, dict[str, Task]]
     start: StartPoint
     control_of: Path | None
-    """The run folder whose count of kept samples the control copies."""
+    """In a control run, the folder of the real run, whose numbers of kept samples it copies."""
     left_out: dict[str, str] = field(default_factory=dict)
     """The prompts that cannot be verified with the trust that the config asks for: the reason by id."""
     languages: tuple[str, ...] = ()
-    """The languages that the verifier takes. Empty if it does not say."""
+    """The languages that the verifier accepts. Empty if it declares none."""
     first_prompt: RenderedPrompt | None = None
     """The first prompt, as the model gets it."""
     project_form: ProjectForm = "auto"
-    """The decided `generation.project_form`."""
+    """`generation.project_form`, with `auto` resolved."""
     replay: Sequence[TrainingExample] = ()
     references: ReferenceAnswers | None = None
     split: Split = field(default_factory=make_split)
@@ -89,14 +89,14 @@ class PreparedRun:
 
     def without_prompts(self, reasons: dict[str, str]) -> PreparedRun:
         """A copy without these prompts. Raises BadInput if none are left."""
-        left = self.with_groups(lambda group: {id_: prompt for id_, prompt in group.items() if id_ not in reasons})
-        for name, group in (("prompts", left.prompts), *left.held_out.items()):
+        remaining = self.with_groups(lambda group: {id_: prompt for id_, prompt in group.items() if id_ not in reasons})
+        for name, group in (("prompts", remaining.prompts), *remaining.held_out.items()):
             if not group:
                 raise BadInput(
                     f"verifier.drop_untrusted or verifier.skip_bad leaves nothing of {name}; add other prompts, or "
                     "change verifier.trust"
                 )
-        return replace(left, left_out=reasons)
+        return replace(remaining, left_out=reasons)
 
     def with_each(self, change: Callable[[Task], Task]) -> PreparedRun:
         """A copy in which every prompt is changed, the held-out ones too."""
@@ -112,7 +112,7 @@ class PreparedRun:
         return {**select_identity(config), "prompts_digest": self.prompts_digest, "start_digest": self.start.digest}
 
     def matches_stored_prompts(self, stored_identity: Mapping[str, Any]) -> bool:
-        """Whether a run folder was started with exactly these prompts. It keeps them despite any newer filter."""
+        """Whether the run was started with exactly these prompts. If so, it keeps them despite any newer filter."""
         return "prompts_digest" in stored_identity and self.prompts_digest == stored_identity["prompts_digest"]
 
     @cached_property
@@ -126,7 +126,7 @@ class PreparedRun:
 
 
 def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = None) -> tuple[RaftConfig, PreparedRun]:
-    """Prepare a run that must work on this machine. The config comes back with its answer length and form decided."""
+    """Prepare a run and check that it fits this machine. The returned config has answer length and form resolved."""
     require_trackers(config)
     find_objective(config.raft)
     config = fit_answer_length(config)
@@ -149,8 +149,8 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     """
     stored_identity = stored_identity or {}
     require_packages(*RUN_PACKAGES)
-    needed = {"model or sft_checkpoint": config.start_point, "prompts": config.prompts}
-    missing = [name for name, value in needed.items() if not value]
+    required = {"model or sft_checkpoint": config.start_point, "prompts": config.prompts}
+    missing = [name for name, value in required.items() if not value]
     if missing:
         raise BadInput(
             f"{' and '.join(missing)} missing: set them in the config or with --model / --checkpoint and --prompts. "
@@ -160,11 +160,11 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     assert config.prompts is not None
 
     # The tasks and their split.
-    bad = make_bad_rows(config)
+    bad_rows = make_bad_rows(config)
     output = paths.resolve_output(config.output_dir)
     control_of = paths.find_input(config.raft.control_of, "run") if config.raft.control_of else None
     stored_split = _read_split(output if stored_identity else control_of)
-    (demo, prompts, held_out), split = choose_tasks(config, stored_identity, bad, stored_split)
+    (demo, prompts, held_out), split = choose_tasks(config, stored_identity, bad_rows, stored_split)
 
     # The model.
     start = find_start(config, demo).with_permanent_folders()
@@ -175,74 +175,77 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     warn_of_limits(config, start)
     prepared = PreparedRun(output, prompts, held_out, start, control_of, languages=languages, split=split)
 
-    prepared = _drop_unverifiable(prepared, config, bad)
+    # Leave out the tasks that cannot be verified.
+    prepared = _drop_unverifiable(prepared, config, bad_rows)
     resumed = output if stored_identity else None
     prepared = replace(prepared, prompts=drop_unusable_queries(prepared.prompts, prepared.held_out, config, resumed))
     if config.generation.tell_language:
         prepared = prepared.with_each(lambda task: add_language_hint(task, languages, config.generation.system_prompt))
 
-    # Nothing that is measured may be trained on. A run that has begun keeps its prompts.
-    known = demo is not None or config.train_on_evaluation_data
-    if not known and not prepared.matches_stored_prompts(stored_identity):
+    # Keep evaluation data out of training. A resumed run keeps the prompts that it began with.
+    skips_leak_checks = demo is not None or config.train_on_evaluation_data
+    if not skips_leak_checks and not prepared.matches_stored_prompts(stored_identity):
         prepared = _drop_leaks(prepared, stored_identity)
     if not prepared.matches_stored_prompts(stored_identity):
-        if not known:
+        if not skips_leak_checks:
             prepared = replace(prepared, prompts=drop_benchmark_tasks(prepared.prompts, config.prompts))
         prepared = prepared.with_each(name_function)
-    if not (known or stored_split):
+    if not (skips_leak_checks or stored_split):
         split["unused"] = find_unused(split, prepared.prompts)
     add_missing_groups(split, prepared.validation, prepared.held_out)
 
     if not prepared.training:
         raise BadInput("every prompt is held out, so none is left to train on; lower evaluation.validation_share")
-    most = len(prepared.prompts)
+    total = len(prepared.prompts)
     size = config.raft.prompts_per_update
-    if isinstance(size, int) and size > most:
-        raise BadInput(f"raft.prompts_per_update is {size}, but there are {most} prompts: lower it, or set it to all")
+    if isinstance(size, int) and size > total:
+        raise BadInput(f"raft.prompts_per_update is {size}, but there are {total} prompts: lower it, or set it to all")
 
     # What the model is shown, and whether it fits.
     config = decide_form(config, start, any(prompt.place for prompt in prepared.every_prompt))
     prepared = prepared.with_groups(lambda group: apply_form(group, config))
     forms = [prompt.form if prompt.place else None for prompt in prepared.every_prompt]
-    first = check_lengths(config, start.base_dir, prepared.every_prompt, forms)
+    first_prompt = check_lengths(config, start.base_dir, prepared.every_prompt, forms)
 
-    measured = [task for members in (prepared.validation, *prepared.test_sets.values()) for task in members.values()]
-    longest = first.longest_tokens + config.generation.max_new_tokens
-    replay = read_replay_examples(config, start.base_dir, longest, measured)
+    held_out_tasks = [
+        task for members in (prepared.validation, *prepared.test_sets.values()) for task in members.values()
+    ]
+    max_tokens = first_prompt.longest_tokens + config.generation.max_new_tokens
+    replay = read_replay_examples(config, start.base_dir, max_tokens, held_out_tasks)
     prepared = replace(prepared, references=collect_references(config, start, prepared.training), replay=replay)
-    return replace(prepared, first_prompt=first, project_form=config.generation.project_form)
+    return replace(prepared, first_prompt=first_prompt, project_form=config.generation.project_form)
 
 
 def _drop_unverifiable(prepared: PreparedRun, config: RaftConfig, bad: BadRows) -> PreparedRun:
-    """Check that this machine can judge the tasks. Any others are refused, or left out if the config says so."""
-    unread = dict(bad.reasons)
+    """Check that this machine can verify the tasks. Those it cannot are refused, or dropped if the config says so."""
+    unreadable = dict(bad.reasons)
     arguments = build_verifier_arguments(config)
     left_out = check_ready(config.verifier.type, arguments, prepared.every_prompt, config.verifier.drop_untrusted, bad)
 
     untrusted = {id_: reason for id_, reason in left_out.items() if f"task {id_}" not in bad.reasons}
     if untrusted:
         log.warning("left out because of verifier.drop_untrusted: %s", format_reasons(untrusted))
-    return prepared.without_prompts(unread | left_out) if left_out or unread else prepared
+    return prepared.without_prompts(unreadable | left_out) if left_out or unreadable else prepared
 
 
 def _read_split(folder: Path | None) -> Split | None:
-    """A run that has begun keeps its split, and a control has that of its run."""
+    """Read the stored split: a resumed run keeps its own, and a control run uses the real run's."""
     return RunFolder.read(folder).statistics["run"].get("split") if folder else None
 
 
 def _drop_leaks(prepared: PreparedRun, stored_identity: Mapping[str, Any]) -> PreparedRun:
-    """Drop prompts that are like held-out ones. A run that began when boilerplate counted as a leak keeps that rule."""
+    """Drop near-duplicates of held-out prompts. A run that began when boilerplate counted as a leak keeps that rule."""
 
-    def is_as_begun(run: PreparedRun) -> bool:
-        unmeasured = {id_: prompt for id_, prompt in run.prompts.items() if not prompt.origin.is_measured}
-        finished = replace(run, prompts=unmeasured).with_each(name_function)
+    def matches_stored(run: PreparedRun) -> bool:
+        non_benchmark = {id_: prompt for id_, prompt in run.prompts.items() if not prompt.origin.is_measured}
+        finished = replace(run, prompts=non_benchmark).with_each(name_function)
         return run.matches_stored_prompts(stored_identity) or finished.matches_stored_prompts(stored_identity)
 
-    left = replace(prepared, prompts=drop_leaks(prepared.prompts, prepared.held_out))
-    if "prompts_digest" not in stored_identity or is_as_begun(left):
-        return left
-    fewer = replace(prepared, prompts=drop_leaks(prepared.prompts, prepared.held_out, skips_boilerplate=False))
-    return fewer if is_as_begun(fewer) else left
+    current_rule = replace(prepared, prompts=drop_leaks(prepared.prompts, prepared.held_out))
+    if "prompts_digest" not in stored_identity or matches_stored(current_rule):
+        return current_rule
+    former_rule = replace(prepared, prompts=drop_leaks(prepared.prompts, prepared.held_out, skips_boilerplate=False))
+    return former_rule if matches_stored(former_rule) else current_rule
 
 
 def drop_unusable_queries(
@@ -250,10 +253,11 @@ def drop_unusable_queries(
 ) -> dict[str, Task]:
     """Return the prompts without SQL tasks whose reference fails, or that any empty result would pass.
 
-    Such held-out tasks are only named, so that figures stay comparable with published ones.
+    Such held-out tasks only get a warning, so that results stay comparable with published ones.
 
     Args:
-        resumed: the folder of a run that has begun. It keeps its choice, which depends on its release's copies.
+        resumed: the folder of a resumed run. It keeps the tasks that it began with, because which tasks are usable
+            depends on the database copies of the release that started it.
 
     Raises:
         BadInput: no prompt is left.
@@ -262,16 +266,18 @@ def drop_unusable_queries(
         task.database for group in (prompts, *held_out.values()) for task in group.values()
     ):
         return prompts
-    begun_with = (
+
+    initial_ids = (
         {row["id"] for row in RowFile(resumed / EXCERPTS_FILE).read() if not row["held_out"]} if resumed else set()
     )
-    copies = config.verifier.args.get("copies", True) and not begun_with
+    copies = config.verifier.args.get("copies", True) and not initial_ids
     verifier = SqlVerifier(copies=copies, memory_mb=config.limits.memory_mb, allow_weak=config.allow_weak)
-    if begun_with:
-        dropped = verifier.find_unusable([task for id_, task in prompts.items() if id_ not in begun_with])
+    if initial_ids:
+        dropped = verifier.find_unusable([task for id_, task in prompts.items() if id_ not in initial_ids])
         return {id_: task for id_, task in prompts.items() if id_ not in dropped}
+
     usable = verifier.drop_unusable([*prompts.values()], config.prompts)
     for name, group in held_out.items():
-        if weak := verifier.find_unusable([*group.values()]):
-            log.warning("in the held-out set %s, these measure nothing: %s", name, format_reasons(weak))
+        if unusable := verifier.find_unusable([*group.values()]):
+            log.warning("in the held-out set %s, these measure nothing: %s", name, format_reasons(unusable))
     return {prompt.id: prompt for prompt in usable}

@@ -1,4 +1,4 @@
-"""Writes the tasks' references as the answers that the model should give, for a run that tries them first."""
+"""Formats the tasks' references as model answers, for the SFT cycles at the start of a run."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ log = logging.getLogger("haloforge")
 
 @dataclass(frozen=True)
 class ReferenceAnswers:
-    """Answers requests with references. They are tokenised only then, because a run may use few of them."""
+    """Answers requests with references. They are tokenised on demand, because a run may use few of them."""
 
     texts: Mapping[str, str]
     """The answers by task id."""
     config: RaftConfig
     model_dir: str
     bare_texts: Mapping[str, str] = field(default_factory=dict)
-    """The same without the fence, of those answers that got theirs from us."""
+    """The unfenced versions of the answers to which haloforge added a Markdown fence."""
 
     @cached_property
     def without_fences(self) -> ReferenceAnswers:
@@ -45,23 +45,25 @@ class ReferenceAnswers:
         return load_tokenizer(self.model_dir, self.config.model.trust_remote_code, self.config.model.template)
 
     def render(self, task: Task) -> tuple[list[int], list[int]]:
-        """Return the tokens of prompt and answer. Raises BadInput if the chat template has no place for a thought."""
+        """Return the tokens of prompt and answer. Raises BadInput if the chat template cannot render its reasoning."""
         text = self.texts[task.id]
         system_prompt = self.config.generation.system_prompt
         row = SftRow(task.text, text, task.before, replace(task, asked_as="quoted").form).convert(task.asked_as)
         return render_example(self._tokenizer, task.text, row.completion, system_prompt, task.before, row.form)
 
     def make_sample(self, request: SampleRequest) -> Sample:
-        """An answer that the model would have had no room for counts as cut off."""
+        """Build the sample for a request. A reference longer than `max_new_tokens` counts as truncated."""
         task = request.prompt
         text = self.texts[request.prompt.id]
-        asked, answer = self.render(task)
-        ending = "stop" if len(answer) <= request.max_new_tokens else "length"
-        return Sample(request.id, task.id, request.cycle, request.index, text, tuple(asked), tuple(answer), ending)
+        prompt_ids, answer_ids = self.render(task)
+        finish_reason = "stop" if len(answer_ids) <= request.max_new_tokens else "length"
+        return Sample(
+            request.id, task.id, request.cycle, request.index, text, tuple(prompt_ids), tuple(answer_ids), finish_reason
+        )
 
 
 def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str, Task]) -> ReferenceAnswers | None:
-    """Return None if the run tries no references. Raises BadInput if they or a teacher's cannot be used."""
+    """Collect the references for SFT, or return None if the run uses none. Raises BadInput if they are unusable."""
     raft = config.raft
     is_demo = str(config.prompts).startswith(paths.BUILTIN_PREFIX)
     is_lone_control = raft.selection == "uniform" and not raft.control_of
@@ -69,36 +71,41 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
         if raft.teacher_answers:
             log.warning("raft.teacher_answers has no effect here, unless you set raft.references to true")
         return None
+
+    # A teacher's answer takes precedence over the task's own reference.
     usable = {id_: add_solution(task) for id_, task in tasks.items() if _can_pass(task) and not task.images}
     from_teacher = _read_teacher_answers(raft.teacher_answers, usable) if raft.teacher_answers else {}
-    own = {id_: task for id_, task in usable.items() if task.reference and id_ not in from_teacher}
-    texts = {id_: _write_answer(task, has_fence=True) for id_, task in own.items()} | from_teacher
-    bare_texts = {id_: _write_answer(task, has_fence=False) for id_, task in own.items()}
+    with_reference = {id_: task for id_, task in usable.items() if task.reference and id_ not in from_teacher}
+    texts = {id_: _write_answer(task, has_fence=True) for id_, task in with_reference.items()} | from_teacher
+    bare_texts = {id_: _write_answer(task, has_fence=False) for id_, task in with_reference.items()}
     if not texts and raft.references is True:
         log.warning("raft.references has no effect, because no training task has both tests and a reference")
+
     references = ReferenceAnswers(texts, config, start.base_dir, bare_texts)
-    if with_thought := next((id_ for id_, text in texts.items() if shows_thought(text)), None):
-        references.render(tasks[with_thought])
+    if reasoning_id := next((id_ for id_, text in texts.items() if shows_thought(text)), None):
+        # fail early if the chat template cannot render reasoning
+        references.render(tasks[reasoning_id])
     return references if texts else None
 
 
 def _can_pass(task: Task) -> bool:
-    """A reference is trained on only if it passes."""
+    """Whether the task has checks to pass. A reference is trained on only if it passes them."""
     return task.has_checks and not task.is_scored
 
 
 def _write_answer(task: Task, has_fence: bool) -> str:
-    """Write the reference as an answer. A body gets the head that ends the prompt, unless that is a method's."""
+    """Format the reference as an answer. A bare function body gets the signature that ends the prompt."""
     if task.place:
         return write_reference_answer(replace(task, asked_as="quoted"))
     code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
     if task.solution or shows_thought(code) or find_fenced_blocks(code, parse_language(task.language)):
         return code  # a worked solution in words, or a whole answer already
 
-    head = task.text.rstrip().rpartition("\n")[2]
-    is_head = task.entry_point and task.entry_point in head and head.endswith(("{", ":"))
-    if is_head and code[:1].isspace() and not head[0].isspace():  # a method would stand outside its class
-        code = f"{head}\n{code}"
+    last_line = task.text.rstrip().rpartition("\n")[2]
+    is_signature = task.entry_point and task.entry_point in last_line and last_line.endswith(("{", ":"))
+    # an indented signature is a method's, which needs its class
+    if is_signature and code[:1].isspace() and not last_line[0].isspace():
+        code = f"{last_line}\n{code}"
 
     language = task.language if task.names_language else ""
     return f"```{language}\n{code}\n```" if has_fence else code

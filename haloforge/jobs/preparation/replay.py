@@ -24,12 +24,12 @@ MAX_REPEATS = 4
 
 def mix_in_replay(rows: Sequence[SftRow], config: SftConfig) -> list[SftRow]:
     """Return the rows with the config's share of replayed ones. Raises BadInput if their file is unusable."""
-    answers = _read_rows(config)
-    random.Random(config.seed).shuffle(answers)
-    count = min(round(config.replay.ratio * len(rows)), MAX_REPEATS * len(answers))
-    if answers:
+    replay_rows = _read_rows(config)
+    random.Random(config.seed).shuffle(replay_rows)
+    count = min(round(config.replay.ratio * len(rows)), MAX_REPEATS * len(replay_rows))
+    if replay_rows:
         log.info("replay: %d rows beside the %d of the training data", count, len(rows))
-    return [*rows, *islice(cycle(answers), count)]
+    return [*rows, *islice(cycle(replay_rows), count)]
 
 
 def read_replay_examples(

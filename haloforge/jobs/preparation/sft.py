@@ -1,4 +1,4 @@
-"""Reads and checks the inputs of an SFT."""
+"""Reads and checks the inputs of an SFT job."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class PreparedSft:
     """The checked inputs of an SFT."""
 
     config: SftConfig
-    """The settings, with the prompt format and `generation.project_form` decided."""
+    """The settings, with the prompt format and `generation.project_form` resolved."""
     start: StartPoint
     rows: Sequence[SftRow]
     first_prompt: RenderedPrompt | None = None
@@ -46,7 +46,7 @@ class PreparedSft:
 
     def identity(self, config: SftConfig) -> dict[str, Any]:
         """What must stay the same if this training is resumed."""
-        # A row without earlier turns has the digest that it had before rows could have any.
+        # Rows without earlier turns are hashed as pairs, so that digests from before multi-turn rows stay valid.
         parts = [
             (row.prompt, row.completion, row.before) if row.before else (row.prompt, row.completion)
             for row in self.rows
@@ -69,6 +69,7 @@ def prepare_sft(config: SftConfig, is_resumed: bool = False) -> PreparedSft:
             f"{config.model.name or DEFAULT_MODEL}, output {config.output_dir}, epochs "
             f"{config.training.epochs}, method {config.method}"
         )
+
     with suggest_upload(config.data.train_file):
         file = paths.find_input(config.data.train_file, "training data")
     rows = read_sft_rows(file, config.data.train_on, config.train_on_evaluation_data)
@@ -88,18 +89,18 @@ def prepare_sft(config: SftConfig, is_resumed: bool = False) -> PreparedSft:
 
 
 def warn_of_long_rows(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig, limit: int | None) -> None:
-    """Say before the training how many rows have more than `limit` tokens. Raises BadInput where all have."""
-    long, is_estimate = count_long_rows(tokenizer, rows, config.generation.system_prompt, limit)
-    if long == len(rows):
+    """Warn how many rows have more than `limit` tokens. Raises BadInput if all do."""
+    too_long, is_estimate = count_long_rows(tokenizer, rows, config.generation.system_prompt, limit)
+    if too_long == len(rows):
         raise BadInput(
             f"none of {len(rows)} rows can be trained on: they are longer than {limit} tokens; raise "
             "data.max_seq_length, or use shorter rows"
         )
-    if long:
+    if too_long:
         log.warning(
             "%s%d of %d rows are longer than %d tokens (data.max_seq_length) and are not trained on",
             "about " if is_estimate else "",
-            long,
+            too_long,
             len(rows),
             limit,
         )
@@ -118,16 +119,20 @@ def find_sft_start(name: str) -> StartPoint:
 
 
 def render_first_question(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig) -> RenderedPrompt | None:
-    """The first question as the model gets it. Raises BadInput if the chat template refuses a kind of conversation."""
-    kinds = {
+    """Render one row of each kind of conversation, and return one rendered prompt to show.
+
+    Raises BadInput if the chat template refuses a kind.
+    """
+    row_by_kind = {
         (*(turn.role for turn in row.before), "</think>" in row.completion): row
         for row in reversed(rows)
         if row.prompt is not None
     }
-    if not kinds:
+    if not row_by_kind:
         return None
+
     warn_of_unused_variables(tokenizer, config.model.chat_template_kwargs)
-    for row in kinds.values():  # the first row comes last
+    for row in row_by_kind.values():  # the prompt that is rendered last is the one shown
         tokens, _ = render_example(
             tokenizer, row.prompt or "", row.completion, config.generation.system_prompt, row.before, row.form
         )

@@ -1,4 +1,7 @@
-"""Splits a run's tasks into training, validation and test, by groups. It is done at the first start, and stored."""
+"""Splits a run's tasks into training, validation and test, keeping related tasks together.
+
+The split is drawn when the run first starts, and stored.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ log = logging.getLogger("haloforge")
 VALIDATION_SHARE = 0.2
 TEST_SHARE = 0.1
 MAX_HELD_OUT = 400
-"""So many tasks tell a difference of four points. More would take the night's time from training."""
+"""This many tasks detect a difference of four points. More would only take time from training."""
 MIN_VALIDATION = 10
 """Fewer validation tasks would pick a checkpoint at random, so they are trained on instead."""
 
@@ -29,7 +32,7 @@ def draw_split(config: RaftConfig, tasks: Mapping[str, Task], named_sets: TaskSe
     """Draw the validation and test tasks, unless the user has named such sets."""
     split = make_split()
     groups = _number_groups({"": tasks, **named_sets})
-    own_groups = groups.pop("")
+    group_of = groups.pop("")
     split["groups"] = groups
 
     validation_size = _choose_size(config.evaluation.validation_share, VALIDATION_SHARE, len(tasks))
@@ -41,23 +44,24 @@ def draw_split(config: RaftConfig, tasks: Mapping[str, Task], named_sets: TaskSe
     has_test_set = bool(named_sets.keys() - {VALIDATION_SET})
     test_size = 0 if has_test_set else _choose_size(config.evaluation.holdout, TEST_SHARE, len(tasks))
 
-    # What the few-shot context shows is no fair question, so it stays in training.
-    shown = {own_groups[task.id] for task in find_shown_tasks(tasks.values(), tasks.values())}
-    ids = [id_ for id_ in sorted(tasks) if own_groups[id_] not in shown]
+    # A task that the few-shot context shows would be an unfair test, so its group stays in training.
+    few_shot_groups = {group_of[task.id] for task in find_shown_tasks(tasks.values(), tasks.values())}
+    ids = [id_ for id_ in sorted(tasks) if group_of[id_] not in few_shot_groups]
     if not ids:
         return split
 
     # A group is named after its first id, so that the order of the file does not matter.
     names: dict[int, str] = {}
-    families = [names.setdefault(own_groups[id_], id_) for id_ in ids]
+    families = [names.setdefault(group_of[id_], id_) for id_ in ids]
+    # Part 0 is training, 1 is test and 2 is validation.
     shares = [1, (test_size + 0.5) / len(ids), (validation_size + 0.5) / len(ids)]
     part_of = dict(zip(ids, assign_groups(families, shares, config.seed), strict=True))
     split["test"] = [id_ for id_ in ids if part_of[id_] == 1]
     split["validation"] = [id_ for id_ in ids if part_of[id_] == 2]
 
-    for name, drawn in ((TEST_SET, split["test"]), (VALIDATION_SET, split["validation"])):
-        if drawn:
-            split["groups"][name] = {id_: own_groups[id_] for id_ in drawn}
+    for name, drawn_ids in ((TEST_SET, split["test"]), (VALIDATION_SET, split["validation"])):
+        if drawn_ids:
+            split["groups"][name] = {id_: group_of[id_] for id_ in drawn_ids}
     return split
 
 
@@ -71,7 +75,7 @@ def add_test_set(split: Split, tasks: Mapping[str, Task], named_sets: TaskSets) 
 
 
 def find_unused(split: Split, tasks: Mapping[str, Task]) -> list[str]:
-    """Return the ids of the training tasks that say nearly the same as one of the split's validation tasks."""
+    """Return the ids of the training tasks that are near-duplicates of the split's validation tasks."""
     validation = {id_: tasks[id_] for id_ in split["validation"] if id_ in tasks}
     training = {id_: task for id_, task in tasks.items() if id_ not in validation}
     if not (validation and training):
@@ -102,6 +106,6 @@ def _choose_size(share: float | None, default_share: float, tasks: int) -> int:
 
 
 def _number_groups(sets: TaskSets) -> dict[str, dict[str, int]]:
-    """Group the tasks of all sets at once, because only all of them show what is a template or a label."""
+    """Group the tasks of all sets together, because templates and labels can be recognised only across all tasks."""
     numbers = iter(group_tasks([task for members in sets.values() for task in members.values()]))
     return {name: {id_: next(numbers) for id_ in members} for name, members in sets.items()}

@@ -41,20 +41,21 @@ def find_start(config: RaftConfig, demo: DemoFolder | None = None) -> StartPoint
 
 
 def ask_as_trained(config: RaftConfig) -> RaftConfig:
-    """Apply `inherit_prompt_format` with the model that a new run starts from. A resumed run has stored the result."""
+    """Give a new run the prompt format that its start model was trained with. A resumed run has stored it."""
     if not config.start_point or not config.prompts or config.start_point.startswith(paths.BUILTIN_PREFIX):
         return config
     return inherit_prompt_format(config, find_start(config))
 
 
 def require_method(config: RaftConfig | SftConfig, start: StartPoint) -> None:
-    """Raises BadInput where the method cannot train this start point, or MissingTool where its package is absent."""
+    """Raise BadInput if the method cannot train this start point, or MissingTool if its package is missing."""
     adapter = start.adapter_dir
     if adapter and config.method not in ADAPTER_METHODS:
         raise BadInput(
             f"{adapter} is an adapter, and method {config.method} cannot train it: use method lora, or a full model"
         )
     require_usable_adapter(start, is_served=isinstance(config, RaftConfig))
+
     if config.method == "qlora":
         require_bitsandbytes()
     if config.method == "sparse" and read_model_shape(start.base_dir).experts > 1:
@@ -69,8 +70,10 @@ def require_method(config: RaftConfig | SftConfig, start: StartPoint) -> None:
         )
     if config.training.shard and adapter and read_adapter_config(adapter).get("use_dora"):
         raise BadInput(f"{adapter} is a DoRA, which needs whole weights: leave training.shard out")
+
     if isinstance(config, RaftConfig) and serves_adapters(config.method, start.base_dir, adapter):
         rank, modules = read_adapter_shape(adapter) if adapter else (config.lora.r, ())
+        # raises if vLLM cannot serve this rank
         round_up_rank(rank)
         if set(modules) & set(TOKEN_LAYERS):
             raise BadInput(
@@ -81,10 +84,10 @@ def require_method(config: RaftConfig | SftConfig, start: StartPoint) -> None:
 
 
 def warn_of_limits(config: RaftConfig | SftConfig, start: StartPoint) -> None:
-    """Say what does not work with the model's architecture, or that nobody knows."""
-    if not (model := read_config(start.base_dir)):
+    """Warn of the known limits of the model's architecture, or that it is untested."""
+    if not (model_config := read_config(start.base_dir)):
         return
-    name = name_architecture(model)
+    name = name_architecture(model_config)
     if name not in SUPPORT:
         log.warning("the architecture %s is not tested from training to export: try both on a short run first", name)
     elif limits := SUPPORT[name].list_limits(serves=isinstance(config, RaftConfig)):

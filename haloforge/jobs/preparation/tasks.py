@@ -86,14 +86,14 @@ def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: 
 
 
 def make_bad_rows(config: RaftConfig) -> BadRows:
-    """What becomes of rows that cannot be read or verified, by `verifier.skip_bad`."""
+    """Create the handler for rows that cannot be read or verified, according to `verifier.skip_bad`."""
     return BadRows(config.verifier.skip_bad, "--skip-bad (verifier.skip_bad: true) leaves such rows out")
 
 
 def _name_held_out_files(config: RaftConfig) -> Mapping[str, str]:
     """Return the files of `evaluation.prompts` by the names of their sets."""
-    asked = config.evaluation.prompts
-    return {TEST_SET: asked} if isinstance(asked, str) else asked or {}
+    files = config.evaluation.prompts
+    return {TEST_SET: files} if isinstance(files, str) else files or {}
 
 
 def _read_named_sets(config: RaftConfig, demo: DemoFolder | None, bad: BadRows) -> dict[str, dict[str, Task]]:
@@ -124,7 +124,7 @@ def choose_tasks(
     The split's own validation tasks are still among the prompts.
 
     Args:
-        split: the one that is stored. None: it is drawn.
+        split: the stored split. None: a new one is drawn.
     """
     assert config.prompts is not None
     demo, prompts, named_sets = read_all_tasks(config, stored_identity, bad)
@@ -138,7 +138,7 @@ def choose_tasks(
     split = split or draw_split(config, _without(prompts, named_sets), named_sets)
     held_out = add_test_set(split, prompts, named_sets)
     if split["validation_set"] not in (None, *held_out) and VALIDATION_SET in held_out:
-        split["validation_set"] = VALIDATION_SET  # the set that selected in an earlier release has got its new name
+        split["validation_set"] = VALIDATION_SET  # an earlier release stored the validation set under another name
 
     trained = _without(prompts, held_out)
     if len(trained) < len(prompts):
@@ -155,8 +155,8 @@ def choose_tasks(
 
 
 def _without(prompts: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]]) -> dict[str, Task]:
-    taken = {(task.text, task.subject) for members in held_out.values() for task in members.values()}
-    return {id_: task for id_, task in prompts.items() if (task.text, task.subject) not in taken}
+    held_out_keys = {(task.text, task.subject) for members in held_out.values() for task in members.values()}
+    return {id_: task for id_, task in prompts.items() if (task.text, task.subject) not in held_out_keys}
 
 
 def read_few_shot(path: Path) -> tuple[Turn, ...]:
@@ -179,9 +179,9 @@ def add_few_shot(prompts: Mapping[str, Task], few_shot: tuple[Turn, ...]) -> dic
 
     It is for sampling only: training leaves it out, so the model learns to do without it (context distillation).
     """
-    changed = {
+    with_context = {
         id_: prompt if prompt.few_shot else replace(prompt, few_shot=few_shot) for id_, prompt in prompts.items()
     }
-    if id_ := next((id_ for id_, prompt in changed.items() if prompt.few_shot and prompt.images), None):
+    if id_ := next((id_ for id_, prompt in with_context.items() if prompt.few_shot and prompt.images), None):
         raise BadInput(f"prompt {id_} has images, which do not go with few-shot context: leave out generation.few_shot")
-    return changed
+    return with_context

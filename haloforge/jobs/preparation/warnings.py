@@ -24,7 +24,7 @@ from haloforge.run.verifier_settings import build_verifier_arguments
 log = logging.getLogger("haloforge")
 
 EARLIER_HOLDOUT = 0.05
-"""The first releases stored this default, so their runs have it without anybody's asking."""
+"""The first releases stored this default, so a run can have it although its user never set it."""
 
 
 def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
@@ -84,11 +84,15 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
 def _list_verifier_rules(config: RaftConfig) -> Iterator[Rule]:
     block = config.verifier
     yield block.trust != "split", "verifier.drop_untrusted", "without verifier.trust: split"
-    taken = list_parameters(kind_of(block.type))
+    parameters = list_parameters(kind_of(block.type))
     for name in build_verifier_arguments(config):
         keys = f"{name} limits.{name} verifier.{name}"
         yield name in block.args, keys, f"beside verifier.args.{name}"
-        yield name not in taken and block.type != "chain", keys, f"with verifier {block.type}, which does not take it"
+        yield (
+            name not in parameters and block.type != "chain",
+            keys,
+            f"with verifier {block.type}, which does not take it",
+        )
 
 
 def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
@@ -120,6 +124,8 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
 
     if len(prepared.validation) < FEW_VALIDATION:
         log.warning("%s", explain_few_validation(len(prepared.validation)))
+
+    # A user who names only a validation set and holds nothing out tests the model elsewhere, as `improve` does.
     # Who names only a validation set and holds nothing out tests the model elsewhere, as `improve` does.
     tests_elsewhere = prepared.split["validation_set"] and config.evaluation.holdout == 0
     test_tasks = sum(map(len, prepared.test_sets.values()))
@@ -129,7 +135,7 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
 
 
 def _rewards_building(config: RaftConfig) -> bool:
-    """Whether the verifier asks no more than a build of an answer to a task without tests."""
+    """Whether the verifier rewards any answer that builds, on a task without tests."""
     arguments = build_verifier_arguments(config)
     if arguments.get("test_cases") or arguments["check_only"] or is_custom(config.verifier.type):
         return False
@@ -143,8 +149,11 @@ def _is_only_parsed(config: RaftConfig, task: Task) -> bool:
         return False
     if not issubclass(verifier, ProgramVerifier):
         return config.verifier.type == "powershell"
-    parsed = {name for name, row in verifier.rows.items() if row.only_parsed and not arguments["run_after_compile"]}
-    return {*languages_of([task])} <= {*parsed, "powershell"}  # it has no row, because it is never built
+    parse_only_languages = {
+        name for name, row in verifier.rows.items() if row.only_parsed and not arguments["run_after_compile"]
+    }
+    # PowerShell has no entry in `rows`, because it is never built
+    return {*languages_of([task])} <= {*parse_only_languages, "powershell"}
 
 
 def warn_of_missing_hints(config: RaftConfig, prepared: PreparedRun) -> None:

@@ -1,1 +1,1 @@
-"""The page about runs: live (`haloforge ui`) or as a file (`haloforge report`). It reads run folders alone."""
+"""The web page about runs: live (`haloforge ui`) or as a file (`haloforge report`). It only reads run folders."""

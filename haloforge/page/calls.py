@@ -1,4 +1,4 @@
-"""What a live page can ask for. It names runs, tasks and samples by number, so no path comes from outside."""
+"""The calls that a live page can make. They name runs, tasks and samples by number, so no client can pass a path."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from haloforge.run.folders.stopping import stop_run
 
 
 class PageCalls:
-    """The page's thread-safe API. Only updates change the indexes, which only grow, so other calls need no lock."""
+    """The page's thread-safe API. Only updates change the indexes, and only by appending, so reads need no lock."""
 
     def __init__(self, runs: Sequence[WatchedRun]) -> None:
         self.by_name: dict[str, Callable[..., Any]] = {
@@ -29,18 +29,18 @@ class PageCalls:
             "judge": judge_pasted,
         }
         self.last_update = -math.inf
-        """When a page last asked, by `time.monotonic`."""
+        """When a page last requested an update, by `time.monotonic`."""
         self._runs = runs
-        self._updating = threading.Lock()
+        self._update_lock = threading.Lock()
 
     def render_page(self) -> str:
-        with self._updating:
+        with self._update_lock:
             for run in self._runs:
                 run.refresh()
             return render_document(self._runs, live=True)
 
     def _update(self, known: list[dict[str, int]]) -> dict[str, Any]:
-        with self._updating:
+        with self._update_lock:
             self.last_update = time.monotonic()
             return make_update(self._runs, known)
 
@@ -69,9 +69,11 @@ def judge_pasted(answer: str, language: str = "", tests: str = "", stdin: str = 
         raise BadInput("the answer is empty; paste a program, or a model's whole answer")
     if bool(tests.strip()) == bool(expect.strip()):
         raise BadInput("give either test code, or the output that is expected for the input")
+
     case = {"input": stdin and stdin.removesuffix("\n") + "\n", "output": expect}
     task = {"tests": tests if tests.strip() else [case], "language": language or None}
     pasted = make_answer(answer, task, is_program=False)
+
     judge = get_judge("auto", {"max_workers": 1})
     judge.check([pasted.task])
     result = judge.verify(pasted)

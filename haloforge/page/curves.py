@@ -1,4 +1,4 @@
-"""What the page draws of a run's statistics: shares with their 95% intervals, and the time of the stages."""
+"""The curves that the page draws from a run's statistics: rates with 95% intervals, and the stages' durations."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ def list_held_out_curves(statistics: Statistics) -> dict[str, dict[str, list[Poi
     sets: dict[str, dict[str, list[Point]]] = {}
     measured: list[tuple[float, HeldOutFigures]] = [(entry["cycle"], entry) for entry in statistics["cycles"]]
     measured += [(_find_position(entry), entry) for entry in statistics["checkpoints"]]
+
     for position, entry in sorted(measured, key=lambda pair: pair[0]):
         for name, figures in entry.get("eval", {}).items():
             if has_reward_function(statistics):
@@ -42,11 +43,11 @@ def list_held_out_curves(statistics: Statistics) -> dict[str, dict[str, list[Poi
 
             curves = sets.setdefault(name, {"greedy": [], "pass@1": []})
             shares = {"greedy": figures.get("greedy"), "pass@1": figures.get("pass_at_1")}
-            halves = {"pass@1": figures.get("pass_at_1_ci")}
-            for figure, share in shares.items():
+            half_widths = {"pass@1": figures.get("pass_at_1_ci")}
+            for metric, share in shares.items():
                 if share is not None:
-                    low, high = compute_interval(share, halves.get(figure), figures.get("prompts"))
-                    curves[figure].append((position, share, low, high))
+                    low, high = compute_interval(share, half_widths.get(metric), figures.get("prompts"))
+                    curves[metric].append((position, share, low, high))
     return sets
 
 
@@ -75,7 +76,7 @@ def list_validation_curve(statistics: Statistics) -> list[Point]:
 
 
 def _find_position(entry: CheckpointEntry) -> float:
-    """Earlier releases did not store how far a cycle had come."""
+    """Return the checkpoint's position in cycles. Earlier releases stored none, so assume the cycle's middle."""
     return entry.get("position", entry["cycle"] - 0.5)
 
 

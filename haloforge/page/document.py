@@ -1,4 +1,4 @@
-"""The page as one HTML text: static/page.html with its styles and its JavaScript modules inside."""
+"""The page as one HTML document: static/page.html with its styles and JavaScript modules inlined."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ STATIC = Path(__file__).parent / "static"
 
 
 def render_document(runs: Sequence[WatchedRun], live: bool) -> str:
-    """Render the page up to where a report's data follow. The runs must have been refreshed."""
-    # An import map lets modules import each other inside one file, with no step that bundles them.
+    """Render the page without the packed data, which a report appends. The runs must have been refreshed."""
+    # An import map lets the modules import each other inside one file, without a bundler.
     modules = {file.stem: _make_module_address(file) for file in sorted(STATIC.glob("*.js"))}
     return Template((STATIC / "page.html").read_text(encoding="utf-8")).substitute(
         nonce=secrets.token_hex(16),

@@ -1,4 +1,4 @@
-"""Whether a model is better than another: their greedy answers to the same held-out tasks, pair by pair."""
+"""Decides whether one model is better than another, by pairing their greedy answers to the same held-out tasks."""
 
 from __future__ import annotations
 
@@ -49,12 +49,12 @@ class Change(NamedTuple):
     """The task's number on the second side."""
     before: int
     after: int
-    """The numbers of the two answers."""
+    """The sample numbers of the two answers."""
 
 
 @dataclass(frozen=True)
 class Finding:
-    """The sentence "word: reason", and the tasks behind it."""
+    """The result of a comparison: the sentence "word: reason", and the tasks that support it."""
 
     word: str
     reason: str
@@ -72,42 +72,42 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
     after = second.find_greedy()
     pairs = [Change(second.samples.rows[after[key]].task, before[key], after[key]) for key in before.keys() & after]
     if sets:
-        wanted = {name_group(name) for name in sets}
-        pairs = [pair for pair in pairs if second.samples.tasks.rows[pair.task].group in wanted]
+        wanted_groups = {name_group(name) for name in sets}
+        pairs = [pair for pair in pairs if second.samples.tasks.rows[pair.task].group in wanted_groups]
     if not pairs:
         return Finding(NOT_MEASURED, f"no held-out task has a verdict both {first.words} and {second.words}.")
 
     pairs.sort()
-    was = make_scores(first.samples.rows[pair.before].score for pair in pairs)
-    now = make_scores(second.samples.rows[pair.after].score for pair in pairs)
-    won = [pair for pair, change in zip(pairs, now - was, strict=True) if change > 0]
-    lost = [pair for pair, change in zip(pairs, now - was, strict=True) if change < 0]
+    scores_before = make_scores(first.samples.rows[pair.before].score for pair in pairs)
+    scores_after = make_scores(second.samples.rows[pair.after].score for pair in pairs)
+    won = [pair for pair, change in zip(pairs, scores_after - scores_before, strict=True) if change > 0]
+    lost = [pair for pair, change in zip(pairs, scores_after - scores_before, strict=True) if change < 0]
 
     groups = _find_groups(second, pairs)
-    gain = estimate_gain(now, was, groups)
+    gain = estimate_gain(scores_after, scores_before, groups)
     if gain.is_significant:
         word = BETTER if gain.mean > 0 else WORSE
     else:
         word = TOO_FEW if len(pairs) < FEW_HELD_OUT else NO_CHANGE
 
     group_count = len(set(groups))
-    grouped = f", counted in {group_count:,} groups of related tasks" if group_count < len(pairs) else ""
+    group_note = f", counted in {group_count:,} groups of related tasks" if group_count < len(pairs) else ""
     p_value = "p < 0.0001" if gain.p_value < 1e-4 else f"p = {gain.p_value:.3g}"
     tasks = f"{len(pairs):,} held-out tasks"
     if has_reward_function(second.statistics):
-        figures = f"the mean reward on {tasks} is {now.mean():.3f} {second.words}, {was.mean():.3f}"
+        figures = f"the mean reward on {tasks} is {scores_after.mean():.3f} {second.words}, {scores_before.mean():.3f}"
     else:
-        figures = f"{now.mean():.0%} of {tasks} are solved {second.words}, {was.mean():.0%}"
+        figures = f"{scores_after.mean():.0%} of {tasks} are solved {second.words}, {scores_before.mean():.0%}"
     reason = (
         f"{figures} {first.words}; "
         f"{len(won)} won and {len(lost)} lost {'is more than' if gain.is_significant else 'may be'} chance "
-        f"({p_value}{grouped})."
+        f"({p_value}{group_note})."
     )
     return Finding(word, reason, (first.words, second.words), won, lost, len(pairs))
 
 
 def _find_groups(side: Side, pairs: Collection[Change]) -> Groups:
-    """Number the tasks' groups. In a folder of an earlier release, each task is its own."""
+    """Number the tasks' groups. Earlier releases stored no groups, so there each task is its own group."""
     stored = get_split(side.statistics)["groups"]
     group_of = {(name_group(name), id_): group for name, members in stored.items() for id_, group in members.items()}
     tasks = [side.samples.tasks.rows[pair.task] for pair in pairs]

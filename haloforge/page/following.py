@@ -1,4 +1,4 @@
-"""Files that another process writes: whether they have changed, and their new rows."""
+"""Follows files that another process writes: detects changes, and reads their new rows."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ Stamp = tuple[int, int] | None
 def read_stamp(file: Path) -> Stamp:
     """Return the file's size and modification time, or None if it does not exist."""
     try:
-        found = os.stat(file)
+        status = os.stat(file)
     except FileNotFoundError:
         return None
-    return found.st_size, found.st_mtime_ns
+    return status.st_size, status.st_mtime_ns
 
 
 class FollowedFile:
-    """A JSONL file of which each row is taken once."""
+    """A growing JSONL file whose rows are each read once."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -30,7 +30,10 @@ class FollowedFile:
         self._last_line = b""
 
     def read_new(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        """Yield (offset, row) for each new row, up to a torn one. A row is consumed once the next is asked for."""
+        """Yield (offset, row) for each new row, stopping at an incomplete one.
+
+        A row counts as read only when the next is requested, so a caller that stops at a row gets it again.
+        """
         if not self.path.exists():
             return
         with self.path.open("rb") as file:
@@ -52,7 +55,7 @@ class FollowedFile:
             return from_json(file.readline())
 
     def is_replaced(self) -> bool:
-        """Whether the last row that was taken is gone. A longer copy, as rsync makes one, is still the same file."""
+        """Whether the last row that was read is gone. A longer copy, such as rsync makes, counts as the same file."""
         try:
             with self.path.open("rb", buffering=0) as file:
                 file.seek(self._end - len(self._last_line))

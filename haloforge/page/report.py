@@ -1,6 +1,6 @@
-"""`haloforge report`: the page with all that a server would tell it, as one file to keep or to send.
+"""`haloforge report`: the page and all its data as one self-contained file.
 
-Texts are packed in parts, which the page opens when they are looked at. In base64 none of them can end its element.
+Texts are compressed in parts, which the page unpacks on demand. Base64 keeps them from closing their script element.
 """
 
 from __future__ import annotations
@@ -41,21 +41,23 @@ def _pack_updates(runs: Sequence[WatchedRun]) -> Iterator[str]:
     known: list[dict[str, int]] = []
     for number in itertools.count():
         update = make_update(runs, known)
-        for news in update["runs"]:
-            if news["now"]["state"] == "unreadable":
-                raise BadInput(news["now"]["headline"])
+        for run_update in update["runs"]:
+            if run_update["now"]["state"] == "unreadable":
+                raise BadInput(run_update["now"]["headline"])
         yield _pack(f"update-{number}", {**update, "per_part": TEXTS_PER_PART})
         if not update["more"]:
             return
-        known = [news["known"] for news in update["runs"]]
+        known = [run_update["known"] for run_update in update["runs"]]
 
 
 def _pack_texts(runs: Sequence[WatchedRun]) -> Iterator[str]:
-    for at, run in enumerate(runs):
+    for run_number, run in enumerate(runs):
         for kind, index in run.indexes.items():
             numbers = range(len(index.rows))
             for part, start in enumerate(numbers[::TEXTS_PER_PART]):
-                yield _pack(f"{kind}-{at}-{part}", [*map(index.read_texts, numbers[start : start + TEXTS_PER_PART])])
+                yield _pack(
+                    f"{kind}-{run_number}-{part}", [*map(index.read_texts, numbers[start : start + TEXTS_PER_PART])]
+                )
 
 
 def _pack(name: str, value: Any) -> str:

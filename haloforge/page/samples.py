@@ -1,6 +1,6 @@
 """The judged samples of a run, numbered in the order in which they were read: the newest cycles come first.
 
-The list only grows, so a browser says how many it has and gets the rest. Texts stay on disk until they are asked for.
+The list only grows, so a browser sends its count and gets the rest. Texts stay on disk until they are requested.
 """
 
 from __future__ import annotations
@@ -24,10 +24,11 @@ from haloforge.run.rollout.verified import solves
 MAX_SAMPLES = 1_000_000
 """The number of samples at which reading a run stops, because the browser holds a row for each."""
 _VERDICTS_FILE = re.compile(r"cycle_(\d+)_(eval_)?verified(?:_at_(\d+))?\.jsonl")
+"""Matches verdict files such as cycle_3_eval_verified_at_12.jsonl. Groups: cycle, held-out marker, update."""
 
 
 class SampleRow(NamedTuple):
-    """What the browser has of every sample; static/run.js reads the fields in this order."""
+    """The data that the browser holds for every sample; static/run.js reads the fields in this order."""
 
     task: int
     name: str
@@ -38,14 +39,14 @@ class SampleRow(NamedTuple):
     cycle: int
     status: str
     solved: bool | None
-    """None if the verdict is undecided, or only a number."""
+    """None if the verdict is undecided, or only a reward function's score."""
     language: str
     reward: float | None = None
     """A reward function's number."""
 
     @property
     def score(self) -> float | None:
-        """What the sample counts in a figure. None if it has no verdict."""
+        """The sample's score in metrics. None if its verdict is undecided."""
         return self.reward if self.solved is None else float(self.solved)
 
 
@@ -67,11 +68,11 @@ class _Sheet:
 
 
 def select_texts(verdict: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields of a verdict that the page shows; the whole answer only if it is more than the program."""
+    """Select the verdict's fields that the page shows. The full answer is included only if it is not just the code."""
     program = _get_program(verdict)
-    whole = verdict["completion"]
-    shown = {name: verdict.get(name) for name in ("status", "reward", "details", "error", "trust")}
-    return {**shown, "program": program, "whole": None if whole.strip() == program.strip() else whole}
+    completion = verdict["completion"]
+    fields = {name: verdict.get(name) for name in ("status", "reward", "details", "error", "trust")}
+    return {**fields, "program": program, "whole": None if completion.strip() == program.strip() else completion}
 
 
 def _get_program(verdict: dict[str, Any]) -> str:
@@ -99,13 +100,13 @@ class SampleIndex:
         return not self.is_full and any(sheet.unread for sheet in self._sheets.values())
 
     def look_for_changes(self) -> bool:
-        """Note which files have grown. Returns False if rows that were read are gone, so that a new index is due."""
+        """Mark the files that have grown. Returns False if rows already read are gone, so the index must be rebuilt."""
         names = os.listdir(self._folder) if self._folder.is_dir() else []
         for name in names:
-            found = _VERDICTS_FILE.fullmatch(name)
-            if not found:
+            match = _VERDICTS_FILE.fullmatch(name)
+            if not match:
                 continue
-            cycle, held_out, update = found.groups()
+            cycle, held_out, update = match.groups()
             key = (int(cycle), bool(held_out), int(update or 0))
             if key not in self._sheets:
                 samples = FollowedFile(self._folder / name.replace("verified", "samples"))
@@ -148,19 +149,22 @@ class SampleIndex:
 
     def search(self, text: str, start: int, end: int) -> list[int]:
         """Return the sample numbers in `range(start, end)` whose program contains the text, ignoring case."""
-        wanted = text.lower()
+        needle = text.lower()
         places = enumerate(self._places[start:end], start)
-        return [number for number, (file, offset) in places if wanted in _get_program(file.read_at(offset)).lower()]
+        return [number for number, (file, offset) in places if needle in _get_program(file.read_at(offset)).lower()]
 
     def _read(self, sheet: _Sheet, until: float = math.inf) -> None:
         if not sheet.unread:
             return
+
+        # A lazy iterator: testing `in` on it reads the samples file only as far as that id.
         new_ids = self._read_samples(sheet)
         for offset, row in sheet.verdicts.read_new():
             if len(self.rows) >= until:
                 return
-            if row["id"] not in sheet.by_id and row["id"] not in new_ids:  # this reads on as far as its sample
-                break  # its sample was written a moment ago, or is not copied yet
+            if row["id"] not in sheet.by_id and row["id"] not in new_ids:  # advances `new_ids` up to this row's sample
+                break  # its sample was written a moment ago, or has not been copied yet
+
             generated = sheet.by_id[row["id"]]
             task = self.tasks.rows[generated[0]]
             language = sys.intern(str(row["metadata"].get("language") or task.language))
@@ -169,6 +173,7 @@ class SampleIndex:
             self._places.append((sheet.verdicts, offset))
             reward = row["reward"] if row["status"] == SCORED else None
             self.rows.append(SampleRow(*generated, sheet.cycle, sys.intern(row["status"]), solved, language, reward))
+
         deque(new_ids, maxlen=0)  # reads the samples that still wait for a verdict
         sheet.unread = False
 

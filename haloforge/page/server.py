@@ -1,7 +1,7 @@
-"""HTTP for the page, on loopback. Whoever knows its address can read the runs, stop them, and have programs judged.
+"""The page's HTTP server, on loopback. Anyone with its address can read the runs, stop them, and have programs run.
 
-The token in the address keeps other users of the machine out. Host and Origin are checked against other sites that are
-open in the same browser; their port is free, because `ssh -L` may choose another.
+The token in the address keeps out other users of the machine. Host and Origin are checked to keep out other sites that
+are open in the same browser. Any port is accepted in them, because `ssh -L` may forward from another one.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class _Handler(BaseHTTPRequestHandler):
             super().handle()
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Requests are not logged: each has the token."""
+        """Log nothing, because every request's path contains the token."""
 
     def do_GET(self) -> None:
         if self._admit([""]) is not None:
@@ -90,11 +90,11 @@ class _Handler(BaseHTTPRequestHandler):
         return None
 
     def _refuse_size(self, length: int) -> None:
-        for start in range(0, length, MAX_REQUEST_BYTES):  # a browser reads no reply before it has sent all
+        for start in range(0, length, MAX_REQUEST_BYTES):  # a browser reads no reply until it has sent the whole body
             if not self.rfile.read(min(MAX_REQUEST_BYTES, length - start)):
                 break
-        words = f"this has {length:,} bytes, and the page takes {MAX_REQUEST_BYTES:,}; use `haloforge verify`"
-        self._send(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, words)
+        message = f"this has {length:,} bytes, and the page takes {MAX_REQUEST_BYTES:,}; use `haloforge verify`"
+        self._send(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, message)
 
     def _send(self, status: HTTPStatus, text: str, kind: str = "text/plain") -> None:
         body = text.encode(errors="replace")

@@ -1,4 +1,4 @@
-"""Serves the page beside whatever a command does."""
+"""Serves the page in a background thread while a command runs."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ LINGER_S = 2.5
 
 @contextmanager
 def serve_page(*folders: Path, port: int = 0, linger: bool = True) -> Iterator[str]:
-    """Serve the page of run folders, which need not exist yet, while the block runs. Prints and gives its address.
+    """Serve the page of run folders, which need not exist yet, while the block runs. Prints and yields its address.
 
-    Nothing is read until somebody opens it. Raises BadInput where the port cannot be had.
+    Nothing is read until somebody opens the page. Raises BadInput if the port is unavailable.
 
     Args:
         port: 0 takes a free one.

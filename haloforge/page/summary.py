@@ -35,7 +35,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
     measured_cycles = sorted({entry["cycle"] for entry in entries if entry.get("eval")})
     curves_by_set = curves.list_held_out_curves(statistics)
 
-    # The run's own finding speaks for a single set, and cycle 0 alone leaves nothing to compare.
+    # With a single set the overall finding is enough, and with only cycle 0 there is nothing to compare.
     findings_by_set = {}
     if len(curves_by_set) > 1 and any(cycle > 0 for cycle in measured_cycles):
         for name in curves_by_set:
@@ -50,7 +50,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
         "notes": list(_list_notes(statistics)),
         "measured": measured_cycles,
         "shows_rewards": has_reward_function(statistics),
-        "held_out": [{"name": name, "curves": of_set} for name, of_set in curves_by_set.items()],
+        "held_out": [{"name": name, "curves": set_curves} for name, set_curves in curves_by_set.items()],
         "by_set": findings_by_set,
         "validation": curves.list_validation_curve(statistics),
         "training": curves.list_training_curves(cycles),
@@ -85,7 +85,7 @@ def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | 
         reason = f"the selected model is tested when the run ends. {_describe_validation(statistics)}"
         return Finding(TOO_EARLY, reason.strip())
 
-    # Without excerpts, a folder does not tell which set a task is in. No set is named then, so all tasks count.
+    # Without excerpts, the folder does not record each task's set. Then no set is selected, so all tasks count.
     selecting_set = get_split(statistics)["validation_set"]
     tasks = samples.tasks.rows
     knows_sets = bool(tasks) and all(task.group != HELD_OUT_GROUP for task in tasks)
@@ -111,15 +111,15 @@ def _describe_validation(statistics: Statistics) -> str:
     best = get_best(statistics)
     start = find_checkpoint_entry(statistics, Checkpoint(0))
     newest = next(reversed(statistics["checkpoints"]), None)
-    shown = find_checkpoint_entry(statistics, best) if best.cycle else newest
+    compared = find_checkpoint_entry(statistics, best) if best.cycle else newest
     if not start or "validation" not in start:
         return ""
-    if not shown or "validation" not in shown:
+    if not compared or "validation" not in compared:
         return ""
 
     before = start["validation"]
-    after = shown["validation"]
-    moment = get_checkpoint(shown).moment
+    after = compared["validation"]
+    moment = get_checkpoint(compared).moment
     if has_reward_function(statistics):
         return f"The mean reward in validation is {after:.3f} {moment}, {before:.3f} before."
     return f"Of the validation tasks, {after:.0%} are solved {moment}, {before:.0%} before."
@@ -149,7 +149,7 @@ def _format_cycles(count: int) -> str:
 
 
 def _list_notes(statistics: Statistics) -> Iterator[str]:
-    """Yield what a reader must know in order to read the curves rightly."""
+    """Yield the notes that a reader needs to interpret the curves."""
     rollbacks = len(statistics["rollbacks"])
     if rollbacks:
         how_often = "once" if rollbacks == 1 else f"{rollbacks} times"

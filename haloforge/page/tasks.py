@@ -1,4 +1,4 @@
-"""The tasks of a run, numbered: from its excerpts, or in a folder without them from its samples."""
+"""Numbers a run's tasks, which are read from its excerpts, or from its samples if the folder has none."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ HELD_OUT_GROUP = "held out"
 
 
 class TaskRow(NamedTuple):
-    """What the browser has of every task; static/run.js reads the fields in this order."""
+    """The data that the browser holds for every task; static/run.js reads the fields in this order."""
 
     id: str
     title: str
@@ -62,7 +62,7 @@ class TaskIndex:
         held_out = group != TRAINING_GROUP
         prompt = row["prompt"]
         title = " ".join(prompt.strip()[:TITLE_CHARACTERS].split())
-        about = (row.get("kind", ""), row.get("language", ""), row.get("has_checks"))
+        details = (row.get("kind", ""), row.get("language", ""), row.get("has_checks"))
         self._numbers[id_, held_out] = len(self.rows)
         self._places.append(place)
-        self.rows.append(TaskRow(id_, title, group, held_out, *about, zlib.crc32(prompt.encode(errors="replace"))))
+        self.rows.append(TaskRow(id_, title, group, held_out, *details, zlib.crc32(prompt.encode(errors="replace"))))

@@ -59,9 +59,9 @@ class WatchedRun:
         self.folder = folder
         self.name = name
         self.reading = 0
-        """Counts how often the folder was read from its beginning; numbers of samples and tasks hold within one."""
+        """How often the folder was read from the beginning. Sample and task numbers are valid within one reading."""
         self.edition = 0
-        """Counts the summaries."""
+        """A version number that increases whenever `summary` is rebuilt."""
         self._now = _WAITING
         self._excerpts: Stamp = None
         self._start_over()
@@ -86,8 +86,8 @@ class WatchedRun:
             self._now = describe_status(self._read_status()) if is_run_folder(self.folder) else _WAITING
             self.samples.read_until(samples)
         except (OSError, ValueError, LookupError, TypeError, AttributeError, yaml.YAMLError, BadInput) as e:
-            why = f"{type(e).__name__}: {e}"
-            self._now = Now("unreadable", f"a file in {paths.format_path(self.folder)} cannot be read ({why})")
+            reason = f"{type(e).__name__}: {e}"
+            self._now = Now("unreadable", f"a file in {paths.format_path(self.folder)} cannot be read ({reason})")
 
     def describe_now(self) -> dict[str, Any]:
         now = asdict(self._now)
@@ -107,20 +107,25 @@ class WatchedRun:
         self.summary = summarise_run(self.statistics, {}, self.samples)
         self._excerpts = None
         self._status: RunStatus | None = None
-        self._signs: object = None
+        self._last_stamps: object = None
 
     def _read_status(self) -> RunStatus:
         """Read the status. Statistics and settings are reread only if changed; progress.json changes all the time."""
         driver = find_driver(self.folder)
-        signs = [driver, *(read_stamp(self.folder / name) for name in (STATISTICS_FILE, CONFIG_FILE))]
-        if self._status is None or self._signs != (signs, self.samples.get_held_out_stamps(self.summary["measured"])):
+        stamps = [driver, *(read_stamp(self.folder / name) for name in (STATISTICS_FILE, CONFIG_FILE))]
+        if self._status is None or self._last_stamps != (
+            stamps,
+            self.samples.get_held_out_stamps(self.summary["measured"]),
+        ):
             self._status = read_status(self.folder, count_rows=False)
             self.statistics = statistics = self._status.statistics
             self.samples.all_have_checks = list_criteria(statistics) == {"passed"}
-            note_secrets(config := RunFolder(self.folder).read_config() or {})  # earlier releases stored them
+            # earlier releases stored secrets in the config
+            note_secrets(config := RunFolder(self.folder).read_config() or {})
             self.summary = summarise_run(statistics, config, self.samples)
             self.edition += 1
-            self._signs = (signs, self.samples.get_held_out_stamps(self.summary["measured"]))
+            self._last_stamps = (stamps, self.samples.get_held_out_stamps(self.summary["measured"]))
+
         status = self._status
         with suppress(FileNotFoundError):
             status = replace(status, progress=json.loads((self.folder / PROGRESS_FILE).read_bytes()))
@@ -131,20 +136,25 @@ def watch_runs(folders: Sequence[Path]) -> list[WatchedRun]:
     """Watch the runs, named by folder, or by path if names clash. Raises BadInput if there are too many."""
     if len(folders) > MAX_RUNS:
         raise BadInput(f"{len(folders)} runs are named, and one page shows up to {MAX_RUNS}")
-    differ = len({folder.name for folder in folders}) == len(folders)
-    return [WatchedRun(folder, folder.name if differ else paths.format_path(folder)) for folder in folders]
+    are_distinct = len({folder.name for folder in folders}) == len(folders)
+    return [WatchedRun(folder, folder.name if are_distinct else paths.format_path(folder)) for folder in folders]
 
 
 def describe_status(status: RunStatus) -> Now:
-    told = status.describe()
+    description = status.describe()
     lines = status.progress_lines
     stage = status.stage
     share = stage["done"] / stage["total"] if stage and stage["total"] else 0.0
-    facts = {"machines": ", ".join(told["machines"]), "dashboard": told["dashboard"], "model": told["model"]}
+    facts = {
+        "machines": ", ".join(description["machines"]),
+        "dashboard": description["dashboard"],
+        "model": description["model"],
+    }
     lines.append(" · ".join(f"{name}: {value}" for name, value in facts.items() if value))
-    warnings = told["warnings"][::-1]
+
+    warnings = description["warnings"][::-1]
     if len(warnings) > MAX_WARNINGS:
-        warnings[MAX_WARNINGS:] = [f"{len(warnings) - MAX_WARNINGS} earlier warnings are in {told['log']}"]
+        warnings[MAX_WARNINGS:] = [f"{len(warnings) - MAX_WARNINGS} earlier warnings are in {description['log']}"]
     can_stop = can_stop_here(status.folder)
     return Now(status.state, status.headline, [*filter(None, lines)], share, warnings, can_stop, _suggest(status))
 

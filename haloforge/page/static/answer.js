@@ -5,7 +5,7 @@ export const pickTone = (solved) => (solved === null ? "open" : solved ? "good" 
 export const makeStatus = (status, solved) => make("span", { class: `pill ${pickTone(solved)}` }, status);
 const makePart = (title, text) => [make("h4", {}, title), make("pre", {}, text)];
 
-/** `facts` are further words about the answer. */
+/** `facts` are extra labels that are shown after the reward and the trust level. */
 export function makeVerdict({ status, details, error, reward, trust }, solved, facts = []) {
   const all = [reward !== null && `reward ${+reward.toFixed(3)}`, trust && `trust: ${trust}`, ...facts];
   return [
@@ -17,7 +17,7 @@ export function makeVerdict({ status, details, error, reward, trust }, solved, f
 
 const splitLines = ({ program }) => program.replace(/\r?\n$/, "").split(/\r?\n/);
 
-/** Lines that the answer `beside` does not have are marked. */
+/** Renders an answer, and highlights the lines that the other answer, `beside`, does not have. */
 export function makeAnswer(texts, solved, { facts, beside = texts }) {
   const common = new Set(splitLines(beside));
   const lines = splitLines(texts).map((line) => make(common.has(line) ? "span" : "mark", {}, `${line}\n`));

@@ -70,7 +70,7 @@ export async function showChanges(box, finding, first, second) {
   };
   await list.onchange();
 
-  // Printing waits for nothing, so what goes on paper is made beforehand.
+  // The browser does not wait for asynchronous work before printing, so build the print view now.
   const printed = [lost, won].flatMap((changes) => changes.slice(0, MAX_PRINTED));
   const pairs = await makePairs(printed, finding, first, second);
   const rest = all.length - printed.length;

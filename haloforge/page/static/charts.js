@@ -1,4 +1,4 @@
-// Curves and the time of the stages. Places are percentages, so text keeps its size at any width.
+// Charts of the curves and of the stages' durations. Positions are percentages, so text keeps its size at any width.
 import { fill, make, makeSvg, nameCycle } from "dom";
 
 const MAX_DOTS = 16;
@@ -45,7 +45,7 @@ function averagePoints(points, size) {
   return [points[0], ...means, points.at(-1)];
 }
 
-/** The vertical axis: where a value lies between its ends, from 0 to 1, and what a value is called. */
+/** A vertical axis: `place` maps a value to the range 0 to 1, and the other functions format labels. */
 const SHARES = {
   place: (share) => share,
   name: formatShare,
@@ -78,7 +78,7 @@ function drawCurve(points, size, series, placeCycle, axis) {
   return [makeStretched(band, line), ...dots];
 }
 
-/** A card with curves, each [name, points]. Its legend has the figures of the last cycle, or of that pointed at. */
+/** A card with curves, each [name, points]. The legend shows the last cycle's values, or those under the pointer. */
 export function makeChart(title, named, note, showsRewards = false) {
   const curves = named.filter(([, points]) => points.length);
   if (!curves.length) return null;

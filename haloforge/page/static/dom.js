@@ -2,7 +2,7 @@
 
 export const findById = (id) => document.getElementById(id);
 
-// Control characters, and those that have no width or turn the direction of the text around.
+// Matches control characters, zero-width characters, and those that reverse the direction of text.
 const INVISIBLE = /(?![\n\t]|\r\n|\u200d\p{Extended_Pictographic})[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;
 const nameCharacter = (character) => `‹U+${character.codePointAt(0).toString(16).toUpperCase().padStart(4, "0")}›`;
 
@@ -24,7 +24,7 @@ export const make = (tag, attributes = {}, ...children) => equip(document.create
 export const makeSvg = (tag, attributes, ...children) =>
   equip(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 
-/** Replaces the content of `parent`. The focus stays with its data-key, and equal content is left alone. */
+/** Replaces the content of `parent`, unless it is unchanged. Focus returns to the element with the same data-key. */
 export function fill(parent, ...children) {
   const fresh = prepareChildren(children).map((child) => (child instanceof Node ? child : new Text(child)));
   const old = parent.childNodes;
@@ -34,7 +34,7 @@ export function fill(parent, ...children) {
   if (key) parent.querySelector(`[data-key="${key}"]`)?.focus({ preventScroll: true });
 }
 
-/** Keyboard handler of a row or list of buttons that is a single stop of the Tab key. */
+/** Moves the focus by arrow keys within a row or list of buttons, which is a single tab stop. */
 export function moveFocus(event) {
   const { previousElementSibling: before, nextElementSibling: after } = event.target;
   const next = { ArrowLeft: before, ArrowUp: before, ArrowRight: after, ArrowDown: after }[event.key];

@@ -7,7 +7,7 @@ import { newest, showNewest } from "newest";
 
 const TYPING_PAUSE_MS = 150;
 let run, isLoading, view, typing;
-/** What the reader chose, if anything, and what is shown: filters can hide the former. Each is {task, cycle, name}. */
+/** The cell that the user selected, and the one shown; filters can hide the former. Each is {task, cycle, name}. */
 let wanted, chosen;
 
 function applyFilters() {

@@ -1,4 +1,4 @@
-// Which samples are wanted: the form above the grid, and the search in the programs.
+// The sample filters: the form above the grid, and the text search in the programs.
 import { findById, make } from "dom";
 import { ask } from "source";
 
@@ -6,7 +6,7 @@ const SAMPLES_PER_SEARCH = 10000;
 export const form = findById("filters");
 let search = {};
 
-/** Adds what is new to the lists, and so leaves one alone that is open. */
+/** Appends new options to the dropdowns without rebuilding them, so that an open dropdown stays open. */
 export function offerChoices(run) {
   for (const [name, values] of Object.entries(run.choices)) {
     const list = form.elements[name];

@@ -1,4 +1,4 @@
-// The grid of prompts by cycles. Only the page of it that has the chosen cell is drawn.
+// The grid of prompts by cycles. Only the page that contains the selected cell is drawn.
 import { fill, findById, formatCount, make, nameCycle } from "dom";
 
 export const TASKS_PER_PAGE = 20;

@@ -1,4 +1,4 @@
-// Asks for what is new, of a server every second, and has the parts drawn that it concerns.
+// Fetches updates (from a live server, every second) and redraws the parts of the page that they affect.
 import { fill, findById, make, showTrouble } from "dom";
 import { showSamples } from "explorer";
 import { showNow } from "now";

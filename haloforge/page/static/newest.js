@@ -1,4 +1,4 @@
-// The last answers that fit the filters, each with what the judge said.
+// The newest answers that match the filters, each with its verdict.
 import { makeStatus } from "answer";
 import { fill, findById, make, moveFocus, nameCycle } from "dom";
 
@@ -9,7 +9,7 @@ let turn = 0;
 
 function findNewest({ tasks, cycles, listSamples }) {
   const samples = cycles.slice(-SHOWN).flatMap((cycle) => tasks.flatMap((task) => listSamples(task, cycle)));
-  // A cycle's held-out answers are its last.
+  // Within a cycle, the held-out answers are the newest.
   samples.sort((a, b) => b.cycle - a.cycle || b.task.heldOut - a.task.heldOut || b.number - a.number);
   return samples.slice(0, SHOWN);
 }

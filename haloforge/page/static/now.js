@@ -37,7 +37,7 @@ export function showNow(run) {
     onclick: () => stopRun(run),
   });
   fill(stop, stop.disabled ? "Stopping…" : "Stop the run");
-  // By the time a report is read, the id of its driver may be another program's.
+  // A saved report offers no kill command: by the time it is read, the driver's pid may belong to another program.
   const offersCommand = command && stop.hidden && (isLive || state !== "running");
   fill(findById("command"), offersCommand && make("p", {}, `${command[0]}: `, make("code", {}, command[1])));
 }

@@ -1,4 +1,4 @@
-// What the browser has of one run: a short row for each task and sample. Texts are fetched when they are shown.
+// The browser's data of one run: a short row for each task and sample. Texts are fetched when they are shown.
 import { ask } from "source";
 
 export class Run {

@@ -18,7 +18,7 @@ const openParts = new Map();
 let textsPerPart;
 let updates = 0;
 
-/** The page starts while the browser still reads a long report. A part is whole once something follows it. */
+/** The page starts before a long report has loaded, so wait for the part. It is complete once a node follows it. */
 async function waitForPart(id) {
   while (!findById(id)?.nextSibling) {
     if (document.readyState !== "loading") throw new Error("The end of this report is missing; copy it again.");

@@ -1,4 +1,4 @@
-// What changes once in a cycle: the sentence on top, curves, tasks won and lost, and the same beside another run.
+// The parts that change once per cycle: the finding, the curves, tasks won and lost, and the comparison of two runs.
 import { showChanges } from "changes";
 import { makeChart, makeTimes } from "charts";
 import { fill, findById, make } from "dom";

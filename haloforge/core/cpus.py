@@ -27,7 +27,7 @@ def list_cgroups(root: Path, controller: str) -> Iterator[Path]:
     for line in lines:
         _, controllers, name = line.split(":", 2)
         if not controllers or controller in controllers.split(","):
-            # A container mounts its own cgroup at the top, so there only the last of these folders exists.
+            # A container mounts its own cgroup as the root, so there only the last of these folders exists.
             group = Path(name.lstrip("/"))
             for folder in (group, *group.parents):
                 yield root / "sys/fs/cgroup" / (controller if controllers else "") / folder
@@ -38,7 +38,7 @@ def _read_quota(cgroup: Path) -> int:
     for files in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):
         try:
             quota, period = (int(word) for file in files for word in (cgroup / file).read_text().split())
-        except (OSError, ValueError):  # the other version's files, or "max"
+        except (OSError, ValueError):  # missing files (the other cgroup version), or the quota "max"
             continue
         return math.ceil(quota / period) if quota > 0 else 0
     return 0

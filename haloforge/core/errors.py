@@ -3,14 +3,14 @@
     HaloforgeError
     ├── BadInput           exit 2   the user's config, file or flag; found before any engine starts
     │   └── MissingTool    exit 2   a compiler or sandbox that this node lacks
-    ├── RunStopped         exit 3   the run ended itself: nothing kept twice, too many infra errors
-    │   ├── ProcessLost             an actor or the engine died; to repeat the command may well help
-    │   ├── WeightSyncFailed           the engine does not serve what was trained
+    ├── RunStopped         exit 3   the run stopped itself: two cycles kept nothing, or too many infra errors
+    │   ├── ProcessLost             an actor or the engine died; running the command again may help
+    │   ├── WeightSyncFailed        the engine does not serve what was trained
     │   └── LossNotFinite
-    └── SandboxFault                our side of a verdict failed; becomes the status `infra_error`
+    └── SandboxFault                haloforge itself failed while judging; becomes the status `infra_error`
         └── SshFault                the connection to another machine, or its compiler, failed (verifiers/remote.py)
 
-Every constructor takes one message and nothing that is required besides, so that an error
+Every constructor takes one message and has no other required argument, so that an error
 survives pickling and therefore Ray.
 """
 

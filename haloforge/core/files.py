@@ -1,7 +1,7 @@
 """Crash-safe writing of files, folders and rows, and a file lock that names its holder.
 
-A whole file or folder is made under another name beside its place and then renamed, so nobody ever sees half of it.
-Rows are appended one by one; a crash can tear the last, which is then left out. Not here: what any file means.
+A file or folder is written under a temporary name and then renamed, so nobody ever sees half of it.
+Rows are appended one by one. A crash can leave the last row incomplete, and readers then skip it.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def stop_on_write_error(path: Path) -> Iterator[None]:
 def stop_on_disk_error(folder: Path | None = None) -> Iterator[None]:
     """Turn a full or read-only disk, or a denied access in `folder`, into RunStopped. Other errors pass through.
 
-    Libraries have errors of their own for a full disk: safetensors quotes the system's, and torch names no cause.
+    Libraries raise their own errors for a full disk: safetensors quotes the system's message, and torch gives no cause.
     """
     try:
         yield
@@ -78,20 +78,20 @@ def replace_file(path: Path, sync: bool = True) -> Iterator[IO[str]]:
     """Yield a text file to write, which replaces `path` when the block ends. After an error `path` is unchanged.
 
     Args:
-        sync: wait until the disk has the text. Without that a power failure may leave an empty file, so only a file
-            that is rewritten every few seconds, and that nothing depends on, does without.
+        sync: wait until the text is on disk. Without that a power failure may leave an empty file, so turn it off only
+            for a file that is rewritten every few seconds and that nothing depends on.
     """
-    aside = path.with_name(f".{path.name}.part")
+    temp_path = path.with_name(f".{path.name}.part")
     try:
-        with aside.open("w", encoding="utf-8") as file:
+        with temp_path.open("w", encoding="utf-8") as file:
             yield file
             file.flush()
             if sync:
                 os.fsync(file.fileno())
-        aside.replace(path)
+        temp_path.replace(path)
     finally:
         with suppress(OSError):
-            aside.unlink(missing_ok=True)
+            temp_path.unlink(missing_ok=True)
 
 
 def write_text(path: Path, text: str, sync: bool = True) -> None:
@@ -109,35 +109,35 @@ def make_folder(folder: Path, shared: bool = False, sync: bool = True) -> Iterat
             has a path of its own, and the first to finish wins. Otherwise the new folder replaces an earlier one.
         sync: as for `replace_folder`.
     """
-    owner = f".{os.getpid()}" if shared else ""
-    aside = folder.with_name(f".{folder.name}{owner}.part")
+    pid_suffix = f".{os.getpid()}" if shared else ""
+    temp_path = folder.with_name(f".{folder.name}{pid_suffix}.part")
     folder.parent.mkdir(parents=True, exist_ok=True)
-    shutil.rmtree(aside, ignore_errors=True)
+    shutil.rmtree(temp_path, ignore_errors=True)
     try:
-        yield aside
+        yield temp_path
         if shared:
-            rename_unless_there(aside, folder)
+            rename_unless_there(temp_path, folder)
         else:
-            replace_folder(aside, folder, sync)
+            replace_folder(temp_path, folder, sync)
     finally:
-        shutil.rmtree(aside, ignore_errors=True)
+        shutil.rmtree(temp_path, ignore_errors=True)
 
 
 def write_shared_folder(folder: Path, files: Mapping[str, bytes]) -> None:
     """Make a shared folder (see `make_folder`) of these files, by relative path, unless it exists."""
     if not folder.is_dir():
-        with make_folder(folder, shared=True) as aside:
+        with make_folder(folder, shared=True) as temp_path:
             for name, content in files.items():
                 assert ".." not in Path(name).parts
-                (aside / name).parent.mkdir(parents=True, exist_ok=True)
-                (aside / name).write_bytes(content)
+                (temp_path / name).parent.mkdir(parents=True, exist_ok=True)
+                (temp_path / name).write_bytes(content)
 
 
 def replace_folder(new: Path, folder: Path, sync: bool = True) -> None:
     """Rename a finished folder to `folder`; an earlier one is removed only when the new one is on the disk.
 
     Args:
-        sync: wait for the disk. Only a scratch folder, which nothing reads after a power failure, does without.
+        sync: wait for the disk. Turn it off only for a scratch folder, which nothing reads after a power failure.
     """
     if sync:
         sync_paths(*new.rglob("*"), new)
@@ -152,7 +152,7 @@ def replace_folder(new: Path, folder: Path, sync: bool = True) -> None:
 
 
 def sync_paths(*paths: Path) -> None:
-    """Wait until the disk has these files, or the names in these folders. Those that do not exist are skipped."""
+    """Flush these files, or these folders' entries, to disk. Paths that do not exist are skipped."""
     for path in filter(Path.exists, paths):
         descriptor = os.open(path, os.O_RDONLY)
         try:
@@ -165,7 +165,7 @@ def sync_paths(*paths: Path) -> None:
 
 
 def rename_unless_there(new: Path, folder: Path) -> None:
-    """Rename a finished folder to `folder`, or remove it where another process was faster with the same files."""
+    """Rename a finished folder to `folder`. If another process has already created that, delete `new` instead."""
     try:
         new.rename(folder)
     except OSError:
@@ -189,7 +189,7 @@ def read_whole_lines(path: Path) -> Iterator[bytes]:
 
 
 class RowFile:
-    """A JSONL file that grows row by row. Reading never changes it; the first append cuts off what a crash tore."""
+    """An append-only JSONL file. Reading never changes it; the first append removes an incomplete last row."""
 
     def __init__(self, path: Path, to_line: Callable[[Mapping[str, Any]], str] = format_json_line) -> None:
         self.path = path
@@ -209,7 +209,7 @@ class RowFile:
             yield row, len(line)
 
     def open(self, keep_while: Callable[[dict[str, Any]], bool] = lambda _: True) -> None:
-        """Open the file for appending, cut off at the first row that is not kept. Raises OSError if it cannot be."""
+        """Open the file for appending, truncated at the first row that `keep_while` rejects. May raise OSError."""
         if self._file is None:
             self._file = self.path.open("ab")
             end = sum(length for _, length in takewhile(lambda pair: keep_while(pair[0]), self._with_lengths()))
@@ -217,7 +217,7 @@ class RowFile:
                 self._file.truncate(end)
 
     def append(self, row: Mapping[str, Any]) -> None:
-        """Write one row at once. Raises RunStopped where the disk is full; the next run cuts off the torn row."""
+        """Write and flush one row. Raises RunStopped if the disk is full; the next run removes the incomplete row."""
         with stop_on_write_error(self.path):
             self.open()
             assert self._file is not None

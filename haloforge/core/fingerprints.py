@@ -1,7 +1,7 @@
-"""Recognises a model or adapter by the bytes of its files.
+"""Fingerprints a model or adapter by the contents of its files.
 
-A large file is read once. Its digest is then remembered under HALOFORGE_HOME, for as long as the file's status stays
-the same. That includes the time of its last change, which no program can set back.
+A large file is read only once. Its digest is cached under HALOFORGE_HOME for as long as its inode, size, mtime and
+ctime stay the same. No program can set the ctime back.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from haloforge.core.files import write_text
 log = logging.getLogger("haloforge")
 
 REMEMBERED_BYTES = 2**24
-"""From this size on, a file's digest is remembered."""
+"""The digests of files of at least this size are cached."""
 ANNOUNCED_BYTES = 2**30
-"""From this size on, the log says that the file is being read."""
+"""Reading a file of at least this size is logged."""
 CLOCK_TICK_S = 2.0
-"""The coarsest clock of a file system. A file that is younger could change again and keep its status."""
+"""The coarsest timestamp resolution of a file system. A younger file could change again without a new timestamp."""
 
 
 def fingerprint(folder: str | Path, counts: Callable[[Path], bool] = Path.is_file) -> str:
-    """Hash the names and bytes of the files at the top of a folder, wherever it lies."""
+    """Hash the names and bytes of a folder's top-level files for which `counts` is true. The path does not matter."""
     files = sorted(filter(counts, Path(folder).iterdir()))
     with ThreadPoolExecutor(4) as pool:
         digests = dict(zip((file.name for file in files), pool.map(_digest_file, files), strict=True))
@@ -54,20 +54,22 @@ def fingerprint_by_sizes(folder: Path) -> str:
 
 
 def _digest_file(file: Path) -> str:
-    note = paths.home() / "cache" / "digests" / hashlib.sha256(os.fsencode(file.resolve())).hexdigest()
+    cache_file = paths.home() / "cache" / "digests" / hashlib.sha256(os.fsencode(file.resolve())).hexdigest()
     with file.open("rb") as content:
-        found = os.fstat(content.fileno())
-        status = f"{found.st_ino} {found.st_size} {found.st_mtime_ns} {found.st_ctime_ns}\n"
+        stat = os.fstat(content.fileno())
+        stat_line = f"{stat.st_ino} {stat.st_size} {stat.st_mtime_ns} {stat.st_ctime_ns}\n"
         with suppress(OSError, ValueError):
-            digest, _, noted = note.read_text(encoding="ascii").partition(" ")
-            if noted == status:
+            digest, _, cached_stat_line = cache_file.read_text(encoding="ascii").partition(" ")
+            if cached_stat_line == stat_line:
                 return digest
-        if found.st_size >= ANNOUNCED_BYTES:
-            log.info("reading %s (%.1f GB) once, to recognise it later", file, found.st_size / 1e9)
-        is_settled = abs(time.time() - found.st_ctime) > CLOCK_TICK_S
+
+        if stat.st_size >= ANNOUNCED_BYTES:
+            log.info("reading %s (%.1f GB) once, to recognise it later", file, stat.st_size / 1e9)
+        is_settled = abs(time.time() - stat.st_ctime) > CLOCK_TICK_S
         digest = hashlib.file_digest(content, "sha256").hexdigest()
-    if is_settled and found.st_size >= REMEMBERED_BYTES:
+
+    if is_settled and stat.st_size >= REMEMBERED_BYTES:
         with suppress(OSError):  # a full or read-only disk costs only time
-            note.parent.mkdir(parents=True, exist_ok=True)
-            write_text(note, f"{digest} {status}", sync=False)
+            cache_file.parent.mkdir(parents=True, exist_ok=True)
+            write_text(cache_file, f"{digest} {stat_line}", sync=False)
     return digest

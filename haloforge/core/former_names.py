@@ -11,9 +11,9 @@ _Target = TypeVar("_Target", bound=Callable[..., Any])
 
 
 def accept_former_names(**current: str | None) -> Callable[[_Target], _Target]:
-    """Decorate a function or a dataclass so that each former name (a keyword here) works as an argument.
+    """Decorate a function or a dataclass so that it accepts former argument names, given as `former="current"`.
 
-    Of a dataclass it also works as an attribute. None stands for an argument that has no effect any more.
+    On a dataclass the former name also works as an attribute. `former=None` accepts the argument and ignores it.
     """
 
     def decorate(target: Any) -> Any:
@@ -25,8 +25,8 @@ def accept_former_names(**current: str | None) -> Callable[[_Target], _Target]:
 
         @wraps(target)
         def call(*positional: Any, **named: Any) -> Any:
-            renamed = {now: named.pop(former) for former, now in current.items() if former in named}
-            named |= {now: value for now, value in renamed.items() if now}
+            renamed = {new_name: named.pop(former) for former, new_name in current.items() if former in named}
+            named |= {new_name: value for new_name, value in renamed.items() if new_name}
             return target(*positional, **named)
 
         vars(call)["former_names"] = current

@@ -1,4 +1,4 @@
-"""How a command was started, and command lines for its user that work in the same way: a job's are jobs again."""
+"""Records how a command was started, and formats suggested commands to match: for a Ray job, as job submissions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from haloforge.core.errors import BadInput
 @dataclass(frozen=True)
 class Launch:
     folder: str = "."
-    """The folder in which relative inputs lie. Of an uploaded one, only cluster/submit.sh tells the path."""
+    """The folder that relative inputs are in. For an uploaded folder, the path is known only from cluster/submit.sh."""
     head: str | None = None
     """The address of the Ray head, if the command is a submitted job."""
     is_uploaded: bool = False
@@ -53,23 +53,23 @@ def read_launch() -> Launch:
 
 @contextmanager
 def suggest_upload(name: str) -> Iterator[None]:
-    """If the block does not find the file `name` in a job without a folder, add the command that sends one along."""
+    """Add an upload command to the block's BadInput, if `name` is relative and this Ray job uploaded no folder."""
     try:
         yield
     except BadInput as missing:
         if not (launch := read_launch()).head or launch.is_uploaded or Path(name).expanduser().is_absolute():
             raise
-        again = Launch(".", launch.head, is_uploaded=True).format_job("python", *sys.orig_argv[1:])
-        raise BadInput(f"{missing}. To send your folder along with the job, type there:\n  {again}") from None
+        command = Launch(".", launch.head, is_uploaded=True).format_job("python", *sys.orig_argv[1:])
+        raise BadInput(f"{missing}. To send your folder along with the job, type there:\n  {command}") from None
 
 
 def format_command(program: str, *arguments: str | Path) -> str:
-    """Format a line for the user's shell. A program of this environment gets its path, unless the PATH leads to it.
+    """Format a command for the user's shell. A program of this environment gets its full path unless PATH finds it.
 
-    A job's PATH is that of the head, which says nothing about the user's.
+    In a job the full path is always used, because the job has the head node's PATH, not the user's.
     """
-    ours = Path(sys.executable).with_name(program)
-    found = None if paths.is_in_job() else shutil.which(program)
-    needs_path = ours.exists() and not (found and ours.samefile(found))
-    words = (ours if needs_path else program, *arguments)
+    environment_program = Path(sys.executable).with_name(program)
+    on_path = None if paths.is_in_job() else shutil.which(program)
+    needs_path = environment_program.exists() and not (on_path and environment_program.samefile(on_path))
+    words = (environment_program if needs_path else program, *arguments)
     return shlex.join(paths.format_path(word) if isinstance(word, Path) else word for word in words)

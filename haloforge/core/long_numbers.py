@@ -1,8 +1,7 @@
-"""Whole numbers of many digits, read and written exactly.
+"""Reads and writes integers with many digits exactly.
 
-Python refuses to turn more than 4,300 digits into a number, or a number into that many digits. The limit is one for the
-whole process and guards servers, so it is not ours to change: here long numbers are read in pieces below it, and
-written by `decimal`, which has no limit.
+Python refuses to convert between int and str beyond 4,300 digits. That limit is process-wide and protects servers, so
+haloforge leaves it alone. Long numbers are read in pieces below the limit, and written by `decimal`, which has none.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ _SHORT_BITS = 3 * _ALWAYS_CONVERTED
 """A number of this many bits has fewer than _ALWAYS_CONVERTED digits."""
 _LONG_IN_CODE = re.compile(r"(?<!\w)\d\w{500}", re.A)
 """Finds long numbers in code. The threshold is low because a number has fewer digits in hexadecimal."""
-_MOST_TRIES = 5
+_MAX_PARSE_ATTEMPTS = 5
 _PYTHON_TOKENS = re.compile(
     r"""\#[^\n]* | (?P<quotes>"{3}|'{3}) (?>(?:\w++|\\.|(?!(?P=quotes)).)*) (?P=quotes)"""
     r""" | "(?>(?:\\.|[^"\\\n]++)*)" | '(?>(?:\\.|[^'\\\n]++)*)'"""
@@ -38,7 +37,7 @@ _PYTHON_TOKENS = re.compile(
 
 
 class LongNumber(int):
-    """A whole number that str() and repr() write, up to MAX_NUMBER_DIGITS digits."""
+    """An int that str() and repr() can write with up to MAX_NUMBER_DIGITS digits."""
 
     def __repr__(self) -> str:
         if int(self.bit_length() * math.log10(2)) > MAX_NUMBER_DIGITS:  # an answer may have any length in hexadecimal
@@ -83,24 +82,25 @@ def to_json(value: Any, **options: Any) -> str:
     try:
         return json.dumps(value, **options)
     except ValueError:
+        # Replace each long number with a unique string, and put its digits into the JSON text afterwards.
         mark = secrets.token_hex(16)
-        found: list[str] = []
+        digit_strings: list[str] = []
 
-        def marked(number: int) -> str:
-            found.append(repr(LongNumber(number)))
-            return f"{mark}-{len(found) - 1}"
+        def make_placeholder(number: int) -> str:
+            digit_strings.append(repr(LongNumber(number)))
+            return f"{mark}-{len(digit_strings) - 1}"
 
-        text = json.dumps(_with_long(value, marked), **options)
-        return re.sub(rf'"{mark}-(\d+)"', lambda match: found[int(match[1])], text)
+        text = json.dumps(_with_long(value, make_placeholder), **options)
+        return re.sub(rf'"{mark}-(\d+)"', lambda match: digit_strings[int(match[1])], text)
 
 
-def _with_long(value: Any, changed: Callable[[int], Any]) -> Any:
-    """Return a copy of lists and objects with `changed(number)` in place of each long number."""
+def _with_long(value: Any, convert: Callable[[int], Any]) -> Any:
+    """Copy nested lists, tuples and dicts, with `convert(number)` in place of each long number."""
     if isinstance(value, dict):
-        return {key: _with_long(member, changed) for key, member in value.items()}
+        return {key: _with_long(member, convert) for key, member in value.items()}
     if type(value) in (list, tuple):
-        return type(value)(_with_long(element, changed) for element in value)
-    return changed(value) if isinstance(value, int) and value.bit_length() > _SHORT_BITS else value
+        return type(value)(_with_long(element, convert) for element in value)
+    return convert(value) if isinstance(value, int) and value.bit_length() > _SHORT_BITS else value
 
 
 # ---- Python ----------------------------------------------------------------------------------------------
@@ -109,13 +109,13 @@ def _with_long(value: Any, changed: Callable[[int], Any]) -> Any:
 def in_hexadecimal(code: str) -> str:
     """Return Python code with its long numbers in hexadecimal, which has no limit; every character keeps its place."""
 
-    def written(match: re.Match[str]) -> str:
+    def to_hexadecimal(match: re.Match[str]) -> str:
         digits = (match["number"] or "").replace("_", "")
         if not digits.isdigit() or len(digits) > MAX_NUMBER_DIGITS:
             return match[0]
         return f"0x{_read(digits):0{len(match[0]) - 2}x}"
 
-    return _PYTHON_TOKENS.sub(written, code) if _LONG_IN_CODE.search(code) else code
+    return _PYTHON_TOKENS.sub(to_hexadecimal, code) if _LONG_IN_CODE.search(code) else code
 
 
 def parse_module(code: str) -> ast.Module:
@@ -130,7 +130,7 @@ def parse_module(code: str) -> ast.Module:
 
 def _parse(code: str) -> ast.Module:
     """Call ast.parse() with retries: Python 3.11 may confuse the recursion depths of threads and fail at random."""
-    for _ in range(_MOST_TRIES - 1):
+    for _ in range(_MAX_PARSE_ATTEMPTS - 1):
         with suppress(SystemError):
             return ast.parse(code)
     return ast.parse(code)
@@ -139,7 +139,7 @@ def _parse(code: str) -> ast.Module:
 def compile_python(tree: ast.Module, path: str) -> CodeType:
     try:
         return compile(tree, path, "exec", dont_inherit=True)
-    except TypeError:  # it takes no LongNumber
+    except TypeError:  # compile() rejects LongNumber constants
         for node in ast.walk(tree):
             if isinstance(node, ast.Constant) and isinstance(node.value, LongNumber):
                 node.value = int(node.value)

@@ -1,8 +1,8 @@
 """The rule for every output: haloforge removes or overwrites only what it wrote.
 
-Before a command starts its work, it looks at whatever lies under the names that it is going to write, and refuses if
-any of that is somebody else's. A file is recognised by its content, so that those of earlier releases and of other
-machines count as ours too. haloforge.run.folders.layouts recognises the folders of runs.
+Before a command starts, it checks everything under the names that it will write, and refuses if any of it is foreign.
+Files are recognised by their content, so those of earlier releases and other machines count as ours too.
+haloforge.run.folders.layouts recognises run folders.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from haloforge.core.long_numbers import from_json
 
 MAX_NAMED_PATHS = 5
 MARKED_BYTES = 2**18
+"""`has_mark` searches this many bytes at the start of a file."""
 
 
 def require_own_file(file: Path, is_ours: Callable[[Path], bool], inputs: Iterable[Path] = ()) -> None:
@@ -33,22 +34,22 @@ def require_own_file(file: Path, is_ours: Callable[[Path], bool], inputs: Iterab
     if any(file.resolve() == given.resolve() for given in inputs):
         raise BadInput(f"this command would replace {file}, which it reads; choose another --output")
 
-    with suppress(OSError):  # what cannot be read is not known to be ours
+    with suppress(OSError):  # an unreadable file counts as foreign
         if file.is_file() and is_ours(file):
             return
     refuse_foreign([file])
 
 
 def refuse_foreign(foreign: Sequence[Path]) -> None:
-    """Raise BadInput if there are any such paths, which haloforge did not write and would have to replace."""
+    """Raise BadInput if `foreign` lists any paths: ones that haloforge did not write but would have to replace."""
     if not foreign:
         return
-    named = ", ".join(map(str, foreign[:MAX_NAMED_PATHS]))
+    listed = ", ".join(map(str, foreign[:MAX_NAMED_PATHS]))
     if len(foreign) > MAX_NAMED_PATHS:
-        named += f" and {len(foreign) - MAX_NAMED_PATHS} more"
+        listed += f" and {len(foreign) - MAX_NAMED_PATHS} more"
     pronoun = "it" if len(foreign) == 1 else "them"
     raise BadInput(
-        f"this command would replace {named}, but did not write {pronoun}; choose another --output, or move "
+        f"this command would replace {listed}, but did not write {pronoun}; choose another --output, or move "
         f"{pronoun} away"
     )
 
@@ -77,7 +78,7 @@ def has_rows_with(file: Path, *keys: str) -> bool:
 
 
 def has_only_rows(file: Path, is_ours: Callable[[dict[str, Any]], bool]) -> bool:
-    """Whether every line of the file is a JSON object that passes the test. A crash may have torn the last one."""
+    """Whether every line of the file is a JSON object that satisfies `is_ours`. The last line may be incomplete."""
     with file.open("rb") as lines:
         for line in lines:
             try:
@@ -90,13 +91,13 @@ def has_only_rows(file: Path, is_ours: Callable[[dict[str, Any]], bool]) -> bool
 
 
 def has_mark(file: Path, mark: str) -> bool:
-    """Whether a text that haloforge puts into such a file stands near its beginning."""
+    """Whether `mark`, a text that haloforge writes into such files, appears near the file's start."""
     with file.open("rb") as content:
         return mark.encode() in content.read(MARKED_BYTES)
 
 
 def remember_written(file: Path, command: str) -> None:
-    """Remember a file that bears no sign of haloforge, such as a part of the user's own rows, for `was_written`."""
+    """Record for `was_written` a file that its content does not mark as ours, such as a split of the user's rows."""
     with suppress(OSError):  # without the note, the next command only refuses to replace the file
         note = _locate_note(file, command)
         note.parent.mkdir(parents=True, exist_ok=True)

@@ -36,11 +36,11 @@ def is_temporary(path: Path) -> bool:
 
 def resolve_output(path: str) -> Path:
     """Resolve an output folder against the working directory, or in a Ray job against HALOFORGE_HOME."""
-    given = Path(path).expanduser()
-    if given.is_absolute():
-        return given
+    expanded = Path(path).expanduser()
+    if expanded.is_absolute():
+        return expanded
     base = home() if is_in_job() else Path.cwd()
-    return base / given
+    return base / expanded
 
 
 def format_path(path: Path) -> str:
@@ -53,8 +53,8 @@ def find_input(path: str, what: str, fits: Callable[[Path], bool] = Path.exists)
 
     Raises BadInput that lists the places tried.
     """
-    given = Path(path).expanduser()
-    tried = [given] if given.is_absolute() else [Path.cwd() / given, home() / given]
+    expanded = Path(path).expanduser()
+    tried = [expanded] if expanded.is_absolute() else [Path.cwd() / expanded, home() / expanded]
     for candidate in tried:
         if fits(candidate):
             return candidate

@@ -78,7 +78,7 @@ HALF_CHARACTER = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
 
 
 def _mend(record: object, *names: str) -> None:
-    """Replace lone surrogates, which no file can hold."""
+    """Replace lone surrogates in these fields of a frozen record, because they cannot be written to a file."""
     for name in names:
         text = getattr(record, name)
         if not text.isascii():
@@ -105,7 +105,7 @@ class Checker:
     protocol: str
     """testlib | kattis | open-r1: how it is called and how it answers."""
     full_score: float | None = None
-    """What a right answer earns, for a testlib checker that gives points; less is a wrong answer."""
+    """The score of a correct answer, for a testlib checker that gives points. Any lower score is a wrong answer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +176,7 @@ class Database:
     digest: str
     """A digest of its content when the task was read, which names its snapshot in the cache."""
     schema: str
-    """The tables and values that haloforge has put before the question, if it has."""
+    """The tables and values that haloforge put before the question; empty if it added none."""
     other_references: tuple[str, ...] = ()
     """Further queries whose rows are accepted, beside those of the task's reference."""
 
@@ -208,12 +208,12 @@ class LineRepair:
 
 
 ProjectForm = Literal["auto", "infill", "chat", "quoted"]
-"""How a model is asked for a project's gaps and bodies (`generation.project_form`)."""
+"""The prompt format for a project's fill-in-the-middle and function-body tasks (`generation.project_form`)."""
 LINE_TOKENS = 32
-"""An answer that replaces a part of a function gets this many tokens for each line and one more, unless the original
-is longer than that."""
+"""The token limit per line for an answer that replaces part of a function, counting one extra line. The limit is raised
+if the original code is longer."""
 MIN_BODY_TOKENS = 128
-"""A body that is filled in gets at least this many tokens. It has a limit because small models often loop in one."""
+"""The smallest token limit for a filled-in function body. Bodies are limited because small models often loop."""
 
 TESTS_KINDS = (
     "stdio", "compile_only", "python", "append_main", "append_cfg_test", "go_test", "append_go_test", "files",
@@ -221,7 +221,7 @@ TESTS_KINDS = (
 )  # fmt: skip
 """How an answer is checked (docs/reference/tasks.md)."""
 REWARD_KIND = "reward"
-"""The kind of a task that was read for a reward function. No row names it, and its `metadata` is the whole row."""
+"""The kind of a task that was read for a reward function. Rows never name it. `metadata` holds the whole row."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,14 +233,15 @@ class Origin:
     is_measured: bool = False
     """Whether the task belongs to a public benchmark."""
     empty_field: str = ""
-    """The field that should have the tests, and has none."""
+    """The name of the field that should contain the tests, but is empty."""
     starter: str = ""
-    """The head of the function that the tests call, where the set's questions do not name it."""
+    """The signature of the function that the tests call, for datasets whose questions do not name it."""
     solution: str = ""
-    """The first of the set's solutions, which nobody has checked."""
+    """The dataset's first solution to the task, which is unverified."""
     solution_language: str | None = None
     unread_tests: str = ""
-    """Why only a verifier of the user's own can judge the row: it has no tests, but a field that seems to hold some."""
+    """Why only a custom verifier can judge the row: it has no tests that haloforge reads, but a field looks like some.
+    """
 
 
 @accept_former_names(help="few_shot")
@@ -260,11 +261,11 @@ class Task:
     compare: str | None = None
     """One of compare.COMPARE_WORDS; None: the verifier's default, mostly tokens."""
     validator_flags: str | None = None
-    """Flags of the Kattis default validator; where present, also empty, they win over `compare`.
-    With a checker of protocol kattis they are its arguments."""
+    """Flags of the Kattis default validator. If set, even to "", they override `compare`.
+    With a checker of protocol kattis, they are its arguments."""
     cflags: str | None = None
     tests: str = ""
-    """Test code in the answer's language, as its kind says: a main, a test module, a test file, statements."""
+    """Test code in the answer's language. Depending on `tests_kind`: a main, a test module or file, or statements."""
     tests_kind: str = ""
     """One of TESTS_KINDS; left out, it is stdio where there are cases, else compile_only."""
     files: dict[str, str] = field(default_factory=dict)
@@ -276,14 +277,14 @@ class Task:
     checker: Checker | None = None
     """A program that judges outputs. If present, it replaces `compare`."""
     reference: str | None = None
-    """A solution that is right: its CPU time gives the limit where `time_limit_s` does not. No prompt shows it."""
+    """A correct solution, never shown in a prompt. Its CPU time sets the limit if `time_limit_s` is unset."""
     in_process: bool = False
-    """Python tests share the answer's process, because they want more of it than plain data."""
+    """Python tests run in the answer's process, because they need more from it than plain data."""
     before: tuple[Turn, ...] = ()
     """The messages before `text`: the task's own system prompt, and earlier questions and answers."""
     few_shot: tuple[Turn, ...] = ()
-    """Few-shot context, used only while training samples are generated: earlier turns. If the last one is the user's,
-    it is put in front of `text`."""
+    """Few-shot context as earlier turns, used only while training samples are generated. If the last turn is the
+    user's, it is prepended to `text`."""
     images: tuple[ImageFile, ...] = ()
     """Images that the model sees before `text`."""
     solution: Solution | None = None
@@ -293,7 +294,7 @@ class Task:
     place: Place | None = None
     """Where the answer goes in a mined project (tests_kind project)."""
     graded_as: str = ""
-    """The public set whose grader's rules apply (profiles.py)."""
+    """The public dataset whose grading rules apply (profiles.py)."""
     database: Database | None = None
     """What a query runs on (tests_kind sql). `tests` then holds the expected rows as JSON, if the row lists them."""
     asked_as: ProjectForm = field(default="quoted", compare=False, repr=False)
@@ -321,12 +322,12 @@ class Task:
 
     @property
     def family(self) -> str:
-        """A key shared by the tasks mined from one function, which give each other away and so count as one."""
+        """A key shared by the tasks mined from one function, which reveal each other's answers and so count as one."""
         return f"{self.metadata.get('source')}/{self.place.path}/{self.place.function}" if self.place else self.id
 
     @property
     def form(self) -> Form:
-        """How the task is put to a model. The answer to a project's task is one code block, and nothing else."""
+        """How the task is presented to a model. The answer to a project's task is one code block, and nothing else."""
         if not self.place:
             return Form()
 
@@ -353,7 +354,7 @@ class Task:
 
         turns = self.few_shot
         text = self.text
-        if turns[-1].role == "user":  # it opens the task's own question
+        if turns[-1].role == "user":  # a trailing user turn becomes the start of the task's question
             text = f"{turns[-1].text}\n\n{text}"
             turns = turns[:-1]
 
@@ -372,7 +373,7 @@ class Task:
 
     @property
     def is_scored(self) -> bool:
-        """Whether a reward function gives its answers a number, all in one call. None of them passes or fails."""
+        """Whether a reward function scores the task's answers, all in one call, instead of passing or failing them."""
         return self.tests_kind == REWARD_KIND
 
 
@@ -396,12 +397,12 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """How a prompt is put to the model, where a benchmark has a way of its own."""
+    """How a prompt is presented to the model, for tasks and benchmarks that need more than the plain chat format."""
 
     continues: bool = False
     """The model continues the text as it stands, without a chat template."""
     prefill: str = ""
-    """The first words of the answer, which the model does not choose."""
+    """The fixed beginning of the answer, which the model continues."""
     stop: tuple[str, ...] = ()
     """Texts that end the answer."""
     keeps_stop: bool = False
@@ -409,14 +410,14 @@ class Form:
     fills_gap: bool = False
     """The text has code with a marked gap. A base model that can fill in the middle gets just that code."""
     max_tokens: int | None = None
-    """The model writes at most this many tokens behind the prefill, even if the request allows more."""
+    """The model writes at most this many tokens after the prefill, even if the request allows more."""
     gap: Gap | None = None
-    """The model goes on from the code before this gap, and its answer is cut as in an editor. There is no prefill."""
+    """The model continues the code before this gap, and its answer is trimmed as in an editor. There is no prefill."""
     infills: bool = False
     """Whether the model gets only the code around `gap`, by fill-in-the-middle, and not the whole text by chat."""
 
     def convert(self, name: ProjectForm, text: str, before: Sequence[Turn] = ()) -> Form:
-        """Return a task's `quoted` form as the named one. Fill-in-the-middle has no place for examples `before` it."""
+        """Convert a task's `quoted` form to the form `name`. Examples in `before` rule out fill-in-the-middle."""
         infills = name == "infill" and all(turn.role == "system" for turn in before)
         gap = None
         if self.fills_gap and name in ("infill", "chat"):
@@ -426,6 +427,7 @@ class Form:
         if gap is None:
             return self
 
+        # A function body ends at the next definition, or the closing brace, at the function's own indentation.
         ends = ("def ", "async def ", "class ", "@") if gap.language == "python" else ("}",)
         stop = tuple(f"\n{gap.margin}{end}" for end in ends if gap.is_body)
         return Form(stop=("\n```", *stop), max_tokens=self.max_tokens, gap=gap, infills=infills)
@@ -451,7 +453,7 @@ class SampleRequest:
     for_training: bool = False
     """Whether the few-shot context precedes the prompt, and the form's prefill counts among the answer's tokens."""
     stop: tuple[str, ...] = ()
-    """Further texts that end the answer as those of `generation.stop` do."""
+    """Additional stop strings, which work like those of `generation.stop`."""
     wants_logprobs: bool = False
     budget: int | None = None
     """An answer that has not ended after this many further tokens comes back with the finish reason PAUSED."""
@@ -467,7 +469,7 @@ class Seen:
 
     images: tuple[ImageFile, ...]
     token_ids: tuple[int, ...]
-    """The prompt with one token for each image, as engines want it. The prompt's real tokens have many for each."""
+    """The prompt with one placeholder token per image, as engines expect. The real prompt has many tokens per image."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -483,8 +485,8 @@ class Sample:
     token_ids: tuple[int, ...]
     """Sampled tokens in order; the end token is here only where it was sampled."""
     finish_reason: str
-    """stop: the model ended its answer; length: it was cut off; repetition: it was ended for repeating itself; or
-    PAUSED, with which it has no text yet."""
+    """stop: the model ended its answer; length: truncated at the token limit; repetition: stopped for repeating itself;
+    PAUSED: a partial rollout, which has no text yet."""
     seed: int = 0
     temperature: float = 1.0
     seen: Seen | None = None
@@ -532,11 +534,12 @@ class VerifyResult:
     def __post_init__(self) -> None:
         for name in ("success", "reward"):
             value = getattr(self, name)
-            if hasattr(value, "item"):  # of numpy or torch
+            if hasattr(value, "item"):  # a numpy or torch scalar
                 object.__setattr__(self, name, value.item())
         if not self.status:
             object.__setattr__(self, "status", PASSED if self.success else TESTS_FAILED)
-        for name, kinds, wanted in (
+
+        for name, kinds, expected in (
             ("success", bool, "True or False"),
             ("reward", int | float | None, "a number, or None"),
             ("details", str, "a text"),
@@ -547,7 +550,8 @@ class VerifyResult:
             *((name, int | float, "a number") for name in ("cpu_s", "wall_s")),
         ):
             if not isinstance(getattr(self, name), kinds):
-                raise TypeError(f"a VerifyResult's {name} is {getattr(self, name)!r}; expected {wanted}")
+                raise TypeError(f"a VerifyResult's {name} is {getattr(self, name)!r}; expected {expected}")
+
         if self.reward is not None and not math.isfinite(self.reward):
             raise ValueError(f"a VerifyResult's reward is {self.reward}; expected a finite number, or None")
         if self.status not in STATUSES:

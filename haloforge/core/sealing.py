@@ -1,7 +1,7 @@
-"""Keeps secrets out of output folders, which get copied and sent. A seal stands there in place of each.
+"""Keeps secrets out of output folders, which get copied and shared. Each is replaced by a seal: `[hidden 1a2b3c4d]`.
 
-A seal has a short digest of its secret, so a changed setting is still noticed. What a later command needs again is
-kept under HALOFORGE_HOME/secrets, where only its owner can read it.
+A seal contains a short digest of its secret, so a changed setting is still noticed. Secrets that a later command needs
+are stored under HALOFORGE_HOME/secrets, where only their owner can read them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ DIGEST_ROUNDS = 100_000
 
 
 def seal_secrets(settings: Any, keep: bool = False) -> Any:
-    """Return the settings with a seal for each value that has a secret. `keep` lets `unseal_secrets` find them."""
+    """Replace each value that contains a secret by a seal. With `keep`, store the value for `unseal_secrets`."""
 
     def seal(value: Any, key: str) -> Any:
         if _SEAL.fullmatch(str(value)) or hide_secrets(value, key) == value:

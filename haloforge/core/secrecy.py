@@ -1,7 +1,7 @@
-"""Decides what is secret, for prompts, reports, trackers, logs, messages and stored settings: `hide_secrets`.
+"""Detects and hides secrets in prompts, reports, trackers, logs, messages and stored settings: see `hide_secrets`.
 
-A secret shows by the name that it stands under, by its form, or by being a value that was seen under such a name.
-This also runs in the sandbox, so it imports nothing of haloforge.
+A secret is recognised by its name (`api_key`), by its format (`hf_…`), or by having been seen under such a name before.
+This module also runs in the sandbox, so it imports nothing from haloforge.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 
 HIDDEN = "[hidden]"
 FREE_SETTINGS = ("hardware.env", "verifier.args", "verifier.stages")
-"""Settings that hold whatever their user likes, so that no rule is sure to find the secrets in them."""
+"""Settings with arbitrary user content, in which no rule can be sure to find every secret."""
 SHORTEST_KEY = 8
 """Shorter values, such as the `x` that people give as a key, would match ordinary words."""
 SHORTEST_KNOWN = 6
@@ -21,7 +21,7 @@ SHORTEST_KNOWN = 6
 
 _NAME_END = r"(?i:[_.](?:pass|secret|token|key)|(?:api|access|auth)[ -]?(?:key|token))|[a-z](?:Key|Token|Secret)"
 _SURE_NAME = re.compile(rf"(?i:passw|pwd|^(?:secret|token)$)|(?:{_NAME_END})$")
-"""A name of a secret among ordinary words."""
+"""Matches names that denote a secret even among ordinary words, such as `password` or `apiKey`."""
 _LIKELY_NAME = re.compile(
     r"passw|passphrase|passcode|pwd|secret|token|credential|hash|salt|(?:api|private)_?key|_(?:pass|pw|pin|otp|cv[cv])$"
     r"|_(?:ssn|iban)$|card_(?:number|num|no)$"
@@ -31,7 +31,8 @@ _KEY_NAME = re.compile(
     r"._keys?(?:_|$)|^_key_|(?:access|auth|licen[cs]e|signing|encryption)key|_(?:authorization|bearer|jwt)(?:_|$)"
     r"|_(?:auth|cookies?|session_?id|(?:access|auth|backup|recovery|reset|verification)_codes?)$"
 )
-"""_LIKELY_NAME and _KEY_NAME match a column, setting or variable in snake case. The latter also fits short labels."""
+"""_LIKELY_NAME and _KEY_NAME match the snake-case name of a column, setting or variable. _KEY_NAME also matches
+harmless names such as `sort_key`, so it counts only for values of at least SHORTEST_KEY characters."""
 _FORMS = re.compile(
     r"\b(?:hf_|sk-|[sr]k_(?:live|test)_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abprs]-|gsk_|xai-|npm_|pypi-|AIza"
     r"|nvapi-|r8_|wandb_v1_|ya29\.)"
@@ -42,15 +43,18 @@ _FORMS = re.compile(
     r"""|(?<=://)[^\s:/"'@]{1,200}(?=@)|(?:(?<=://)|(?<=\w:/))[^\s:/"']{0,200}:[^\s"]{1,200}(?=@)"""
     r"""|(?:(?<=[?&](?:key|sig)=)|(?<=[?&]code=))[^\s&"']+"""
 )
-"""Keys by their issuers' prefixes, hashed passwords, credentials in a flag or header, and those of an address."""
+"""Matches API keys by their issuers' prefixes, password hashes, and credentials in a flag, a header or a URL."""
 _ASSIGNED = re.compile(
     rf"""(?P<head>(?:(?i:(?:passw|pwd)\w{{0,30}}|\b(?:secret|token))|{_NAME_END})"""
     r"""(?:["']? ?[:=] ?(?P<quote>["'])|=|: (?=\S{0,99}\d)(?=\S{8})))"""
     r"""(?(quote)[^"'\n]+(?=(?P=quote))|[^\s&;"']+)"""
 )
-"""A secret's name with its value: `name=value`, `name: "value"`, or `name: value` if that is no word."""
+"""Matches a secret's name and value: `name=value`, `name: "value"`, or `name: value` if that is long and has a digit.
+"""
 _IN_A_CALL = re.compile(r"(?:\(|, )[\w.]*$")
+"""Matches text that ends in the name of a call's keyword argument, such as `connect(db_`."""
 _RANDOM = re.compile(r"(?<![\w+])(?:[\da-fA-F]{32,}|(?=(?:[A-Za-z+]*+\d+[A-Za-z+]){2})[A-Za-z\d+]{20,})[\w+/=-]*")
+"""Matches random-looking words: at least 32 hexadecimal digits, or at least 20 mixed letters and digits."""
 _noted: set[str] = set()
 
 
@@ -58,15 +62,15 @@ def hide_secrets(data: Any, name: str | None = None, known: Iterable[str] = (), 
     """Return a text, or lists and mappings of texts, with HIDDEN in place of each secret.
 
     Args:
-        name: the column or setting that holds the data, or "" for a mapping of settings. Names then count, and the
-            result depends on nothing but the arguments. Without one, this process's own secrets are looked for too.
-        known: further secrets, which are found however they are escaped.
-        wary: also hides words that look random. Digests do too.
+        name: the column or setting that holds the data, or "" for a mapping of settings. If given, secrets are also
+            found by name, and the result depends only on the arguments. If None, this process's secrets are hidden too.
+        known: further secrets, which are found even if escaped for a URL, JSON or HTML.
+        wary: also hide words that look random, which includes harmless digests.
     """
-    sought = {secret for secret in known if len(secret) >= SHORTEST_KNOWN}
+    known_secrets = {secret for secret in known if len(secret) >= SHORTEST_KNOWN}
     if name is None:
-        sought |= _noted | _list_secrets({"env": os.environ})
-    spellings = re.compile("|".join(map(_spell, sorted(sought, key=len, reverse=True))) or "(?!)")
+        known_secrets |= _noted | _list_secrets({"env": os.environ})
+    spellings = re.compile("|".join(map(_spell, sorted(known_secrets, key=len, reverse=True))) or "(?!)")
 
     def hide(value: Any, path: str) -> Any:
         goes_by_name = name is not None
@@ -86,17 +90,17 @@ def hide_secrets(data: Any, name: str | None = None, known: Iterable[str] = (), 
 
 
 def select_shown_settings(settings: Mapping[str, Any]) -> Any:
-    """Return what others may see of these dotted settings."""
+    """Return the dotted settings that may be shared: without FREE_SETTINGS, and with secrets hidden."""
     return hide_secrets({key: value for key, value in settings.items() if not key.startswith(FREE_SETTINGS)}, "")
 
 
 def names_secret(text: str) -> bool:
-    """Whether a text that may as well be an ordinary word, as in a table of settings, is the name of a secret."""
+    """Whether a text is certainly the name of a secret. It is strict, for texts that may also be ordinary words."""
     return bool(_SURE_NAME.search(text))
 
 
 def note_secrets(settings: Mapping[str, Any], wary: bool = False) -> None:
-    """Have the secrets of these settings hidden from now on in whatever text they turn up."""
+    """Register the secrets in these settings, so that `hide_secrets` hides them in any later text."""
     _noted.update(_list_secrets(settings, wary))
 
 
@@ -110,17 +114,17 @@ def map_values(change: Callable[[Any, str], Any], data: Any, path: str = "") -> 
 
 
 def _list_secrets(settings: Mapping[str, Any], wary: bool = False) -> set[str]:
-    """List the values that are secret as a whole. The path of a file, as in PWD or an `ssh_key`, is none."""
-    found: set[str] = set()
+    """List the values that are entirely secret. File paths, as in PWD or an `ssh_key`, are excluded."""
+    secret_values: set[str] = set()
 
-    def take(value: Any, path: str) -> None:
+    def collect(value: Any, path: str) -> None:
         text = str(value).strip()
-        names_file = path.endswith("ssh_key") and text.startswith(("/", "~"))  # also one that is missing
+        names_file = path.endswith("ssh_key") and text.startswith(("/", "~"))  # even if that file does not exist
         if len(text) >= SHORTEST_KEY and not names_file and hide_secrets(value, path, wary=wary) == HIDDEN:
-            found.add(text)
+            secret_values.add(text)
 
-    map_values(take, settings)
-    return {text for text in found if not _is_path(os.path.expanduser(text))}
+    map_values(collect, settings)
+    return {text for text in secret_values if not _is_path(os.path.expanduser(text))}
 
 
 def _is_path(text: str) -> bool:
@@ -128,23 +132,26 @@ def _is_path(text: str) -> bool:
 
 
 def _is_named_secret(value: str, path: str) -> bool:
-    if path.startswith(FREE_SETTINGS) and value.lower() in ("true", "false", "0", "1"):  # TOKENIZERS_PARALLELISM
+    # a flag such as TOKENIZERS_PARALLELISM=false is no secret
+    if path.startswith(FREE_SETTINGS) and value.lower() in ("true", "false", "0", "1"):
         return False
-    words = "_" + re.sub(r"(?<=[a-z])(?=[A-Z])|[\W_]+", "_", path).lower()
-    return bool(_LIKELY_NAME.search(words) or (len(value) >= SHORTEST_KEY and _KEY_NAME.search(words)))
+    snake_name = "_" + re.sub(r"(?<=[a-z])(?=[A-Z])|[\W_]+", "_", path).lower()
+    return bool(_LIKELY_NAME.search(snake_name) or (len(value) >= SHORTEST_KEY and _KEY_NAME.search(snake_name)))
 
 
-def _hide_assigned(found: re.Match[str]) -> str:
+def _hide_assigned(match: re.Match[str]) -> str:
     """Hide the value, unless it is an argument in a program: `connect(password=given)`."""
-    before = found.string[max(0, found.start() - 50) : found.start()]
-    return found[0] if found["head"].endswith("=") and _IN_A_CALL.search(before) else found["head"] + HIDDEN
+    before = match.string[max(0, match.start() - 50) : match.start()]
+    return match[0] if match["head"].endswith("=") and _IN_A_CALL.search(before) else match["head"] + HIDDEN
 
 
 def _spell(secret: str) -> str:
-    """Return a pattern for the secret as it is, and as URLs, JSON and HTML escape it."""
+    """Return a pattern that matches the secret literally, or escaped as in a URL, JSON or HTML."""
 
-    def spell(sign: str) -> str:
-        percents = "".join(f"%(?:25)*{byte:02x}" for byte in sign.encode(errors="replace"))
-        return rf"(?:\\*{re.escape(sign)}|(?i:{percents}|\\+u{ord(sign):04x})|&#?\w+;|\+)"
+    def spell(character: str) -> str:
+        percents = "".join(f"%(?:25)*{byte:02x}" for byte in character.encode(errors="replace"))
+        return rf"(?:\\*{re.escape(character)}|(?i:{percents}|\\+u{ord(character):04x})|&#?\w+;|\+)"
 
-    return "".join(sign if sign.isascii() and sign.isalnum() else spell(sign) for sign in secret)
+    return "".join(
+        character if character.isascii() and character.isalnum() else spell(character) for character in secret
+    )

@@ -1,6 +1,6 @@
-"""Reads text files that may be compressed, have a byte order mark or be UTF-16. Errors name other encodings.
+"""Reads text files that may be compressed, have a byte order mark or be UTF-16.
 
-What a file means is not decided here.
+For any other encoding, the error message names the likely one. This module does not interpret a file's content.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from haloforge.core.errors import BadInput, MissingTool
 _log = logging.getLogger(__name__)
 
 MAX_PACKING_RATIO = 200
-"""A file may unpack to so many times its size. Texts reach a ratio of about 10."""
+"""A file may decompress to at most this many times its size. Ordinary text reaches a ratio of about 10."""
 HARMLESS_BYTES = 256 << 20
-"""Any file may unpack to so many bytes."""
-_PACKED: dict[bytes, Any] = {b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ\0": lzma.open}
+"""Up to this many bytes, any compression ratio is accepted."""
+_OPENERS_BY_MAGIC: dict[bytes, Any] = {b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ\0": lzma.open}
 _ZSTD = b"\x28\xb5\x2f\xfd"
-_NO_TEXT = {
+_BINARY_FORMATS_BY_MAGIC = {
     b"PAR1": "a parquet file",
     b"PK\3\4": "a zip archive or a spreadsheet: unpack it, or save the sheet as CSV; questions in SQL need --database",
     b"%PDF": "a PDF document",
@@ -44,7 +44,7 @@ _MARKS = (
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
 """Byte order marks. That of UTF-32 begins like that of UTF-16, so it comes first."""
-_LEGACY = [
+_LEGACY_ENCODINGS = [
     "cp1252", "cp1250", "cp1251", "cp1253", "cp1254", "cp1255", "cp1256", "koi8-r", "cp932", "gb18030", "big5", "cp949",
 ]  # fmt: skip
 _SAMPLE = 1 << 16
@@ -62,9 +62,11 @@ def open_unpacked(path: Path, what: str) -> Iterator[io.BufferedReader]:
     try:
         with path.open("rb") as file:
             head = file.peek(8)[:8]
-            if kind := next((words for mark, words in _NO_TEXT.items() if head.startswith(mark)), ""):
+            if kind := next(
+                (description for magic, description in _BINARY_FORMATS_BY_MAGIC.items() if head.startswith(magic)), ""
+            ):
                 raise BadInput(f"the {what} file {path} is {kind}")
-            unpack = next((opener for mark, opener in _PACKED.items() if head.startswith(mark)), None)
+            unpack = next((opener for magic, opener in _OPENERS_BY_MAGIC.items() if head.startswith(magic)), None)
             if head.startswith(_ZSTD):
                 unpack = _open_zstd
             yield io.BufferedReader(_UnpackedFile(unpack(file), what, path)) if unpack else file
@@ -77,7 +79,7 @@ def open_unpacked(path: Path, what: str) -> Iterator[io.BufferedReader]:
 
 
 class _UnpackedFile(io.RawIOBase):
-    """Counts the bytes that come out of a decompressor."""
+    """Wraps a decompressor, and raises BadInput if too many bytes come out of it."""
 
     def __init__(self, unpacked: io.BufferedIOBase, what: str, path: Path) -> None:
         self._unpacked = unpacked
@@ -118,7 +120,7 @@ def read_text(path: Path, what: str) -> str:
 
 
 def read_any_text(path: Path, what: str) -> str:
-    """Read a text as `read_text` does, or in the Windows code page that it seems to have, which a warning names."""
+    """Like `read_text`, but falls back to the file's likely legacy code page, with a warning."""
     with open_unpacked(path, what) as file:
         data = file.read()
     try:
@@ -150,7 +152,7 @@ def decode_unicode(data: bytes, encoding: str = "utf-8") -> str:
 
 
 def detect_encoding(head: bytes) -> str:
-    """Return the Unicode encoding that the first bytes of a text show, by a mark or by the zeros of UTF-16."""
+    """Detect the Unicode encoding from a text's first bytes: by a byte order mark, or by the zero bytes of UTF-16."""
     for mark, name in _MARKS:
         if head.startswith(mark):
             return name
@@ -176,16 +178,16 @@ def make_encoding_error(data: bytes, line: int, what: str, path: Path) -> BadInp
     guess = _guess_legacy_encoding(data)
     if guess is None:
         return BadInput(f"{where}, and looks like no text at all; expected a text file in UTF-8")
-    new = path.with_name(f"utf8-{path.name}").name
+    new_name = path.with_name(f"utf8-{path.name}").name
     return BadInput(
         f"{where}; it looks like {guess}. Convert it with: "
-        f"iconv -f {guess.upper()} -t UTF-8 {shlex.quote(str(path))} > {shlex.quote(new)}"
+        f"iconv -f {guess.upper()} -t UTF-8 {shlex.quote(str(path))} > {shlex.quote(new_name)}"
     )
 
 
 def _is_mostly_utf8(data: bytes) -> bool:
-    strange = [character for character in data.decode("utf-8", "replace") if not character.isascii()]
-    return 2 * strange.count("\ufffd") <= len(strange)
+    non_ascii = [character for character in data.decode("utf-8", "replace") if not character.isascii()]
+    return 2 * non_ascii.count("\ufffd") <= len(non_ascii)
 
 
 def _guess_legacy_encoding(data: bytes) -> str | None:
@@ -194,10 +196,11 @@ def _guess_legacy_encoding(data: bytes) -> str | None:
 
     if b"\0" in data[:_SAMPLE]:
         return None
-    strange = [line for line in data.splitlines() if not line.isascii()]
-    sample = b"\n".join(strange)[:_SAMPLE]
+
+    non_ascii_lines = [line for line in data.splitlines() if not line.isascii()]
+    sample = b"\n".join(non_ascii_lines)[:_SAMPLE]
     mostly_latin = 2 * sum(byte > 127 for byte in sample) < sum(chr(byte).isalpha() for byte in sample if byte < 128)
     if mostly_latin and _WESTERN.fullmatch(sample.decode("cp1252", "replace")):
         return "cp1252"
-    best = from_bytes(sample, cp_isolation=_LEGACY).best()
+    best = from_bytes(sample, cp_isolation=_LEGACY_ENCODINGS).best()
     return best.encoding.replace("_", "-") if best else None

@@ -1,1 +1,1 @@
-"""Processes: those that must end with their owner, their sockets, and Ctrl-C."""
+"""Process handling: children that must end with their owner, their sockets, and Ctrl-C."""

@@ -18,9 +18,9 @@ POLL_S = 2.0
 
 def start_child(command: Sequence[str], variables: Mapping[str, str], **streams: Any) -> subprocess.Popen[bytes]:
     """Start a process that ends when this one does, with `variables` added to its environment."""
-    # The child is this very haloforge, also where that is a job's copy and not the installed one.
-    places = [os.path.dirname(sys.modules["haloforge"].__path__[0]), os.environ.get("PYTHONPATH")]
-    environment = {**os.environ, _make_leash(): "1", "PYTHONPATH": os.pathsep.join(filter(None, places))}
+    # Make the child import this same haloforge, even if that is a job's copy and not the installed one.
+    import_paths = [os.path.dirname(sys.modules["haloforge"].__path__[0]), os.environ.get("PYTHONPATH")]
+    environment = {**os.environ, _make_leash(): "1", "PYTHONPATH": os.pathsep.join(filter(None, import_paths))}
     return subprocess.Popen(command, env={**environment, **variables}, start_new_session=True, **streams)
 
 
@@ -36,12 +36,14 @@ def run_child(
     child = start_child(command, variables or {})
     received: list[int] = []
 
-    def pass_on(number: int, _: object) -> None:
-        received.append(number)
-        child.send_signal(number)
+    def forward(signum: int, _: object) -> None:
+        received.append(signum)
+        child.send_signal(signum)
 
-    heard = [number for number in (signal.SIGINT, signal.SIGTERM) if signal.getsignal(number) is not signal.SIG_IGN]
-    handlers = {number: signal.signal(number, pass_on) for number in heard}
+    forwarded_signals = [
+        signum for signum in (signal.SIGINT, signal.SIGTERM) if signal.getsignal(signum) is not signal.SIG_IGN
+    ]
+    previous_handlers = {signum: signal.signal(signum, forward) for signum in forwarded_signals}
     try:
         while child.returncode is None:
             try:
@@ -50,8 +52,9 @@ def run_child(
                 if hangs(child.pid):
                     child.kill()
     finally:
-        for number, handler in handlers.items():
-            signal.signal(number, handler)
+        for signum, handler in previous_handlers.items():
+            signal.signal(signum, handler)
+
     if received:
         raise SystemExit(128 + received[0])
     return child.returncode

@@ -1,8 +1,8 @@
 """The link to the engine server, which keeps Ray and one engine running between the steps of a longer command.
 
 The command offers an engine server, and the first step that needs Ray starts it (actors/engine_server.py).
-A step stays connected for as long as it works. If it leaves without sending DONE, the server ends with its Ray and
-its engine, so after any failure the next step starts afresh.
+A step stays connected for as long as it works. If it disconnects without sending DONE, the server shuts down with its
+Ray and its engine, so after any failure the next step starts afresh.
 """
 
 from __future__ import annotations
@@ -70,8 +70,9 @@ def is_engine_server_offered() -> bool:
 
 def stop_engine_server() -> None:
     """End the engine server, if one runs, without waiting for it."""
-    with suppress(OSError), socket.socket(socket.AF_UNIX) as hanging_up:
-        hanging_up.connect(os.environ[ADDRESS_VARIABLE])
+    # Connecting and hanging up at once makes the server end.
+    with suppress(OSError), socket.socket(socket.AF_UNIX) as client:
+        client.connect(os.environ[ADDRESS_VARIABLE])
 
 
 def release_engine(only_gpu: bool = False) -> None:
@@ -83,9 +84,9 @@ def release_engine(only_gpu: bool = False) -> None:
 
 @contextmanager
 def link_to_engine_server() -> Iterator[EngineLink]:
-    """Connect to the offered engine server for the block, and start it first unless it runs."""
+    """Connect to the offered engine server for the block, and start it first if it is not running."""
     if (connection := _connect()) is None:
-        # It inherits the leash of the command that runs this step, and so outlives the step but not the command.
+        # The server inherits the parent command's leash, so it outlives this step but not the command.
         process = Popen(COMMAND, stdin=DEVNULL, stdout=PIPE, start_new_session=True)
         assert process.stdout is not None
         with process.stdout:
@@ -107,7 +108,8 @@ def listen() -> Listener:
 def _connect() -> Connection | None:
     key = os.environ[KEY_VARIABLE].encode()
     try:
-        connection = Client(os.environ[ADDRESS_VARIABLE])  # given the key, it would wait for the server without a limit
+        # Authenticate by hand: given the key, Client would wait for the server without a timeout.
+        connection = Client(os.environ[ADDRESS_VARIABLE])
         _wait_for_server(connection)
         answer_challenge(connection, key)
         deliver_challenge(connection, key)

@@ -1,7 +1,7 @@
 """Handles Ctrl-C during start-up with one line and an exit code, instead of a traceback from an import.
 
-It is handled before anything is imported, because the imports take a third of a second. What Python itself does before
-that is out of our hands.
+The handler is installed before the other imports, which take a third of a second. Ctrl-C during Python's own start-up
+cannot be handled.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from haloforge.core.errors import EXIT_INTERRUPTED
 
 
 def exit_on_interrupt() -> None:
-    """From now on Ctrl-C ends this process; where the parent has it ignored, it stays so."""
+    """Make Ctrl-C exit this process at once, unless the parent has set SIGINT to be ignored."""
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         signal.signal(signal.SIGINT, _leave)
 

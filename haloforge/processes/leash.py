@@ -1,13 +1,13 @@
 """Kills processes that must not outlive this one: vLLM's engine processes, a Ray that we started, sandboxes.
 
-They inherit a variable in their environment. A watcher process in a session of its own waits for
-the owner's end, however it comes (SIGKILL too), and then kills whatever still carries the variable,
-or has a file open in one of the owner's own folders. Covers what was started with exec after the variable
-was set; not what cleans its environment and holds nothing open there.
+These processes inherit an environment variable, the leash. A watcher process in its own session waits for the owner to
+end, even by SIGKILL. It then kills every process that has the variable, or has a file open in one of the owner's
+folders. That covers what was started with exec after the variable was set, but not a process that clears its
+environment and has nothing open there.
 
-Python's shared memory and semaphores outlive their processes, and who would remove them is killed too. So the watcher
-looks which of them those processes have mapped before it kills, and removes these; not what is older than the watch,
-somebody else's, or mapped by anybody who still lives.
+Python's shared memory and semaphores outlive their processes, and the process that would remove them is killed too. So
+the watcher notes which of them the processes have mapped before killing them, and removes those. It spares any that are
+older than the watch, belong to another user, or are still mapped by a living process.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from subprocess import DEVNULL, PIPE, Popen
 
 VARIABLE_PREFIX = "HALOFORGE_LEASH_"
 
+# The watcher's source. `_watch` runs it with `python -c`.
 _WATCH = r"""
 import ctypes, os, select, shutil, signal, sys, time
 owner, name, grace, folders = int(sys.argv[1]), sys.argv[2].encode(), float(sys.argv[3]), sys.argv[6:]
@@ -96,7 +97,7 @@ def make_token() -> str:
 
 
 def kill_at_exit(name: str, *, grace_s: float = 0.5, folders: tuple[str, ...] = (), spared: str = "") -> None:
-    """Watch over this process: when it ends, kill every process with `name` in its environment.
+    """Start a watcher that, when this process ends, kills every process with `name` in its environment.
 
     `name` comes from `make_token()` and must be in the environment that the processes are started with
     (`os.environ[name] = "1"`, or Ray's `runtime_env`). `grace_s` lets an orderly end finish first;
@@ -106,7 +107,7 @@ def kill_at_exit(name: str, *, grace_s: float = 0.5, folders: tuple[str, ...] = 
 
 
 def kill_now(name: str, *, folders: tuple[str, ...] = ()) -> None:
-    """Kill at once every process with `name` in its environment but this one, and remove the folders; then return."""
+    """Kill every other process with `name` in its environment and remove the folders. Returns when that is done."""
     _watch(name, 0, "at once", folders)
 
 
@@ -115,4 +116,4 @@ def _watch(name: str, grace_s: float, when: str, folders: tuple[str, ...], spare
     command = [sys.executable, "-I", "-S", "-c", _WATCH, str(os.getpid()), name, str(grace_s), when, spared, *folders]
     with Popen(command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, env=environment) as watcher:
         assert watcher.stdout is not None
-        watcher.stdout.readline()  # until the watcher holds the owner, or has ended what it was to end at once
+        watcher.stdout.readline()  # wait until the watcher is watching, or for "at once" until it has finished

@@ -28,7 +28,7 @@ def find_free_ports(count: int) -> list[int]:
 
 
 def _claim(port: int) -> bool:
-    """Claim a port by an abstract socket of its name, because Ray's agents take seconds to bind the port itself."""
+    """Reserve a port by binding an abstract socket named after it, because Ray takes seconds to bind the port."""
     claim = socket.socket(socket.AF_UNIX)
     with socket.socket() as probe:
         try:
@@ -50,19 +50,19 @@ def make_socket_folder(prefix: str, inside: int) -> str:
     """Make a folder in the system's temporary folder, or in /tmp if socket paths there would be too long.
 
     Args:
-        inside: characters that follow the folder's own path, with the slash.
+        inside: the length of the longest socket path within the folder, including its leading slash.
 
     Raises:
-        BadInput: neither will do.
+        BadInput: neither folder is usable.
     """
-    usual = tempfile.gettempdir()
-    for parent in (usual, "/tmp"):
+    temp_dir = tempfile.gettempdir()
+    for parent in (temp_dir, "/tmp"):
         if len(parent.encode()) <= count_free_characters(prefix, inside):
             try:
                 return tempfile.mkdtemp(prefix=prefix, dir=parent)
             except OSError:  # no such folder, or nothing can be written there
                 continue
     raise BadInput(
-        f"the temporary folder {usual} has {len(usual.encode())} characters, but sockets leave room for "
+        f"the temporary folder {temp_dir} has {len(temp_dir.encode())} characters, but sockets leave room for "
         f"{count_free_characters(prefix, inside)}, and /tmp cannot be written: export TMPDIR=<a shorter path>"
     )

@@ -11,15 +11,15 @@ from importlib import metadata
 from importlib.resources import files
 
 THREAD_WAITING = {"OMP_WAIT_POLICY": "PASSIVE", "GOMP_SPINCOUNT": "2500"}
-"""An idle thread spins about as long as Python takes between two matrix products, then sleeps; none is pinned.
-If it sleeps at once, two cores are hardly quicker than one. If it spins on, as by default, one busy program makes
-sampling eight times as slow. Read when torch is loaded."""
+"""OpenMP settings, read when torch is loaded. An idle thread spins for about as long as Python takes between two matrix
+products, then sleeps; none is pinned. Without spinning, two cores are hardly faster than one. With the default long
+spin, one other busy program makes sampling eight times slower."""
 KEPT_MEMORY = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(256 << 20)}
-"""The memory of freed tensors is used again, which saves nine page faults of ten. Read when a process starts."""
+"""Makes glibc reuse freed tensors' memory, which saves nine in ten page faults. Read when a process starts."""
 
 
 def preload_jemalloc() -> dict[str, str]:
-    """Return the variables that give a process the allocator that Ray ships, unless the user preloads something.
+    """Return the variables that preload Ray's jemalloc into a process, unless the user preloads something.
 
     Training on a CPU with batches of many lengths fragments glibc's heap, until searching it takes a third of each
     step. Freed memory is never returned, or each step would fault its large tensors in again. So a small tensor must
@@ -34,7 +34,7 @@ def preload_jemalloc() -> dict[str, str]:
 
 
 def limit_pinned_cache() -> dict[str, str]:
-    """Return the variable with which torch neither caches large blocks of pinned RAM nor rounds their size up.
+    """Return the variable that stops torch from caching large blocks of pinned RAM and rounding up their size.
 
     Rounding to a power of two can nearly double the RAM of a sleeping model. `pinned_max_round_threshold_mb` would stop
     that too, but is unsafe: torch 2.13 then reuses a cached block for any request of the same power of two, even a

@@ -32,7 +32,7 @@ PROGRESS_FILE = "progress.json"
 LINE_EVERY_S = 10.0
 """Log lines of one stage come at most this often."""
 WAITING_LINE_EVERY_S = 120.0
-"""Log lines come at most this often while a stage's counts stand still."""
+"""Log lines come at most this often while a stage's counts do not change."""
 FILE_EVERY_S = 2.0
 """progress.json is rewritten about this often. If it is much older, the driver hangs."""
 TICK_S = 0.5
@@ -45,28 +45,33 @@ def format_title(stage: Mapping[str, Any]) -> str:
     """Format the title of a `Stage.record()`, such as "cycle 2/3 · train"."""
     if stage["cycle"] is None:
         return str(stage["name"])
-    of = f"/{stage['cycles']}" if stage["cycles"] else ""
-    return f"cycle {stage['cycle']}{of} · {stage['name']}"
+    total_suffix = f"/{stage['cycles']}" if stage["cycles"] else ""
+    return f"cycle {stage['cycle']}{total_suffix} · {stage['name']}"
 
 
 def format_counts(stage: Mapping[str, Any]) -> str:
     """Format the counts of a `Stage.record()`, with the least important last, where a narrow terminal cuts them."""
-    of = "" if stage["total"] is None else f"/{stage['total']}"
-    samples = stage["unit"] in ("samples", "answers")
-    parts = [f"trained {stage['trained']}{of}"] if "trained" in stage else []
+    total_suffix = "" if stage["total"] is None else f"/{stage['total']}"
+    counts_samples = stage["unit"] in ("samples", "answers")
+
+    parts = [f"trained {stage['trained']}{total_suffix}"] if "trained" in stage else []
     if stage["total"] is not None or stage["done"]:
-        parts.append(f"{'verified' if samples else stage['unit'].removesuffix('s')} {stage['done']}{of}")
+        parts.append(
+            f"{'verified' if counts_samples else stage['unit'].removesuffix('s')} {stage['done']}{total_suffix}"
+        )
     if "found" in stage:
         parts.append(f"tasks {stage['found']}")
+
     if stage["eta_s"]:
         parts.append(f"ETA {format_duration(stage['eta_s'])}")
     if "mean_reward" in stage:
         parts.append(f"mean reward {stage['mean_reward']:.3f}")
-    elif samples and stage["done"]:
+    elif counts_samples and stage["done"]:
         parts.append(f"solved {stage['solved']} ({stage['solved'] / stage['done']:.0%})")
     if stage["loss"] is not None:
         parts.append(f"loss {stage['loss']:.4f}")
-    if samples and stage["total"] is not None and stage["cycle"] is not None:
+
+    if counts_samples and stage["total"] is not None and stage["cycle"] is not None:
         parts.append(f"generated {stage['drawn']}")
     if (rate := stage["rate"]) is not None:
         parts.append(f"{rate:{'.1f' if rate >= 0.1 else '.1g'}} {stage['unit']}/s")
@@ -77,9 +82,9 @@ def format_counts(stage: Mapping[str, Any]) -> str:
 
 def format_duration(seconds: float) -> str:
     """m:ss, or h:mm:ss from an hour on."""
-    minutes, s = divmod(round(seconds), 60)
-    hours, m = divmod(minutes, 60)
-    return f"{hours}:{m:02}:{s:02}" if hours else f"{m}:{s:02}"
+    minutes, second = divmod(round(seconds), 60)
+    hours, minute = divmod(minutes, 60)
+    return f"{hours}:{minute:02}:{second:02}" if hours else f"{minute}:{second:02}"
 
 
 class LiveLine(ProgressListener):
@@ -125,13 +130,13 @@ class LiveLine(ProgressListener):
             cells.append(ProgressBar(total=record["total"], completed=stage.reached, width=BAR_WIDTH))
             grid.add_column(width=BAR_WIDTH)
         cells.append(Text(format_counts(record), no_wrap=True, overflow="ellipsis"))
-        grid.add_column()  # the one that gives way where the terminal is narrow
+        grid.add_column()  # this column shrinks in a narrow terminal
         grid.add_row(*cells)
         return grid
 
 
 class LogLines(ProgressListener):
-    """Logs a line when a stage begins, every few seconds while it moves, and when it ends if it has a total."""
+    """Logs a line when a stage begins, every few seconds while it progresses, and at its end if it has a total."""
 
     def __init__(self, level: int = logging.INFO, clock: Callable[[], float] = time.monotonic) -> None:
         """Use the level DEBUG next to a live line, so that only the log file gets these lines."""
@@ -172,10 +177,10 @@ class LogLines(ProgressListener):
 
 
 class ProgressFile(ProgressListener):
-    """Rewrites `<run>/progress.json`, whole or not at all, for `haloforge status` in another terminal.
+    """Atomically rewrites `<run>/progress.json`, for `haloforge status` in another terminal.
 
     Holds {"schema": 1, "state": "running" | "finished" | "stopped", "how", "pid", "host", "started_at", "updated_at"
-    (Unix seconds), "stage": the record of the stage that goes on or was the last, and what `facts` adds}.
+    (Unix seconds), "stage": the record of the current or last stage, and what `facts` adds}.
     """
 
     def __init__(self, folder: Path, clock: Callable[[], float] = time.time) -> None:
@@ -233,7 +238,7 @@ async def ticking(progress: ProgressListener) -> AsyncIterator[None]:
         while True:
             try:
                 progress.tick()
-            except OSError as e:  # the run itself ends where it cannot write
+            except OSError as e:  # only warn: the run stops by itself if it cannot write its results
                 log.log(logging.DEBUG if warned else logging.WARNING, "cannot write the run's progress: %s", e)
                 warned = True
             await asyncio.sleep(TICK_S)
@@ -259,7 +264,7 @@ def closing_progress(progress: ProgressListener) -> Iterator[ProgressListener]:
 
 @asynccontextmanager
 async def show_progress(quiet: bool = False, stage: Stage | None = None) -> AsyncIterator[ListenerGroup]:
-    """Show stages in the terminal while the block runs, and let SIGTERM cancel it. `stage` lasts as long as it does."""
+    """Show stages in the terminal while the block runs, and let SIGTERM cancel it. `stage` spans the whole block."""
     progress = ListenerGroup(*make_terminal_listeners(quiet))
     with closing_progress(progress), cancel_on_sigterm(), progress.during(stage) if stage else nullcontext():
         async with ticking(progress):
@@ -268,7 +273,7 @@ async def show_progress(quiet: bool = False, stage: Stage | None = None) -> Asyn
 
 class _LogFile(logging.FileHandler):
     def handleError(self, record: logging.LogRecord) -> None:
-        """No traceback for each line on a full disk: the run ends with one message."""
+        """Print no traceback per line on a full disk, since the run ends with one message about it."""
         if not isinstance(sys.exception(), OSError):
             super().handleError(record)
 

@@ -25,7 +25,7 @@ class Stage:
     """The total number of cycles in the run."""
     update: int | None = None
     updates: int | None = None
-    """The update that is under way, and the number of them, in the stage that samples a cycle."""
+    """The current update and the total number of updates, in the stage that samples a cycle."""
     unit: str = "samples"
     total: int | None = None
     """None if the total is unknown or there is nothing to count."""
@@ -69,20 +69,20 @@ class Stage:
 
     @property
     def reached(self) -> int:
-        """The part of `total` that rates and estimates of time go by."""
+        """The count that rates and time estimates use: `trained` if it is set, otherwise `done`."""
         return self.done if self.trained is None else self.trained
 
     @property
     def position(self) -> object:
-        """A value that changes whenever the stage gets on."""
+        """A value that changes whenever the stage makes progress."""
         return self.done, self.generated, self.found, self.loss
 
     @property
     def rate(self) -> float | None:
         """Units per second since the stage began; None before the first."""
-        fresh = self.reached - self.cached
+        new_units = self.reached - self.cached
         seconds = self.seconds
-        return fresh / seconds if fresh > 0 and seconds > 0 else None
+        return new_units / seconds if new_units > 0 and seconds > 0 else None
 
     @property
     def eta_s(self) -> float | None:
@@ -91,14 +91,15 @@ class Stage:
         The first of many concurrent requests takes as long as all of them, and the first training step includes loading
         the model, so neither gives an estimate.
         """
-        since, before = self._first_row or (0.0, self.cached)
-        counted = self.seconds if self._last_row_s is None else self._last_row_s  # steps go on between two rows
-        fresh = self.reached - before
-        seconds = counted - since
-        if self.total is None or fresh < max(1, self.in_flight + self.waiting) or seconds <= 0:
+        start_s, start_count = self._first_row or (0.0, self.cached)
+        # training steps are counted only when a log row arrives
+        measured_s = self.seconds if self._last_row_s is None else self._last_row_s
+        new_units = self.reached - start_count
+        seconds = measured_s - start_s
+        if self.total is None or new_units < max(1, self.in_flight + self.waiting) or seconds <= 0:
             return None
 
-        left_s = (self.total - self.reached) * seconds / fresh - (self.seconds - counted)
+        left_s = (self.total - self.reached) * seconds / new_units - (self.seconds - measured_s)
         if self.limit and self.found and self.found > self._found_before:
             left_s = min(left_s, (self.limit - self.found) * seconds / (self.found - self._found_before))
         return max(0.0, left_s)
@@ -153,19 +154,19 @@ class ProgressListener:
         """Called about twice a second, and whenever there may be something new to see."""
 
     def end(self, stage: Stage) -> None:
-        """The stage came to its end. Not called where an error ended it."""
+        """The stage has ended. Not called if an error ended it."""
 
     def row(self, cycle: int, row: Mapping[str, float]) -> None:
-        """A log row of a cycle's update while it runs: step, epoch, and train_loss with learning_rate, or eval_loss."""
+        """A training log row has arrived: step, epoch, and either train_loss with learning_rate, or eval_loss."""
 
     def trained(self, cycle: int, rows: list[dict[str, float]]) -> None:
-        """A cycle's update is in the run folder, and these are all of its rows; called again after a resume."""
+        """A cycle's training is stored, and `rows` are all of its log rows. Called again after a resume."""
 
     def cycle(self, entry: Mapping[str, Any]) -> None:
         """A cycle is complete: its entry in raft_statistics.json; called again after a resume."""
 
     def close(self, how: str) -> None:
-        """The run ended: "finished", or what stopped it. Once, the last call."""
+        """The run ended; `how` is "finished" or the reason why it stopped. This is the last call."""
 
     @contextmanager
     def during(self, stage: Stage) -> Iterator[Stage]:

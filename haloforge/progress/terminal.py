@@ -1,4 +1,4 @@
-"""Output for the user: log lines, the table at the end, and errors of one screen with an exit code."""
+"""Output for the user: log lines, the final table, and short error messages with an exit code."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ class Terminated(Exception):
 
 
 def escape_control_characters(text: str) -> str:
-    """`text` as it may reach a terminal or a log: what would move the cursor, ring or hide stands in its escaped form.
+    """Escape the characters that could move a terminal's cursor, ring its bell or hide text.
 
-    A sample's words, and the names in a user's file, come into messages in many places; this is where all pass.
+    Model output and names from a user's file reach messages in many places, and all of them pass through here.
     """
     if text.isprintable():
         return text
@@ -58,7 +58,7 @@ class PlainFormatter(logging.Formatter):
 
 
 class _ToStderr(logging.Handler):
-    """Writes to what sys.stderr is at that moment: a live line puts itself in its place to let log lines pass above."""
+    """Writes to the current sys.stderr, which a live line replaces so that log lines appear above it."""
 
     def emit(self, record: logging.LogRecord) -> None:
         print_to_stderr(self.format(record))
@@ -66,9 +66,9 @@ class _ToStderr(logging.Handler):
 
 @contextmanager
 def exit_on_error(debug: bool = False, quiet: bool = False) -> Iterator[None]:
-    """Set up logging, and turn what ends a command into a message and an exit code (docs/guides/troubleshooting.md).
+    """Set up logging, and turn a command's errors into a message and an exit code (docs/guides/troubleshooting.md).
 
-    Everything is logged; standard error gets INFO and above, with debug all, with quiet only warnings and errors.
+    Standard error gets INFO and above: with `debug` everything, and with `quiet` only warnings and errors.
     """
     interrupts.restore_interrupts()
     sys.excepthook = lambda _, e, __: print_to_stderr(hide_secrets("".join(traceback.format_exception(e))).rstrip())
@@ -83,7 +83,8 @@ def exit_on_error(debug: bool = False, quiet: bool = False) -> Iterator[None]:
     handler.setFormatter(PlainFormatter("%(asctime)s %(message)s", "%H:%M:%S"))
     logging.basicConfig(handlers=[handler])
     log.setLevel(logging.DEBUG)
-    if not debug:  # peft imports it for any adapter; on a processor with BF16 it then asks for an optional kernel
+    # peft imports bitsandbytes for any adapter, which on a CPU with BF16 warns of a missing optional kernel.
+    if not debug:
         logging.getLogger("bitsandbytes.backends.cpu.ops").setLevel(logging.ERROR)
 
     try:
@@ -104,6 +105,7 @@ def cancel_on_sigterm() -> Iterator[None]:
     if _handles_sigterm.get():
         yield
         return
+
     loop = asyncio.get_running_loop()
     task = asyncio.current_task()
     assert task is not None
@@ -129,7 +131,9 @@ def cancel_on_sigterm() -> Iterator[None]:
 
 def is_debug_on() -> bool:
     """Whether standard error gets debug logs."""
-    return any(isinstance(h, _ToStderr) and h.level <= logging.DEBUG for h in logging.getLogger().handlers)
+    return any(
+        isinstance(handler, _ToStderr) and handler.level <= logging.DEBUG for handler in logging.getLogger().handlers
+    )
 
 
 def summarise_error(error: BaseException) -> str:
@@ -170,7 +174,7 @@ def _leave(how: str, code: int) -> NoReturn:
 
 def print_to_stderr(text: str) -> None:
     """Print to standard error, if it is still open."""
-    if sys.stderr is None:  # closed before we began; print would take standard output instead
+    if sys.stderr is None:  # closed at start-up; print would fall back to standard output
         return
     try:
         print(text, file=sys.stderr, flush=True)
@@ -179,7 +183,7 @@ def print_to_stderr(text: str) -> None:
 
 
 def write_out(text: str) -> None:
-    """Write to standard output at once. Raises RunStopped where it is closed or full."""
+    """Write to standard output and flush. Raises RunStopped if it is closed or full."""
     try:
         if sys.stdout is None:
             raise BrokenPipeError
@@ -208,13 +212,13 @@ def show(*lines: Any) -> None:
 
 
 def render(*lines: Any, terminal_width: int | None = None) -> str:
-    """Join texts line by line as they are, and tables as wide as they need where it is no terminal."""
+    """Render texts and tables to a string. Texts are never wrapped; outside a terminal, tables get 200 columns."""
     from rich.console import Console
 
     text = io.StringIO()
     width = terminal_width or 200
     console = Console(file=text, force_terminal=bool(terminal_width), highlight=False, emoji=False, width=width)
     for line in lines:
-        text_only = isinstance(line, str)  # a path or a command in it stays in one piece
+        text_only = isinstance(line, str)  # strings are not wrapped, so that a path or a command stays in one piece
         console.print(escape_control_characters(line) if text_only else line, markup=False, soft_wrap=text_only)
     return text.getvalue()

@@ -1,4 +1,4 @@
-"""Where a run's wall clock goes. Each second is booked once, also where parts of the run work side by side."""
+"""Accounts for a run's wall-clock time. Each second is counted once, even if parts of the run overlap."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from contextlib import contextmanager
 from typing import Literal, get_args
 
 Part = Literal["base_model", "generate", "swap", "proofs", "train", "evaluate", "wait", "start", "stop"]
-"""Time in which parts overlap counts for the first of them. So `wait` is where only verifiers work."""
+"""Overlapping time counts for the part that comes first here. So `wait` is the time in which only verifiers work."""
 PARTS: tuple[Part, ...] = get_args(Part)
 WALL_CLOCK = "wall_clock"
 
 
 class TimeSheet:
-    """Seconds by part. What no part claims is booked nowhere, so the sum says how complete the sheet is."""
+    """Seconds by part. Time that no part claims is not booked, so the sum shows how complete the sheet is."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -25,12 +25,12 @@ class TimeSheet:
         self._seconds: dict[str, float] = {}
 
     def book_remainder(self, part: Part | None) -> None:
-        """From now on this part has the time that no other claims. At first that is `start`."""
+        """From now on, book the time that no other part claims to this one. Initially that is `start`."""
         self._book()
         self._rest = part
 
     def carry_over(self, earlier: Mapping[str, float]) -> None:
-        """Add what `read` gave when the run was last interrupted."""
+        """Add the times that `read` returned when the run was last interrupted."""
         for name, seconds in earlier.items():
             self._seconds[name] = self._seconds.get(name, 0.0) + seconds
 
@@ -49,8 +49,8 @@ class TimeSheet:
     def read(self) -> dict[str, float]:
         """The parts that took any time, and the wall clock."""
         self._book()
-        whole = self._seconds.get(WALL_CLOCK, 0.0) + self._booked_until - self._began
-        return {**{part: self._seconds[part] for part in PARTS if part in self._seconds}, WALL_CLOCK: whole}
+        wall_clock_s = self._seconds.get(WALL_CLOCK, 0.0) + self._booked_until - self._began
+        return {**{part: self._seconds[part] for part in PARTS if part in self._seconds}, WALL_CLOCK: wall_clock_s}
 
     def _book(self) -> None:
         since = self._booked_until

@@ -19,12 +19,12 @@ class Block(BaseModel):
 
     def with_values(self, values: Mapping[str, Any]) -> Self:
         """Return a copy that has these values, by dotted key. They are not validated."""
-        changed = self
+        updated = self
         for dotted, value in values.items():
             key, _, inner = dotted.partition(".")
-            new = getattr(changed, key).with_values({inner: value}) if inner else value
-            changed = changed.model_copy(update={key: new})
-        return changed
+            new_value = getattr(updated, key).with_values({inner: value}) if inner else value
+            updated = updated.model_copy(update={key: new_value})
+        return updated
 
 
 # PyYAML follows YAML 1.1 and reads `2e-5` as text; pydantic makes a number of it where a field is a float.
@@ -67,7 +67,7 @@ class ModelBlock(Block):
 
     @property
     def template_variables(self) -> dict[str, Any]:
-        """All that the chat template gets beside the conversation."""
+        """The variables that the chat template gets besides the conversation."""
         return {"strftime_now": self.chat_template_date.strftime, **self.chat_template_kwargs}
 
     @property
@@ -246,5 +246,5 @@ SHORT_FORM_KEYS = {"model": "name", "placement": "mode", "verifier": "type"}
 
 
 def expand_short_form(block: str, value: Any) -> Any:
-    """`model: some/folder` as the block that it stands for; anything else as it is."""
+    """Expand a short form such as `model: some/folder` to its block. Any other value is returned unchanged."""
     return {SHORT_FORM_KEYS[block]: value} if block in SHORT_FORM_KEYS and isinstance(value, str) else value

@@ -18,7 +18,7 @@ log = logging.getLogger("haloforge")
 @dataclass(frozen=True)
 class Deadline:
     at: float
-    """Seconds on the clock that nobody can set, and that goes on while a laptop sleeps."""
+    """Seconds on CLOCK_BOOTTIME, which cannot be set and keeps running while a laptop sleeps."""
 
     @classmethod
     def after(cls, seconds: float) -> Deadline:
@@ -58,6 +58,7 @@ def parse_deadline(until: str | None, hours: float | None, now: datetime | None 
     """
     if until is not None and hours is not None:
         raise BadInput("give --until or --hours, not both")
+
     now = now or datetime.now()
     if until is not None:
         hours = _count_hours(now, until)
@@ -65,6 +66,7 @@ def parse_deadline(until: str | None, hours: float | None, now: datetime | None 
         return None
     if not 0 < hours < math.inf:
         raise BadInput(f"--hours is {hours:g}; expected a number above 0")
+
     log.info("deadline in %.3g h (it is now %s)", hours, f"{now.astimezone():%H:%M %Z}")
     return Deadline.after(3600 * hours)
 

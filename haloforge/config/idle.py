@@ -1,4 +1,4 @@
-"""Names the settings that were changed, but have no effect beside the others or on the device that a job gets."""
+"""Warns of settings that were changed, but have no effect with the other settings or on the job's device."""
 
 from __future__ import annotations
 
@@ -12,21 +12,22 @@ from haloforge.config.sft import SftConfig
 log = logging.getLogger("haloforge")
 
 Rule = tuple[object, str, str]
-"""Whether it applies, the keys or blocks that then have no effect, and the end of the sentence that says so."""
+"""(whether the rule applies, the space-separated keys or blocks that then have no effect, the warning's end)."""
 
 
 def warn_of_idle_settings(config: RaftConfig | SftConfig, *rules: Rule) -> None:
     """Log a warning for each changed setting that one of the rules names."""
     for key, value in find_changed_values(type(config), config.model_dump(mode="json")).items():
-        if (key, value) in EARLIER_VALUES.items():  # a run of an earlier release has it without anybody's asking
+        # a run of an earlier release has this value although its user never set it
+        if (key, value) in EARLIER_VALUES.items():
             continue
         names = {key, key.partition(".")[0]}
-        if why := next((why for applies, keys, why in rules if applies and names & {*keys.split()}), None):
-            log.warning("%s has no effect %s", key, why)
+        if reason := next((reason for applies, keys, reason in rules if applies and names & {*keys.split()}), None):
+            log.warning("%s has no effect %s", key, reason)
 
 
 def is_for_training(key: str) -> bool:
-    """Whether a setting has no effect in a benchmark."""
+    """Whether a setting only affects training, and so has no effect in a benchmark."""
     blocks = ("raft", "training", "method", "lora", "qlora", "sparse", "replay", "evaluation", "early_stopping")
     return key.partition(".")[0] in blocks
 

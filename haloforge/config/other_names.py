@@ -1,6 +1,6 @@
-"""Keys and environment variables from the documents of systems that haloforge replaces, under the names they have here.
+"""Translates keys and environment variables of the systems that haloforge replaces to haloforge's own names.
 
-Each works where its meaning is the same. What has no meaning here is ignored with a notice, never without a word.
+A name is accepted if it means the same here. One that has no meaning here is ignored, always with a notice.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ FINE_TUNING_KEYS = {
     "bnb_4bit_use_double_quant": "qlora.double_quant",
     **{key: f"sparse.{key}" for key in SparseBlock.model_fields},
 }
-"""Names of a method's settings, in whatever block they stand."""
+"""Other names of a fine-tuning method's settings. They are accepted in any block."""
 METHOD_FLAGS = {"load_in_4bit": "qlora", "load_in_8bit": "qlora", "use_dora": "dora"}
 """Switches that stand for a method."""
 IGNORED_KEYS = {
@@ -45,7 +45,7 @@ LLAMAHOME_KEYS = {
     "training.max_length": "data.max_seq_length",
     "training.validation_split": "data.validation_split",
 }
-"""Keys of its training configs, for SFT."""
+"""Keys of LlamaHome's training configs, for SFT."""
 TOP_KEYS = ("bf16", "dataloader_num_workers", "dataloader_pin_memory")
 """Keys that halo-forge's README shows outside of their block."""
 VARIABLE_KEYS = {
@@ -58,11 +58,11 @@ MODEL_VARIABLES = ("LLAMA_MODEL", "LLAMA_MODEL_SIZE", "LLAMA_MODEL_VARIANT")
 
 
 def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any]) -> dict[str, Any]:
-    """Dotted keys and their values, under the names of a schema that has the keys `known`.
+    """Translate dotted keys to the names of the schema whose keys are `known`.
 
-    Raises BadInput where a key stands there under two names, or asks for what haloforge does not have.
+    Raises BadInput if a key is given under two names, or asks for something that haloforge does not support.
     """
-    found: dict[str, Any] = {}
+    translated: dict[str, Any] = {}
     spellings: dict[str, str] = {}
     for path, value in values.items():
         name = _own_name(known, source, path, value)
@@ -70,23 +70,27 @@ def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any
             continue
         if isinstance(name, tuple):
             name, value = name
-        if name in found and found[name] != value:
+        if name in translated and translated[name] != value:
             other = spellings[name] if path == name else path
             raise BadInput(f"{source}: {name} stands there twice, once as {other}; leave one of them out")
-        found[name] = value
+        translated[name] = value
         spellings[name] = path
-    asked = {
+
+    # Settings that imply others.
+    enabled_names = {
         path.rpartition(".")[2] for path, value in values.items() if value and not path.startswith(USER_KEY_PREFIXES)
     }
-    if "load_in_8bit" in asked and ("load_in_4bit" in asked or found.setdefault("qlora.bits", 8) != 8):
+    if "load_in_8bit" in enabled_names and (
+        "load_in_4bit" in enabled_names or translated.setdefault("qlora.bits", 8) != 8
+    ):
         raise BadInput(f"{source}: it asks for a base in 4 bits and for one in 8 (load_in_8bit); leave one of them out")
-    if "method" in known and "method" not in found and any(key.startswith("sparse.") for key in found):
-        found["method"] = "sparse"
-    return found
+    if "method" in known and "method" not in translated and any(key.startswith("sparse.") for key in translated):
+        translated["method"] = "sparse"
+    return translated
 
 
 def _own_name(known: Collection[str], source: str, path: str, value: Any) -> str | tuple[str, Any] | None:
-    """The path here; with a value of its own where that changes; None where the key is ignored."""
+    """Return haloforge's name for a key, as (name, value) if the value changes too, or None if the key is ignored."""
     last = path.rpartition(".")[2]
     if path in known or path.startswith(USER_KEY_PREFIXES):
         return path
@@ -108,41 +112,46 @@ def _own_name(known: Collection[str], source: str, path: str, value: Any) -> str
             "trained otherwise would answer worse in it; leave it out"
         )
     if last in IGNORED_KEYS:
-        only = IGNORED_KEYS[last]
-        if only is not None and value != only:
-            raise BadInput(f"{source}: {path} is {value!r}, but haloforge has only {only!r} there; leave it out")
+        supported_value = IGNORED_KEYS[last]
+        if supported_value is not None and value != supported_value:
+            raise BadInput(
+                f"{source}: {path} is {value!r}, but haloforge has only {supported_value!r} there; leave it out"
+            )
         log.info("%s: %s is ignored, because haloforge decides that itself", source, path)
         return None
     return path
 
 
 def read_environment(known: Collection[str], environ: Mapping[str, str]) -> dict[str, dict[str, Any]]:
-    """What LlamaHome's environment variables say for a schema that has the keys `known`: values by variable."""
-    found: dict[str, dict[str, Any]] = {}
+    """Return the settings that LlamaHome's environment variables give, by variable, for a schema with keys `known`."""
+    by_variable: dict[str, dict[str, Any]] = {}
     ignored = []
     for name, text in sorted(environ.items()):
         if not re.match(r"LLAMA(HOME)?_", name) or name in MODEL_VARIABLES or not text:
             continue
         key = VARIABLE_KEYS.get(name)
         if key in known and text.isdigit():
-            found[name] = {str(key): int(text)}
+            by_variable[name] = {str(key): int(text)}
         else:
             ignored.append(name)
     if model := _model(environ):
-        found["LLAMA_MODEL"] = {"model.name": model}
-    if found:
-        assignments = (f"{key} = {value} ({name})" for name, values in found.items() for key, value in values.items())
+        by_variable["LLAMA_MODEL"] = {"model.name": model}
+
+    if by_variable:
+        assignments = (
+            f"{key} = {value} ({name})" for name, values in by_variable.items() for key, value in values.items()
+        )
         log.info("from the environment: %s", ", ".join(assignments))
     if ignored:
         log.info("ignored in the environment: %s", ", ".join(ignored))
-    return found
+    return by_variable
 
 
 def _model(environ: Mapping[str, str]) -> str | None:
-    """`llama3.2` of size 1b as its hub id; a hub id or a folder as it is."""
+    """Return the model that LLAMA_MODEL names: `llama3.2` with a size becomes a hub id; anything else is unchanged."""
     name = environ.get("LLAMA_MODEL", "")
     size = environ.get("LLAMA_MODEL_SIZE", "")
-    if (numbered := re.fullmatch(r"llama-?(3\.\d)", name.lower())) and size:
+    if (match := re.fullmatch(r"llama-?(3\.\d)", name.lower())) and size:
         variant = "" if environ.get("LLAMA_MODEL_VARIANT", "").lower() == "base" else "-Instruct"
-        return f"meta-llama/Llama-{numbered[1]}-{size.upper()}{variant}"
+        return f"meta-llama/Llama-{match[1]}-{size.upper()}{variant}"
     return name or None

@@ -1,4 +1,4 @@
-"""The schema of `python -m haloforge.raft`, and which part of it makes a run the run it is."""
+"""The schema of `python -m haloforge.raft`, and the part of it that a resumed run must not change (its identity)."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ class RaftBlock(Block):
         return "rloo" if self.sample_weight == "relative" else self.objective
 
     def count_cycle_prompts(self, prompts: int) -> int:
-        """Return the most prompts that a cycle takes of so many."""
+        """Return the maximum number of prompts in a cycle, given `prompts` in total."""
         return min(prompts, self.prompts_per_cycle or prompts)
 
     @property
@@ -147,12 +147,12 @@ class RaftBlock(Block):
 
     @property
     def refines(self) -> bool:
-        """Whether `refine` acts. It is for the recipe's small updates."""
+        """Whether `refine` takes effect. It applies only to the recipe's small updates."""
         return self.refine and self.adaptive and self.prompts_per_update != "all" and not self.exploration_scale
 
     @property
     def whole_cycle_setting(self) -> str | None:
-        """The setting because of which a cycle is one update, if there is one."""
+        """The setting that forces a whole cycle to be one update, if there is one."""
         settings = {
             "selection: global": self.selection == "global",
             f"min_samples: {self.min_samples}": self.min_samples > 0,
@@ -230,8 +230,8 @@ class GenerationBlock(Block):
         """The temperature of cycle `cycle` (from 1) of `cycles`."""
         if self.temperature_start is None or self.temperature_end is None:
             return self.temperature
-        way = (cycle - 1) / (cycles - 1) if cycles > 1 else 0.0
-        return self.temperature_start + way * (self.temperature_end - self.temperature_start)
+        progress = (cycle - 1) / (cycles - 1) if cycles > 1 else 0.0
+        return self.temperature_start + progress * (self.temperature_end - self.temperature_start)
 
 
 class TrainingBlock(OptimizerBlock):
@@ -426,7 +426,7 @@ class RaftConfig(RootBlock):
 
     @property
     def cycles_sample_alike(self) -> bool:
-        """Whether an unchanged model gets the same rewards in each cycle, but for chance."""
+        """Whether an unchanged model has the same expected rewards in every cycle."""
         raft = self.raft
         changes_prompts = raft.dynamic_sampling or raft.prefill_from_reference or self.generation.few_shot_cycles
         return not (changes_prompts or raft.exploration_scale or self.generation.temperature_start)
@@ -456,7 +456,7 @@ IDENTITY_KEYS = (
     "training",
     "hardware",
 )
-"""Blocks that make a run what it is: one that differs from the run folder's is refused."""
+"""The blocks that form a run's identity. Resuming is refused if one differs from the run folder's."""
 ENGINE_ONLY_KEYS = (
     "batch_size",
     "engines",
@@ -480,11 +480,11 @@ CHANGEABLE_KEYS = (
 
 def select_identity(config: RaftConfig) -> dict[str, Any]:
     """The part of a config that a resumed run must share with its run folder."""
-    whole = config.model_dump(mode="json")
-    part = {name: whole[name] for name in IDENTITY_KEYS}
+    settings = config.model_dump(mode="json")
+    identity = {name: settings[name] for name in IDENTITY_KEYS}
     for block, key in CHANGEABLE_KEYS:
-        part[block].pop(key)
-    return seal_secrets(part)
+        identity[block].pop(key)
+    return seal_secrets(identity)
 
 
 EARLIER_VALUES = {
@@ -500,23 +500,28 @@ EARLIER_VALUES = {
     "generation.project_form": "quoted",
     "generation.stop_repetition": False,
 }
-"""What runs did that were begun before these keys existed, where their default is another."""
+"""How runs behaved before each of these keys existed, where that differs from today's default."""
 
 
 def fill_defaults(
     before: Mapping[str, Any], defaults: Mapping[str, Any] | None = None, blocks: bool = True
 ) -> dict[str, Any]:
-    """An earlier release's identity under the current key names, with defaults for the keys that it did not know.
+    """Update a stored identity to the current key names, with defaults for the keys that its release lacked.
 
     Args:
-        defaults: the identity of a config without any setting; unset: RAFT's.
-        blocks: also blocks that it did not know; False: it is only a part of an identity.
+        defaults: the identity of a default config. None: RAFT's.
+        blocks: also add missing blocks. Pass False if `before` is only a part of an identity.
     """
     before = rename_former_keys(before)
-    whole = dict(select_identity(RaftConfig()) if defaults is None else defaults)
+    full_defaults = dict(select_identity(RaftConfig()) if defaults is None else defaults)
     for path, value in EARLIER_VALUES.items():
         block, _, key = path.partition(".")
-        if key in whole.get(block, {}):
-            whole[block] = {**whole[block], key: value}
-    new = {b: whole[b] for b in whole if blocks and b not in before}
-    return {**new, **before, **{b: {**whole[b], **before[b]} for b in whole if isinstance(before.get(b), Mapping)}}
+        if key in full_defaults.get(block, {}):
+            full_defaults[block] = {**full_defaults[block], key: value}
+
+    missing_blocks = {b: full_defaults[b] for b in full_defaults if blocks and b not in before}
+    return {
+        **missing_blocks,
+        **before,
+        **{b: {**full_defaults[b], **before[b]} for b in full_defaults if isinstance(before.get(b), Mapping)},
+    }

@@ -1,4 +1,4 @@
-"""From YAML, flags and `--set a.b=value` to a checked config, with every fault named by file, key and value.
+"""Turns YAML, flags and `--set a.b=value` into a validated config. Errors name the file, the key and the value.
 
 Each value remembers its layer. So `config show` can print its source, and a typed value without effect gets a warning.
 """
@@ -29,7 +29,7 @@ from haloforge.core.texts import read_text
 ConfigT = TypeVar("ConfigT", bound=Block)
 
 MAX_YAML_VALUES = 100_000
-"""Each use of an alias counts anew, since a few lines of them can stand for billions of values."""
+"""Each use of a YAML alias counts again, because a few lines of aliases can expand to billions of values."""
 RENAMED_KEYS = {
     "base_model": "model",
     "output": "output_dir",
@@ -47,12 +47,12 @@ RENAMED_KEYS = {
     "raft.min_samples_per_cycle": "raft.min_samples",
     "training.num_epochs": "training.epochs",
 }
-"""Keys that other systems have elsewhere, and where they are here."""
+"""Keys of other systems and their names here, for the hint after an unknown key."""
 
 
 @dataclass(frozen=True)
 class ConfigLayer:
-    """Values in dotted form (`a.b` → value), and where they come from, in words."""
+    """Values by dotted key (`a.b` → value), and a description of their source."""
 
     source: str
     values: Mapping[str, Any]
@@ -60,14 +60,14 @@ class ConfigLayer:
 
 @dataclass(frozen=True)
 class ResolvedConfig(Generic[ConfigT]):
-    """A checked config, and for every leaf that is not a default where its value comes from."""
+    """A validated config, and the source of every value that is not a default."""
 
     config: ConfigT
     sources: Mapping[str, str]
 
 
 def find_config(path: str) -> Path:
-    """A config file: an input, else one of those that come with haloforge (`demo.yaml`, `configs/demo.yaml`)."""
+    """Find a config file among the user's inputs, or else among the shipped ones (`demo.yaml`, `configs/demo.yaml`)."""
     try:
         return paths.find_input(path, "config")
     except BadInput as missing:
@@ -87,9 +87,9 @@ def shipped_configs() -> Path:
 
 
 def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfig[ConfigT]:
-    """Lay the layers over the defaults, the last one on top, and validate.
+    """Apply the layers over the defaults, later ones taking precedence, and validate the result.
 
-    Raises BadInput with the source, the key, the value seen and what is wanted.
+    Raises BadInput with the source, the key, the given value and what is expected.
     """
     data: dict[str, Any] = {}
     sources: dict[str, str] = {}
@@ -97,9 +97,9 @@ def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfi
     for layer in layers:
         for path, value in translate_keys(known, layer.source, _unify_names(layer)).items():
             if (path, value) == (TYPE_KEY, CUSTOM_TYPE) and set(":.") & set(str(_verifier_type(data))):
-                continue  # a layer below names the class
+                continue  # an earlier layer has already named the class
             set_nested(data, path, value)
-            sources = {key: from_ for key, from_ in sources.items() if not key.startswith(f"{path}.")}
+            sources = {key: source for key, source in sources.items() if not key.startswith(f"{path}.")}
             sources[path] = layer.source
 
     if _verifier_type(data) == CUSTOM_TYPE:
@@ -118,7 +118,7 @@ def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfi
 
 TYPE_KEY = "verifier.type"
 CUSTOM_TYPE = "custom"
-"""Says only that a class is named, under `verifier.class`, which is another name of `verifier.type`."""
+"""A placeholder type, which means that `verifier.class` (another name of `verifier.type`) names the verifier."""
 
 
 def _verifier_type(data: Mapping[str, Any]) -> Any:
@@ -127,7 +127,7 @@ def _verifier_type(data: Mapping[str, Any]) -> Any:
 
 
 def _unify_names(layer: ConfigLayer) -> dict[str, Any]:
-    """A layer's values, with each key under the name that the schema has."""
+    """Return a layer's values with `verifier.class` renamed to `verifier.type`."""
     values = dict(layer.values)
     if "verifier.class" in values:
         if values.get("verifier.type", "custom") != "custom":
@@ -137,18 +137,19 @@ def _unify_names(layer: ConfigLayer) -> dict[str, Any]:
 
 
 def load(kind: type[ConfigT], file: Path | None, typed: Mapping[str, Any] | None = None) -> ConfigT:
-    """A YAML file (or none) with typed values over it, as a checked config."""
+    """Load a validated config from an optional YAML file, overridden by the `typed` values."""
     layers = [read_layer(file)] if file else []
     return resolve(kind, [*layers, ConfigLayer("typed", typed or {})]).config
 
 
 def read_layer(file: Path) -> ConfigLayer:
-    """A YAML file as a layer. Raises BadInput where it cannot be read or is no mapping."""
-    read = parse_yaml(read_text(file, "config"), str(file))
-    if read is not None and not isinstance(read, dict):
-        raise BadInput(f"{file} must contain keys and values, not a {type(read).__name__}")
+    """Read a YAML file as a layer. Raises BadInput if it cannot be read or is not a mapping."""
+    document = parse_yaml(read_text(file, "config"), str(file))
+    if document is not None and not isinstance(document, dict):
+        raise BadInput(f"{file} must contain keys and values, not a {type(document).__name__}")
+
     values: dict[str, Any] = {}
-    for name, block in (read or {}).items():
+    for name, block in (document or {}).items():
         for key, value in flatten({name: block}).items():
             if key in values and values[key] != value:
                 raise BadInput(f"{file}: {key} stands there twice, in its block and with dots; leave one of them out")
@@ -161,12 +162,17 @@ def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
 
     def locate(key: str, value: Any) -> Any:
         if key == "verifier.stages" and isinstance(value, list):
-            return [{k: locate(f"verifier.{k}", v) for k, v in s.items()} if isinstance(s, dict) else s for s in value]
+            return [
+                {k: locate(f"verifier.{k}", v) for k, v in stage.items()} if isinstance(stage, dict) else stage
+                for stage in value
+            ]
         if key not in ("verifier.type", "verifier.class") or not isinstance(value, str):
             return value
-        place, _, kind = value.rpartition(":")
-        is_there = place.endswith(".py") and not Path(place).is_absolute() and (folder / place).is_file()
-        return f"{paths.format_path((folder / place).absolute())}:{kind}" if is_there else value
+        file_name, _, class_name = value.rpartition(":")
+        is_beside_config = (
+            file_name.endswith(".py") and not Path(file_name).is_absolute() and (folder / file_name).is_file()
+        )
+        return f"{paths.format_path((folder / file_name).absolute())}:{class_name}" if is_beside_config else value
 
     return {key: locate(key, value) for key, value in values.items()}
 
@@ -174,14 +180,15 @@ def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
 def parse_yaml(text: str, source: str) -> Any:
     """Parse YAML that a user wrote. Raises BadInput, whose message begins with `source`."""
     try:
-        return yaml.load(io.StringIO(text), Loader=_StrictLoader)  # so that an error quotes no line with a secret
+        # Given a stream, PyYAML's errors do not quote the line, which may contain a secret.
+        return yaml.load(io.StringIO(text), Loader=_StrictLoader)
     except (yaml.YAMLError, RecursionError) as e:
         reason = "it is nested too deeply" if isinstance(e, RecursionError) else e
         raise BadInput(f"{source} is not valid YAML: {reason}") from e
 
 
 class _StrictLoader(yaml.SafeLoader):
-    """Refuses a key that stands twice and aliases without end, and names the line of whatever it cannot build."""
+    """Refuses duplicate keys and runaway aliases, and reports the line of any value that it cannot construct."""
 
     def construct_document(self, node: yaml.Node) -> Any:
         nodes = [node]
@@ -215,12 +222,12 @@ def _check_keys(keys: Iterable[yaml.Node]) -> None:
 
 
 def flatten(data: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Nested blocks as dotted keys; a block written as a plain text becomes the key that is meant."""
+    """Flatten nested blocks to dotted keys. Short forms are expanded: `model: x` becomes `model.name`."""
     leaves: dict[str, Any] = {}
     for name, value in data.items():
         value = expand_short_form(str(name), value) if not prefix else value
-        inside = isinstance(value, dict) and value and f"{prefix}{name}" not in MAPPING_KEYS
-        leaves |= flatten(value, f"{prefix}{name}.") if inside else {f"{prefix}{name}": value}
+        is_block = isinstance(value, dict) and value and f"{prefix}{name}" not in MAPPING_KEYS
+        leaves |= flatten(value, f"{prefix}{name}.") if is_block else {f"{prefix}{name}": value}
     return leaves
 
 
@@ -229,18 +236,25 @@ MAPPING_KEYS = ("verifier.args", "hardware.env", "evaluation.prompts")
 
 
 def find_changed_values(kind: type[Block], values: Mapping[str, Any]) -> dict[str, Any]:
-    """The leaves of a dumped config that are not the schema's defaults, in dotted form."""
+    """Return the values of a dumped config that differ from the schema's defaults, by dotted key."""
     method = {"method": values["method"]} if "method" in values else {}  # some defaults depend on it
     defaults = flatten(kind(**method).model_dump(mode="json") | kind().model_dump(include={"method"}))
     return {key: value for key, value in flatten(values).items() if key not in defaults or defaults[key] != value}
 
 
 def format_config(resolved: ResolvedConfig[Any], defaults: bool = True) -> list[str]:
-    """`key: value  # source` for every leaf: YAML that may be copied into a config."""
+    """Format each value as `key: value  # source`, which is YAML that can be copied into a config."""
     values = flatten(hide_secrets(resolved.config.model_dump(mode="json"), ""))
     lines = []
     for key, value in values.items():
-        source = next((s for k, s in resolved.sources.items() if key == k or key.startswith(f"{k}.")), None)
+        source = next(
+            (
+                layer_source
+                for source_key, layer_source in resolved.sources.items()
+                if key == source_key or key.startswith(f"{source_key}.")
+            ),
+            None,
+        )
         if source or defaults:
             text = json.dumps(value, ensure_ascii=False)
             lines.append(f"{key}: {text}  # {source or 'default'}")
@@ -248,7 +262,7 @@ def format_config(resolved: ResolvedConfig[Any], defaults: bool = True) -> list[
 
 
 def parse_setting(text: str, option: str = "--set", example: str = "training.learning_rate=2e-5") -> tuple[str, Any]:
-    """`a.b=value` as typed after `option`; the value is read as YAML."""
+    """Parse the `a.b=value` that was typed after `option`. The value is read as YAML."""
     path, equals, value = text.partition("=")
     if not equals or not path.strip():
         raise BadInput(f"{option} needs key=value, for example {option} {example}; got {text!r}")
@@ -258,9 +272,9 @@ def parse_setting(text: str, option: str = "--set", example: str = "training.lea
 def set_nested(data: dict[str, Any], path: str, value: Any) -> None:
     *parents, last = path.split(".")
     for name in parents:
-        below = expand_short_form(name, data.get(name))
-        data[name] = below = dict(below) if isinstance(below, dict) else {}
-        data = below
+        child = expand_short_form(name, data.get(name))
+        data[name] = child = dict(child) if isinstance(child, dict) else {}
+        data = child
     data[last] = value
 
 
@@ -268,15 +282,21 @@ def _error_text(kind: type[BaseModel], error: ValidationError, sources: Mapping[
     lines = []
     for problem in error.errors():
         where = ".".join(str(part) for part in problem["loc"])
-        from_ = next((s for key, s in sources.items() if where == key or where.startswith(f"{key}.")), None)
-        from_ = from_ or next((s for key, s in sources.items() if key.startswith(f"{where}.")), "the config")
+        source = next(
+            (layer_source for key, layer_source in sources.items() if where == key or where.startswith(f"{key}.")), None
+        )
+        source = source or next(
+            (layer_source for key, layer_source in sources.items() if key.startswith(f"{where}.")), "the config"
+        )
         if problem["type"] == "extra_forbidden":
-            near = [RENAMED_KEYS[where]] if where in RENAMED_KEYS else get_close_matches(where, list_keys(kind), 1, 0.5)
-            hint = f"; did you mean {near[0]!r}?" if near else ""
-            lines.append(f"{from_}: unknown key {where!r}{hint}")
+            suggestions = (
+                [RENAMED_KEYS[where]] if where in RENAMED_KEYS else get_close_matches(where, list_keys(kind), 1, 0.5)
+            )
+            hint = f"; did you mean {suggestions[0]!r}?" if suggestions else ""
+            lines.append(f"{source}: unknown key {where!r}{hint}")
         else:
             got = "" if isinstance(problem["input"], dict) else f" (got {problem['input']!r})"
-            lines.append(f"{from_}: {where}: {problem['msg'].removeprefix('Value error, ')}{got}")
+            lines.append(f"{source}: {where}: {problem['msg'].removeprefix('Value error, ')}{got}")
     return "\n  ".join(lines)
 
 

@@ -12,21 +12,22 @@ SAMPLES_PER_PROMPT = 4
 SAMPLES_PER_UPDATE = 128
 """Where few samples pass, a smaller update would train on the answers to only two or three prompts."""
 SAMPLES_PER_STEP = 4
-"""An update keeps only a few dozen samples, so large steps would leave a cycle with too few of them."""
+"""An update keeps only a few dozen samples, so larger batches would leave a cycle with too few optimizer steps."""
 LEARNING_RATES = {"lora": 2e-4, "qlora": 2e-4, "dora": 2e-4, "sparse": 2e-5, "full": 2e-5}
 REFINING_SHARE = 0.25
-"""At the whole learning rate, RAFT loses a part of what references taught, and wrong answers break the model."""
+"""The refining rate as a share of the learning rate. At the full rate, RAFT loses part of what references taught, and
+wrong answers break the model."""
 FIRST_SAMPLES = 640
-"""RAFT's first samples teach the easy part quickly. After so many, it goes on at the refining rate and temperature."""
+"""RAFT's first samples teach the easy part quickly. After this many, it uses the refining rate and temperature."""
 REFINING_TEMPERATURE = 1.0
 """By then most prompts are always or never solved, and only more varied samples still find something new."""
 WARMUP_STEPS = 16
-"""Adam's first steps move every weight by the whole rate, whatever the gradient. Four of them can break a model."""
+"""Adam's first steps move every weight by the full rate, whatever the gradient. Four of them can break a model."""
 MIN_PROMPTS = 4
 AVERAGE_STEPS = 50
 MAX_UNDOS = 3
 MIN_REFERENCE_STEPS = 2 * WARMUP_STEPS
-"""Few references get smaller steps, and then more epochs. Otherwise their cycle would end with the warm-up."""
+"""With few references, SFT uses smaller batches and then more epochs, so that its cycle outlasts the warm-up."""
 DROPOUT = 0.0
 """Each sample is trained on once, and dropout costs a sixth of a step on a CPU."""
 TEMPERATURE = 0.7
@@ -53,4 +54,4 @@ KEYS = (
     "raft.refine",
     "raft.lr_decay",
 )
-"""A control shares these settings with its run."""
+"""The settings that a control run inherits from the real run."""

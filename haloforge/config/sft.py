@@ -112,12 +112,12 @@ SFT_CHANGEABLE_KEYS = (
     *(("training", key) for key in ("dataloader_num_workers", "dataloader_pin_memory", "ranks", "shard")),
 )
 SFT_CHANGEABLE_BLOCKS = ("output_dir", "placement", "cluster", "watching")
-"""What may change when a training is taken up again; of model and data the content counts, not the path."""
+"""What may change when a training is resumed. Model and data are compared by content, not by path."""
 
 
 def select_sft_identity(config: SftConfig) -> dict[str, Any]:
     """The part of a config that must not change when a training is resumed."""
-    whole = config.model_dump(mode="json", exclude=set(SFT_CHANGEABLE_BLOCKS))
+    settings = config.model_dump(mode="json", exclude=set(SFT_CHANGEABLE_BLOCKS))
     for block, key in SFT_CHANGEABLE_KEYS:
-        whole[block].pop(key)
-    return seal_secrets(whole)
+        settings[block].pop(key)
+    return seal_secrets(settings)

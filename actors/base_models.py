@@ -36,12 +36,13 @@ class ModelStore:
 
     def find(self, folder: str) -> str | None:
         """Return the model's path on this node (the driver's path or the cache), or None if it must be sent."""
-        found = folder if has_fingerprint(folder, self._digest) else find_cached_copy(self._digest)
-        return str(found) if found else None
+        path = folder if has_fingerprint(folder, self._digest) else find_cached_copy(self._digest)
+        return str(path) if path else None
 
     def expect(self) -> None:
-        parts = (str(self._partial), f"{self._partial}.part")
-        leash.kill_at_exit(leash.make_token(), folders=parts)  # so that an interrupted transfer leaves no files
+        """Prepare to receive the model's files."""
+        partial_folders = (str(self._partial), f"{self._partial}.part")
+        leash.kill_at_exit(leash.make_token(), folders=partial_folders)  # an interrupted transfer leaves no files
         self._incoming = IncomingFolder(self._partial)
 
     def receive(self, chunk: FileChunk) -> None:
@@ -49,11 +50,11 @@ class ModelStore:
 
     def finish(self) -> str:
         """Move the received model into the cache. Raises OSError if it is not the one that was sent."""
-        arrived = self._incoming.finish()
-        if fingerprint(arrived) != self._digest:
-            shutil.rmtree(arrived)
-            raise OSError(f"model {self._digest} arrived incomplete at {arrived}; run the same command again")
-        rename_unless_there(arrived, self._cached)
+        received = self._incoming.finish()
+        if fingerprint(received) != self._digest:
+            shutil.rmtree(received)
+            raise OSError(f"model {self._digest} arrived incomplete at {received}; run the same command again")
+        rename_unless_there(received, self._cached)
         return str(self._cached)
 
 
@@ -61,19 +62,21 @@ async def ensure_base_model(cluster: Cluster, node: Node, folder: str) -> str:
     """Return the path of the driver's model on `node`, after sending it there if necessary."""
     if node.id == cluster.here.id:
         return folder
+
     name = f"models@{node.ip}"
     options = {**pin_to_node(node), "num_cpus": 0}
     store = ray.remote(ModelStore).options(**options).remote(await asyncio.to_thread(fingerprint, folder))
+
     try:
-        found = await await_result(store.find.options(name="find model").remote(folder), name)
-        if found is None:
+        node_path = await await_result(store.find.options(name="find model").remote(folder), name)
+        if node_path is None:
             sizes = {file.name: file.stat().st_size for file in Path(folder).iterdir() if file.is_file()}
             log.info("sending model %s (%.1f MiB) to %s", folder, sum(sizes.values()) / 2**20, node)
             await await_result(store.expect.remote(), name)
             for chunk in read_folder(Path(folder), sorted(sizes)):
                 await await_result(store.receive.options(name="send model").remote(chunk), name)
-            found = await await_result(store.finish.remote(), name)
-        log.info("model %s is %s on %s", folder, found, node)
+            node_path = await await_result(store.finish.remote(), name)
+        log.info("model %s is %s on %s", folder, node_path, node)
     finally:
         ray.kill(store)
-    return str(found)
+    return str(node_path)

@@ -37,7 +37,7 @@ LOST_WORKER_ERRORS = (
 """Ray raises these when a process or a node is gone, or does not answer."""
 FULL_STORE_ERRORS = (exceptions.ObjectStoreFullError, exceptions.OutOfDiskError)
 CALL_TIMEOUT_S = 2 * 3600.0
-"""The limit for a call to a verifier or its node. `verify --cluster` has no watch that would notice a hang."""
+"""The timeout of a call to a verifier or its node. `verify --cluster` has no watchdog that would notice a hang."""
 
 
 async def await_result(call: Any, actor: str, timeout_s: float | None = None) -> Any:
@@ -56,8 +56,8 @@ async def await_result(call: Any, actor: str, timeout_s: float | None = None) ->
         if isinstance(e.cause, FULL_STORE_ERRORS):
             raise e.cause from None
         error = e.cause if isinstance(e.cause, HaloforgeError) else RunStopped(repr(e.cause))
-        kind = ProcessLost if type(error) is RunStopped and DEVICE_ERROR.search(str(error)) else type(error)
-        raise kind(f"{actor}{_node(e)}: {error}") from None
+        error_class = ProcessLost if type(error) is RunStopped and DEVICE_ERROR.search(str(error)) else type(error)
+        raise error_class(f"{actor}{_node(e)}: {error}") from None
     except LOST_WORKER_ERRORS as e:
         cause = str(e).partition("OOM kill reason")[0]  # pages of Ray's statistics follow
         raise ProcessLost(f"{actor} died: {' '.join(cause.split())}") from None
@@ -94,15 +94,15 @@ async def run_in_background() -> AsyncIterator[Callable[[Coroutine[Any, Any, Non
     finally:
         for task in tasks:
             task.cancel()
-        for ended in await asyncio.gather(*tasks, return_exceptions=True):
-            if isinstance(ended, Exception):
-                log.debug("work in the background had failed: %r", ended)
+        for outcome in await asyncio.gather(*tasks, return_exceptions=True):
+            if isinstance(outcome, Exception):
+                log.debug("work in the background had failed: %r", outcome)
 
 
 def _node(error: RayTaskError) -> str:
     """Return " on node IP" for a failed call. Ray names the node only in the first line of the remote traceback."""
-    found = re.search(r"\(pid=\d+, ip=([^,)]+)", str(error))
-    return f" on node {found[1]}" if found else ""
+    match = re.search(r"\(pid=\d+, ip=([^,)]+)", str(error))
+    return f" on node {match[1]}" if match else ""
 
 
 STATUS_GROUP = "status"

@@ -73,7 +73,7 @@ class Node:
     """The GPUs that no actor or task has reserved."""
     taken_gpus: int = 0
     gpu_readings: tuple[Gpu, ...] | None = None
-    """The free GPUs before the engine server took some. None: they are read when they are needed."""
+    """The free GPUs as read before the engine server took some. If None, they are read on demand."""
     shows_calls: bool = True
     """Whether Ray's dashboard lists the calls to this driver's actors and tasks on the node."""
 
@@ -90,7 +90,7 @@ class Cluster:
     nodes: tuple[Node, ...]
     """The living nodes, the driver's first."""
     engine_server: EngineLink | None = None
-    """Present in a step of a longer command, whose engine server holds Ray and an engine."""
+    """Set in a step of `improve` or `benchmark full`, whose engine server keeps Ray and an engine between steps."""
     can_grow: bool = False
     """Other machines can join a running cluster, but not a Ray that the command has started for itself."""
 
@@ -100,7 +100,7 @@ class Cluster:
         return self.nodes[0]
 
     def adopt(self, node: Node) -> Node:
-        """Return a node that was listed later, with its calls shown or hidden as those of the driver's node are."""
+        """Return a newly listed node with the same `shows_calls` as the driver's node."""
         return replace(node, shows_calls=self.here.shows_calls)
 
     def node(self, name: str | None, key: str, default: Node) -> Node:
@@ -120,17 +120,19 @@ class Cluster:
         )
 
     async def wait_for_gpus(self, count: int, key: str) -> None:
-        """Update `nodes` until they have `count` free GPUs, or raise BadInput. `key` names the setting that asks."""
+        """Refresh `nodes` until they have `count` free GPUs, or raise BadInput that names the setting `key`."""
         deadline = time.monotonic() + GPU_TIMEOUT_S
-        told = None
+        last_warning = None
         while (free := sum(node.gpus for node in self.nodes)) < count:
             unit = "GPUs" if count > 1 else "GPU"
-            lack = f"{key} asks for {count} {unit}, but Ray counts {free} free"
+            shortage = f"{key} asks for {count} {unit}, but Ray counts {free} free"
             if not self.can_grow or time.monotonic() >= deadline:
-                raise BadInput(f"{lack}: run `haloforge doctor` on the machine with the GPU, or change that setting")
-            if lack != told:
-                log.warning("%s: waiting for a worker, at most %.0f minutes", lack, GPU_TIMEOUT_S / 60)
-                told = lack
+                raise BadInput(
+                    f"{shortage}: run `haloforge doctor` on the machine with the GPU, or change that setting"
+                )
+            if shortage != last_warning:
+                log.warning("%s: waiting for a worker, at most %.0f minutes", shortage, GPU_TIMEOUT_S / 60)
+                last_warning = shortage
 
             await asyncio.sleep(1)
             self.nodes = tuple(map(self.adopt, await asyncio.to_thread(list_settled_nodes)))
@@ -146,24 +148,24 @@ def connect(
     working directory or from the installation. Outside a job, the driver's code is uploaded.
 
     Args:
-        engine_server: starts the local Ray in this process's place, and names the namespace.
+        engine_server: if given, it starts the local Ray instead of this process, and chooses the namespace.
 
     Raises:
         BadInput: the address does not answer, the token is wrong, or the dashboard's port is in use.
     """
     settings = settings or ClusterBlock()
     address = settings.address or os.environ.get("RAY_ADDRESS")
-    joined = bool(address) or paths.is_in_job()
+    joins_running_cluster = bool(address) or paths.is_in_job()
     debug = is_debug_on()
-    kept: Cluster | None = engine_server.call("describe_cluster", settings, debug) if engine_server else None
-    namespace = kept.namespace if kept else f"haloforge-{run}"
+    server_cluster: Cluster | None = engine_server.call("describe_cluster", settings, debug) if engine_server else None
+    namespace = server_cluster.namespace if server_cluster else f"haloforge-{run}"
     options: dict[str, Any] = {
         "namespace": namespace,
         "log_to_driver": debug,  # the actors' own output, such as vLLM's log
         "logging_level": "INFO" if debug else "ERROR",
     }
 
-    if joined:
+    if joins_running_cluster:
         if address:
             check_answers(address, "cluster.address" if settings.address else "RAY_ADDRESS")
             check_joined(address)
@@ -172,8 +174,8 @@ def connect(
             log.info("cluster.dashboard_port has no effect, because the cluster is running already")
         if not paths.is_in_job():
             options["runtime_env"] = _build_code_environment()
-    elif kept:
-        address = kept.address
+    elif server_cluster:
+        address = server_cluster.address
         options["address"] = address
     else:
         _warn_of_running_head()
@@ -181,23 +183,23 @@ def connect(
             check_port_free(settings.dashboard_port)
             options["dashboard_port"] = settings.dashboard_port
 
-    if joined or kept:
+    if joins_running_cluster or server_cluster:
         context = _init(options, address or "the job's own cluster")
-        how = "using the running cluster" if joined else "shared by the steps"
+        origin = "using the running cluster" if joins_running_cluster else "shared by the steps"
     else:
         context = _start_local(options)
-        how = "started here"
+        origin = "started here"
     gc.set_threshold(GC_THRESHOLD)
 
     try:
         dashboard = f"http://{context.dashboard_url}" if context.dashboard_url else None
-        log.info("Ray: %s; dashboard: %s", how, dashboard or "none")
+        log.info("Ray: %s; dashboard: %s", origin, dashboard or "none")
         with translate_ray_errors():
-            if kept:
-                yield replace(kept, engine_server=engine_server)
+            if server_cluster:
+                yield replace(server_cluster, engine_server=engine_server)
             else:
                 head = ray.get_runtime_context().gcs_address
-                yield Cluster(namespace, head, dashboard, list_settled_nodes(), can_grow=joined)
+                yield Cluster(namespace, head, dashboard, list_settled_nodes(), can_grow=joins_running_cluster)
     except (asyncio.CancelledError, KeyboardInterrupt, Terminated):
         raise  # skip the slow shutdown: the leash kills a local Ray, and a cluster removes a dead driver's actors
     except BaseException:
@@ -208,7 +210,7 @@ def connect(
 
 def _warn_of_running_head() -> None:
     if head := ray_internals.find_last_cluster():
-        with contextlib.suppress(BadInput):  # it has ended
+        with contextlib.suppress(BadInput):  # that cluster is no longer running
             check_answers(head, "its address")
             log.warning(
                 "a Ray cluster runs at %s, but this command starts a second Ray, without that one's other machines: "
@@ -238,45 +240,47 @@ def _start_local(options: dict[str, Any]) -> Any:
     Raises RunStopped if the second try fails too.
     """
     devices.move_amd_visibility()
-    for name, value in START_TIMEOUTS.items():
-        os.environ.setdefault(name, value)
-    os.environ.setdefault("RAY_worker_niceness", "0")  # at Ray's 15, any busy program takes 96% of a core
+    for leash_name, value in START_TIMEOUTS.items():
+        os.environ.setdefault(leash_name, value)
+    os.environ.setdefault("RAY_worker_niceness", "0")  # at Ray's default of 15, a busy program takes 96% of a core
     if "RAY_DASHBOARD_STARTUP_TIMEOUT_S" not in os.environ:  # Ray reads this one when it is imported
         ray_internals.wait_for_dashboard(START_TIMEOUT_S)
 
     for is_last_try in (False, True):
-        name = leash.make_token()
-        os.environ[name] = "1"
-        sessions = sockets.make_socket_folder(*sockets.RAY_SOCKET_FOLDER)
-        leash.kill_at_exit(name, folders=(sessions,), spared=ADDRESS_VARIABLE)  # a step has Ray's log files open
+        leash_name = leash.make_token()
+        os.environ[leash_name] = "1"
+        session_folder = sockets.make_socket_folder(*sockets.RAY_SOCKET_FOLDER)
+        leash.kill_at_exit(
+            leash_name, folders=(session_folder,), spared=ADDRESS_VARIABLE
+        )  # a step holds Ray's log files open
         agent_ports = sockets.find_free_ports(len(ray_internals.AGENT_PORTS))
 
-        began = time.monotonic()
+        started_at = time.monotonic()
         try:
-            with (  # the default ports are left to a head that may start later
+            with (  # leave the default ports free for a head that may start later
                 ray_internals.announce_agent_ports(agent_ports),
                 ray_internals.start_dashboard_from(sockets.LOCAL_DASHBOARD_PORT),
                 ray_internals.prevent_usage_reports(),
             ):
                 return ray.init(
-                    **options, address="local", num_cpus=count_cpus(), include_dashboard=True, _temp_dir=sessions
+                    **options, address="local", num_cpus=count_cpus(), include_dashboard=True, _temp_dir=session_folder
                 )
         except Terminated:
             raise
         except Exception as e:  # Ray raises all kinds of errors here, including plain Exception
             log.debug("Ray did not start", exc_info=True)
             ray.shutdown()
-            leash.kill_now(name, folders=(sessions,))
-            del os.environ[name]
+            leash.kill_now(leash_name, folders=(session_folder,))
+            del os.environ[leash_name]
 
             reason = summarise_error(e).partition(". ")[0]
-            what = f"Ray did not start on this machine within {time.monotonic() - began:.0f} s ({reason})"
+            failure = f"Ray did not start on this machine within {time.monotonic() - started_at:.0f} s ({reason})"
             if is_last_try:
                 raise RunStopped(
-                    f"{what}; this was the second try. If the machine is busy, run the same command "
+                    f"{failure}; this was the second try. If the machine is busy, run the same command "
                     "again later; --debug shows Ray's own traceback"
                 ) from e
-            log.warning("%s: trying once more", what)
+            log.warning("%s: trying once more", failure)
     raise AssertionError("the second try returns or raises")
 
 
@@ -292,6 +296,7 @@ def check_answers(address: str, key: str) -> None:
         return
     if not colon or not port.isdigit() or "/" in host:
         raise BadInput(f"{key} is {address!r}, but must be host:port of the head node's Ray, such as 10.0.0.1:6379")
+
     try:
         with socket.create_connection((host.strip("[]"), int(port)), timeout=CONNECT_TIMEOUT_S) as connection:
             connection.sendall(HTTP2_HELLO)
@@ -301,6 +306,8 @@ def check_answers(address: str, key: str) -> None:
             f"no Ray cluster answers at {address} ({key}): {e.strerror or e}; start it there (cluster/head.sh), open "
             f"port {port} in its firewall, or unset {key} to run on this machine alone"
         ) from e
+
+    # The fourth byte of an HTTP/2 frame's 9-byte header is its type.
     if answer[3:4] != HTTP2_SETTINGS and os.environ.get("RAY_USE_TLS") != "1":
         raise BadInput(
             f"what listens at {address} ({key}) is not Ray's own port: use the one that cluster/head.sh prints for "
@@ -318,7 +325,7 @@ def open_head_client(address: str) -> Any:
     try:
         return ray_internals.make_head_client(address)
     except (RayError, RuntimeError) as e:
-        if "uthentic" in f"{type(e).__name__} {e}":
+        if "uthentic" in f"{type(e).__name__} {e}":  # "Authentication" or "unauthenticated"
             raise BadInput(f"the cluster at {address} refuses this machine's token; {TOKEN_REMEDY}") from e
         raise BadInput(
             f"Ray at {address} does not answer: {summarise_error(e)}; start it again there (cluster/head.sh)"
@@ -330,7 +337,7 @@ def check_joined(address: str) -> None:
     if address == "auto":
         return
     nodes = open_head_client(address).get_all_node_info(timeout=CONNECT_TIMEOUT_S).values()
-    addresses = sorted({node.node_manager_address for node in nodes if node.state == 0})
+    addresses = sorted({node.node_manager_address for node in nodes if node.state == 0})  # 0: alive
     if not any(map(_is_ours, addresses)):
         raise BadInput(
             f"this machine is none of the nodes of the cluster at {address} ({', '.join(addresses)}): join it with "
@@ -348,7 +355,7 @@ def _is_ours(address: str) -> bool:
 
 
 def check_port_free(port: int) -> None:
-    """Raises BadInput where something listens on the dashboard's port already."""
+    """Raises BadInput if the dashboard's port is already in use."""
     try:
         socket.create_server(("127.0.0.1", port)).close()
     except OSError as e:
@@ -370,7 +377,7 @@ def list_settled_nodes(known: Node | None = None) -> tuple[Node, ...]:
     """List the living nodes, after waiting briefly for the resources of actors that have just ended.
 
     Args:
-        known: is listed as it is given, in place of what Ray says of that node now.
+        known: a node to return as given, instead of with the free resources that Ray reports for it now.
     """
     deadline = time.monotonic() + SETTLE_TIMEOUT_S
     while True:
@@ -382,22 +389,23 @@ def list_settled_nodes(known: Node | None = None) -> tuple[Node, ...]:
 
 
 def list_nodes() -> tuple[Node, ...]:
-    here = ray.get_runtime_context().get_node_id()
+    """List the living nodes with their free resources, the driver's node first."""
+    driver_node_id = ray.get_runtime_context().get_node_id()
     free = ray_internals.read_free_resources()
     nodes = [
         Node(
-            id=n["NodeID"],
-            ip=n["NodeManagerAddress"],
-            host=n["NodeManagerHostname"],
-            cpus=int(n["Resources"].get("CPU", 0)),
-            free_cpus=int(free.get(n["NodeID"], {}).get("CPU", 0)),
-            gpus=int(free.get(n["NodeID"], {}).get("GPU", 0)),
-            taken_gpus=int(n["Resources"].get("GPU", 0)) - int(free.get(n["NodeID"], {}).get("GPU", 0)),
+            id=entry["NodeID"],
+            ip=entry["NodeManagerAddress"],
+            host=entry["NodeManagerHostname"],
+            cpus=int(entry["Resources"].get("CPU", 0)),
+            free_cpus=int(free.get(entry["NodeID"], {}).get("CPU", 0)),
+            gpus=int(free.get(entry["NodeID"], {}).get("GPU", 0)),
+            taken_gpus=int(entry["Resources"].get("GPU", 0)) - int(free.get(entry["NodeID"], {}).get("GPU", 0)),
         )
-        for n in ray.nodes()
-        if n["Alive"]
+        for entry in ray.nodes()
+        if entry["Alive"]
     ]
-    return tuple(sorted(nodes, key=lambda n: (n.id != here, n.ip)))
+    return tuple(sorted(nodes, key=lambda entry: (entry.id != driver_node_id, entry.ip)))
 
 
 def get_node_gpus(node: Node) -> tuple[Gpu, ...]:
@@ -415,6 +423,7 @@ def get_node_gpus(node: Node) -> tuple[Gpu, ...]:
                 "wait for its end, or set placement: cpu"
             )
         return ()
+
     gpus = ray.get(submit_to_node(node, "look for GPUs", devices.detect_gpus), timeout=START_TIMEOUT_S)
     if node.taken_gpus:  # Ray does not say which are taken, so assume those with the least free memory
         log.warning("%d GPUs of node %s are taken by other work in this Ray cluster", node.taken_gpus, node.ip)
@@ -436,7 +445,7 @@ def detect_node_device(cluster: Cluster, node: Node, use_gpu: bool) -> Device:
 
 
 def submit_to_node(node: Node, name: str, function: Any, *arguments: Any, **options: Any) -> Any:
-    """Submit a function as a task on this node. `name` is that in Ray's dashboard, and `options` are Ray's."""
+    """Submit a function as a task on this node. `name` appears in Ray's dashboard; `options` are Ray's task options."""
     return ray.remote(function).options(num_cpus=0, name=name, **pin_to_node(node), **options).remote(*arguments)
 
 

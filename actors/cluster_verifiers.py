@@ -57,17 +57,17 @@ async def start_verifiers(
             reasons = "; ".join(f"{survey.node}: {survey.lacks}" for survey in surveyed)
             raise MissingTool(f"no node can verify: {reasons}")
 
-        free = [0 if survey.lacks else survey.node.free_cpus for survey in surveyed]
-        count = min(settings.get("max_workers", sum(free)), sum(free))
+        free_cpus = [0 if survey.lacks else survey.node.free_cpus for survey in surveyed]
+        count = min(settings.get("max_workers", sum(free_cpus)), sum(free_cpus))
         if count < 1:
             raise BadInput("no node that can verify has a free CPU; wait until one has, or leave --cluster out")
 
-        places = spread_verifiers(count, free)
-        pool = VerifierPool([cluster.nodes[i] for i in places], kind, arguments)
+        node_indices = spread_verifiers(count, free_cpus)
+        pool = VerifierPool([cluster.nodes[i] for i in node_indices], kind, arguments)
         await pool.start()
         for i, node in enumerate(cluster.nodes):
-            log.info("verifiers on %s: %d", node, places.count(i))
-        pool.fingerprints |= {cluster.nodes[i].ip: surveyed[i].fingerprint for i in sorted(places)}
+            log.info("verifiers on %s: %d", node, node_indices.count(i))
+        pool.fingerprints |= {cluster.nodes[i].ip: surveyed[i].fingerprint for i in sorted(node_indices)}
 
         async with admit_joining_nodes(cluster, pool, languages, settings.get("max_workers")):
             yield pool
@@ -76,8 +76,8 @@ async def start_verifiers(
 async def run_self_tests(address: str) -> list[tuple[str, str, list[SelfTestResult]]]:
     """Run the verifiers' self-test on each node, and return its name, sandbox level (or error) and results."""
     with connect(f"verifiers-{secrets.token_hex(4)}", ClusterBlock(address=resolve_address(address))) as cluster:
-        asked = (ask_node(node, run_self_test, timeout_s=SELF_TEST_TIMEOUT_S) for node in cluster.nodes)
-        answers = await asyncio.gather(*asked)
+        calls = (ask_node(node, run_self_test, timeout_s=SELF_TEST_TIMEOUT_S) for node in cluster.nodes)
+        answers = await asyncio.gather(*calls)
 
         outcomes = []
         for node, answer in zip(cluster.nodes, answers, strict=True):

@@ -66,50 +66,54 @@ def plan_cpus(
     engines_by_node = Counter([generator, *extra_engines])
     fair_threads = {node: max(1, min(max_threads, free[node] // engines)) for node, engines in engines_by_node.items()}
     if on_gpu:  # further engines take their CPUs from the verifiers, but leave each node two
-        taken = [extra_engines.count(node) * fair_threads.get(node, 0) for node in range(len(free))]
-        free = [max(min(cpus, 2), cpus - taken[node]) for node, cpus in enumerate(free)]
+        engine_cpus = [extra_engines.count(node) * fair_threads.get(node, 0) for node in range(len(free))]
+        free = [max(min(cpus, 2), cpus - engine_cpus[node]) for node, cpus in enumerate(free)]
 
-    here = free[generator]
-    situation = f"Ray has {', '.join(map(str, free))} free CPUs on its nodes, {here} of them on the generator's"
+    generator_node_cpus = free[generator]
+    situation = (
+        f"Ray has {', '.join(map(str, free))} free CPUs on its nodes, {generator_node_cpus} of them on the generator's"
+    )
     if can_verify.count(False):
         situation += f", and verifiers can run on {can_verify.count(True)} of {len(free)} nodes"
-    if here < 1:
+    if generator_node_cpus < 1:
         raise BadInput(
             f"the generator needs a CPU; {situation}: start Ray with --num-cpus=1 or more, set "
             "placement.generator_node to a node with free CPUs, or wait until some are free"
         )
 
-    room = [cpus if usable else 0 for cpus, usable in zip(free, can_verify, strict=True)]  # for verifiers
+    verifier_cpus = [cpus if usable else 0 for cpus, usable in zip(free, can_verify, strict=True)]
     if threads is None:
         if not on_gpu:
-            wanted = fair_threads[generator]
+            default_threads = fair_threads[generator]
         elif can_verify[generator]:
-            wanted = min(GPU_ENGINE_CPUS, sum(room) - (verifiers or 1))
+            default_threads = min(GPU_ENGINE_CPUS, sum(verifier_cpus) - (verifiers or 1))
         else:
-            wanted = GPU_ENGINE_CPUS
-        threads = max(1, min(wanted, here))
+            default_threads = GPU_ENGINE_CPUS
+        threads = max(1, min(default_threads, generator_node_cpus))
 
     if can_verify[generator] and on_gpu and sum(free) > 1:  # a cluster's only CPU is shared
-        room[generator] = max(0, here - threads)
-    count = sum(room) if verifiers is None else verifiers
-    if threads > here or count < 1 or count > sum(room):
+        verifier_cpus[generator] = max(0, generator_node_cpus - threads)
+    count = sum(verifier_cpus) if verifiers is None else verifiers
+    if threads > generator_node_cpus or count < 1 or count > sum(verifier_cpus):
         raise BadInput(
             f"this needs {threads} CPUs for the generator and {max(count, 1)} for verifiers; {situation}: lower "
             "generation.threads or verifiers.count"
         )
 
-    places = tuple(spread_verifiers(count, room))
-    together = threads + places.count(generator)
-    share = min(1.0, math.floor(1000 * here / together) / 1000)
-    return CpuPlan(threads, places, trainer_cpus, share, tuple(fair_threads[node] for node in extra_engines))
+    verifier_nodes = tuple(spread_verifiers(count, verifier_cpus))
+    threads_and_verifiers = threads + verifier_nodes.count(generator)
+
+    # If threads and verifiers outnumber the node's CPUs, each reserves a fraction, rounded down so that all fit.
+    share = min(1.0, math.floor(1000 * generator_node_cpus / threads_and_verifiers) / 1000)
+    return CpuPlan(threads, verifier_nodes, trainer_cpus, share, tuple(fair_threads[node] for node in extra_engines))
 
 
 def spread_verifiers(count: int, free: Sequence[int]) -> list[int]:
     """Return a node index for each of `count` verifiers, always choosing the node with the most CPUs left."""
-    left = list(free)
-    chosen = []
+    cpus_left = list(free)
+    node_indices = []
     for _ in range(count):
-        node = max(range(len(left)), key=lambda n: (left[n], -n))
-        left[node] -= 1
-        chosen.append(node)
-    return chosen
+        node = max(range(len(cpus_left)), key=lambda n: (cpus_left[n], -n))
+        cpus_left[node] -= 1
+        node_indices.append(node)
+    return node_indices

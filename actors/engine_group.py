@@ -55,7 +55,7 @@ class EngineGroup:
         return sample
 
     def _choose(self, request: SampleRequest) -> int:
-        """Prefer an engine that has this prompt in its prefix cache, and then the least loaded one."""
+        """Return an engine's index: one that is running this prompt, for its prefix cache, or else the least loaded."""
         if is_held_out(request.id, request.cycle):
             return 0
         loads = [(request.prompt.id not in running, running.total()) for running in self._running]
@@ -67,6 +67,7 @@ class EngineGroup:
         return await self.engines[0].score(sequences, adapter)
 
     async def load_adapter(self, folder: Path, cycle: int) -> None:
+        # With several engines, `sample` is refused until `inspect_adapter` has checked all of them.
         self._in_sync = len(self.engines) == 1
         await asyncio.gather(*(engine.load_adapter(folder, cycle) for engine in self.engines))
 

@@ -1,6 +1,7 @@
 """The engine server: a Ray driver that holds Ray and one generator for the steps of `improve` and `benchmark full`.
 
-It owns the actor, so the engine ends with it on any cluster. haloforge/processes/engine_link.py has the steps' side.
+The server owns the generator actor, so on any cluster the engine ends when the server does. An engine that the server
+keeps running from one step to the next is called "kept". The steps' side is in haloforge/processes/engine_link.py.
 """
 
 from __future__ import annotations
@@ -37,13 +38,14 @@ class EngineOrder:
     gpus: float
     env: dict[str, str]
     weights: str = ""
-    """The fingerprint of the model, for an engine that is kept."""
+    """The model's fingerprint. It is set only for an engine that the engine server keeps."""
 
     def create_generator(self, number: int = 0, is_kept: bool = False) -> RayGenerator:
         place = {**pin_to_node(self.node), "num_cpus": self.cpus, "num_gpus": self.gpus}
         return RayGenerator(self.settings, place, self.env, number, is_kept)
 
     def serves(self, other: EngineOrder) -> bool:
+        """Whether an engine that was started for this order can be reused for `other`."""
         ours = (self.node.id, self.cpus, self.gpus, self.env, self.weights)
         theirs = (other.node.id, other.cpus, other.gpus, other.env, other.weights)
         return ours == theirs and can_stand_in(self.settings, other.settings)
@@ -68,12 +70,14 @@ class EngineServer:
         return replace(self._cluster, nodes=list_settled_nodes(self._engine[0].node if self._engine else None))
 
     def provide_engine(self, needed: EngineOrder, roomy: EngineSettings) -> bool:
-        """Keep the engine if it works and serves this order, or else create one with the settings `roomy`.
+        """Reuse the running engine if it is healthy and fits `needed`; otherwise create one with the settings `roomy`.
 
-        Returns whether it was kept. The step finds the actor by its name.
+        `roomy` may allow longer sequences than `needed`, so that later steps can reuse the engine too. Returns whether
+        the engine was reused. The step finds the actor by its name.
         """
         if self._engine and self._engine[0].serves(needed) and _await(self._engine[1].status()).get("healthy"):
             return True
+
         self.release_engine()
         node = replace(needed.node, gpu_readings=get_node_gpus(needed.node)) if needed.gpus else needed.node
         order = replace(needed, settings=roomy, node=node)
@@ -83,16 +87,19 @@ class EngineServer:
     def release_engine(self, only_gpu: bool = False) -> None:
         if self._engine is None or (only_gpu and not self._engine[0].gpus):
             return
+
         generator = self._engine[1]
         self._engine = None
         _await(generator.close())
         generator.kill()
+
+        # The next engine takes the same name, so wait until Ray has freed it.
         deadline = time.monotonic() + ENGINE_ANSWER_TIMEOUT_S
         while generator.name in ray.util.list_named_actors() and time.monotonic() < deadline:
             time.sleep(0.1)
 
     def serve_step(self, step: Connection) -> None:
-        """Answer a step's calls until it is done. Raises EOFError or OSError if it goes before that."""
+        """Answer a step's calls until it is done. Raises EOFError or OSError if the step disconnects early."""
         while (call := step.recv())[0] != engine_link.DONE:
             try:
                 reply = getattr(self, call[0])(*call[1:])
@@ -111,13 +118,14 @@ def _await(call: Any) -> dict[str, Any]:
 def main() -> None:
     os.environ.pop(ERROR_FILE_VARIABLE, None)  # it belongs to the step that started this process
     listener = engine_link.listen()
-    os.dup2(2, 1)
+    os.dup2(2, 1)  # send stdout to stderr
+
     with ExitStack() as until_end:
-        served = EngineServer(until_end)
+        server = EngineServer(until_end)
         with suppress(EOFError, OSError):
             while True:
                 with listener.accept() as step:
-                    served.serve_step(step)
+                    server.serve_step(step)
         os._exit(0)  # the leash kills a local Ray, and a cluster removes a dead driver's actors
 
 

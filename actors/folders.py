@@ -49,6 +49,6 @@ class IncomingFolder:
             stream.write(data)
 
     def finish(self, sync: bool = True) -> Path:
-        """Give the folder its name. Without `sync` a power failure may damage it, which a scratch folder can bear."""
+        """Give the folder its final name. Without `sync` a power failure may damage it, which is fine for scratch."""
         replace_folder(self._partial, self.target, sync)
         return self.target

@@ -35,7 +35,10 @@ from haloforge.trainer.settings import build_raft_update, build_trainer_settings
 log = logging.getLogger("haloforge")
 
 KEPT_ENGINE_TOKENS = 4096
-"""A kept engine takes sequences of up to this length. Beyond it, some models change their position encoding."""
+"""The sequence limit of an engine kept between steps is raised to at most this many tokens.
+
+Beyond it, some models change their position encoding.
+"""
 
 
 @dataclass(frozen=True)
@@ -98,7 +101,7 @@ def _create_generators(cluster: Cluster, start: StartPoint, plan: ClusterPlan, b
     """Create a generator for each planned engine. `bases` has the path of the base model on each node."""
     orders = [order_engine(start, plan, bases[node], number) for number, (node, _) in enumerate(plan.engines)]
 
-    # Beside a trainer, an engine on a GPU has less memory than one that only measures.
+    # On a GPU, an engine that runs beside a trainer gets less memory than one that only evaluates, so it is not kept.
     can_stay = plan.gpus.mode == "cpu" and not sync_restarts_engine(start, plan)
     first = obtain_generator(cluster, start, plan, orders[0], can_stay)
     others = [order.create_generator(number) for number, order in enumerate(orders[1:], start=1)]
@@ -123,23 +126,23 @@ def order_engine(start: StartPoint, plan: ClusterPlan, base: str, number: int = 
 def obtain_generator(
     cluster: Cluster, start: StartPoint, plan: ClusterPlan, order: EngineOrder, can_stay: bool
 ) -> RayGenerator:
-    """Return the first generator: the engine server's if there is one and the engine `can_stay` in it."""
+    """Return the first generator. If there is an engine server and `can_stay` is set, the server keeps the engine."""
     if cluster.engine_server is None:
         return order.create_generator()
     if not can_stay:
         cluster.engine_server.call("release_engine")
         return order.create_generator()
 
-    roomy = allow_longer_sequences(order.settings, plan, checkpoint.read_context_length(start.base_dir))
+    longer_settings = allow_longer_sequences(order.settings, plan, checkpoint.read_context_length(start.base_dir))
     order_with_weights = replace(order, weights=fingerprint(start.base_dir))
-    was_running = cluster.engine_server.call("provide_engine", order_with_weights, roomy)
+    was_running = cluster.engine_server.call("provide_engine", order_with_weights, longer_settings)
     if was_running:
         log.info("the engine is running already")
     return order.create_generator(is_kept=True)
 
 
 def allow_longer_sequences(settings: EngineSettings, plan: ClusterPlan, context: int | None) -> EngineSettings:
-    """Return settings with room for the longer prompts of later steps, as far as the KV cache has it anyway."""
+    """Raise `max_model_len` for the longer prompts of later steps, as far as the planned KV cache allows."""
     generation = plan.config.generation
     is_sized_by_user = generation.max_model_len or generation.kv_cache_gib or generation.max_num_batched_tokens
     if is_sized_by_user:
@@ -148,8 +151,8 @@ def allow_longer_sequences(settings: EngineSettings, plan: ClusterPlan, context:
     usual_length = settings.max_model_len
     samples = plan.gpus.samples or settings.max_num_seqs
     cached_tokens = usual_length * (samples // 2)
-    roomy_length = min(KEPT_ENGINE_TOKENS, cached_tokens, context or usual_length)
-    return replace(settings, max_model_len=max(usual_length, roomy_length), usual_model_len=usual_length)
+    longer_length = min(KEPT_ENGINE_TOKENS, cached_tokens, context or usual_length)
+    return replace(settings, max_model_len=max(usual_length, longer_length), usual_model_len=usual_length)
 
 
 def takes_adapters(start: StartPoint, plan: ClusterPlan) -> bool:
@@ -167,8 +170,8 @@ def create_trainer(start: StartPoint, plan: ClusterPlan, base: str) -> RayTraine
     config = plan.config
     sends_adapters = takes_adapters(start, plan)
     if config.training.shard and (plan.images or not sends_adapters):
-        why = "the prompts have images" if plan.images else "vLLM serves no adapters on this model here"
-        raise BadInput(f"training.shard is not possible, because {why}: leave it out, or use method qlora")
+        reason = "the prompts have images" if plan.images else "vLLM serves no adapters on this model here"
+        raise BadInput(f"training.shard is not possible, because {reason}: leave it out, or use method qlora")
 
     threads_per_rank = max(1, plan.cpus.trainer_threads // config.training.ranks)
     settings = build_trainer_settings(

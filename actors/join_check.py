@@ -31,20 +31,24 @@ def check_versions(address: str) -> str:
     """Describe the versions that this machine shares with the head. Raises BadInput if one differs."""
     import ray
 
-    theirs = fetch_head_versions(address)
-    ours = {"ray": ray.__version__, "python": platform.python_version(), "haloforge": __version__}
-    wrong = [f"{name} {ours[name]} here, {version} there" for name, version in theirs.items() if ours[name] != version]
-    if wrong:
+    head_versions = fetch_head_versions(address)
+    local_versions = {"ray": ray.__version__, "python": platform.python_version(), "haloforge": __version__}
+    diffs = [
+        f"{name} {local_versions[name]} here, {version} there"
+        for name, version in head_versions.items()
+        if local_versions[name] != version
+    ]
+    if diffs:
         raise BadInput(
-            f"this machine ({sys.executable}) and the head at {address} differ: {'; '.join(wrong)}; install the head's "
+            f"this machine ({sys.executable}) and the head at {address} differ: {'; '.join(diffs)}; install the head's "
             'versions here (same Python, same checkout, `make setup` or `pip install ".[cluster]"`), then join again'
         )
-    return ", ".join(f"{name} {version}" for name, version in theirs.items())
+    return ", ".join(f"{name} {version}" for name, version in head_versions.items())
 
 
 if __name__ == "__main__":
     with exit_on_error(quiet=True):
-        if sys.argv[1] == "--ray":  # for join.sh, which installs it
+        if sys.argv[1] == "--ray":  # join.sh asks which Ray version to install
             print(fetch_head_versions(sys.argv[2])["ray"])
         else:
             print(f"same as the head: {check_versions(sys.argv[1])}")

@@ -44,23 +44,25 @@ async def admit_joining_nodes(
         except HaloforgeError as e:
             log.warning("no verifier on %s: %s", node, e)
             return
+
         warn_of_other_tools(surveyed, next(iter(pool.fingerprints.values()), None), languages)
         pool.fingerprints[node.ip] = surveyed.fingerprint
+
         count = node.free_cpus if max_verifiers is None else min(node.free_cpus, max_verifiers - pool.size)
         log.info("node %s has joined and passed its test; verifiers there: %d", node, count)
         for _ in range(count):
             pool.add(node)
 
     async def watch() -> None:
-        known = {node.id: node for node in cluster.nodes}
+        known_nodes = {node.id: node for node in cluster.nodes}
         while True:
             await asyncio.sleep(POLL_INTERVAL_S)
-            living = {node.id: node for node in await asyncio.to_thread(list_nodes)}
-            for id_ in known.keys() - living.keys():
-                log.warning("node %s is gone; the others go on", known.pop(id_))
-            for node in living.values():
-                if node.id not in known and node.free_cpus:
-                    known[node.id] = node
+            living_nodes = {node.id: node for node in await asyncio.to_thread(list_nodes)}
+            for node_id in known_nodes.keys() - living_nodes.keys():
+                log.warning("node %s is gone; the others go on", known_nodes.pop(node_id))
+            for node in living_nodes.values():
+                if node.id not in known_nodes and node.free_cpus:
+                    known_nodes[node.id] = node
                     start(admit(cluster.adopt(node)))
 
     async with run_in_background() as start:

@@ -64,18 +64,20 @@ class RayMetrics(ProgressListener):
 
     def begin(self, stage: Stage) -> None:
         self._stage = stage
-        self._reported = count_stage(stage)  # an earlier driver has reported what is already in the run folder
+        self._reported = count_stage(stage)  # on resume, do not report the earlier driver's counts again
         self.tick()
 
     def tick(self) -> None:
         stage = self._stage
         if stage is None:
             return
-        now = count_stage(stage)
-        for (name, status), more in (now - self._reported).items():
+
+        counts = count_stage(stage)
+        for (name, status), increase in (counts - self._reported).items():
             tags = {"stage": stage.name, "status": status}
-            self._counters[name].inc(more, {tag: tags[tag] for tag in TAGS.get(name, ())})
-        self._reported = now
+            self._counters[name].inc(increase, {tag: tags[tag] for tag in TAGS.get(name, ())})
+        self._reported = counts
+
         if stage.cycle is not None:
             self._gauges["cycle"].set(stage.cycle)
         self._gauges["in_flight"].set(stage.in_flight)
@@ -96,8 +98,8 @@ class RayMetrics(ProgressListener):
 
     def gpus(self, actor: str, status: Mapping[str, Any]) -> None:
         """Update the GPU gauges from an actor's `status()`."""
-        for n, gpu in enumerate(status.get("gpus", ())):
-            tags = {"actor": actor, "gpu": str(n)}
+        for index, gpu in enumerate(status.get("gpus", ())):
+            tags = {"actor": actor, "gpu": str(index)}
             self._gauges["gpu_memory_bytes"].set(gpu["used_bytes"], tags)
             if gpu["busy"] is not None:
                 self._gauges["gpu_busy"].set(gpu["busy"], tags)

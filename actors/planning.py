@@ -106,16 +106,18 @@ async def plan_cluster(
     engine_gpus: tuple[Gpu, ...] = ()
     if placement.mode != "cpu":
         engine_gpus = _usable_gpus(placement.mode, generator, builds)
-        torch = {"torch": by_node[trainer].description["builds"]["torch"]}
-        trainer_gpus = None if trainer is generator else _usable_gpus(placement.mode, trainer, torch)
+        trainer_builds = {"torch": by_node[trainer].description["builds"]["torch"]}
+        trainer_gpus = None if trainer is generator else _usable_gpus(placement.mode, trainer, trainer_builds)
         trains_on_gpu = bool(engine_gpus if trainer_gpus is None else trainer_gpus)
-        sized = apply_device_formats(
+        resolved_config = apply_device_formats(
             config,
             detect_node_device(cluster, generator, bool(engine_gpus)),
             detect_node_device(cluster, trainer, trains_on_gpu),
         )
         ram = read_memory_bytes(Path("/"), "MemTotal") if generator is trainer is cluster.here else None
-        gpus = Sizing(sized, model_dir, prompt_tokens, engine_gpus, trainer_gpus, trains, ram, sizes).plan_and_warn()
+        gpus = Sizing(
+            resolved_config, model_dir, prompt_tokens, engine_gpus, trainer_gpus, trains, ram, sizes
+        ).plan_and_warn()
 
     on_gpu = gpus.mode != "cpu"
     if not on_gpu:
@@ -128,8 +130,8 @@ async def plan_cluster(
     extra_places: Sequence[tuple[int, GpuPlan]] = []
     may_have_more_engines = config.generation.engines or len(cluster.nodes) > 1 or generator.gpus > 1
     if trains and may_have_more_engines:
-        sized = apply_device_formats(config, engine_device, trainer_device)
-        sizing = Sizing(sized, model_dir, prompt_tokens, engine_gpus, prompts=sizes)
+        resolved_config = apply_device_formats(config, engine_device, trainer_device)
+        sizing = Sizing(resolved_config, model_dir, prompt_tokens, engine_gpus, prompts=sizes)
         rooms = [_measure_room(cluster, survey, engine_device) for survey in surveyed]
         places = place_engines(config, sizing.need, gpus, rooms, generator_index, cluster.nodes.index(trainer))
         extra_places = places[1:]
@@ -151,8 +153,8 @@ async def plan_cluster(
 
     log.info("placement: %s", gpus.describe())
     ranks = f" in {config.training.ranks} ranks" if config.training.ranks > 1 else ""
-    also = f", trainer on {trainer}{ranks}" if trains else ""
-    log.info("generator on %s with %d CPUs%s", generator, cpus.generator_threads, also)
+    trainer_text = f", trainer on {trainer}{ranks}" if trains else ""
+    log.info("generator on %s with %d CPUs%s", generator, cpus.generator_threads, trainer_text)
     for number, (node, share) in enumerate(extra_engines, start=1):
         log.info("generator-%d on %s: %s", number, node, share.describe())
     for node in cluster.nodes:
@@ -187,8 +189,8 @@ async def plan_cluster(
 def _choose_nodes(cluster: Cluster, config: RaftConfig, trains: bool) -> tuple[Node, Node]:
     """Return the generator's node and the trainer's. Unless the config names them, both are the first with a GPU."""
     placement = config.placement
-    usual = next((node for node in cluster.nodes if node.gpus and placement.mode != "cpu"), cluster.here)
-    generator = cluster.node(placement.generator_node, "placement.generator_node", usual)
+    default_node = next((node for node in cluster.nodes if node.gpus and placement.mode != "cpu"), cluster.here)
+    generator = cluster.node(placement.generator_node, "placement.generator_node", default_node)
     trainer = cluster.node(placement.trainer_node, "placement.trainer_node", generator) if trains else generator
     return generator, trainer
 
@@ -224,13 +226,14 @@ def _describe_nodes(surveyed: Sequence[SurveyedNode]) -> dict[str, dict[str, Any
 
 
 def _is_narrow(model_dir: str) -> bool:
+    """Whether the model's hidden size is so small that one thread is faster than several."""
     try:
         return read_model_shape(model_dir).hidden < MIN_THREADED_WIDTH
     except UnknownModelSize:
         return False
 
 
-def _measure_room(cluster: Cluster, surveyed: SurveyedNode, first: Device) -> MachineRoom:
+def _measure_room(cluster: Cluster, surveyed: SurveyedNode, first_device: Device) -> MachineRoom:
     """Return the node's resources for extra engines, or none if it cannot compute like the first engine's device."""
     node = surveyed.node
     description = surveyed.description
@@ -238,14 +241,14 @@ def _measure_room(cluster: Cluster, surveyed: SurveyedNode, first: Device) -> Ma
         return MachineRoom()
 
     has_gpu_build = description["builds"]["vllm"] == "gpu"
-    if has_gpu_build != first.gpu or (first.gpu and not node.gpus):
+    if has_gpu_build != first_device.gpu or (first_device.gpu and not node.gpus):
         return MachineRoom()
-    if first.bf16 and not detect_node_device(cluster, node, first.gpu).bf16:
+    if first_device.bf16 and not detect_node_device(cluster, node, first_device.gpu).bf16:
         log.info("no engine on %s: it does not compute in bfloat16", node)
         return MachineRoom()
 
     try:
-        return MachineRoom(get_node_gpus(node) if first.gpu else (), node.free_cpus, description["ram"])
+        return MachineRoom(get_node_gpus(node) if first_device.gpu else (), node.free_cpus, description["ram"])
     except BadInput as e:
         log.warning("no engine on %s: %s", node, e)
         return MachineRoom()
@@ -253,5 +256,5 @@ def _measure_room(cluster: Cluster, surveyed: SurveyedNode, first: Device) -> Ma
 
 def _usable_gpus(mode: str, node: Node, builds: Mapping[str, str]) -> tuple[Gpu, ...]:
     """Return the node's free GPUs, or none if the installed builds of torch and vLLM cannot use them."""
-    present = node.gpus or node.taken_gpus
-    return get_node_gpus(node) if present and can_use_gpus(mode, str(node), builds) else ()
+    has_gpus = node.gpus or node.taken_gpus
+    return get_node_gpus(node) if has_gpus and can_use_gpus(mode, str(node), builds) else ()

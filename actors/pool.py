@@ -31,12 +31,12 @@ log = logging.getLogger("haloforge")
 PIPELINE_DEPTH = 2
 """A verifier holds this many calls, one running and one queued, so that it never waits for the driver."""
 MAX_ATTEMPTS = 3
-"""An answer is tried this many times before it gets `infra_error`. A dead verifier is restarted as often."""
+"""An answer is tried this many times before it gets `infra_error`. A verifier's start is tried as many times."""
 BATCH_S = 0.02
 """A call carries as many answers as its verifier usually finishes in this many seconds."""
 MAX_BATCH = 256
 OVERDUE_FACTOR = 10
-"""An idle verifier repeats work that another node has held for this multiple of its own usual time."""
+"""An idle verifier repeats work that another node has held for this many times the idle one's mean verdict time."""
 OVERDUE_S = 2.0
 """No work is overdue before this many seconds."""
 
@@ -49,7 +49,7 @@ class _Request:
     call: str
     verdict: asyncio.Future[VerifyResult]
     batch: object = None
-    """Shared by the answers that a reward function gets in one call."""
+    """A marker object shared by all answers that must reach a reward function in the same call."""
     faults: int = 0
     sent_at: float = 0.0
     nodes: list[str] = field(default_factory=list)
@@ -127,7 +127,7 @@ class VerifierPool:
         return await self.judge_answer(answer, format_call_name("verify", sample.id, sample.cycle))
 
     async def judge_answer(self, answer: Answer, call: str = "verify") -> VerifyResult:
-        """Verify any answer as `verify` does a sample. `call` is the name of the call in Ray's dashboard."""
+        """Like `verify`, but for any answer. `call` is the name of the call in Ray's dashboard."""
         request = _Request(answer, call, asyncio.get_running_loop().create_future())
         self._waiting.append(request)
         self._schedule_dispatch()
@@ -223,12 +223,15 @@ class VerifierPool:
                 break
 
             requests = self._take_batch(worker, limit=min(worker.batch_size, fair_share))
-            if not requests:  # its node lacks the data of all that wait
+            if not requests:  # its node lacks the data for every waiting request
                 available.remove(worker)
             self._send(worker, [request for request in requests if not request.verdict.done()])
 
     def _take_batch(self, worker: _Worker, limit: int) -> list[_Request]:
-        """Take the next requests that the worker can verify. One that met a fault may be its cause, and goes alone."""
+        """Take the next requests that the worker can verify.
+
+        A request that met a fault may have caused it, so it is sent alone. A reward function's batch is taken whole.
+        """
         taken: list[_Request] = []
         batch = self._waiting[0].batch
         if batch:
@@ -258,26 +261,26 @@ class VerifierPool:
         """
         node = worker.verifier.node
         task = request.answer.task
-        needed = _identify_data(task)
-        if not needed:
+        data_key = _identify_data(task)
+        if not data_key:
             return ""
 
-        if (node.id, needed) not in self._data_errors:
-            self._data_errors[node.id, needed] = None
-            self._run(self._send_data(node, needed, task.database))
-        return self._data_errors[node.id, needed]
+        if (node.id, data_key) not in self._data_errors:
+            self._data_errors[node.id, data_key] = None
+            self._run(self._send_data(node, data_key, task.database))
+        return self._data_errors[node.id, data_key]
 
-    async def _send_data(self, node: Node, needed: str, database: Database | None) -> None:
+    async def _send_data(self, node: Node, data_key: str, database: Database | None) -> None:
         problem = ""
         try:
             if database:
                 await send_database(node, database)
             else:
-                problem = await send_project(node, needed)
+                problem = await send_project(node, data_key)
         except (HaloforgeError, RayError, OSError) as e:
             problem = str(e)
 
-        self._data_errors[node.id, needed] = problem
+        self._data_errors[node.id, data_key] = problem
         if problem:
             log.warning("%s gets no task of this %s: %s", node, "database" if database else "project", problem)
 
@@ -315,7 +318,7 @@ class VerifierPool:
                 is_overdue = not request.verdict.done() and request.sent_at < sent_before
                 if not is_overdue or node_id in request.nodes:
                     continue
-                # A part of a batch would get other rewards.
+                # A reward function may score part of a batch differently from the whole, so batches are not repeated.
                 if self._can_verify(worker, request) and not request.batch:
                     yield request
 
@@ -334,7 +337,7 @@ class VerifierPool:
             results, seconds = await verifier.verify([request.answer for request in requests], requests[0].call)
             self._busy[verifier.name] = self._busy.get(verifier.name, 0.0) + seconds
             worker.mean_s += (seconds / len(results) - worker.mean_s) / 4
-            for request, result in zip(requests, results, strict=False):  # those it had no time for are requeued below
+            for request, result in zip(requests, results, strict=False):  # unanswered requests are requeued below
                 _resolve(request, result)
         except HaloforgeError as e:
             if isinstance(e, ProcessLost):
@@ -344,7 +347,7 @@ class VerifierPool:
         except Exception as e:  # Ray's own errors, such as a full object store, must reach the callers
             _fail(requests, e)
 
-        # What has no verdict, and is not running elsewhere, returns to the front of the queue in its old order.
+        # Requeue at the front, in their original order, the requests without a verdict that run nowhere else.
         worker.calls.remove(requests)
         for request in reversed(requests):
             request.nodes.remove(verifier.node.id)

@@ -1,7 +1,7 @@
-"""Gives the bar of a job in Ray's dashboard a true total.
+"""Makes a job's progress bar in Ray's dashboard show the progress of the whole run.
 
-The bar counts the tasks that were submitted, and a run submits each call just before it is done. So the run's calls
-are hidden from the dashboard, and a hundred tasks wait instead, of which one ends with each percent of the run.
+The bar compares finished with submitted tasks, and a run submits each call just in time, so it would always look full.
+The run's calls are therefore hidden from the dashboard. Instead, 100 tasks wait, and one ends at each percent.
 """
 
 from __future__ import annotations
@@ -40,16 +40,22 @@ class ProgressActor:
 def show_progress_bar(cluster: Cluster, cycles: int | None) -> Iterator[Callable[[float], None]]:
     """Yield a function that takes the share of the run that is done.
 
-    The bar goes on counting calls with --debug, and in a step of a longer command, whose engine is not ours to hide.
+    The bar is left as it is with --debug, and in a step of a longer command, where the engine server owns the engine.
     """
     if is_debug_on() or cluster.engine_server:
         yield lambda share: None
         return
+
     cluster.nodes = tuple(replace(node, shows_calls=False) for node in cluster.nodes)
     actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(ProgressActor)
     actor = actor_class.options(**pin_to_node(cluster.here), num_cpus=0).remote()
+
     names = [f"cycle {1 + n * cycles // PERCENTS}" if cycles else "until the deadline" for n in range(PERCENTS)]
-    waiting = [actor.wait_for.options(name=name, enable_task_events=True).remote(n) for n, name in enumerate(names, 1)]
+    percent_tasks = [
+        actor.wait_for.options(name=name, enable_task_events=True).remote(n) for n, name in enumerate(names, 1)
+    ]
+
+    # The last task ends only when the block has finished.
     yield lambda share: actor.reach.remote(min(PERCENTS - 1, int(share * PERCENTS)))
     actor.reach.remote(PERCENTS)
-    ray.wait(waiting[-1:], timeout=5)
+    ray.wait(percent_tasks[-1:], timeout=5)

@@ -14,12 +14,12 @@ from typing import Any
 
 @contextmanager
 def _replace(owner: Any, name: str, value: Any) -> Iterator[None]:
-    usual = getattr(owner, name)
+    original = getattr(owner, name)
     setattr(owner, name, value)
     try:
         yield
     finally:
-        setattr(owner, name, usual)
+        setattr(owner, name, original)
 
 
 def wait_for_dashboard(seconds: float) -> None:
@@ -35,7 +35,7 @@ AGENT_PORTS = ("dashboard_agent_listen_port", "metrics_agent_port", "metrics_exp
 def announce_agent_ports(ports: Sequence[int] = ()) -> AbstractContextManager[None]:
     """Tell the raylet of a node that starts in this block its agents' ports, instead of letting it wait for them.
 
-    It aborts after waiting 15 s, which is too short on a busy machine. Ray is expected to call `Node.start_raylet`.
+    The raylet aborts after waiting 15 s, too short on a busy machine. Ray is expected to call `Node.start_raylet`.
 
     Args:
         ports: values for AGENT_PORTS, for which `ray.init` has no arguments. `ray start` has options instead.
@@ -48,7 +48,7 @@ def announce_agent_ports(ports: Sequence[int] = ()) -> AbstractContextManager[No
 
     def start_with_ports(self: Any, *arguments: Any, **options: Any) -> None:
         self._ray_params.update(**dict(zip(AGENT_PORTS, ports, strict=False)))
-        # The other three ports are options of the raylet; this one it always reads from a file.
+        # The raylet takes the other three ports as options, but always reads this one from a file.
         if port := self._ray_params.dashboard_agent_listen_port:
             native.persist_port(self._session_dir, self._node_id, native.DASHBOARD_AGENT_LISTEN_PORT_NAME, port)
         start_raylet(self, *arguments, **options)
@@ -76,8 +76,8 @@ def prevent_usage_reports() -> AbstractContextManager[None]:
 
     def start_without_reports(command: list[str], process_type: str, *arguments: Any, **options: Any) -> Any:
         if process_type == ray_constants.PROCESS_TYPE_DASHBOARD:
-            script = next(place for place, word in enumerate(command) if word.endswith("dashboard.py"))
-            command = [*command[:script], "-P", "-c", DASHBOARD_WITHOUT_REPORTS, *command[script:]]
+            script_index = next(index for index, word in enumerate(command) if word.endswith("dashboard.py"))
+            command = [*command[:script_index], "-P", "-c", DASHBOARD_WITHOUT_REPORTS, *command[script_index:]]
         return start_process(command, process_type, *arguments, **options)
 
     return _replace(services, "start_ray_process", start_without_reports)

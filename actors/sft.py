@@ -77,15 +77,17 @@ async def train_in_actor(
     any adapter or checkpoint to resume from, are sent to the node if it lacks them. `on_work` gets a count that
     grows for as long as the model computes.
 
-    If it is cancelled, as by Ctrl-C or SIGTERM, it first saves the step that the training has reached, unless the
-    training `is_hung`. A second cancellation ends it at once.
+    If this coroutine is cancelled, as by Ctrl-C or SIGTERM, it first saves a checkpoint of the current step, unless
+    `is_hung()` is true. A second cancellation ends it at once.
 
     Raises:
         HaloforgeError: whatever `run_sft` raises, or ProcessLost if an actor dies.
     """
     base = job.settings.model_dir
-    here = await ensure_base_model(cluster, place.node, base)
-    job = replace(job, settings=replace(job.settings, model_dir=here, base_name=base, on_gpu=bool(place.gpus)))
+    node_model_dir = await ensure_base_model(cluster, place.node, base)
+    job = replace(
+        job, settings=replace(job.settings, model_dir=node_model_dir, base_name=base, on_gpu=bool(place.gpus))
+    )
 
     # One thread trains, and others send checkpoints.
     options = {**pin_to_node(place.node), "num_gpus": place.gpus, "max_concurrency": 4}
@@ -100,7 +102,7 @@ async def train_in_actor(
         log.info("sending %s to the trainer's node", folder)
         return await ranks.send(folder, name)
 
-    async def pass_on(progress: TrainerProgress) -> None:
+    async def forward_progress(progress: TrainerProgress) -> None:
         on_work(progress.module_calls)
         for row in progress.rows:
             on_log(row)
@@ -110,11 +112,11 @@ async def train_in_actor(
 
     adapter = await ensure_on_node(Path(job.adapter_dir), "adapter") if job.adapter_dir else None
     job = replace(job, adapter_dir=adapter)
-    resume_there = await ensure_on_node(resume, f"from/{resume.name}") if resume else None
-    best_there = await ensure_on_node(best, f"from/{best.name}") if best else None
+    node_resume_dir = await ensure_on_node(resume, f"from/{resume.name}") if resume else None
+    node_best_dir = await ensure_on_node(best, f"from/{best.name}") if best else None
 
-    training = ranks.call_all("train", "sft", job, description["scratch"], resume_there, best_there)
-    following = asyncio.create_task(ranks.follow(training, pass_on))
+    training = ranks.call_all("train", "sft", job, description["scratch"], node_resume_dir, node_best_dir)
+    following = asyncio.create_task(ranks.follow(training, forward_progress))
     try:
         report: SftReport = await asyncio.shield(following)
     except asyncio.CancelledError:

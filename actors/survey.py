@@ -60,6 +60,7 @@ def inspect_node(
             require_known_verdicts(languages, verifier.allow_weak)
     except MissingTool as e:
         lacks = str(e)
+
     return describe_process() | {
         "lacks": lacks,
         "fingerprint": fingerprint,
@@ -102,12 +103,12 @@ async def survey_node(
 ) -> SurveyedNode:
     """Survey one node. With `self_test`, it must also give the known verdicts for a few sample programs."""
     reply = await ask_node(node, inspect_node, kind, arguments, languages, code, self_test)
-    found = SurveyedNode(node, {}, reply) if isinstance(reply, str) else SurveyedNode(node, reply, reply["lacks"])
-    if found.description:
-        check_code("a task", found.description)
-    if found.lacks:
-        log.warning("no verifier on %s: %s", node, found.lacks)
-    return found
+    surveyed = SurveyedNode(node, {}, reply) if isinstance(reply, str) else SurveyedNode(node, reply, reply["lacks"])
+    if surveyed.description:
+        check_code("a task", surveyed.description)
+    if surveyed.lacks:
+        log.warning("no verifier on %s: %s", node, surveyed.lacks)
+    return surveyed
 
 
 def warn_of_other_tools(surveyed: SurveyedNode, usual: Mapping[str, Any] | None, languages: Sequence[str]) -> None:
@@ -117,16 +118,18 @@ def warn_of_other_tools(surveyed: SurveyedNode, usual: Mapping[str, Any] | None,
 
     differences = list_differences(usual, surveyed.fingerprint)
     if differences:
-        matters = any(_concerns_run(difference, languages) for difference in differences)
-        tell = log.warning if matters else log.debug
-        tell("%s has other tools, so its verdicts are cached apart: %s", surveyed.node, "; ".join(differences))
+        concerns_run = any(_concerns_run(difference, languages) for difference in differences)
+        log_at_level = log.warning if concerns_run else log.debug
+        log_at_level("%s has other tools, so its verdicts are cached apart: %s", surveyed.node, "; ".join(differences))
 
 
 def _concerns_run(difference: str, languages: Sequence[str]) -> bool:
-    """Whether a line of `list_differences` is about more than a language, or its tool, that the run does not use."""
+    """Whether a line of `list_differences` matters to the run. One about an unused language or its tools does not."""
     part, _, tool = difference.partition(":")[0].partition(".")
-    users = {name for name, row in EVERY_LANGUAGE.items() if tool in row.tools} if part == "tools" else {part}
-    return not users & LANGUAGES.keys() or not users.isdisjoint(languages)
+    affected_languages = (
+        {name for name, row in EVERY_LANGUAGE.items() if tool in row.tools} if part == "tools" else {part}
+    )
+    return not affected_languages & LANGUAGES.keys() or not affected_languages.isdisjoint(languages)
 
 
 async def ask_node(node: Node, function: Callable[..., Any], *arguments: Any, timeout_s: float = NODE_TIMEOUT_S) -> Any:

@@ -28,43 +28,54 @@ log = logging.getLogger("haloforge")
 async def send_project(node: Node, path: str) -> str:
     """Prepare a node for the project's tasks, and return why it cannot verify them, or "" if it can.
 
-    A node that lacks the project's environment is not sent the project. Another node than the driver's must then pass
-    the project's tests, as far as they pass on the driver's.
+    A node that lacks the project's environment is not sent the project. Any node but the driver's must also pass every
+    test of the project that passes on the driver's node.
     """
     project = read_project(path)
     missing, has_project = await run_on_node(node, "find project", _check_node, path, project.list_needs())
     if missing:
         return f"it has not got {missing} of the environment of {project.name}"
+
     if not has_project:
         content = (locate_project(path) or Path(path)).read_bytes()
         log.info("sending the project %s (%.1f MiB) to %s", project.name, len(content) / 2**20, node)
         await run_on_node(node, "send project", _store, path, content)
+
+    # Run the project's tests on the node, and rerun here those that fail there.
     if node.ip == ray.util.get_node_ip_address():
         return ""
     failing = await run_on_node(node, "test project", _find_failing, path)
-    here = await asyncio.to_thread(_find_failing, path, failing)
-    only_there = [
-        project.parts[at].tests[n] for at, numbers in enumerate(failing) for n in numbers if n not in here[at]
+    failing_here = await asyncio.to_thread(_find_failing, path, failing)
+    failing_only_there = [
+        project.parts[part_index].tests[n]
+        for part_index, numbers in enumerate(failing)
+        for n in numbers
+        if n not in failing_here[part_index]
     ]
-    return f"{only_there[0]} of {project.name} fails there on the project's own code" if only_there else ""
+    return (
+        f"{failing_only_there[0]} of {project.name} fails there on the project's own code" if failing_only_there else ""
+    )
 
 
-def _find_failing(path: str, asked: list[list[int]] | None = None) -> list[list[int]]:
-    """Return for each part the recorded tests that fail on this machine: of all, or of those in `asked`."""
+def _find_failing(path: str, test_indices: list[list[int]] | None = None) -> list[list[int]]:
+    """Return the indices of the recorded tests that fail on this machine, for each part of the project.
+
+    If `test_indices` is given, only those tests are run.
+    """
     parts = read_project(path).parts
-    wanted = asked or [list(range(len(part.tests))) for part in parts]
+    indices_to_run = test_indices or [list(range(len(part.tests))) for part in parts]
     with closing(SuitePool(0)) as suites:
         rechecker = Rechecker(suites)
         return [
             rechecker.find_failing(path, part, numbers, sandbox.level(), always=True) if numbers else []
-            for part, numbers in zip(parts, wanted, strict=True)
+            for part, numbers in zip(parts, indices_to_run, strict=True)
         ]
 
 
 def _check_node(path: str, needs: list[str]) -> tuple[str, bool]:
     """Return the first path of `needs` that this node lacks (or ""), and whether it has the project."""
-    lacking = next((needed for needed in needs if not os.path.exists(needed)), "")
-    return lacking, locate_project(path) is not None
+    missing = next((required_path for required_path in needs if not os.path.exists(required_path)), "")
+    return missing, locate_project(path) is not None
 
 
 def _store(path: str, content: bytes) -> None:
@@ -80,6 +91,7 @@ async def send_database(node: Node, database: Database) -> None:
     snapshot = databases.find_snapshot(database.path, database.digest)
     if await run_on_node(node, "find database", databases.has_snapshot, database.digest):
         return
+
     log.info("sending the database %s (%.1f MiB) to %s", database.path, snapshot.stat().st_size / 2**20, node)
     transfer = uuid.uuid4().hex
     for file, piece in read_folder(snapshot.parent, databases.STORED_FILES):

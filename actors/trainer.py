@@ -57,7 +57,7 @@ class TrainerProgress(NamedTuple):
     checkpoints: list[str]
     """The folders of an SFT's checkpoints that the driver has not fetched yet."""
     module_calls: int
-    """A count that grows while an SFT computes, also in an evaluation and between two log rows."""
+    """A count of forward calls. It shows that an SFT is alive, even during an evaluation or between two log rows."""
 
 
 class TrainerActor:
@@ -65,9 +65,9 @@ class TrainerActor:
 
     def __init__(self, settings: TrainerSettings, rank: int = 0) -> None:
         self._scratch = Path(tempfile.mkdtemp(prefix="haloforge-trainer-"))
-        leash.kill_at_exit(leash.make_token(), folders=(str(self._scratch),))  # deletes it however this process ends
+        leash.kill_at_exit(leash.make_token(), folders=(str(self._scratch),))  # deleted however this process ends
         tempfile.tempdir = str(self._scratch)
-        if settings.on_gpu:  # torch reads this when it is loaded, which has not happened yet
+        if settings.on_gpu:  # torch reads these variables on import, which has not happened yet
             os.environ.update(limit_pinned_cache())
 
         self._settings = settings
@@ -90,7 +90,7 @@ class TrainerActor:
         return describe_process() | {"scratch": str(self._scratch)}
 
     def import_libraries(self) -> list[str]:
-        """Import what a training needs, while the engine starts, and return warnings of missing kernels."""
+        """Import the training libraries while the engine starts, and return warnings about missing kernels."""
         with pause_collector():
             importlib.import_module("haloforge.trainer.fitting")
         return list_missing_kernels(self._settings)
@@ -116,30 +116,30 @@ class TrainerActor:
 
     def update(self, examples: Sequence[TrainingExample], plan: UpdatePlan, cycle: int) -> str:
         """Train on the examples, if there are any, and return the folder with the adapter and the update's report."""
-        out = self._scratch / "update"
+        output_dir = self._scratch / "update"
         self._log = []
         report: dict[str, Any] = {"trained": bool(examples), "optimizer_steps": 0}
 
         with self._report_activity(f"train · cycle {cycle}"):
             if examples:
                 try:
-                    result = self._trainer.update(examples, plan, out, self._log.append)
+                    result = self._trainer.update(examples, plan, output_dir, self._log.append)
                 except TrainingOutOfMemory as e:
                     longest_prompt = max(len(example.prompt_token_ids) for example in examples)
                     raise self._add_advice(e, longest_prompt) from None
                 report |= asdict(result)
             else:
-                self._trainer.save(out, sync=False)
+                self._trainer.save(output_dir, sync=False)
 
         report["log"] = self._log
-        (out / UPDATE_REPORT_FILE).write_text(json.dumps(report), encoding="utf-8")
+        (output_dir / UPDATE_REPORT_FILE).write_text(json.dumps(report), encoding="utf-8")
         self._updates += 1
-        return str(out)
+        return str(output_dir)
 
     def write_random_adapter(self) -> str:
-        out = self._scratch / "random"
-        self._trainer.write_random_adapter(out)
-        return str(out)
+        output_dir = self._scratch / "random"
+        self._trainer.write_random_adapter(output_dir)
+        return str(output_dir)
 
     def sleep(self, keeps_base: bool) -> None:
         offload.sleep(self._trainer, self._host_weights if keeps_base else None)
@@ -148,9 +148,9 @@ class TrainerActor:
         offload.wake(self._trainer)
 
     def _add_advice(self, error: TrainingOutOfMemory, prompt_tokens: int) -> RunStopped:
-        room = error.fits - prompt_tokens
+        max_new_tokens = error.fits - prompt_tokens
         return error.with_advice(
-            f"generation.max_new_tokens: {room}" if room > 0 else "shorter prompts",
+            f"generation.max_new_tokens: {max_new_tokens}" if max_new_tokens > 0 else "shorter prompts",
             None if self._settings.gradient_checkpointing else "hardware.gradient_checkpointing",
             "give the trainer more memory (placement.trainer_memory_gib)",
         )
@@ -163,10 +163,16 @@ class TrainerActor:
         """Run a whole SFT. All ranks write to `folder`, the first rank's scratch folder."""
         from torch.nn.modules.module import register_module_forward_pre_hook
 
-        offer = self._offer_checkpoint if self._rank == 0 else None
+        on_checkpoint = self._offer_checkpoint if self._rank == 0 else None
         with self._report_activity("sft"), register_module_forward_pre_hook(self._count_module_call):
             return run_sft(
-                job, folder, self._log.append, resume=resume, best=best, on_checkpoint=offer, on_start=self._on_start
+                job,
+                folder,
+                self._log.append,
+                resume=resume,
+                best=best,
+                on_checkpoint=on_checkpoint,
+                on_start=self._on_start,
             )
 
     def _count_module_call(self, *_: object) -> None:
@@ -176,7 +182,7 @@ class TrainerActor:
         self._checkpoints = checkpoints
 
     def _offer_checkpoint(self, checkpoint: Path) -> None:
-        """Pause while two checkpoints wait for the driver, so that a slow network cannot fill this node's disk."""
+        """Offer a checkpoint to the driver. Block while two are unfetched, so a slow network cannot fill the disk."""
         self._waiting.append(checkpoint)
         self._room_for_checkpoint.acquire()
 
@@ -218,12 +224,12 @@ class TrainerActor:
     @ray.method(concurrency_group=STATUS_GROUP)
     def read_progress(self, first_row: int) -> TrainerProgress:
         """Describe the running or last training, with its log rows from `first_row` on."""
-        waiting = list(map(str, self._waiting))  # read first, so that the rows include those of these checkpoints
+        waiting = list(map(str, self._waiting))  # read before the log, so the rows cover these checkpoints
         return TrainerProgress(self._log[first_row:], waiting, self._module_calls)
 
     @ray.method(concurrency_group=STATUS_GROUP)
     def request_stop(self) -> bool:
-        """Let an SFT end with a checkpoint after the step that it is in. Return whether it has any steps to save."""
+        """Ask an SFT to save a checkpoint and stop after its current step. Return whether it has any steps to save."""
         if self._checkpoints is None:
             return False
         self._checkpoints.is_stop_requested = True
@@ -231,12 +237,12 @@ class TrainerActor:
 
     @ray.method(concurrency_group=STATUS_GROUP)
     def status(self) -> dict[str, Any]:
-        last = self._log[-1] if self._log else None
-        return {"doing": self._activity, "updates": self._updates, "last": last, "gpus": describe_gpus()}
+        last_row = self._log[-1] if self._log else None
+        return {"doing": self._activity, "updates": self._updates, "last": last_row, "gpus": describe_gpus()}
 
     @ray.method(concurrency_group=STATUS_GROUP)
     def close(self) -> None:
-        """Remove the files, without waiting for an update that the driver has given up."""
+        """Remove the scratch folder, without waiting for an update that the driver has abandoned."""
         shutil.rmtree(self._scratch, ignore_errors=True)
 
 
@@ -288,7 +294,7 @@ class TrainerRanks:
         return await self.call("read_progress", "read log", first_row, rank=rank)
 
     async def follow(self, call: Awaitable[Any], on_progress: Callable[[TrainerProgress], Awaitable[None]]) -> Any:
-        """Return the result of a call that trains. Pass on the first rank's progress meanwhile, and after its end."""
+        """Await a training call and return its result. Report the first rank's progress as it runs and at its end."""
         training = asyncio.ensure_future(call)
         training.add_done_callback(lambda done: done.cancelled() or done.exception())  # mark the error as retrieved
 
@@ -297,7 +303,7 @@ class TrainerRanks:
         try:
             while not has_ended:
                 await asyncio.wait([training], timeout=LOG_INTERVAL_S)
-                has_ended = training.done()  # asked before the progress is read, so that the last rows are not missed
+                has_ended = training.done()  # checked before reading the progress, so no last rows are missed
                 progress = await self._read_progress(first_row=rows_seen)
                 rows_seen += len(progress.rows)
                 await on_progress(progress)
@@ -369,8 +375,8 @@ class RayTrainer:
         for notice in await self._ranks.call_all("start", "load model"):
             log.warning("%s", notice)
         if self._is_sharded:
-            held, whole = await self._ranks.call_all("count_base_bytes", "count the base")
-            log.info("each rank holds %.0f of the base's %.0f MB", held / 1e6, whole / 1e6)
+            held_bytes, total_bytes = await self._ranks.call_all("count_base_bytes", "count the base")
+            log.info("each rank holds %.0f of the base's %.0f MB", held_bytes / 1e6, total_bytes / 1e6)
         await self.sleep()
         return description
 
@@ -409,12 +415,12 @@ class RayTrainer:
         steps = plan_steps(len(examples), plan).steps if examples else 0
         self._cycle = cycle
 
-        async def pass_on(progress: TrainerProgress) -> None:
+        async def forward_progress(progress: TrainerProgress) -> None:
             for row in progress.rows:
                 on_log({**row, "steps": steps})
 
         training = self._ranks.call_all("update", f"train · cycle {cycle}", examples, plan, cycle)
-        folder = await self._ranks.follow(training, pass_on)
+        folder = await self._ranks.follow(training, forward_progress)
         await self._ranks.fetch(folder, into, f"fetch adapter · cycle {cycle}")
 
     async def score(self, sequences: Sequence[TrainingExample], adapter: AdapterChoice) -> TokenScores:

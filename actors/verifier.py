@@ -20,7 +20,7 @@ from haloforge.judge.verifiers.custom import CustomCode, install_code
 NICENESS = 5
 """With this niceness, an engine gets about three quarters of a core that it shares with a verifier."""
 MAX_CALL_S = 0.2
-"""A call starts no further answer after this many seconds, so that none waits long behind a slow one."""
+"""After this many seconds a call starts no further answer, so that answers do not queue up after a slow one."""
 
 
 class _CurrentAnswer(NamedTuple):
@@ -61,7 +61,7 @@ class VerifierActor:
     def verify(self, answers: Sequence[Answer]) -> tuple[list[VerifyResult], float]:
         """Verify answers until MAX_CALL_S is up, at least one, and return their verdicts and the seconds spent.
 
-        Answers for a reward function are one batch, and all get their verdict.
+        Answers for a reward function form one batch, which is always scored whole.
         """
         start = time.monotonic()
         is_scored = answers[0].task.is_scored

@@ -42,7 +42,7 @@ KILL_TIMEOUT_S = 30.0
 DEATH_CHECK_INTERVAL_S = 1.0
 PING_INTERVAL_S = 60.0
 PING_TIMEOUT_S = 1200.0
-"""vLLM answers a ping between two steps. An engine that takes longer than this hangs, and is killed."""
+"""vLLM answers a ping between two steps. An engine that takes longer than this counts as hung, and is killed."""
 _T = TypeVar("_T")
 
 
@@ -68,7 +68,7 @@ class VllmEngine:
     If it runs out of GPU memory, it restarts with half the concurrency and repeats the lost requests. Each sample has
     its own seed, which alone determines it on a CPU. On a GPU a sample also depends on its batch.
 
-    `warn` is told whenever the engine has had to change its settings.
+    `warn` is called whenever the engine has had to change its settings.
     """
 
     def __init__(self, settings: EngineSettings, warn: Callable[[str], None] = log.warning) -> None:
@@ -130,6 +130,7 @@ class VllmEngine:
                     arguments, on_cpu = build_engine_arguments(settings)
                     vllm_internals.import_engine()
 
+                # Forking saves importing vLLM again, but is only safe before torch has started its threads.
                 forks = is_first_import and on_cpu and settings.workers == 1
                 try:
                     self._engine = self._launch(arguments, forks=forks)
@@ -153,7 +154,7 @@ class VllmEngine:
             await self._await_alive(self._engine.collective_rpc("haloforge_use_dense_lora"))
 
     def _launch(self, arguments: dict[str, Any], forks: bool = False) -> Any:
-        """Start vLLM with graphs, if they are wanted, and without them if that hangs or crashes, or did so lately."""
+        """Start vLLM. If graph capture hangs or crashes, or has recently done so on this node, run in eager mode."""
         if arguments["enforce_eager"]:
             return self._launch_in_time(arguments, forks)
 
@@ -176,7 +177,7 @@ class VllmEngine:
             problem = f"vLLM crashed in its start ({cause or e})"
 
         self._warn(f"{problem}, and now runs without graphs, as with generation.enforce_eager: true")
-        # This comes first, because a GPU that has just failed may take this process with it.
+        # Record the failure first, because a GPU that has just failed may crash this process too.
         self._graph_failure.remember(problem)
         try:
             return self._launch_without_graphs(arguments)
@@ -192,7 +193,7 @@ class VllmEngine:
     def _launch_in_time(self, arguments: dict[str, Any], forks: bool = False) -> Any:
         """Start vLLM, with fewer requests if its cache cannot hold them. Raises ProcessLost if it hangs."""
         limit_s = float(os.environ[START_LIMIT_VARIABLE])
-        self._output.unlink(missing_ok=True)  # an earlier try's errors must not be taken for this one's
+        self._output.unlink(missing_ok=True)  # do not mistake an earlier attempt's errors for this one's
         capture = contextlib.nullcontext() if self.settings.debug else output.redirect_output(self._output)
         try:
             with _kill_new_processes_after(limit_s), capture:
@@ -200,13 +201,13 @@ class VllmEngine:
         except TimeoutError as e:
             raise ProcessLost(f"vLLM did not start within {limit_s:.0f} s ({START_LIMIT_VARIABLE})") from e
         except (ValueError, RuntimeError) as e:
-            most = output.find_request_limit(output.find_last_error(self._output) or str(e))
-            if not most or most >= arguments["max_num_seqs"]:
+            max_requests = output.find_request_limit(output.find_last_error(self._output) or str(e))
+            if not max_requests or max_requests >= arguments["max_num_seqs"]:
                 raise
 
-        self._warn(f"the engine's cache has room for only {most} requests at once")
-        self.settings = replace(self.settings, max_num_seqs=most)
-        return self._launch_in_time(arguments | {"max_num_seqs": most})
+        self._warn(f"the engine's cache has room for only {max_requests} requests at once")
+        self.settings = replace(self.settings, max_num_seqs=max_requests)
+        return self._launch_in_time(arguments | {"max_num_seqs": max_requests})
 
     async def _kill_if_hung(self) -> None:
         """Kill the engine once it stops answering, so that every call that waits for it ends with ProcessLost."""
@@ -217,7 +218,7 @@ class VllmEngine:
 
     @property
     def _output(self) -> Path:
-        """The file with vLLM's output. --debug prints that instead, so running out of memory then ends the run."""
+        """The file with vLLM's output. With --debug there is none, so an out-of-memory error is not recovered from."""
         return Path(self._scratch or "/nowhere") / "output.txt"
 
     def _explain(self, error: BaseException) -> str:
@@ -280,7 +281,7 @@ class VllmEngine:
             if adapter is not None:
                 await self._await_alive(self._engine.add_lora(adapter.request()))
 
-    async def _restart_smaller(self, dead: Any, error: Exception) -> None:
+    async def _restart_smaller(self, dead_engine: Any, error: Exception) -> None:
         """Restart with half the concurrency after the engine has run out of memory.
 
         Raises:
@@ -288,7 +289,7 @@ class VllmEngine:
             RunStopped: a single request needs too much memory.
         """
         async with self._restarting:
-            if self._engine is not dead:  # another request has restarted it
+            if self._engine is not dead_engine:  # another request has restarted it
                 return
 
             settings = self.settings
@@ -299,15 +300,15 @@ class VllmEngine:
                 remedy = output.suggest_setting(cause, settings.kv_cache_memory_bytes)
                 raise RunStopped(f"the vLLM engine died with a single request: {cause}; {remedy}") from error
 
-            fewer = settings.max_num_seqs // 2
+            max_requests = settings.max_num_seqs // 2
             self._warn(
                 f"the engine ran out of memory with {settings.max_num_seqs} requests at once, and starts again with "
-                f"{fewer}; with half the generation.batch_size it begins that way ({cause})"
+                f"{max_requests}; with half the generation.batch_size it begins that way ({cause})"
             )
             step_tokens = settings.max_num_batched_tokens
             if step_tokens:
-                step_tokens = max(step_tokens // 2, fewer)  # a step has at least a token for each request
-            self.settings = replace(settings, max_num_seqs=fewer, max_num_batched_tokens=step_tokens)
+                step_tokens = max(step_tokens // 2, max_requests)  # a step has at least a token for each request
+            self.settings = replace(settings, max_num_seqs=max_requests, max_num_batched_tokens=step_tokens)
 
             self._shut_down()
             await self._restart()
@@ -403,15 +404,15 @@ class VllmEngine:
 
         self._loads += 1
         name = f"cycle-{cycle}-load-{self._loads}"
-        new = ServedAdapter(name, id=self._loads, cycle=cycle, folder=str(Path(folder).resolve()))
+        adapter = ServedAdapter(name, id=self._loads, cycle=cycle, folder=str(Path(folder).resolve()))
         try:
-            await self._await_alive(self._get_running().add_lora(new.request()))
+            await self._await_alive(self._get_running().add_lora(adapter.request()))
         except Exception as e:  # vLLM's utility calls pass on any exception as a bare Exception
             raise self._make_error(f"the engine cannot load adapter {folder}: {e}") from e
 
         self._previous = self.served
-        self.served = new
-        return new
+        self.served = adapter
+        return adapter
 
     async def unload_adapter(self) -> None:
         """Serve the base model alone again, and remove the adapter once no request uses it any more."""
@@ -433,7 +434,7 @@ class VllmEngine:
             await self._await_alive(self._get_running().remove_lora(previous.id))
 
     async def inspect_adapter(self, folder: str | Path | None = None) -> ExactReport:
-        """Compare the LoRA buffers behind the served adapter with a PEFT folder (default: the one it came from).
+        """Compare the served adapter's LoRA buffers with a PEFT folder, by default the one that it was loaded from.
 
         Raises:
             RunStopped: no adapter is served, or the comparison itself failed.
@@ -541,24 +542,25 @@ def _kill_with_workers(processes: Iterable[Any]) -> None:
 
 @contextlib.contextmanager
 def _kill_new_processes_after(seconds: float) -> Iterator[None]:
-    """Kill the processes that the block starts if it takes longer, and raise TimeoutError in place of its error."""
-    before = set(active_children())
-    ends_at = time.monotonic() + seconds
-    ended = threading.Event()
+    """If the block exceeds `seconds`, kill the processes that it started, and replace its error with TimeoutError."""
+    earlier_children = set(active_children())
+    deadline = time.monotonic() + seconds
+    block_ended = threading.Event()
 
     def kill() -> None:
-        while not ended.wait(max(DEATH_CHECK_INTERVAL_S, ends_at - time.monotonic())):  # some may start late
-            _kill_with_workers(set(active_children()) - before)
+        # Keep killing after the deadline, because some processes may start late.
+        while not block_ended.wait(max(DEATH_CHECK_INTERVAL_S, deadline - time.monotonic())):
+            _kill_with_workers(set(active_children()) - earlier_children)
 
     threading.Thread(target=kill, daemon=True).start()
     try:
         yield
     except Exception as e:
-        if time.monotonic() >= ends_at:
+        if time.monotonic() >= deadline:
             raise TimeoutError from e
         raise
     finally:
-        ended.set()
+        block_ended.set()
 
 
 async def _read_final(outputs: AsyncIterator[Any]) -> Any:
@@ -569,16 +571,16 @@ async def _read_final(outputs: AsyncIterator[Any]) -> Any:
 async def _watch_for_death(engine: Any, call: Awaitable[_T]) -> _T:
     """Await a call, and raise EngineDeadError if the engine dies meanwhile.
 
-    vLLM reports its death only to requests, and only after it has answered one. Any other call would wait for ever.
+    vLLM reports its death only to generation requests, and only after it has answered one. Other calls would hang.
     """
-    answer = asyncio.ensure_future(call)
+    future = asyncio.ensure_future(call)
     try:
-        while not answer.done():
-            await asyncio.wait({answer}, timeout=DEATH_CHECK_INTERVAL_S)
-            if not answer.done() and engine.errored:
+        while not future.done():
+            await asyncio.wait({future}, timeout=DEATH_CHECK_INTERVAL_S)
+            if not future.done() and engine.errored:
                 raise engine.dead_error
-        return answer.result()
+        return future.result()
     finally:
-        if not answer.done():
-            answer.cancel()  # this also aborts the request in the engine
-            await asyncio.wait({answer})
+        if not future.done():
+            future.cancel()  # this also aborts the request in the engine
+            await asyncio.wait({future})

@@ -1,7 +1,7 @@
-"""Remembers on this node that an engine did not start with graphs, so that the next one does not try them again.
+"""Records on this node that an engine failed to start with graph capture, so that the next engine skips it.
 
 A run that restarts gets a new engine in a new process, which would otherwise wait half an hour for the same hang. The
-record expires, because the cause may be a passing one, or gone with the next driver.
+record expires, because the cause may be temporary, or be fixed by a new GPU driver.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class GraphFailure:
         self.file = home() / "graph-failures" / f"{name}.txt"
 
     def remember(self, cause: str) -> None:
-        with suppress(OSError):  # a home that cannot be written must not stop the start without graphs
+        with suppress(OSError):  # an unwritable home must not prevent the start in eager mode
             self.file.parent.mkdir(parents=True, exist_ok=True)
             write_text(self.file, cause)
 

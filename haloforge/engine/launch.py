@@ -25,14 +25,14 @@ from haloforge.processes.tuning import THREAD_WAITING, limit_pinned_cache
 WORKER_EXTENSION = "haloforge.engine.vllm_internals.served_lora.ServedLora"
 CPU_WORKER = "haloforge.engine.vllm_internals.cpu_worker.Worker"
 START_LIMIT_VARIABLE = "VLLM_ENGINE_READY_TIMEOUT_S"
-"""The seconds that a start may take. vLLM applies them only after the warm-up, and `VllmEngine` to all of it."""
+"""The start-up timeout in seconds. vLLM applies it only after the warm-up; `VllmEngine` includes the warm-up."""
 SOCKET_NAME_LENGTH = 1 + 36
 """The length of the name of one of vLLM's sockets, with its leading slash."""
 CPU_BLOCK_TOKENS = 32
 """The KV cache's block size on a CPU. Prefixes are shared in whole blocks, so vLLM's 128 is too large for short
 prompts."""
 TEXT_ARCHITECTURES = dict.fromkeys(("gemma4", "gemma4_moe"), "Gemma4ForCausalLM")
-"""vLLM's class for the text part alone, by architecture, where that of the whole model would need torchvision."""
+"""vLLM's text-only class for each architecture whose multimodal class would need torchvision."""
 
 
 def build_engine_arguments(s: EngineSettings) -> tuple[dict[str, Any], bool]:
@@ -43,18 +43,18 @@ def build_engine_arguments(s: EngineSettings) -> tuple[dict[str, Any], bool]:
     """
     from vllm.platforms import current_platform
 
-    chosen = build_common_arguments(s)
+    arguments = build_common_arguments(s)
     if not current_platform.is_cpu():
         require_kernel_compiler()
-        return chosen, False
+        return arguments, False
     if s.sleep_mode == "sleep":
         raise BadInput("placement is sleep, which needs a GPU: set it to restart or cpu")
-    return chosen | build_cpu_arguments(s), True
+    return arguments | build_cpu_arguments(s), True
 
 
 def build_common_arguments(settings: EngineSettings) -> dict[str, Any]:
     """Return the engine arguments for any device. A GPU needs no others."""
-    chosen: dict[str, Any] = {
+    arguments: dict[str, Any] = {
         "model": settings.model_dir,
         "dtype": settings.dtype,
         "max_model_len": settings.max_model_len,
@@ -71,31 +71,31 @@ def build_common_arguments(settings: EngineSettings) -> dict[str, Any]:
     }
 
     if settings.images:
-        chosen |= {
+        arguments |= {
             "limit_mm_per_prompt": {"image": settings.images, "video": 0, "audio": 0},
             "mm_processor_cache_gb": 1,
         }
     elif text_class := TEXT_ARCHITECTURES.get(name_architecture(read_config(settings.model_dir))):
-        chosen["hf_overrides"] = {"architectures": [text_class]}
+        arguments["hf_overrides"] = {"architectures": [text_class]}
     if settings.lora:
         # With two slots, running requests finish on the previous adapter while new ones use the new adapter.
-        chosen |= {"enable_lora": True, "max_loras": 2, "max_cpu_loras": 2}
-        chosen |= {
+        arguments |= {"enable_lora": True, "max_loras": 2, "max_cpu_loras": 2}
+        arguments |= {
             "max_lora_rank": round_up_rank(settings.max_lora_rank),
             "lora_target_modules": list(settings.lora_modules),
         }
     if settings.workers > 1:  # without "mp", vLLM inside an actor would ask Ray for more GPUs
-        chosen |= {"tensor_parallel_size": settings.workers, "distributed_executor_backend": "mp"}
+        arguments |= {"tensor_parallel_size": settings.workers, "distributed_executor_backend": "mp"}
     if settings.sleep_mode == "sleep":
-        chosen["enable_sleep_mode"] = True
+        arguments["enable_sleep_mode"] = True
 
     if settings.max_num_batched_tokens is not None:
-        chosen["max_num_batched_tokens"] = settings.max_num_batched_tokens
+        arguments["max_num_batched_tokens"] = settings.max_num_batched_tokens
     if settings.safetensors_load_strategy is not None:
-        chosen["safetensors_load_strategy"] = settings.safetensors_load_strategy
+        arguments["safetensors_load_strategy"] = settings.safetensors_load_strategy
     if settings.attention_backend is not None:
-        chosen["attention_backend"] = find_attention_backend(settings.attention_backend)
-    return chosen
+        arguments["attention_backend"] = find_attention_backend(settings.attention_backend)
+    return arguments
 
 
 def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
@@ -106,53 +106,59 @@ def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
     """
     require_libnuma()
     _require_cpu_needs(settings)
+
     shape = read_model_shape(settings.model_dir)
-    known = vllm_internals.list_cpu_head_sizes()
-    if shape.head_dim not in known:
-        sizes = ", ".join(map(str, known))
+    head_sizes = vllm_internals.list_cpu_head_sizes()
+    if shape.head_dim not in head_sizes:
+        sizes = ", ".join(map(str, head_sizes))
         raise BadInput(
             f"{settings.model_dir} has attention heads of size {shape.head_dim}, but vLLM on a CPU supports only "
             f"{sizes}: use another model or a GPU"
         )
-    per_token = shape.cached(BYTES_PER_WEIGHT[settings.dtype])
-    chosen = {
+
+    kv_bytes_per_token = shape.cached(BYTES_PER_WEIGHT[settings.dtype])
+    arguments = {
         # Chunked prefill would rewind the request's random generator, which is not possible on a CPU.
         "enable_chunked_prefill": False,
         "block_size": CPU_BLOCK_TOKENS,
         "max_num_batched_tokens": settings.max_num_batched_tokens or max(settings.max_model_len, 4096),
-        "kv_cache_memory_bytes": settings.kv_cache_memory_bytes or _compute_kv_cache_bytes(settings, per_token),
+        "kv_cache_memory_bytes": settings.kv_cache_memory_bytes
+        or _compute_kv_cache_bytes(settings, kv_bytes_per_token),
         "distributed_executor_backend": "uni" if settings.workers == 1 else "mp",
     }
-    if shape.state_layers:  # vLLM caches their states only with chunked prefill
-        chosen["enable_prefix_caching"] = False
+    if shape.state_layers:  # vLLM caches recurrent states only with chunked prefill
+        arguments["enable_prefix_caching"] = False
     if settings.enforce_eager is not False:
-        chosen |= {"enforce_eager": True, "worker_cls": CPU_WORKER}
-    return chosen
+        arguments |= {"enforce_eager": True, "worker_cls": CPU_WORKER}
+    return arguments
 
 
-def _require_cpu_needs(s: EngineSettings) -> None:
-    """Name what an architecture lacks here. vLLM would hide the cause, or die at the first request."""
-    needs = SUPPORT.get(name_architecture(read_config(s.model_dir)), Support()).cpu_needs
+def _require_cpu_needs(settings: EngineSettings) -> None:
+    """Raise if the architecture needs something that is missing here. vLLM would hide the cause, or crash later."""
+    needs = SUPPORT.get(name_architecture(read_config(settings.model_dir)), Support()).cpu_needs
     if "torchvision" in needs and importlib.util.find_spec("torchvision") is None:
         raise MissingTool(
-            f"vLLM needs torchvision for {s.model_dir}, even without images: pip install --no-deps "
+            f"vLLM needs torchvision for {settings.model_dir}, even without images: pip install --no-deps "
             f"torchvision=={read_pins('cuda')['torchvision']} --index-url https://download.pytorch.org/whl/cpu"
         )
     if "AMX" in needs and "amx_tile" not in Path("/proc/cpuinfo").read_text():
-        raise BadInput(f"vLLM runs the 4-bit experts of {s.model_dir} only on a GPU, or on a CPU with AMX")
-    if "bfloat16" in needs and s.dtype != "bfloat16":
-        raise BadInput(f"vLLM on a CPU cannot run {s.model_dir} in {s.dtype}: set generation.dtype to bfloat16")
+        raise BadInput(f"vLLM runs the 4-bit experts of {settings.model_dir} only on a GPU, or on a CPU with AMX")
+    if "bfloat16" in needs and settings.dtype != "bfloat16":
+        raise BadInput(
+            f"vLLM on a CPU cannot run {settings.model_dir} in {settings.dtype}: set generation.dtype to bfloat16"
+        )
 
 
 def build_cpu_variables(settings: EngineSettings) -> dict[str, str]:
     """Return the environment variables for vLLM's CPU build. Some are read when torch is loaded."""
     # With multiprocessing on, vLLM would start a separate worker only to give it its own thread settings. The engine's
     # process already has those settings, so the model can run there.
-    threads = min(settings.threads, count_cpus())  # a Ray that the user started may count more
+    threads = min(settings.threads, count_cpus())  # a Ray that the user started may report more CPUs than exist
     environ = {"OMP_NUM_THREADS": str(threads), "VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
     if settings.workers > 1:
-        each = max(1, threads // settings.workers)
-        environ = {"OMP_NUM_THREADS": str(each), "VLLM_CPU_OMP_THREADS_BIND": "nobind"}
+        threads_per_worker = max(1, threads // settings.workers)
+        environ = {"OMP_NUM_THREADS": str(threads_per_worker), "VLLM_CPU_OMP_THREADS_BIND": "nobind"}
+
     environ |= {name: os.environ.get(name, value) for name, value in THREAD_WAITING.items()}
     environ["THP_MEM_ALLOC_ENABLE"] = "1"  # huge pages, because each step's logits are mapped anew
     if settings.enforce_eager is not False:
@@ -163,22 +169,23 @@ def build_cpu_variables(settings: EngineSettings) -> dict[str, str]:
 
 def find_attention_backend(name: str) -> Any:
     """Return vLLM's attention backend of that name, or raise BadInput with the known names."""
-    known = vllm_internals.list_attention_backends()
-    if name not in known:
-        raise BadInput(f"generation.attention_backend is {name!r}; this vLLM supports {', '.join(sorted(known))}")
-    return known[name]
+    backends = vllm_internals.list_attention_backends()
+    if name not in backends:
+        raise BadInput(f"generation.attention_backend is {name!r}; this vLLM supports {', '.join(sorted(backends))}")
+    return backends[name]
 
 
-def _compute_kv_cache_bytes(settings: EngineSettings, per_token: int) -> int:
+def _compute_kv_cache_bytes(settings: EngineSettings, bytes_per_token: int) -> int:
     """Size the KV cache for `max_num_seqs` full sequences, within a quarter of the free memory."""
+    # Each sequence's length is rounded up to a multiple of 128 tokens.
     tokens = (settings.max_num_seqs + 1) * (-(-(settings.usual_model_len or settings.max_model_len) // 128) * 128)
-    return min(tokens * per_token, read_memory_bytes(Path("/"), "MemAvailable") // 4)
+    return min(tokens * bytes_per_token, read_memory_bytes(Path("/"), "MemAvailable") // 4)
 
 
 @contextlib.contextmanager
 def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
     """Set the environment for vLLM's processes inside the block. Afterwards, vLLM's own changes are undone too."""
-    before = dict(os.environ)
+    original_environ = dict(os.environ)
     debug = settings.debug
 
     if read_package_builds().get("vllm") == "cpu":
@@ -192,7 +199,7 @@ def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
         DO_NOT_TRACK="1",
         HF_HUB_OFFLINE="1",
         TOKENIZERS_PARALLELISM="false",
-        VLLM_LOGGING_LEVEL="DEBUG" if debug else before.get("VLLM_LOGGING_LEVEL", "ERROR"),
+        VLLM_LOGGING_LEVEL="DEBUG" if debug else original_environ.get("VLLM_LOGGING_LEVEL", "ERROR"),
     )
     # FlashInfer's sampler compiles itself with nvcc when vLLM warms up. Seeded and greedy requests never use it.
     os.environ.setdefault("VLLM_USE_FLASHINFER_SAMPLER", "0")
@@ -204,4 +211,4 @@ def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
         yield
     finally:
         os.environ.clear()
-        os.environ.update(before)
+        os.environ.update(original_environ)

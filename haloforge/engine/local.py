@@ -16,11 +16,11 @@ def make_local_engine(settings: EngineSettings, in_float32: bool = False) -> Vll
     """Create an engine for a full model with settings that suit this machine, and set the device's environment."""
     device = measure_hardware().device
     os.environ.update(device.variables)
-    fitted = replace(
+    local_settings = replace(
         settings,
         dtype="float32" if in_float32 else choose_engine_dtype("auto", device),
         threads=count_cpus(),
         lora=False,
         attention_backend=STRIX_HALO_ATTENTION if device.is_strix_halo else None,
     )
-    return VllmEngine(fitted)
+    return VllmEngine(local_settings)

@@ -19,9 +19,13 @@ from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.vision import find_image_token_ids
 
 REPETITION = {"min_pattern_size": 24, "max_pattern_size": 96, "min_count": 4}
-"""vLLM's rule for an answer that repeats itself. Shorter stretches count by their multiples, so it takes 96 tokens.
-Three in a row would cut a right pattern for IP addresses. Each further size costs vLLM a check of every token."""
+"""vLLM's rule for stopping an answer that repeats itself: a pattern of 24 to 96 tokens, four times in a row.
+
+A shorter pattern is caught as a multiple of itself, so at least 96 tokens must repeat. A count of three would truncate
+a correct regex for IP addresses. Each additional pattern size costs vLLM one more check per token.
+"""
 MAX_WITHHELD_TOKENS = 8
+"""A paused answer gives back fewer than this many tokens to avoid splitting a character or a stop string."""
 
 
 @dataclass(frozen=True)
@@ -31,7 +35,7 @@ class TokenRequest:
     request: SampleRequest
     prompt_ids: tuple[int, ...]
     prefill_ids: tuple[int, ...]
-    """The form's prefill, where that counts among the answer's tokens."""
+    """The tokens of the form's prefill, which count as part of the answer. Empty unless the sample is for training."""
     bare_prompt_ids: tuple[int, ...] | None
     """The prompt without its few-shot context, if it has one."""
 
@@ -112,7 +116,7 @@ class RequestCodec:
         if request.budget and not form.gap:
             max_tokens = min(max_tokens, request.budget)
 
-        # With its first seed, a continued answer would draw the same random numbers again.
+        # A continued answer gets a new seed, or it would draw the same random numbers again.
         seed = derive_seed(request.seed, len(encoded.begun_ids)) if encoded.begun_ids else request.seed
 
         return SamplingParams(
@@ -133,7 +137,7 @@ class RequestCodec:
         )
 
     def decode(self, encoded: TokenRequest, params: Any, output: Any) -> Sample:
-        """Make the sample of vLLM's final output, or a paused one if the request's budget has ended it."""
+        """Turn vLLM's final output into a sample. It is a partial rollout if the request's token budget ran out."""
         request = encoded.request
         form = request.form
         completion = output.outputs[0]
@@ -150,6 +154,8 @@ class RequestCodec:
             finish_reason = "repetition"
 
         text = self._read_text(encoded, completion, token_ids)
+
+        # A user's stop string stays in the text, and an end token follows it if there is room.
         if completion.stop_reason in (*self._settings.stop, *request.stop):
             if not form.keeps_stop:
                 text += completion.stop_reason
@@ -185,8 +191,8 @@ class RequestCodec:
     def _pause(self, encoded: TokenRequest, token_ids: tuple[int, ...]) -> Sample:
         """Return the partial rollout that a later request continues."""
         request = encoded.request
-        kept = find_pause(token_ids, self._list_stop_strings(request), partial(self._detokenize, request.form))
-        kept = max(kept, len(encoded.begun_ids) + 1)  # every request must make progress
+        keep_count = find_pause(token_ids, self._list_stop_strings(request), partial(self._detokenize, request.form))
+        keep_count = max(keep_count, len(encoded.begun_ids) + 1)  # every request must make progress
         return Sample(
             id=request.id,
             prompt_id=request.prompt.id,
@@ -194,7 +200,7 @@ class RequestCodec:
             index=request.index,
             text="",
             prompt_token_ids=(),
-            token_ids=encoded.prefill_ids + token_ids[:kept],
+            token_ids=encoded.prefill_ids + token_ids[:keep_count],
             finish_reason=PAUSED,
         )
 
@@ -229,7 +235,10 @@ class RequestCodec:
 
 
 def _add_logprobs(sample: Sample, completion: Any, given: int) -> Sample:
-    """The first `given` tokens were not sampled, nor was an end token that took the place of others."""
+    """Attach the sampler's log-probabilities, with None for tokens that were not sampled.
+
+    Those are the first `given` tokens, and an end token that was appended or that replaced a cut-off tail.
+    """
     logprobs_by_position = dict(enumerate(completion.logprobs, start=given))
     logprobs = []
     for position, token in enumerate(sample.token_ids):
@@ -239,25 +248,25 @@ def _add_logprobs(sample: Sample, completion: Any, given: int) -> Sample:
 
 
 def find_pause(token_ids: Sequence[int], stop: Sequence[str], decode: Callable[[Sequence[int]], str]) -> int:
-    """Return how many tokens to keep, so that neither a character nor a stop string is divided.
+    """Return how many tokens a paused answer keeps, so that neither a character nor a stop string is split.
 
-    The engine looks for stop strings only in what one request generates.
+    The engine looks for stop strings only within one request's output, so it would miss one that spans two requests.
     """
-    beginnings = ["\ufffd"]  # what a part of a character decodes to
+    incomplete_endings = ["\ufffd"]  # an incomplete UTF-8 character decodes to this
     for text in stop:
-        beginnings += [text[:length] for length in range(1, len(text))]
+        incomplete_endings += [text[:length] for length in range(1, len(text))]
 
     for withheld in range(min(len(token_ids), MAX_WITHHELD_TOKENS)):
         count = len(token_ids) - withheld
-        if not decode(token_ids[:count]).endswith(tuple(beginnings)):
+        if not decode(token_ids[:count]).endswith(tuple(incomplete_endings)):
             return count
     return len(token_ids)
 
 
 def cut_sample(sample: Sample, form: Form, tokenizer: Any, end_ids: list[int]) -> Sample:
-    """Return the sample without the tokens behind the cut, so that training never learns from unverified code.
+    """Truncate a sample to the code that fills the gap, so that training never learns from unverified code.
 
-    A complete middle gets the token that ends one, if it was asked by fill-in-the-middle.
+    With a fill-in-the-middle prompt, a complete middle gets the end-of-middle token appended.
     """
     assert form.gap is not None
     ids = sample.token_ids
@@ -268,16 +277,16 @@ def cut_sample(sample: Sample, form: Form, tokenizer: Any, end_ids: list[int]) -
         text = tokenizer.decode([*sample.prompt_token_ids[-1:], *ids[:count]], clean_up_tokenization_spaces=False)
         return str(text).replace("\r\n", "\n")
 
-    start = len(decode(0))  # without a token before them, some tokenizers drop the first space
-    middle = cut_middle(decode(len(ids))[start:], form.gap)
+    text_start = len(decode(0))  # without a token before them, some tokenizers drop the first space
+    middle = cut_middle(decode(len(ids))[text_start:], form.gap)
     is_whole = middle.is_whole or sample.finish_reason == "stop"
 
     # Keep the fewest tokens whose text has all of the middle.
-    count = bisect_left(range(len(ids)), True, key=lambda count: decode(count).startswith(middle.code, start))
-    end = list_middle_ends(tokenizer)[:1] if is_whole and form.infills else ()
+    count = bisect_left(range(len(ids)), True, key=lambda count: decode(count).startswith(middle.code, text_start))
+    end_token = list_middle_ends(tokenizer)[:1] if is_whole and form.infills else ()
     return replace(
         sample,
         text=middle.format_answer(form.gap),
-        token_ids=ids[:count] + end,
+        token_ids=ids[:count] + end_token,
         finish_reason="stop" if is_whole else sample.finish_reason,
     )

@@ -26,7 +26,8 @@ def serves_adapters(
 ) -> bool:
     """Tell whether vLLM can serve the method's result as an adapter. Otherwise it gets merged full models.
 
-    On a CPU it serves no adapters on a mixture of experts. If `adapter_dir` is continued, that adapter's kind decides.
+    On a CPU, vLLM serves no adapters on a mixture of experts. If training continues the adapter in `adapter_dir`, its
+    kind (LoRA or DoRA) decides, not `method`.
     """
     config = read_text_config(base_dir)
     if method in ("sparse", "full") or config.get("model_type") in MODELS_WITHOUT_ADAPTERS:
@@ -39,7 +40,7 @@ def serves_adapters(
 
 
 def round_up_rank(rank: int) -> int:
-    """Return the smallest rank of vLLM's that holds this one, or raise BadInput if there is none."""
+    """Round a rank up to the next one that vLLM supports, or raise BadInput if there is none."""
     for allowed in VLLM_RANKS:
         if rank <= allowed:
             return allowed
@@ -105,16 +106,16 @@ class EngineSettings:
 
 
 def can_stand_in(running: EngineSettings, needed: EngineSettings) -> bool:
-    """Tell whether a running engine gives the answers that one with the needed settings would give."""
-    sizes = ("max_num_seqs", "max_num_batched_tokens", "gpu_memory_utilization", "kv_cache_memory_bytes")
-    compared_apart = ("max_model_len", "usual_model_len", "lora_modules", "template")
-    ignored = {name: getattr(needed, name) for name in (*sizes, *compared_apart)}
+    """Whether the running engine can be reused, because it would answer as one with the `needed` settings does."""
+    capacity_fields = ("max_num_seqs", "max_num_batched_tokens", "gpu_memory_utilization", "kv_cache_memory_bytes")
+    separately_compared = ("max_model_len", "usual_model_len", "lora_modules", "template")
+    ignored = {name: getattr(needed, name) for name in (*capacity_fields, *separately_compared)}
     has_room = running.max_model_len >= needed.max_model_len and {*running.lora_modules} >= {*needed.lora_modules}
     return has_room and _read_template(running) == _read_template(needed) and replace(running, **ignored) == needed
 
 
 def _read_template(settings: EngineSettings) -> dict[str, Any]:
-    """Return the template's variables, with the date in place of the function that formats it."""
+    """Return the template's variables, with `strftime_now` replaced by today's date so that they can be compared."""
     variables = dict(settings.template or {})
     if "strftime_now" in variables:
         variables["strftime_now"] = variables["strftime_now"]("%F")

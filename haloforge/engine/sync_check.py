@@ -8,11 +8,11 @@ previous one. They differ by at most the noise between the two programs, which w
 small share of the update's effect. If the update moved the log-probabilities by less than twice that noise, (b) cannot
 tell the adapters apart and (a) alone decides.
 
-Part (c), decoding: tokens that the engine samples under an adapter come with the log-probabilities that it gives them
-when it scores, which (b) has compared. On a GPU, decoding runs in captured graphs that scoring never uses. Rounding
-separates the two by an amount that depends on model and device, so the yardstick is the base model's score of each
-token. A sign test finds decoding that follows the base model, however weak the adapter is. Decoding also fails if it is
-off by more than a small share of the adapter's effect, and by more than rounding could explain.
+Part (c), decoding: the log-probabilities that the engine reports while sampling must match those that it gives the same
+tokens when scoring, which (b) has checked. This matters because, on a GPU, decoding runs in captured graphs that
+scoring never uses. Rounding separates the two by an amount that depends on model and device, so the yardstick is the
+base model's score of each token. A sign test detects decoding that follows the base model, however weak the adapter is.
+Decoding also fails if it is off by more than a small share of the adapter's effect and more than rounding can explain.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ SIGNAL_FACTOR = 2.0
 RELIABLE_TOKENS = 256
 """Noise that was measured on fewer tokens may have come out too low by chance, so it is scaled up."""
 SIGN_TEST_Z = 4.0
-"""Part (c) fails at this many standard deviations above half of the tokens. Chance gets there once in 30,000 tests."""
+"""Part (c) fails if this many standard deviations more than half of the tokens follow the base model.
+
+That happens by chance once in 30,000 tests.
+"""
 MAX_DECODING_ROUNDING = 0.25
 """Rounding cannot explain a larger median difference in nats. It is two steps of a BF16 logit between 16 and 32."""
 
@@ -48,7 +51,7 @@ class DecodedToken(NamedTuple):
     """Three log-probabilities of a token that the engine has sampled under an adapter."""
 
     decoded: float
-    """The one that came with the sample."""
+    """The log-probability that the engine reported while sampling."""
     with_adapter: float
     """The engine's score with the adapter."""
     with_base: float
@@ -145,7 +148,7 @@ def rms_difference(a: TokenLogprobs, b: TokenLogprobs) -> float:
 
 
 def compute_noise_margin(tokens: int) -> float:
-    """Return the factor by which noise is scaled up if it was measured on so few tokens."""
+    """Return the factor by which to scale up noise that was measured on only `tokens` tokens."""
     return math.sqrt(max(1.0, RELIABLE_TOKENS / tokens))
 
 
@@ -181,10 +184,10 @@ def check_first_sync(
     """Check the first adapter that an engine serves, before any training, and return the record of the check.
 
     Few tokens are scored at that point, and the adapter may change them a lot. So the engine only has to be within the
-    noise, or within half of the adapter's effect. An engine that ignores the adapter or scales it wrongly is not.
+    noise, or within half of the adapter's effect. An engine that ignores the adapter or scales it wrongly still fails.
 
     Args:
-        margin: the factor on the noise that the scores without the adapter show.
+        margin: multiplies the noise, which is the difference between engine and trainer without the adapter.
 
     Raises:
         WeightSyncFailed: a part of the check failed.
@@ -220,7 +223,7 @@ def check_sync(
     noise: float,
     rounding: float = 0.0,
 ) -> SyncCheck:
-    """Check one weight sync by both parts.
+    """Check one weight sync by parts (a) and (b).
 
     Args:
         exact: the comparison of the served tensors with the trainer's file, or the merged model's report.
@@ -246,17 +249,17 @@ def check_sync(
         f"rms(trainer new − old) = {rms_update:.3g}, noise = {noise:.3g} (of it rounding {rounding:.3g})"
     )
 
-    failed = f"the sync check of {exact.adapter} failed, part (b) behaviour"
+    failure = f"the sync check of {exact.adapter} failed, part (b) behaviour"
     if not all(map(math.isfinite, (rms_new, rms_old, rms_update, noise))):
-        raise WeightSyncFailed(f"{failed}: no tokens were scored or a score is not finite; {figures}")
+        raise WeightSyncFailed(f"{failure}: no tokens were scored or a score is not finite; {figures}")
 
     is_decisive = rms_update >= SIGNAL_FACTOR * noise
     if is_decisive:
         if rms_new >= rms_old:
-            raise WeightSyncFailed(f"{failed}: the engine's scores are closer to the previous adapter's; {figures}")
+            raise WeightSyncFailed(f"{failure}: the engine's scores are closer to the previous adapter's; {figures}")
         if rms_new > max(NOISE_FACTOR * noise, UPDATE_SHARE * rms_update):
             raise WeightSyncFailed(
-                f"{failed}: the engine's scores differ from the trainer's by more than {NOISE_FACTOR:g} × the noise "
+                f"{failure}: the engine's scores differ from the trainer's by more than {NOISE_FACTOR:g} × the noise "
                 f"and {UPDATE_SHARE:.0%} of the update; {figures}"
             )
 
@@ -294,7 +297,7 @@ def _find_decoding_fault(tokens: Sequence[DecodedToken]) -> str | None:
     if _exceeds_chance(like_base, len(changed)):
         return f"the engine sampled {like_base} of {len(changed)} tokens more like the base model than like the adapter"
 
-    # A prompt that was read with the adapter can keep decoding without it far from the base model too.
+    # If only prefill used the adapter, decoding can be far from the base model too, and pass the sign test.
     error = statistics.median([token.error for token in tokens] or [0.0])
     effect = statistics.median([token.adapter_effect for token in tokens] or [0.0])
     if error > max(UPDATE_SHARE * effect, MAX_DECODING_ROUNDING):
@@ -306,7 +309,7 @@ def _find_decoding_fault(tokens: Sequence[DecodedToken]) -> str | None:
 
 
 def _exceeds_chance(count: int, total: int) -> bool:
-    """Run a one-sided sign test. Rounding alone misleads on half of the tokens at most, however weak the adapter."""
+    """Run a one-sided sign test. Rounding alone makes at most half of the tokens look like the base model's."""
     standard_deviation = math.sqrt(total) / 2
     return count > total / 2 + SIGN_TEST_Z * standard_deviation
 
@@ -315,6 +318,6 @@ def _describe_differences(exact: ExactReport) -> str:
     faults = []
     for kind, names in (("missing", exact.missing), ("differing", exact.differing), ("extra", exact.extra)):
         if names:
-            more = ", …" if len(names) > 3 else ""
-            faults.append(f"{len(names)} {kind} ({', '.join(names[:3])}{more})")
+            ellipsis = ", …" if len(names) > 3 else ""
+            faults.append(f"{len(names)} {kind} ({', '.join(names[:3])}{ellipsis})")
     return f"{exact.matched} tensors equal, {', '.join(faults) or 'and nothing to compare'}"

@@ -24,18 +24,18 @@ def start_engine(arguments: Mapping[str, Any], forks: bool = False) -> Any:
     Args:
         forks: whether to fork the engine's process, which saves importing everything again. That is only safe before
             torch has started its threads. vLLM never forks inside a Ray actor, because some of its executors use Ray.
-            Ours does not, so `get_mp_context` is patched.
+            Our executor does not, so `get_mp_context` is patched.
     """
     from vllm import AsyncEngineArgs
     from vllm.v1.engine import utils
     from vllm.v1.engine.async_llm import AsyncLLM
 
-    usual = utils.get_mp_context
-    utils.get_mp_context = partial(multiprocessing.get_context, "fork") if forks else usual
+    original_get_context = utils.get_mp_context
+    utils.get_mp_context = partial(multiprocessing.get_context, "fork") if forks else original_get_context
     try:
         return AsyncLLM.from_engine_args(AsyncEngineArgs(**arguments))
     finally:
-        utils.get_mp_context = usual
+        utils.get_mp_context = original_get_context
 
 
 def get_dead_engine_error() -> type[Exception]:

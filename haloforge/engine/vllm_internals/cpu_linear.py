@@ -26,6 +26,7 @@ def choose_kernel(choose_vllm_kernel: Callable[[Any, bool], None], layer: Any, r
     weight = layer.weight
     if weight.is_meta or weight.ndim != 2 or weight.numel() < MIN_WEIGHTS:
         return choose_vllm_kernel(layer, remove_weight)
+
     if _can_pack(weight):
         layer.cpu_linear = partial(_multiply_packed, torch.ops.quantized.linear_prepack_fp16(weight, None))
         if remove_weight:
@@ -36,25 +37,30 @@ def choose_kernel(choose_vllm_kernel: Callable[[Any, bool], None], layer: Any, r
 
 
 def _can_pack(weight: torch.Tensor) -> bool:
+    """Whether these float32 weights survive packing into float16, as those that were saved in 16 bits do."""
     if weight.dtype != torch.float32 or "fbgemm" not in torch.backends.quantized.supported_engines:
         return False
     return all(torch.dist(rows, rows.half().float()) <= MAX_PACKING_ERROR * rows.norm() for rows in weight.split(1024))
 
 
 def _multiply_packed(packed: Any, x: torch.Tensor, _weight: torch.Tensor, bias: torch.Tensor | None) -> torch.Tensor:
-    """Multiply in float32, but read the weights as float16. A small batch mostly waits for them to arrive."""
+    """Multiply in float32, but read the weights as float16. With a small batch, memory bandwidth is the bottleneck."""
     product = torch.ops.quantized.linear_dynamic_fp16(x, packed)
     return product if bias is None else product.add_(bias)
 
 
 def multiply_distinct_rows(kernel: Callable[..., torch.Tensor], x: torch.Tensor, *parameters: Any) -> torch.Tensor:
-    """Return `kernel(x, *parameters)`, for a kernel that treats each row of x (T, in) by itself."""
+    """Return `kernel(x, *parameters)`, computing equal rows of x (T, in) once. The kernel must work row by row."""
     if x.ndim != 2 or len(x) < 2 or not x.is_contiguous() or x[0].nbytes % 8:
         return kernel(x, *parameters)
+
+    # Group the rows by a checksum of their bits.
     bits = x.view(torch.int64)
     checksums, groups = torch.unique(bits.sum(dim=1), return_inverse=True)
     if len(checksums) > MAX_DISTINCT_SHARE * len(x):
         return kernel(x, *parameters)
+
+    # Take one row from each group, and fall back if different rows share a checksum.
     distinct = bits.index_select(0, torch.empty_like(checksums).scatter_(0, groups, torch.arange(len(x))))
     if not torch.equal(distinct.index_select(0, groups), bits):
         return kernel(x, *parameters)

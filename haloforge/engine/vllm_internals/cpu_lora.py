@@ -1,10 +1,11 @@
 """LoRA on the CPU as two dense products per module instead of a gathered weight matrix per token.
 
 vLLM's CPU kernels index the adapter's weights by token, which materialises a copy of A and B for every token of the
-batch, and give tokens *without* adapter (index -1) the last slot's weights where a batch mixes both. These
-multiply the tokens of each adapter at once, and leave tokens without adapter alone. The served buffers stay vLLM's
-`lora_a_stacked`/`lora_b_stacked`: those of a fused module become views into one tensor each, so what an adapter load
-writes and what is compared is what is multiplied. Linear modules only; everything else stays vLLM's.
+batch. In a mixed batch, they also give tokens *without* an adapter (index -1) the last slot's weights. This module
+multiplies all tokens of each adapter at once, and leaves tokens without an adapter alone.
+
+The served buffers are still vLLM's `lora_a_stacked` and `lora_b_stacked`. Those of a fused module become views into
+one tensor each, so loading, the sync check and the multiplication all use the same memory. Only linear modules change.
 """
 
 from __future__ import annotations
@@ -87,12 +88,12 @@ def _fuse(module: Any, wrapper: DenseLoraWrapper) -> None:
 
     a_views = []
     b_views = []
-    top = 0
+    row_offset = 0
     for part, height in enumerate(heights):
         ranks = slice(part * rank, (part + 1) * rank)
         a_views.append(a[:, None, ranks])
-        b_views.append(b[:, None, top : top + height, ranks])
-        top += height
+        b_views.append(b[:, None, row_offset : row_offset + height, ranks])
+        row_offset += height
     module.lora_a_stacked = tuple(a_views)
     module.lora_b_stacked = tuple(b_views)
 

@@ -14,12 +14,15 @@ from vllm.v1.worker.cpu_worker import CPUWorker
 from haloforge.engine.vllm_internals.cpu_linear import choose_kernel
 
 MIN_VOCABULARY = 8192
-"""vLLM's sampler draws noise for each token of the vocabulary, up to a sixth of a step. Below this, it is quick."""
+"""The smallest vocabulary for which our sampler is used.
+
+vLLM's sampler draws noise for every token of the vocabulary, which takes up to a sixth of a step with a large one.
+"""
 
 
 class Worker(CPUWorker):
     def load_model(self, **options: Any) -> None:
-        """A layer's kernel has to be chosen while the model loads, because vLLM then drops its weight."""
+        """Load the model with our kernels. They must be chosen during loading, because vLLM then drops the weights."""
         utils.dispatch_cpu_unquantized_gemm = partial(choose_kernel, utils.dispatch_cpu_unquantized_gemm)
         super().load_model(**options)
         sampler = getattr(self.model_runner.sampler, "topk_topp_sampler", None)  # vLLM's other runner has its own
@@ -30,10 +33,10 @@ class Worker(CPUWorker):
 def sample_tokens(
     logits: torch.Tensor, generators: Mapping[int, torch.Generator], k: torch.Tensor | None, p: torch.Tensor | None
 ) -> tuple[torch.Tensor, None]:
-    """Draw a token for each row of the logits (B, V) by inverse transform. Row by row, all stays in the cache."""
+    """Sample a token from each row of the logits (B, V) by inverse CDF. One row at a time fits in the CPU cache."""
     tokens = []
-    for number, row in enumerate(apply_top_k_top_p(logits, k, p)):
+    for row_index, row in enumerate(apply_top_k_top_p(logits, k, p)):
         cumulative = row.softmax(0, dtype=torch.float32).cumsum(0, dtype=torch.float64)
-        point = torch.rand((), dtype=torch.float64, generator=generators.get(number)) * cumulative[-1]
-        tokens.append(torch.searchsorted(cumulative[:-1], point, right=True))
+        draw = torch.rand((), dtype=torch.float64, generator=generators.get(row_index)) * cumulative[-1]
+        tokens.append(torch.searchsorted(cumulative[:-1], draw, right=True))
     return torch.stack(tokens), None

@@ -1,7 +1,7 @@
 """Code that runs inside vLLM's worker processes: compares the served LoRA with a file, installs our LoRA for CPUs.
 
 vLLM mixes `ServedLora` into its worker class (`worker_extension_cls`), and the engine calls its methods by name,
-because callables are refused. Of tensor-parallel workers, each compares its own shards.
+because vLLM refuses to send callables. With tensor parallelism, each worker compares its own shards.
 """
 
 from __future__ import annotations
@@ -24,9 +24,11 @@ class ServedLora:
     def haloforge_compare_lora(self, adapter_id: int, folder: str) -> dict[str, Any]:
         """Compare every stacked LoRA buffer of the adapter's slot with the PEFT folder, element by element.
 
-        The expectation is built from the file alone: cast to the engine's dtype, B scaled there by alpha/r (or
-        alpha/sqrt(r) with rsLoRA) as vLLM folds it in, padded with zeros to the served rank, one entry per slice
-        of a fused module. Returns `matched` (count), `missing`, `differing`, `extra` (sorted tensor names).
+        The expected tensors come from the file alone. They are cast to the engine's dtype, B is scaled by alpha/r (or
+        alpha/sqrt(r) with rsLoRA) as vLLM does, and both are padded with zeros to the served rank. Each slice of a
+        fused module is compared separately.
+
+        Returns the count `matched`, and the sorted tensor names `missing`, `differing` and `extra`.
 
         Raises:
             ValueError: the folder uses something beyond plain LoRA weights.
@@ -75,11 +77,11 @@ def add_text_names(mapper: Any, modules: Iterable[str]) -> Any:
     """Extend vLLM's name mapper so that it also accepts the module names of the text-only model."""
     from vllm.model_executor.models.utils import WeightsMapper
 
-    whole = "language_model.model.layers."
-    if not any(name.startswith(whole) for name in modules):
+    multimodal_prefix = "language_model.model.layers."
+    if not any(name.startswith(multimodal_prefix) for name in modules):
         return mapper
-    text_alone = WeightsMapper(orig_to_new_prefix={"model.layers.": whole})
-    return text_alone if mapper is None else mapper | text_alone
+    text_mapper = WeightsMapper(orig_to_new_prefix={"model.layers.": multimodal_prefix})
+    return text_mapper if mapper is None else mapper | text_mapper
 
 
 def get_renames(mapper: Any) -> Any:
@@ -105,7 +107,7 @@ def _compare_tensor(expected: torch.Tensor, served: torch.Tensor | None) -> Lite
 
     if expected.ndim != served.ndim:
         return "differing"
-    if any(size > room for size, room in zip(expected.shape, served.shape, strict=True)):
+    if any(size > buffer_size for size, buffer_size in zip(expected.shape, served.shape, strict=True)):
         return "differing"
 
     padded = torch.zeros_like(served)
@@ -113,18 +115,18 @@ def _compare_tensor(expected: torch.Tensor, served: torch.Tensor | None) -> Lite
     return "matched" if torch.equal(padded, served) else "differing"
 
 
-def _cut_shards(module: Any, parts: list[str], whole: dict[str, torch.Tensor]) -> dict[str, torch.Tensor]:
+def _cut_shards(module: Any, parts: list[str], full_tensors: dict[str, torch.Tensor]) -> dict[str, torch.Tensor]:
     """Cut this worker's shard from the module's tensors as vLLM does. Part (b) of the sync check verifies the cut."""
     shards = {}
     for side, cut in (("lora_A", module.slice_lora_a), ("lora_B", module.slice_lora_b)):
         for index, part in enumerate(parts):
             name = f"{part}.{side}"
-            if name not in whole:
+            if name not in full_tensors:
                 continue
             if len(parts) == 1:
-                shards[name] = cut(whole[name])
+                shards[name] = cut(full_tensors[name])
             else:  # a fused module cuts a list with a tensor for each of its parts
-                shards[name] = cut([whole[name]] * len(parts))[index]
+                shards[name] = cut([full_tensors[name]] * len(parts))[index]
     return shards
 
 

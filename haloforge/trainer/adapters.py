@@ -79,11 +79,11 @@ def _build_exclusion_pattern(base: Any, targets: Collection[str]) -> str | None:
     if decoder is base:
         return None
 
-    inside = next(name for name, module in base.named_modules() if module is decoder).split(".")
+    decoder_path = next(name for name, module in base.named_modules() if module is decoder).split(".")
     towers = set()
     for name, module in base.named_modules():
         parts = name.split(".")
-        if parts[-1] in targets and parts[: len(inside)] != inside and module is not head:
-            shared = next((i for i, (a, b) in enumerate(zip(parts, inside, strict=False)) if a != b), 0)
-            towers.add(".".join(parts[: shared + 1]))
+        if parts[-1] in targets and parts[: len(decoder_path)] != decoder_path and module is not head:
+            common_depth = next((i for i, (a, b) in enumerate(zip(parts, decoder_path, strict=False)) if a != b), 0)
+            towers.add(".".join(parts[: common_depth + 1]))
     return "|".join(rf"{re.escape(tower)}\..*" for tower in sorted(towers)) or None

@@ -30,9 +30,12 @@ from haloforge.trainer.settings import TrainerSettings
 from haloforge.trainer.weights import get_trainable
 
 SAMPLED_STEPS = 32
-"""Whether a training uses prefix trees is decided from this many of its shuffled steps."""
+"""This many of the shuffled steps are inspected to decide whether prefix trees are worthwhile."""
 MIN_GROUPED_PASS = 1.25
-"""With grouped prompts, a pass on a CPU holds at least this many times the longest sample, or nothing is shared."""
+"""With grouped prompts, a pass on a CPU holds at least this many times the longest sample's tokens.
+
+In a smaller pass, two samples would not fit together and could share nothing.
+"""
 OPTIMIZER_BYTES = 12
 """The bytes that a trained weight needs for its gradient and AdamW's two moments."""
 
@@ -70,7 +73,7 @@ def plan_batches(
     samples_per_pass = _count_pass_samples(settings, steps, longest)
 
     has_advantages = any(example.logprobs for example in examples)
-    if has_advantages:  # they balance only within a prompt
+    if has_advantages:  # advantages balance only within a prompt's group, so keep groups whole
         order = order_whole_groups(examples, steps, plan.seed)
         tree_order = order
     else:
@@ -80,7 +83,7 @@ def plan_batches(
     def get_tokens(index: int) -> tuple[int, ...]:
         return join_tokens(examples[index])
 
-    # A tree also packs, and each long sample keeps flash attention, which the mask over a packed row rules out.
+    # A prefix tree packs samples too, and long samples keep flash attention, which a packed row's mask rules out.
     packs_on_gpu = plan.packing and _is_on_gpu(probes.model)
     tree_steps = _join_steps(tree_order, steps)
     sampled_steps = ([get_tokens(index) for index in step] for step in tree_steps[:SAMPLED_STEPS])
@@ -94,6 +97,7 @@ def plan_batches(
         collator = Collator(examples, pad_id, packed=False, tree=True)
         return BatchPlan(tree_steps, accumulation=1, collator=collator, passes=passes)
 
+    # Otherwise, use packed or padded rows.
     passes = _size_passes(probes.model, settings, longest, tree=False)
     packed, notices = _choose_packing(probes, settings, plan)
     collator = Collator(examples, pad_id, packed)
@@ -115,7 +119,7 @@ def _join_steps(order: list[list[int]], steps: StepPlan) -> list[list[int]]:
 
 
 def _count_pass_samples(settings: TrainerSettings, steps: StepPlan, longest: int) -> float:
-    """Return how many of the longest samples a pass may hold where no GPU's free memory decides that."""
+    """Return how many samples of the longest length a pass may hold, for when free GPU memory does not decide."""
     if settings.images:
         return steps.batch_size
     try:
@@ -145,7 +149,7 @@ def _size_passes(base: Any, settings: TrainerSettings, longest: int, tree: bool)
     tokens, recomputes = plan_passes(shape, free_bytes, settings, longest, tree, has_dropout)
     set_checkpointing(base, recomputes)
 
-    # If memory runs out all the same, checkpointing is still left to turn on.
+    # If memory still runs out, gradient checkpointing can be turned on as a fallback.
     may_recompute = settings.gradient_checkpointing == "auto" and not recomputes
     save_memory = partial(set_checkpointing, base, True) if may_recompute else None
     return PassRunner(tokens, save_memory, in_lockstep=settings.shard)
@@ -160,8 +164,8 @@ def _choose_packing(probes: RowProbes, settings: TrainerSettings, plan: UpdatePl
     if not settings.images and probes.can_pack:
         return True, ()
 
-    why = "samples have images" if settings.images else "samples in one row would see each other in this model"
-    notices = (f"packing is off: {why}",) if plan.packing is True else ()
+    reason = "samples have images" if settings.images else "samples in one row would see each other in this model"
+    notices = (f"packing is off: {reason}",) if plan.packing is True else ()
     return False, notices
 
 

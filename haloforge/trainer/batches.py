@@ -122,10 +122,10 @@ def split_batch(batch: Batch, size: int | None, tokens: int | None = None) -> It
         if size is not None and end - first > size:
             return False
         if packed or is_tree:
-            held = starts[end] - starts[first] - sum(shared[first + 1 : end])
+            piece_tokens = starts[end] - starts[first] - sum(shared[first + 1 : end])
         else:
-            held = (end - first) * max(lengths[first:end])
-        return tokens is None or held <= tokens
+            piece_tokens = (end - first) * max(lengths[first:end])
+        return tokens is None or piece_tokens <= tokens
 
     def cut(name: str, first: int, end: int) -> Any:
         if name == "tree":

@@ -17,7 +17,7 @@ from haloforge.trainer.weights import Weights, get_trainable
 DEADLINE_DECAY_SHARE = 0.5
 """With `deadline_decay`, the learning rate falls to 0 in this last share of the time."""
 YOUNG_AVERAGE_PARTS = 4
-"""Until it has its full length, a running mean covers about the last of this many parts of all steps."""
+"""Early in training, the weight average covers only about the last 1/4 of the steps (one over this number)."""
 
 
 class LogCallback(TrainerCallback):
@@ -46,9 +46,9 @@ class LogCallback(TrainerCallback):
 
 
 class ContinuedSteps(TrainerCallback):
-    """Warms up an optimizer that has taken `earlier_steps`, and continues the running mean of the weights.
+    """Continues the learning rate warm-up and the weight average across updates, after `earlier_steps` steps.
 
-    The mean stays on `device` during the training, so that a step on a GPU does not wait for copies to RAM.
+    The average stays on `device` during the training, so that a step on a GPU does not wait for copies to RAM.
     """
 
     def __init__(self, plan: UpdatePlan, earlier_steps: int, average: Weights | None, device: Any) -> None:
@@ -58,7 +58,7 @@ class ContinuedSteps(TrainerCallback):
         self._average = {name: mean.to(device) for name, mean in (average or {}).items()}
 
     def take_average(self) -> Weights:
-        """Move the mean to RAM, where it waits for the next update, and return it."""
+        """Move the weight average to RAM, where it stays until the next update, and return it."""
         self._average = {name: mean.cpu() for name, mean in self._average.items()}
         return self._average
 
@@ -78,8 +78,8 @@ class ContinuedSteps(TrainerCallback):
 class CheckpointCallback(TrainerCallback):
     """Evaluates, saves checkpoints and stops early, by a checkpoint schedule.
 
-    A deadline or a request to stop adds a checkpoint, but no evaluation to its history. That would change the best step
-    and the patience that is left, and a resumed training would end with other weights than an unbroken one.
+    A deadline or a stop request adds a checkpoint, but no evaluation to its history. An extra one would change the best
+    step and the remaining patience, so a resumed training would end with other weights than an uninterrupted one.
     """
 
     def __init__(self, checkpoints: CheckpointState, evaluate: Callable[[], float] | None, log: LogCallback) -> None:
@@ -96,7 +96,7 @@ class CheckpointCallback(TrainerCallback):
             self._log.emit(0, 0.0, eval_loss=loss)
 
     def on_step_begin(self, args: Any, state: Any, control: Any, optimizer: Any = None, **_: Any) -> None:
-        """Lower this step's learning rate as the deadline nears. The scheduler sets the next step's anew."""
+        """Lower this step's learning rate as the deadline nears. The scheduler sets it afresh for the next step."""
         if self._checkpoints.schedule.deadline_decay:
             share = min(gather_from_ranks(self._checkpoints.time_share_left)) / DEADLINE_DECAY_SHARE
             for group in optimizer.param_groups:
@@ -107,21 +107,21 @@ class CheckpointCallback(TrainerCallback):
         steps = self._log.steps
         checkpoints = self._checkpoints
         checkpoints.has_stepped = True
-        control.should_log |= step == 1  # the time left is estimated from the rows
+        control.should_log |= step == 1  # log early, because the time left is estimated from log rows
 
-        save = is_due(step, checkpoints.schedule.save_steps, steps)
+        should_save = is_due(step, checkpoints.schedule.save_steps, steps)
         if self._evaluate is not None and is_due(step, checkpoints.schedule.eval_steps, steps):
-            save |= self._measure(state)
+            should_save |= self._measure(state)
 
-        # All ranks must end at the same step, although their clocks and their messages differ.
-        wishes = gather_from_ranks((checkpoints.is_out_of_time, checkpoints.is_stop_requested))
-        is_late = any(is_late for is_late, _ in wishes)
-        self._is_stopping = any(is_requested for _, is_requested in wishes)
+        # All ranks must stop at the same step, although their clocks differ and a stop request reaches them separately.
+        stop_flags = gather_from_ranks((checkpoints.is_out_of_time, checkpoints.is_stop_requested))
+        is_late = any(is_late for is_late, _ in stop_flags)
+        self._is_stopping = any(is_requested for _, is_requested in stop_flags)
         checkpoints.is_cut_short = is_late and step < steps.steps and not checkpoints.is_out_of_patience
         if is_late or self._is_stopping or checkpoints.is_out_of_patience:
-            control.should_training_stop = save = True
+            control.should_training_stop = should_save = True
 
-        if save:
+        if should_save:
             # Logging at each checkpoint keeps a row's mean loss from spanning the step at which a training resumes.
             control.should_save = control.should_log = True
 
@@ -142,7 +142,7 @@ class CheckpointCallback(TrainerCallback):
             raise TrainingStopped(f"the training was stopped after step {state.global_step}")
 
     def on_train_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        """Let the weights at a deadline compete for the final model. Their checkpoint is written already."""
+        """Evaluate the weights at a deadline, so that they can be selected. Their checkpoint is already written."""
         is_measured = state.global_step in dict(self._checkpoints.history.rows)
         if self._checkpoints.is_cut_short and self._evaluate is not None and not is_measured:
             self._measure(state)

@@ -28,7 +28,7 @@ _FIRST_RANK_FILES = {"rng_state.pth": "rng_state_0.pth"}
 
 
 class TrainingStopped(RunStopped):
-    """A training has saved a checkpoint and ended, as it was asked to."""
+    """A training was asked to stop, and has saved a checkpoint."""
 
 
 @dataclass(slots=True)
@@ -118,7 +118,7 @@ def explain_incomplete(checkpoint: Path) -> str | None:
 
 
 def is_of_another_trainer(model: Path) -> bool:
-    """Whether transformers' Trainer saved this folder for somebody else. haloforge does not store its arguments."""
+    """Whether another program saved this folder with transformers' Trainer. haloforge writes no training_args.bin."""
     return (model / "training_args.bin").exists() and not (model / PROGRESS_FILE).exists()
 
 
@@ -130,9 +130,11 @@ def list_complete_checkpoints(folder: Path) -> list[Path]:
 
 def require_complete(checkpoint: Path) -> Path:
     """Return the checkpoint if a training can resume from it, and raise BadInput otherwise."""
-    if why := explain_incomplete(checkpoint):
+    if reason := explain_incomplete(checkpoint):
         others = ", ".join(path.name for path in list_complete_checkpoints(checkpoint.parent)) or "none"
-        raise BadInput(f"cannot resume from {checkpoint}: {why}; complete checkpoints in {checkpoint.parent}: {others}")
+        raise BadInput(
+            f"cannot resume from {checkpoint}: {reason}; complete checkpoints in {checkpoint.parent}: {others}"
+        )
     return checkpoint
 
 

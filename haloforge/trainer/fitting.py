@@ -65,24 +65,24 @@ def fit_with_checkpoints(
     With `checkpoints.resume`, the weights, optimizer, scheduler, random state and next batch are that checkpoint's.
     """
     resume = checkpoints.resume
-    taken = parse_step(resume) if resume else 0
-    assert taken is not None
+    steps_taken = parse_step(resume) if resume else 0
+    assert steps_taken is not None
 
     with _open_trainer(setup, callbacks, str(checkpoints.folder)) as trainer:
         trainer.write_weights = write_weights
-        has_steps_left = taken < setup.steps.steps and not checkpoints.is_out_of_patience
+        has_steps_left = steps_taken < setup.steps.steps and not checkpoints.is_out_of_patience
         if has_steps_left:
             trainer.train(resume_from_checkpoint=str(resume) if resume else None)
-            taken = int(trainer.state.global_step)
+            steps_taken = int(trainer.state.global_step)
         elif resume is not None:
             trainer.load_weights(resume)
 
         if checkpoints.history.best:
             best_step, _ = checkpoints.history.best
-            if best_step != taken:
+            if best_step != steps_taken:
                 assert checkpoints.best is not None
                 trainer.load_weights(checkpoints.best)
-    return taken
+    return steps_taken
 
 
 @contextmanager

@@ -23,6 +23,7 @@ def write_adapter(model: Any, folder: Path, base_dir: str) -> None:
     model.create_or_update_model_card = lambda _: None  # the empty model card is the slowest part of saving
     with stop_on_disk_error(folder):
         model.save_pretrained(str(folder), save_embedding_layers=False)
+
     # PEFT writes sets in hash order, which differs between processes.
     file = folder / "adapter_config.json"
     config = json.loads(file.read_text(encoding="utf-8"))
@@ -39,18 +40,20 @@ def write_model(model: Any, folder: Path, base_dir: str, dtype: str) -> None:
     """
     base = WeightFiles(Path(base_dir))
     weights = _map_names(model, base.tensors)
+
     state = model.state_dict(keep_vars=True)
-    names = {key: name for name in state for key in weights.list_stored_names(name)}
-    known = {id(state[name]) for name in names.values()}  # a tied weight is stored under one of its names
-    new = {name: weight for name, weight in model.named_parameters() if id(weight) not in known}
-    ready = dict(new)
+    names_by_key = {key: name for name in state for key in weights.list_stored_names(name)}
+    stored_ids = {id(state[name]) for name in names_by_key.values()}  # a tied weight is stored under one of its names
+    new_weights = {name: weight for name, weight in model.named_parameters() if id(weight) not in stored_ids}
+    pending = dict(new_weights)
 
-    def get(key: str) -> Any:
-        if key not in ready and key in names:
-            ready.update(weights.convert_to_stored(names[key], state[names[key]].detach()))
-        return ready.pop(key).cpu() if key in ready else base.tensors[key]
+    def get_tensor(key: str) -> Any:
+        """Return the tensor to store under `key`. One parameter may convert to several stored tensors."""
+        if key not in pending and key in names_by_key:
+            pending.update(weights.convert_to_stored(names_by_key[key], state[names_by_key[key]].detach()))
+        return pending.pop(key).cpu() if key in pending else base.tensors[key]
 
-    base.write_copy(folder, get, new, dtype)
+    base.write_copy(folder, get_tensor, new_weights, dtype)
 
 
 def load_model_weights(model: Any, folder: Path) -> None:
@@ -64,7 +67,7 @@ def load_model_weights(model: Any, folder: Path) -> None:
 
 
 def _map_names(model: Any, stored: Mapping[str, Any]) -> LazyWeights:
-    """Relate the model's parameters to stored tensors. That takes a copy without weights, whose own are replaced."""
+    """Map the model's parameter names to stored tensors. `LazyWeights` modifies its model, so it gets a meta copy."""
     import torch
 
     with torch.device("meta"):

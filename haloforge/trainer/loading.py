@@ -29,14 +29,15 @@ def find_device(settings: TrainerSettings) -> torch.device:
 
     if not torch.cuda.is_available():
         if settings.on_gpu:
-            build = f"for CUDA {torch.version.cuda}" if torch.version.cuda else f"for ROCm {torch.version.hip}"
-            made = build if torch.version.cuda or torch.version.hip else "for CPUs only"
+            gpu_build = f"for CUDA {torch.version.cuda}" if torch.version.cuda else f"for ROCm {torch.version.hip}"
+            build = gpu_build if torch.version.cuda or torch.version.hip else "for CPUs only"
             raise RunStopped(
-                f"the trainer was given a GPU, but torch {torch.__version__}, built {made}, finds none that it can "
+                f"the trainer was given a GPU, but torch {torch.__version__}, built {build}, finds none that it can "
                 "use: install the packages for this GPU (requirements/cuda.txt or requirements/rocm.txt) and a driver "
                 "that is new enough for them, or set placement: cpu"
             )
         return torch.device("cpu")
+
     device = torch.device("cuda")
     if settings.gpu_memory_bytes is not None:
         total = torch.cuda.get_device_properties(device).total_memory
@@ -54,18 +55,18 @@ def load_base(settings: TrainerSettings, device: torch.device, notices: list[str
     from transformers import AutoModelForCausalLM, AutoModelForImageTextToText
 
     s = settings
-    kind = AutoModelForImageTextToText if s.images else AutoModelForCausalLM
+    model_class = AutoModelForImageTextToText if s.images else AutoModelForCausalLM
     dtype = getattr(torch, s.dtype) if s.has_adapter else torch.float32
-    more = _quantisation_arguments(s, device) if s.method == "qlora" else {}
+    quantisation = _quantisation_arguments(s, device) if s.method == "qlora" else {}
 
     def load(attention: str) -> Any:
-        return kind.from_pretrained(
+        return model_class.from_pretrained(
             s.model_dir,
             dtype=dtype,
             attn_implementation=attention,
             trust_remote_code=s.trust_remote_code,
             use_kernels=_wants_hub_kernels(),
-            **more,
+            **quantisation,
         )
 
     try:
@@ -81,25 +82,29 @@ def load_base(settings: TrainerSettings, device: torch.device, notices: list[str
         notices.append(f"{s.model_dir} has no sdpa attention, so eager is used")
     except OSError as e:
         raise BadInput(f"{s.model_dir} does not load as a model: {e}") from e
+
     model.requires_grad_(s.method == "full")
     for layer in model.modules():
-        if hasattr(layer, "support_avx512bf16_for_cpu"):  # bitsandbytes would turn to a kernel that has no gradient
+        if hasattr(layer, "support_avx512bf16_for_cpu"):  # else bitsandbytes picks a kernel that has no gradient
             layer.support_avx512bf16_for_cpu = False
+
     if s.method == "sparse":
         for layer in _linear_layers(model):
             layer.weight.requires_grad_()
+
     set_checkpointing(model, device.type != "cpu" if s.gradient_checkpointing == "auto" else s.gradient_checkpointing)
     if s.shard:
         from haloforge.trainer.sharding import shard_base
 
         shard_base(model, device)
-    return model.eval() if more else model.to(device).eval()
+    # A quantised model was loaded straight onto the device.
+    return model.eval() if quantisation else model.to(device).eval()
 
 
 def _wants_hub_kernels() -> bool:
-    """Tell whether the user has asked for kernels from the Hugging Face Hub, by transformers' own variable.
+    """Whether the user has asked for kernels from the Hugging Face Hub, with transformers' own environment variable.
 
-    Newer releases of transformers use them by default. That would download and run code that no pin names.
+    Newer releases of transformers use them by default, which would download and run unpinned code.
     """
     return os.environ.get("USE_HUB_KERNELS", "").upper() in ("1", "ON", "TRUE", "YES")
 
@@ -113,11 +118,11 @@ def set_checkpointing(model: Any, wanted: bool) -> None:
 
 def list_missing_kernels(settings: TrainerSettings) -> list[str]:
     """Return a warning for each missing package whose GPU kernels the model's layers would use."""
-    kinds = read_text_config(settings.model_dir).get("layer_types") or ()
+    layer_types = read_text_config(settings.model_dir).get("layer_types") or ()
     return [
-        f"the model's {kind} layers train on slow reference kernels; for quick ones: pip install {package}"
-        for kind, (module, package) in KERNEL_PACKAGES.items()
-        if kind in kinds and settings.on_gpu and importlib.util.find_spec(module) is None
+        f"the model's {layer_type} layers train on slow reference kernels; for quick ones: pip install {package}"
+        for layer_type, (module, package) in KERNEL_PACKAGES.items()
+        if layer_type in layer_types and settings.on_gpu and importlib.util.find_spec(module) is None
     ]
 
 
@@ -150,7 +155,7 @@ def _linear_layers(model: Any) -> Iterator[Any]:
     import torch
 
     head = model.get_output_embeddings()
-    return (m for m in model.modules() if isinstance(m, torch.nn.Linear) and m is not head)
+    return (module for module in model.modules() if isinstance(module, torch.nn.Linear) and module is not head)
 
 
 def unwrap_adapter(model: Any) -> Any:
@@ -160,11 +165,11 @@ def unwrap_adapter(model: Any) -> Any:
 
 @contextmanager
 def restore_attributes(owner: Any, *names: str) -> Iterator[None]:
-    """Undo the block's patches of these attributes of an object, so that the methods of its class show again."""
-    before = {name: vars(owner)[name] for name in names if name in vars(owner)}
+    """Undo any patches that the block makes to these instance attributes, so that the class's methods apply again."""
+    originals = {name: vars(owner)[name] for name in names if name in vars(owner)}
     try:
         yield
     finally:
         for name in names:
             vars(owner).pop(name, None)
-        vars(owner).update(before)
+        vars(owner).update(originals)

@@ -17,7 +17,7 @@ class TokenLosses(NamedTuple):
 
 
 class Loss(Protocol):
-    """Each argument has a value for each answer token, so the shape (tokens,). A loss is pickled for the trainer."""
+    """A loss function. Each argument has the shape (answer tokens,). It is pickled to be sent to the trainer."""
 
     def __call__(
         self, logprobs: Tensor, weights: Tensor | None = None, sampled_logprobs: Tensor | None = None
@@ -44,13 +44,17 @@ class ClippedPolicyGradient:
     high: float
     """A token with a positive advantage is made more likely only while its ratio is below this."""
     cap: float
-    """A token with a negative advantage and a ratio above this is left out, or it would outweigh all others (dual clip:
-    Ye et al. 2020, arXiv:1912.09729)."""
+    """A token with a negative advantage and a ratio above this is left out, or it would outweigh all others.
+
+    This is the dual clip of Ye et al. 2020, arXiv:1912.09729.
+    """
 
     def __call__(
         self, logprobs: Tensor, weights: Tensor | None = None, sampled_logprobs: Tensor | None = None
     ) -> TokenLosses:
-        if weights is None or sampled_logprobs is None:  # references, which nobody sampled
+        if (
+            weights is None or sampled_logprobs is None
+        ):  # reference solutions were not sampled, so they get the SFT loss
             return CrossEntropy()(logprobs, weights)
 
         # A prefill or a replayed row has NaN for the sampler's log-probabilities, and so gets the ratio 1.

@@ -20,9 +20,9 @@ from haloforge.trainer.settings import TrainerSettings
 MAX_PROBES = 5
 """The bisection steps in the search for a sample length that fits, which find it to within 1/32."""
 MIN_PASS_TOKENS = 1024
-"""With fewer tokens in a pass a GPU waits for Python, which costs more than gradient checkpointing does."""
+"""With fewer tokens in a pass, the GPU idles on Python overhead, which costs more than gradient checkpointing."""
 TREE_MEMORY_FACTOR = 1.25
-"""A prefix tree's node is planned as this many tokens, because attention keeps masks and copies of the ancestors."""
+"""A prefix tree's node is budgeted as this many tokens, because attention keeps masks and copies of ancestors."""
 
 
 def plan_passes(
@@ -34,22 +34,26 @@ def plan_passes(
         longest: the length of the longest sample in tokens.
         tree: whether the tokens are the nodes of a prefix tree.
     """
-    room = free_bytes - LOGIT_BYTES * min(MAX_DENSE_LOGITS_ON_GPU, MAX_PASS_TOKENS * shape.vocabulary)
-    bytes_each = 2 if settings.dtype == "bfloat16" else 4
-    step = classify_gpu_step(settings.method, bytes_each, has_dropout)
+    # Set memory aside for the logits; the rest is for activations.
+    activation_bytes = free_bytes - LOGIT_BYTES * min(MAX_DENSE_LOGITS_ON_GPU, MAX_PASS_TOKENS * shape.vocabulary)
+    bytes_per_value = 2 if settings.dtype == "bfloat16" else 4
+    step = classify_gpu_step(settings.method, bytes_per_value, has_dropout)
 
     def count_fitting_tokens(checkpointing: bool) -> int:
-        token_bytes = bytes_each // 2 * shape.activations(tokens=1, checkpointing=checkpointing, step=step)
-        return room // token_bytes
+        token_bytes = bytes_per_value // 2 * shape.activations(tokens=1, checkpointing=checkpointing, step=step)
+        return activation_bytes // token_bytes
 
-    recomputes = settings.gradient_checkpointing
-    if recomputes == "auto":
-        recomputes = count_fitting_tokens(checkpointing=False) < max(longest, MIN_PASS_TOKENS)
-    fitting = count_fitting_tokens(checkpointing=recomputes)
+    uses_checkpointing = settings.gradient_checkpointing
+    if uses_checkpointing == "auto":
+        uses_checkpointing = count_fitting_tokens(checkpointing=False) < max(longest, MIN_PASS_TOKENS)
+    fitting_tokens = count_fitting_tokens(checkpointing=uses_checkpointing)
 
-    if tree:  # it needs room for more than one sample, and its attention does not grow with the square of the row
-        return max(1, min(max(MAX_PASS_TOKENS, 2 * longest), int(fitting / TREE_MEMORY_FACTOR))), recomputes
-    return max(1, min(MAX_PASS_TOKENS, fitting)), recomputes
+    # A tree needs room for more than one sample, and its attention does not grow with the square of the row.
+    if tree:
+        return max(
+            1, min(max(MAX_PASS_TOKENS, 2 * longest), int(fitting_tokens / TREE_MEMORY_FACTOR))
+        ), uses_checkpointing
+    return max(1, min(MAX_PASS_TOKENS, fitting_tokens)), uses_checkpointing
 
 
 def measure_free_gpu_bytes(limit: int | None) -> int:
@@ -70,12 +74,18 @@ class TrainingOutOfMemory(RunStopped):
     """The longest part of it that was found to fit, or 0 if none did."""
 
     def with_advice(self, shorter: str, checkpointing: str | None, more: str) -> RunStopped:
-        """Return an error that names the settings to change. `checkpointing` is None if that is on already."""
-        ways = [f"{shorter} (a sample of {self.fits} tokens fits)"] if self.fits else []
-        ways += [f"{checkpointing}: true"] if checkpointing else []
+        """Return an error that names the settings to change.
+
+        Args:
+            shorter: advice that shortens the samples.
+            checkpointing: the name of the gradient checkpointing setting, or None if that is already on.
+            more: advice that gives the trainer more memory.
+        """
+        remedies = [f"{shorter} (a sample of {self.fits} tokens fits)"] if self.fits else []
+        remedies += [f"{checkpointing}: true"] if checkpointing else []
         return RunStopped(
             f"the memory is too small to train on one sample of {self.tokens} tokens: set "
-            f"{' or '.join([*ways, 'a smaller lora.r'])}, or {more}"
+            f"{' or '.join([*remedies, 'a smaller lora.r'])}, or {more}"
         )
 
 
@@ -84,7 +94,7 @@ class PassRunner:
 
     Args:
         tokens: the most tokens in a pass. With None, each batch is one pass.
-        save_memory: it is called the first time that memory runs out, before passes are made smaller.
+        save_memory: called the first time that memory runs out, before passes are made smaller.
         in_lockstep: other ranks make the same number of passes, so none can be retried.
     """
 
@@ -113,21 +123,25 @@ class PassRunner:
             self._step = step
             self._done = []
         self._done.append(batch)
-        waiting = [batch]
+
+        batches_to_run = [batch]
         while True:
             is_limited = self.size or self.tokens
             try:
-                for current in waiting:
+                for current in batches_to_run:
                     parts = list(split_batch(current, self.size, self.tokens)) if is_limited else [current]
                     loss = sum(one_pass({**part}) for part in parts)
                 return loss
             except torch.OutOfMemoryError:
                 pass  # recovery must wait until the exception, which holds the activations, is gone
+
             if self.in_lockstep:
                 raise RunStopped(
                     "a rank ran out of memory with its share of the base: raise training.ranks, shorten the samples, "
                     "or set gradient_checkpointing: true"
                 )
+
+            # Try gradient checkpointing first, then smaller passes.
             zero_grad()
             torch.cuda.empty_cache()
             if self._save_memory:
@@ -137,7 +151,7 @@ class PassRunner:
                 raise self._find_fitting_length(one_pass, current, zero_grad)
             else:
                 self.size = size // 2
-            waiting = self._done
+            batches_to_run = self._done
 
     def describe_shrinking(self, steps: StepPlan) -> tuple[str, ...]:
         """Return a notice if a lack of memory made the passes smaller than the planned batches."""
@@ -152,6 +166,7 @@ class PassRunner:
     def _find_fitting_length(
         self, one_pass: Callable[[Batch], Any], batch: Batch, zero_grad: Callable[[], None]
     ) -> TrainingOutOfMemory:
+        """Bisect for the longest part of the sample that fits in memory, and return an error that reports it."""
         import torch
 
         longest = max(split_batch(batch, 1), key=lambda piece: piece["labels"].shape[1])
@@ -159,13 +174,14 @@ class PassRunner:
         error.tokens = too_long = longest["labels"].shape[1]
         if "images" in longest:  # a shortened prompt would lack some of its image tokens
             return error
+
         for _ in range(MAX_PROBES):
             middle = (error.fits + too_long) // 2
             if middle == error.fits:
                 break
             try:
-                end = {name: tensor[:, -middle:] for name, tensor in longest.items() if name != "tree"}
-                one_pass(end)  # the labels are at the end
+                tail = {name: tensor[:, -middle:] for name, tensor in longest.items() if name != "tree"}
+                one_pass(tail)  # keep the tail, because the labels are at the end
                 error.fits = middle
             except torch.OutOfMemoryError:
                 too_long = middle

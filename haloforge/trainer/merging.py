@@ -42,7 +42,7 @@ _TOKENIZER_FILES = (
     "chat_template.*",
 )
 _MULTIMODAL_NAME = re.compile(r"\.(text_model|language_model)\.")
-"""An adapter that was trained with images names the layers of the whole model, not those of its text part alone."""
+"""Matches tensor names in an adapter that was trained with images, and so names the whole model's layers."""
 _BASE_CHANGING_INITS = ("pissa", "olora", "corda", "astra", "loftq", "lora_ga")
 """Values of `init_lora_weights` with which PEFT rewrites the base weights as it loads the adapter."""
 _CHUNK_WEIGHTS = 1 << 20
@@ -68,7 +68,7 @@ def merge_adapter(base_dir: str, adapter_dir: Path, out: Path, dtype: str, trust
         with torch.no_grad(), make_folder(out) as folder:
             merge = _Merge(base_dir, adapter_dir, stored, trust_remote_code)
 
-            def get(name: str) -> Tensor:
+            def get_tensor(name: str) -> Tensor:
                 _release_freed_memory()
                 if (merged := merge.take(name)) is None:
                     return stored[name]
@@ -76,7 +76,7 @@ def merge_adapter(base_dir: str, adapter_dir: Path, out: Path, dtype: str, trust
                     loss.add(stored[name], merged)
                 return merged
 
-            base.write_copy(folder, get, merge.token_tensors, dtype, **merge.config_changes)
+            base.write_copy(folder, get_tensor, merge.token_tensors, dtype, **merge.config_changes)
             if (adapter_dir / "tokenizer_config.json").is_file():
                 _take_tokenizer(adapter_dir, folder, trust_remote_code)
     except (ValueError, RuntimeError, KeyError, IndexError) as e:
@@ -101,13 +101,15 @@ class _Merge:
         """The embedding and the head by their stored names, if the adapter changes them. Their shapes may be new."""
         self.config_changes: dict[str, Any] = {}
 
-        names = {module: name for name, module in model.named_modules()}
-        embedding = names[model.get_input_embeddings()]
-        head = names[model.get_output_embeddings()]
-        layers = {*TOKEN_LAYERS, embedding.rpartition(".")[2], head.rpartition(".")[2]}
-        changes_tokens = any(layers & {*key.split(".")} for key in keys)
+        # Find out whether the adapter changes the embedding or the output head.
+        module_names = {module: name for name, module in model.named_modules()}
+        embedding = module_names[model.get_input_embeddings()]
+        head = module_names[model.get_output_embeddings()]
+        token_layers = {*TOKEN_LAYERS, embedding.rpartition(".")[2], head.rpartition(".")[2]}
+        changes_tokens = any(token_layers & {*key.split(".")} for key in keys)
         is_tied = model.get_output_embeddings().weight is model.get_input_embeddings().weight
 
+        # Load the weights that PEFT needs real values for, and resize the vocabulary to the adapter's.
         loaded = self._load_overwritten(adapter)
         parameters = list(model.state_dict())
         if changes_tokens:
@@ -124,28 +126,29 @@ class _Merge:
 
         self._parameters: dict[str, str] = {}
         """The name of the model's parameter for each stored tensor that may change."""
-        inside = tuple(f"{module}." for module in self._adapted)
+        adapted_prefixes = tuple(f"{module}." for module in self._adapted)
         for name in parameters:
-            if (name in loaded or name.startswith(inside)) and not (is_tied and name == f"{head}.weight"):
+            if (name in loaded or name.startswith(adapted_prefixes)) and not (is_tied and name == f"{head}.weight"):
                 self._parameters |= dict.fromkeys(self._weights.require_stored_names(name), name)
+
         if changes_tokens:
-            if is_tied:  # else the update of one would change both
+            if is_tied:  # untie them, or an update to one would change both
                 plain_head.weight = torch.nn.Parameter(plain_head.weight.clone())
             self._merge_token_layers(embedding, head, is_tied)
 
     def _load_overwritten(self, adapter: Path) -> set[str]:
         """Load the weights that PEFT may write to as it loads the adapter, and return their names."""
         config = read_adapter_config(adapter)
-        whole = [f"{module}." for module in config.get("modules_to_save") or ()]
+        saved_modules = [f"{module}." for module in config.get("modules_to_save") or ()]
         changes_base = str(config.get("init_lora_weights")).lower().startswith(_BASE_CHANGING_INITS)
-        wanted = {
+        overwritten = {
             name: tensor
             for name, tensor in self._model.state_dict(keep_vars=True).items()
-            if (changes_base or name.endswith(".bias") or any(module in name for module in whole))
+            if (changes_base or name.endswith(".bias") or any(module in name for module in saved_modules))
             and self._weights.list_stored_names(name)
         }
-        self._weights.load(wanted.values())
-        return set(wanted)
+        self._weights.load(overwritten.values())
+        return set(overwritten)
 
     def _merge_token_layers(self, embedding: str, head: str, is_tied: bool) -> None:
         """Merge embedding and head before anything is written, because the files' headers need their shapes."""
@@ -168,7 +171,10 @@ class _Merge:
         self._ready |= self.token_tensors
 
     def take(self, key: str) -> Tensor | None:
-        """Return the merged float32 values of a stored tensor, once; None if the adapter does not change it."""
+        """Return the merged float32 values of a stored tensor, or None if the adapter does not change it.
+
+        Each tensor can be taken only once, because its memory is released.
+        """
         if key not in self._ready and (name := self._parameters.get(key)):
             self._ready |= self._weights.convert_to_stored(name, self._merge_parameter(name))
         return self._ready.pop(key, None)
@@ -181,11 +187,13 @@ class _Merge:
             module = self._model.get_submodule(path)
             self._weights.load(module.state_dict(keep_vars=True).values())
             if hasattr(module, "unload_and_optionally_merge_module"):
-                plain = module.unload_and_optionally_merge_module(merge=True, safe_merge=False, adapter_names=None)
+                merged_module = module.unload_and_optionally_merge_module(
+                    merge=True, safe_merge=False, adapter_names=None
+                )
             else:
                 module.merge()
-                plain = module.get_base_layer()
-            self._model.set_submodule(path, plain)
+                merged_module = module.get_base_layer()
+            self._model.set_submodule(path, merged_module)
 
         parameter = attrgetter(name)(self._model)
         values = parameter.data
@@ -204,12 +212,12 @@ def _find_adapted_modules(model: Any) -> list[str]:
     from peft.tuners.tuners_utils import BaseTunerLayer
     from peft.utils.other import AuxiliaryTrainingWrapper
 
-    found: list[str] = []
+    names: list[str] = []
     for name, module in model.named_modules():
-        is_inside = bool(found) and name.startswith(f"{found[-1]}.")
+        is_inside = bool(names) and name.startswith(f"{names[-1]}.")
         if isinstance(module, (BaseTunerLayer, AuxiliaryTrainingWrapper)) and not is_inside:
-            found.append(name)
-    return found
+            names.append(name)
+    return names
 
 
 def list_tokenizer_files(folder: Path) -> list[Path]:
@@ -217,20 +225,23 @@ def list_tokenizer_files(folder: Path) -> list[Path]:
 
 
 def _take_tokenizer(adapter: Path, folder: Path, trust_remote_code: bool) -> None:
-    """Give the model the tokenizer that its adapter was trained with: its tokens, chat template and end of answers."""
+    """Copy the adapter's tokenizer into the merged model: its vocabulary, chat template and stop tokens."""
     if read_json_object(adapter / "tokenizer_config.json").get("chat_template"):
-        (folder / "chat_template.jinja").unlink(missing_ok=True)  # the base's, which would come first
+        (folder / "chat_template.jinja").unlink(missing_ok=True)  # the base's template would take precedence
     for file in list_tokenizer_files(adapter):
         shutil.copyfile(file, folder / file.name)
     write_stop_tokens(folder, trust_remote_code)
 
 
 def write_stop_tokens(folder: Path, trust_remote_code: bool) -> None:
-    """Make other runtimes stop where haloforge does. A base model's files often lack its template's end of a turn."""
+    """Write the stop tokens to generation_config.json, so that other runtimes stop where haloforge does.
+
+    A base model's files often lack the end-of-turn token of its chat template.
+    """
     file = folder / "generation_config.json"
-    own = read_config(folder)
-    if not file.exists():  # transformers reads these from config.json only while there is no such file
-        change_config(file, {name: value for name, value in own.items() if name.endswith("_token_id")})
+    model_config = read_config(folder)
+    if not file.exists():  # transformers reads these ids from config.json only if this file is absent
+        change_config(file, {name: value for name, value in model_config.items() if name.endswith("_token_id")})
     change_config(file, {"eos_token_id": find_stop_token_ids(load_tokenizer(folder, trust_remote_code), folder)})
 
 
@@ -282,7 +293,7 @@ def merge_temporarily(model: Any, dtype: str) -> Iterator[None]:
     from peft.tuners.tuners_utils import BaseTunerLayer
 
     layers = [module for module in model.modules() if isinstance(module, BaseTunerLayer) and hasattr(module, "merge")]
-    kept = [layer.get_base_layer().weight.detach().to("cpu", copy=True) for layer in layers]
+    original_weights = [layer.get_base_layer().weight.detach().to("cpu", copy=True) for layer in layers]
     try:
         for layer in layers:
             layer.merge()
@@ -290,6 +301,6 @@ def merge_temporarily(model: Any, dtype: str) -> Iterator[None]:
             weight.data = weight.data.to(getattr(torch, dtype)).to(weight.dtype)
         yield
     finally:
-        for layer, old in zip(layers, kept, strict=True):
+        for layer, original in zip(layers, original_weights, strict=True):
             layer.merged_adapters.clear()
-            layer.get_base_layer().weight.data.copy_(old)
+            layer.get_base_layer().weight.data.copy_(original)

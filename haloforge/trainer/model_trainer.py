@@ -218,7 +218,7 @@ class ModelTrainer:
                     self._write(folder / AVERAGE_FOLDER, self.settings.written_dtype)
 
     def write_random_adapter(self, out_dir: str | Path) -> None:
-        """Give the adapter random weights and save it, to test the weight sync. `restore` brings back a new one."""
+        """Give the adapter random weights and save it, to test the weight sync. Call `restore` afterwards."""
         randomise_adapter(self._model)
         self.save(out_dir, sync=False)
 
@@ -241,7 +241,7 @@ class ModelTrainer:
     ) -> UpdateReport:
         """Run one RAFT update on the examples' completion tokens, and write the result to `out_dir` atomically.
 
-        `out_dir` is scratch space, so the update does not wait for the disk. The driver does, for its own copy.
+        `out_dir` is scratch space, so it is not synced to disk. The driver syncs its own copy.
 
         The same examples, plan and starting weights give the same bytes. The weights from before the cycle's first
         update are kept, to be scored as "previous". `on_log` gets the rows of `LogCallback`, with the entropy from
@@ -293,8 +293,8 @@ class ModelTrainer:
     ) -> UpdateReport:
         """Run an SFT that evaluates, saves and stops by a schedule, and write the weights with the lowest eval_loss.
 
-        From `checkpoints.resume` it reaches the same bytes as if it had never been interrupted (on a CPU). Log rows
-        also have `steps`, the planned total. It raises what `update` does.
+        On a CPU, resuming from `checkpoints.resume` gives the same bytes as an uninterrupted training. Log rows also
+        have `steps`, the planned total. It raises the same errors as `update`.
         """
         from haloforge.trainer.callbacks import CheckpointCallback, LogCallback
         from haloforge.trainer.fitting import fit_with_checkpoints
@@ -335,16 +335,16 @@ class ModelTrainer:
         from haloforge.trainer.fitting import TrainingSetup
 
         assert examples, "nothing to train on"
-        are_whole = all(example.prompt_token_ids and example.token_ids for example in examples)
-        assert are_whole, "an example lacks its prompt or its tokens"
+        are_complete = all(example.prompt_token_ids and example.token_ids for example in examples)
+        assert are_complete, "an example lacks its prompt or its tokens"
 
         settings = self.settings
         started = time.monotonic()
         steps = plan_steps(len(examples), plan)
 
         lengths = [count_tokens(example) for example in examples]
-        measured = examples[select_measured(lengths, plan)]
-        scores_before = self.score(measured)
+        measured_examples = examples[select_measured(lengths, plan)]
+        scores_before = self.score(measured_examples)
         _require_finite(scores_before.mean_loss, "before training")
         weights_before = copy_weights(self._model)
 
@@ -358,7 +358,7 @@ class ModelTrainer:
             if settings.has_master_weights and settings.written_dtype == "bfloat16":
                 # Continue from exactly what is saved, or a resumed run would differ from an uninterrupted one.
                 round_weights(self._model, "bfloat16")
-            training.after = self.score(measured)
+            training.after = self.score(measured_examples)
             _require_finite(training.after.mean_loss, "after training")
         except (LossNotFinite, TrainingOutOfMemory, torch.OutOfMemoryError):
             set_weights(self._model, weights_before)
@@ -371,7 +371,7 @@ class ModelTrainer:
         return [WeightMasks(self._model, self.settings.sparse, resume)] if self.settings.method == "sparse" else []
 
     def _evaluate(self, held_out: Sequence[TrainingExample]) -> float:
-        """Return the first rank's loss on the examples, so that all ranks take the same decisions from it."""
+        """Return the first rank's loss on the examples, so that all ranks make the same decisions."""
         from haloforge.trainer.ranks import gather_from_ranks
 
         losses_by_rank = gather_from_ranks(self.score(held_out).mean_loss)
@@ -387,9 +387,11 @@ class ModelTrainer:
         """Compute the log-probabilities of the sequences' completion tokens.
 
         Args:
-            adapter: the weights to use. "served" is the current ones rounded to the engine's dtype, and also fills in
-                `TokenScores.rounding`. "previous" is those before the cycle's first update, or the current ones if
-                there was none. "none" is the base model alone.
+            adapter: the weights to use.
+                "current": the weights as they are.
+                "served": the current weights rounded to the engine's dtype. This also fills in `TokenScores.rounding`.
+                "previous": the weights before the cycle's first update, or the current ones if there was none.
+                "none": the base model alone.
         """
         import torch
 
@@ -452,7 +454,7 @@ class ModelTrainer:
 
 
 def _read_optimizer_state(folder: Path) -> dict[int, Any] | None:
-    """Return the optimizer's state that a RAFT update has saved in the folder, if one has."""
+    """Return the optimizer state that a RAFT update saved in the folder, or None if there is none."""
     import torch
 
     file = folder / OPTIMIZER_FILE

@@ -10,7 +10,7 @@ from haloforge.trainer.model_trainer import ModelTrainer
 
 
 class HostWeights:
-    """Keeps a copy of the frozen weights in RAM, so that from the second sleep on the GPU's copy is simply dropped."""
+    """Keeps a copy of the frozen weights in RAM, so that later sleeps only have to drop the GPU's copy."""
 
     def __init__(self) -> None:
         from torch.utils.weak import WeakIdKeyDictionary
@@ -56,4 +56,5 @@ def _move(trainer: ModelTrainer, device: Any) -> None:
     if trainer._previous is not None:
         trainer._previous = {name: tensor.to(device) for name, tensor in trainer._previous.items()}
     for state in (trainer.optimizer_state or {}).values():
+        # Scalars, such as AdamW's step count, stay where they are.
         state.update({name: tensor.to(device) for name, tensor in state.items() if tensor.dim()})

@@ -16,8 +16,12 @@ from haloforge.core.records import TrainingExample
 from haloforge.trainer.loss import CrossEntropy, Loss
 
 MAX_MEASURED = 512
+"""The loss before and after a training is measured on at most this many examples."""
 MIN_REPEATED_SHARE = 0.5
-"""A prompt's samples train in the same step if that saves this share of the tokens. The price is less varied steps."""
+"""A prompt's samples train in the same step if sharing the prompt saves at least this share of the tokens.
+
+The price is that each step sees fewer different prompts.
+"""
 LENGTH_WINDOW = 4
 """How many batches are sorted by length together. More would save little padding and make batches too uniform."""
 _T = TypeVar("_T")
@@ -51,16 +55,16 @@ class UpdatePlan:
     measured_tokens: int | None = None
     """The loss before and after is measured on about this many tokens. None allows up to MAX_MEASURED examples."""
     number: int | None = None
-    """The update's number within its cycle, from 1. The first starts an optimizer that the others continue, and its
-    state is saved beside the weights. With None the optimizer is not kept, and the next three have no effect."""
+    """The update's number within its cycle, from 1. The first update starts an optimizer that the others continue; its
+    state is saved beside the weights. With None the optimizer is not kept, and the next three fields are ignored."""
     keeps_optimizer: bool = False
     """Whether a cycle's first update continues the optimizer too."""
     optimizer_warmup_steps: int = 0
-    """The learning rate rises over this many first steps of an optimizer, whichever updates they fall in."""
+    """The number of warm-up steps of a new optimizer. They may span several updates."""
     average_steps: int = 0
     """A running mean of the weights over about this many steps is saved beside them. With 0 there is none."""
     always_tiles: bool = False
-    """Small passes get the tiled loss too, so that a tiny model can test its kernels."""
+    """Whether small passes use the tiled loss too, so that a tiny model can test its kernels."""
     loss: Loss = field(default_factory=CrossEntropy)
 
 
@@ -137,13 +141,15 @@ def plan_steps(n_samples: int, plan: UpdatePlan) -> StepPlan:
     total = count_steps(batch, accumulation, epochs)
 
     notices = []
-    for setting, asked, used in (
+    for setting, requested, used in (
         ("gradient_accumulation_steps", plan.gradient_accumulation_steps, accumulation),
         ("batch_size", plan.batch_size, batch),
         ("epochs", plan.epochs, epochs),
     ):
-        if used != asked:
-            notices.append(f"{setting} {asked} → {used}, to reach min_steps {plan.min_steps} with {n_samples} samples")
+        if used != requested:
+            notices.append(
+                f"{setting} {requested} → {used}, to reach min_steps {plan.min_steps} with {n_samples} samples"
+            )
     if total < plan.min_steps:
         notices.append(
             f"only {total} steps: {n_samples} samples in {epochs} epochs are too few for min_steps {plan.min_steps}"
@@ -184,15 +190,15 @@ def _list_groups(examples: Sequence[TrainingExample]) -> dict[tuple[int, ...], l
 
 
 def group_by_prompt(examples: Sequence[TrainingExample]) -> list[list[int]] | None:
-    """Group the examples' indices by prompt, or return None if repeated prompts are too few of the tokens."""
+    """Group the examples' indices by prompt, or return None if sharing the prompts would save too few tokens."""
     groups = _list_groups(examples)
-    repeated = sum((len(prompt) - 1) * (len(members) - 1) for prompt, members in groups.items())
-    total = sum(map(count_tokens, examples))
-    return list(groups.values()) if repeated >= MIN_REPEATED_SHARE * total else None
+    saved_tokens = sum((len(prompt) - 1) * (len(members) - 1) for prompt, members in groups.items())
+    total_tokens = sum(map(count_tokens, examples))
+    return list(groups.values()) if saved_tokens >= MIN_REPEATED_SHARE * total_tokens else None
 
 
 def fit_groups(examples: Sequence[TrainingExample], plan: UpdatePlan) -> UpdatePlan:
-    """Make `batch_size` count prompts if the examples have advantages, which only balance within their prompt."""
+    """Make `batch_size` count prompts if the examples have advantages, which balance only within a prompt's group."""
     if not any(example.logprobs for example in examples):
         return plan
     largest = max(map(len, _list_groups(examples).values()))
@@ -200,7 +206,7 @@ def fit_groups(examples: Sequence[TrainingExample], plan: UpdatePlan) -> UpdateP
 
 
 def order_whole_groups(examples: Sequence[TrainingExample], steps: StepPlan, seed: int) -> list[list[int]]:
-    """Return micro-batches that divide no prompt's samples."""
+    """Return micro-batches that keep all samples of a prompt together."""
     rng = random.Random(seed)
     groups = list(_list_groups(examples).values())
     batch_count = ceil(len(examples) / steps.batch_size)

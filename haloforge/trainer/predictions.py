@@ -26,7 +26,7 @@ class Predictions:
     targets: torch.Tensor
     """The token ids (P,) to predict."""
     by_label: torch.Tensor | None = None
-    """The prediction (K,) of each label, in row order. None means that each label has its own."""
+    """For each label (K,), in row order, the index of its prediction. None means one prediction per label."""
 
 
 def plan_predictions(model: Any, batch: Batch, image_encoder: ImageEncoder | None = None) -> Predictions:
@@ -48,7 +48,7 @@ def plan_predictions(model: Any, batch: Batch, image_encoder: ImageEncoder | Non
 
 
 def _merge_equal(inputs: dict[str, Any], nodes: Any, targets: Any) -> Predictions:
-    """Make one prediction of all labels that have the same node and token."""
+    """Merge the labels that have the same node and token into one prediction."""
     import torch
 
     # Each pair of node and token is written as one number, so that `unique` finds the equal ones.

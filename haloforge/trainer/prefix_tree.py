@@ -1,8 +1,8 @@
-"""Runs a batch as a prefix tree, so that tokens with which several samples begin are computed once.
+"""Runs a batch as a prefix tree, so that a prefix shared by several samples is computed once.
 
-The tree's nodes lie in one row, in depth-first order. Each has the position that it has in its samples and attends
-only to its ancestors, so outputs and gradients are those of separate samples but for rounding. Only neighbouring
-samples are merged, so they should be sorted by their tokens. Importing this module does not load torch.
+The tree's nodes lie in one row, in depth-first order. Each node keeps its position within its samples and attends only
+to its ancestors, so outputs and gradients equal those of separate samples, up to rounding. Only neighbouring samples
+are merged, so they should be sorted by their tokens. Importing this module does not load torch.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 MIN_SAVED_SHARE = 0.2
 """A tree is used only if it saves this share of the tokens, because its attention costs more than a causal one."""
 MIN_BLOCK_TOKENS = 128
-"""Shorter branches are put together in one attention call."""
+"""Branches with fewer tokens than this are grouped into one attention call."""
 MASK_ALIGNMENT = 16
 """Unless a mask's rows are aligned to this many elements, sdpa on a GPU pads a copy of it in every layer."""
 
@@ -40,8 +40,8 @@ def is_worthwhile(batches: Iterable[Iterable[Sequence[int]]]) -> bool:
 
 def count_shared_tokens(input_ids: torch.Tensor, lengths: Sequence[int]) -> list[int]:
     """Return for each row of `input_ids` (B, T) how many tokens it shares with the row before, within `lengths`."""
-    equal = (input_ids[1:] == input_ids[:-1]).cumprod(dim=1).sum(dim=1).tolist()
-    return [0, *(min(count, *pair) for count, pair in zip(equal, pairwise(lengths), strict=True))]
+    prefix_lengths = (input_ids[1:] == input_ids[:-1]).cumprod(dim=1).sum(dim=1).tolist()
+    return [0, *(min(count, *pair) for count, pair in zip(prefix_lengths, pairwise(lengths), strict=True))]
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,19 +79,21 @@ class PrefixTree:
     def __init__(self, input_ids: torch.Tensor, lengths: Sequence[int]) -> None:
         import torch
 
+        # Each token that a row does not share with the row before it becomes a node.
         shared = count_shared_tokens(input_ids, lengths)
         columns = torch.arange(input_ids.shape[1], device=input_ids.device)
         is_new = (columns >= columns.new_tensor(shared)[:, None]) & (columns < columns.new_tensor(lengths)[:, None])
         self._rows, self._positions = is_new.nonzero(as_tuple=True)
         self._input_ids = input_ids[is_new]
-        numbers = is_new.flatten().cumsum(0).view_as(is_new) - 1
-        self.nodes = torch.where(is_new, numbers, -1).cummax(dim=0).values
+        node_numbers = is_new.flatten().cumsum(0).view_as(is_new) - 1
+        self.nodes = torch.where(is_new, node_numbers, -1).cummax(dim=0).values
         """The node (B, T) of each token. A shared token has the node of the token above it."""
-        sizes = [length - depth for length, depth in zip(lengths, shared, strict=True)]
-        starts = [0, *accumulate(sizes)]
+
+        branch_sizes = [length - depth for length, depth in zip(lengths, shared, strict=True)]
+        starts = [0, *accumulate(branch_sizes)]
         self._blocks = [
             self._make_block(first, end, shared[first], starts[first], starts[end])
-            for first, end in _group_branches(sizes, shared)
+            for first, end in _group_branches(branch_sizes, shared)
         ]
         self._queries = torch.cat([block.queries for block in self._blocks])
         self._keys = torch.cat([block.keys for block in self._blocks])
@@ -99,15 +101,22 @@ class PrefixTree:
         """Whether the model has passed the tree on to its attention."""
 
     def _make_block(self, first_row: int, end_row: int, depth: int, start: int, end: int) -> _Block:
+        """Build the block of the nodes `start:end`, which the rows `first_row:end_row` add below `depth` ancestors."""
         import torch
 
-        own = torch.arange(start, end, device=self.nodes.device)
-        keys = torch.cat([self.nodes[first_row, :depth], own])
-        if end_row == first_row + 1 and len(own) >= depth:
-            return _Block(len(own), keys, None)
+        block_nodes = torch.arange(start, end, device=self.nodes.device)
+        keys = torch.cat([self.nodes[first_row, :depth], block_nodes])
+        if end_row == first_row + 1 and len(block_nodes) >= depth:
+            return _Block(len(block_nodes), keys, None)
+
+        # A node sees the keys that lie on its row's path and are not after it.
         positions = self._positions[keys]
         on_path = self.nodes[first_row:end_row, positions] == keys
-        return _Block(len(own), keys, on_path[self._rows[own] - first_row] & (positions <= self._positions[own, None]))
+        return _Block(
+            len(block_nodes),
+            keys,
+            on_path[self._rows[block_nodes] - first_row] & (positions <= self._positions[block_nodes, None]),
+        )
 
     def build_inputs(self) -> dict[str, Any]:
         """Return the keyword arguments with which a model that uses sdpa attention computes the tree's nodes."""
@@ -118,7 +127,7 @@ class PrefixTree:
         return {
             "input_ids": self._input_ids[None],
             "position_ids": self._positions[None],
-            # Without it, transformers would take the positions for those of packed samples and build a square mask.
+            # Without a mask, transformers would read the positions as packed samples and build a square mask.
             "attention_mask": torch.ones_like(self._input_ids[None]),
             "prefix_tree": self,
         }
@@ -143,16 +152,16 @@ def _group_branches(sizes: Sequence[int], depths: Sequence[int]) -> Iterator[tup
     """Group the rows into blocks, as (first, end). Row i adds a branch of `sizes[i]` nodes below `depths[i]` ancestors.
 
     A block grows until it has as many nodes as ancestors, which bounds the keys that are copied for it. A branch that
-    is so long by itself is a block of its own, so that it gets the causal kernel.
+    is that long by itself gets its own block, so that it can use the causal kernel.
     """
-    first = held = 0
+    first = block_size = 0
     for row, (size, depth) in enumerate(zip(sizes, depths, strict=True)):
-        if held and (held >= max(MIN_BLOCK_TOKENS, depths[first]) or size >= max(MIN_BLOCK_TOKENS, depth)):
+        if block_size and (block_size >= max(MIN_BLOCK_TOKENS, depths[first]) or size >= max(MIN_BLOCK_TOKENS, depth)):
             yield first, row
-            held = 0
-        first = first if held else row
-        held += size
-    if held:
+            block_size = 0
+        first = first if block_size else row
+        block_size += size
+    if block_size:
         yield first, len(sizes)
 
 

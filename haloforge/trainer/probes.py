@@ -1,7 +1,7 @@
 """Finds out, by running the loaded model on a few tokens, whether several samples can share one row.
 
-A model's class does not tell. Some build their attention mask without looking at the positions, and some have layers
-that carry a state along the row. Whatever fails a probe trains on padded batches, which are always right.
+A model's class does not reveal this. Some models build their attention mask without looking at the positions, and some
+have layers that carry a state along the row. A model that fails a probe trains on padded batches, which always work.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ _SHARED = 2
 """The two probe samples begin with this many equal tokens."""
 EXACT_TOLERANCE = 1e-3
 ROUNDED_TOLERANCE = 0.1
-"""The relative error of hidden states that is put down to rounding if the model computes in 16 bits or fewer."""
+"""The relative error of hidden states that is attributed to rounding if the model computes in 16 bits or fewer."""
 
 
 class RowProbes:
-    """Probes a transformers model when an answer is first needed. Ranks with a sharded model must ask together."""
+    """Probes a transformers model on first use. With a sharded model, all ranks must make each call together."""
 
     def __init__(self, model: Any, settings: TrainerSettings) -> None:
         self.model = model
@@ -60,22 +60,25 @@ class RowProbes:
         padded = torch.cat([self._tensor(_FIRST), self._tensor(_SECOND + _FIRST[len(_SECOND) :])])
         tree = PrefixTree(padded, [len(_FIRST), len(_SECOND)])
         inputs = tree.build_inputs()
-        in_tree, is_isolated = self._trace(inputs, slice(_SHARED, len(_FIRST)))
+        hidden_in_tree, is_isolated = self._trace(inputs, slice(_SHARED, len(_FIRST)))
         if not (tree.was_used and is_isolated):
             return False
-        own = len(_SECOND) - _SHARED
+
+        # The second sample must get the same hidden states in the tree as on its own.
+        unshared_tokens = len(_SECOND) - _SHARED
         with torch.no_grad():
-            alone = self._compute_hidden({"input_ids": self._tensor(_SECOND)})[-own:]
-            error = float((in_tree - alone).norm() / alone.norm())
+            hidden_alone = self._compute_hidden({"input_ids": self._tensor(_SECOND)})[-unshared_tokens:]
+            error = float((hidden_in_tree - hidden_alone).norm() / hidden_alone.norm())
             if error <= EXACT_TOLERANCE or self._is_float32:
                 return error <= EXACT_TOLERANCE
-            # Rounding could hide that the model counts positions along the row, but it would then ignore ours.
-            along_row = self._tensor(range(inputs["input_ids"].shape[1]))
-            moved = self._compute_hidden(inputs | {"position_ids": along_row})[-own:]
-        return error <= ROUNDED_TOLERANCE and not torch.equal(moved, in_tree)
+
+            # Rounding could hide that the model ignores `position_ids`, so check that other positions change it.
+            row_positions = self._tensor(range(inputs["input_ids"].shape[1]))
+            hidden_shifted = self._compute_hidden(inputs | {"position_ids": row_positions})[-unshared_tokens:]
+        return error <= ROUNDED_TOLERANCE and not torch.equal(hidden_shifted, hidden_in_tree)
 
     def _trace(self, inputs: dict[str, Any], others: slice) -> tuple[Any, bool]:
-        """Return the hidden states behind the tokens in `others`, and whether they are independent of those tokens.
+        """Return the hidden states after the tokens in `others`, and whether they are independent of those tokens.
 
         Their gradient with respect to those tokens' embeddings must be exactly zero, which holds in any precision.
         """
@@ -89,22 +92,22 @@ class RowProbes:
 
         with torch.enable_grad(), self.model.get_input_embeddings().register_forward_hook(capture):
             hidden = self._compute_hidden(inputs)[others.stop :]
-            # A plain sum would be constant behind a layer norm.
+            # A plain sum would be constant after a layer norm, and have no gradient.
             (hidden * torch.linspace(-1, 2, hidden.shape[-1], device=hidden.device)).sum().backward(inputs=embedded)
         gradient = embedded[0].grad[0]
         return hidden.detach(), bool(gradient[others.stop :].any() and not gradient[others].any())
 
     def _compute_hidden(self, inputs: dict[str, Any]) -> Any:
         """Return the float32 input (T, hidden) of the output head, which itself is run on one position only."""
-        found: list[Any] = []
+        captured: list[Any] = []
 
         def capture(_module: Any, args: tuple[Any, ...]) -> tuple[Any, ...]:
-            found.append(args[0][0].float())
+            captured.append(args[0][0].float())
             return (args[0][0, -1:][None], *args[1:])  # other strides make torch copy the head's weights
 
         with self.model.get_output_embeddings().register_forward_pre_hook(capture):
             self.model(**inputs, use_cache=False)
-        return found[0]
+        return captured[0]
 
     def _tensor(self, values: Any) -> Any:
         import torch

@@ -49,11 +49,11 @@ def wait_for_ranks() -> None:
 
 
 def gather_from_ranks(value: _T) -> list[_T]:
-    """Return every rank's value, for decisions that all ranks must take alike."""
-    found: list[_T] = [value] * count_ranks()
-    if len(found) > 1:
-        torch.distributed.all_gather_object(found, value)
-    return found
+    """Return every rank's value, so that all ranks can make the same decision."""
+    values: list[_T] = [value] * count_ranks()
+    if len(values) > 1:
+        torch.distributed.all_gather_object(values, value)
+    return values
 
 
 class BatchDealer:
@@ -76,17 +76,19 @@ class BatchDealer:
         """Give this rank as many passes as every other, filling up with a pass of zero weight if needed."""
         pieces = list(split_batch(batch, math.ceil(count_samples(batch) / self._ranks), tokens))
         sample = next(split_batch(batch, 1))
-        idle = {name: sample[name][:, -2:] for name in ("input_ids", "labels")}
-        idle["weights"] = torch.zeros_like(idle["labels"], dtype=torch.float32)
-        return (pieces + [idle] * (-len(pieces) % self._ranks))[self._rank :: self._ranks]
+        filler = {name: sample[name][:, -2:] for name in ("input_ids", "labels")}
+        filler["weights"] = torch.zeros_like(filler["labels"], dtype=torch.float32)
+        return (pieces + [filler] * (-len(pieces) % self._ranks))[self._rank :: self._ranks]
 
 
 def average_gradients(accelerator: Any, model: Any) -> None:
     """Average the gradients in one all-reduce. A weight that no rank used keeps having no gradient."""
     weights = [weight for weight in model.parameters() if weight.requires_grad]
     gradients = [torch.zeros_like(weight) if weight.grad is None else weight.grad for weight in weights]
-    used = gradients[0].new_tensor([weight.grad is not None for weight in weights])
-    whole = accelerator.reduce(torch.cat([used, *(gradient.flatten() for gradient in gradients)]), "mean")
-    used, *means = whole.split([len(weights), *(weight.numel() for weight in weights)])
-    for weight, is_used, mean in zip(weights, used.tolist(), means, strict=True):
+
+    # Flags for the weights that have a gradient travel in the same all-reduce.
+    has_gradient = gradients[0].new_tensor([weight.grad is not None for weight in weights])
+    reduced = accelerator.reduce(torch.cat([has_gradient, *(gradient.flatten() for gradient in gradients)]), "mean")
+    has_gradient, *means = reduced.split([len(weights), *(weight.numel() for weight in weights)])
+    for weight, is_used, mean in zip(weights, has_gradient.tolist(), means, strict=True):
         weight.grad = mean.view_as(weight) if is_used else None

@@ -30,9 +30,9 @@ def compute_in_q4_0(model: Any) -> None:
     """Make a PEFT model compute as its Q4_0 file will. Layers without an adapter are rounded once, in place."""
     head = model.get_output_embeddings()
     adapted = [layer for layer in model.modules() if isinstance(layer, LoraLinear)]
-    exact = {id(head.weight), *(id(weight) for layer in adapted for weight in layer.parameters())}
+    unrounded_ids = {id(head.weight), *(id(weight) for layer in adapted for weight in layer.parameters())}
     for layer in model.modules():
-        is_plain = isinstance(layer, torch.nn.Linear | torch.nn.Embedding) and id(layer.weight) not in exact
+        is_plain = isinstance(layer, torch.nn.Linear | torch.nn.Embedding) and id(layer.weight) not in unrounded_ids
         if is_plain and not layer.weight.shape[-1] % BLOCK:
             layer.weight.data.copy_(round_to_q4_0(layer.weight.data))
     for layer in adapted:
@@ -54,5 +54,5 @@ def _forward(layer: Any, x: torch.Tensor) -> torch.Tensor:
         return result
 
     # This term is zero. It only carries the gradient to the adapter, without computing one for the whole matrix.
-    change: torch.Tensor = layer.scaling[name] * up(down(x.detach().to(down.weight.dtype)))
-    return result + (change - change.detach()).to(result.dtype)
+    adapter_output: torch.Tensor = layer.scaling[name] * up(down(x.detach().to(down.weight.dtype)))
+    return result + (adapter_output - adapter_output.detach()).to(result.dtype)

@@ -9,18 +9,21 @@ from typing import Any
 from haloforge.core.records import COMPILED, PASSED, SCORED, STATUSES, UNDECIDED
 from haloforge.judge.tasks.files import Row, parse_structure
 
-_OF = r"(?:(?:is|has|was|all|tests?|unit_tests?|answer|solution|response|code|exec|execution|eval|final)_)*"
+_PREFIXES = r"(?:(?:is|has|was|all|tests?|unit_tests?|answer|solution|response|code|exec|execution|eval|final)_)*"
+"""Matches the prefixes of a label column's name, such as `all_tests_` in `all_tests_passed`."""
 _GOOD_IF_TRUE = re.compile(
-    rf"{_OF}(?:label|kto_tag|correct|pass|passed|passes|success|successful|solved|resolved|verified|valid|accepted"
+    rf"{_PREFIXES}(?:label|kto_tag|correct|pass|passed|passes|success|successful|solved|resolved|verified|valid|accepted"
     r"|good|desirable|compiles|compiled|status|verdict|results?|judge?ment)|(?:\w+_)?correctness(?:_\w+)?"
 )
-_BAD_IF_TRUE = re.compile(rf"{_OF}(?:bad|failed|wrong|incorrect|invalid|buggy|rejected|truncated|error)")
+_BAD_IF_TRUE = re.compile(rf"{_PREFIXES}(?:bad|failed|wrong|incorrect|invalid|buggy|rejected|truncated|error)")
 _SHARES = re.compile(r"pass_rate|pass_ratio|average_test_score")
 """Matches columns that hold the share of tests that the answer passed."""
 _SCORES = re.compile(r"reward|score")
 """Matches scores of unknown scale, of which only 1 (good) and values up to 0 (bad) can be interpreted."""
-_MAY_JUDGE = re.compile(r"(?:\w+_)?(?:label|score|reward|quality|grade|verdict|judge?ment|feedback|correct)s?")
-_NOT_OF_THE_ANSWER = ("test_score", "rejected_response", "difficulty_score", "difficulty_label")
+_UNCLEAR_LABELS = re.compile(r"(?:\w+_)?(?:label|score|reward|quality|grade|verdict|judge?ment|feedback|correct)s?")
+"""Matches other columns that may rate the answer, but whose values are not interpreted."""
+_UNRELATED_COLUMNS = ("test_score", "rejected_response", "difficulty_score", "difficulty_label")
+"""Columns that look like labels, but do not rate the row's answer."""
 _GOOD = {
     "true", "1", "1.0", "yes", "pass", PASSED, COMPILED, "ok", "ac", "accepted", "correct", "right", "good", "success",
     "positive", "chosen", "desirable",
@@ -34,14 +37,14 @@ _BAD = {
 
 def list_marks(row: Row) -> Iterator[tuple[str, bool | None]]:
     """Yield each quality column of the row or its `metadata`, with True (good), False (bad) or None (unclear)."""
-    about = row.get("metadata")
+    metadata = row.get("metadata")
     columns = list(row.items())
-    if isinstance(about, Mapping):
-        columns += about.items()
+    if isinstance(metadata, Mapping):
+        columns += metadata.items()
 
     for name, value in columns:
         key = name.lower()
-        if value in (None, "", []) or key in _NOT_OF_THE_ANSWER:
+        if value in (None, "", []) or key in _UNRELATED_COLUMNS:
             continue
         if key == "finish_reason":
             yield name, value not in ("length", "max_tokens", "content_filter")
@@ -54,11 +57,12 @@ def list_marks(row: Row) -> Iterator[tuple[str, bool | None]]:
                 yield name, word in ("false", "0")
         elif _SHARES.fullmatch(key):
             number = _read_number(value)
+            # A share of 1 is good, a lower one is bad, and a value outside 0 to 1 is unclear.
             yield name, None if number is None or not 0 <= number <= 1 else number == 1
         elif _SCORES.fullmatch(key):
             number = _read_number(value)
             yield name, None if number is None or 0 < number != 1 else number == 1
-        elif _MAY_JUDGE.fullmatch(key):
+        elif _UNCLEAR_LABELS.fullmatch(key):
             yield name, None
 
 

@@ -21,6 +21,6 @@ def scale_adapter(adapter: Path, factor: float, into: Path) -> None:
     """Copy the adapter with its update multiplied by `factor`."""
     config = read_adapter_config(adapter)
     config["lora_alpha"] *= factor
-    with make_folder(into) as aside:
-        shutil.copytree(adapter, aside, ignore=shutil.ignore_patterns(*TRAINING_STATE), dirs_exist_ok=True)
-        (aside / "adapter_config.json").write_text(json.dumps(config, indent=2) + "\n", encoding="utf-8")
+    with make_folder(into) as partial:
+        shutil.copytree(adapter, partial, ignore=shutil.ignore_patterns(*TRAINING_STATE), dirs_exist_ok=True)
+        (partial / "adapter_config.json").write_text(json.dumps(config, indent=2) + "\n", encoding="utf-8")

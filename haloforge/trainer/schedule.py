@@ -33,12 +33,12 @@ def is_due(step: int, every: int | None, steps: StepPlan) -> bool:
         return True
     if every is not None:
         return step % every == 0
+    # Due if this step has crossed an epoch boundary.
     return step * steps.epochs // steps.steps > (step - 1) * steps.epochs // steps.steps
 
 
 class EvalHistory:
-    """The eval losses of one training as (step, nats per token). Step 0 is the untrained model and is never the
-    best."""
+    """The eval losses of one training as (step, nats per token). Step 0, the untrained model, is never the best."""
 
     def __init__(self, rows: Iterable[tuple[int, float]] = ()) -> None:
         self.rows = list(rows)
@@ -61,12 +61,12 @@ class EvalHistory:
         if schedule.patience is None:
             return False
 
-        reference = float("inf")
-        waited = 0
+        last_improved_loss = float("inf")
+        evals_without_improvement = 0
         for loss in (loss for step, loss in self.rows if step > 0):
-            if loss <= reference - schedule.min_delta:
-                reference = loss
-                waited = 0
+            if loss <= last_improved_loss - schedule.min_delta:
+                last_improved_loss = loss
+                evals_without_improvement = 0
             else:
-                waited += 1
-        return waited >= schedule.patience
+                evals_without_improvement += 1
+        return evals_without_improvement >= schedule.patience

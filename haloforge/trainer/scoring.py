@@ -44,7 +44,7 @@ class TokenScores:
 
 class _BatchScores(NamedTuple):
     logprobs: list[float]
-    """Those of all completion tokens, one sequence after the other."""
+    """The log-probabilities of all completion tokens, one sequence after the other."""
     entropy_sum: float
     rounding_variance_sum: float
 
@@ -71,9 +71,9 @@ def score_sequences(
     entropy_sum = 0.0
     variance_sum = 0.0
 
-    waiting = list(_group_into_batches(sequences, tree))
-    while waiting:
-        indices = waiting.pop()
+    pending_batches = list(_group_into_batches(sequences, tree))
+    while pending_batches:
+        indices = pending_batches.pop()
         try:
             batch = collate([sequences[index] for index in indices], pad_id, packed=False)
             if tree:
@@ -82,7 +82,7 @@ def score_sequences(
         except torch.OutOfMemoryError:
             if len(indices) == 1 or in_lockstep:
                 raise
-            waiting += [indices[::2], indices[1::2]]
+            pending_batches += [indices[::2], indices[1::2]]
             continue
 
         entropy_sum += scores.entropy_sum
@@ -107,19 +107,21 @@ def _score_batch(model: Any, batch: Batch, image_encoder: ImageEncoder | None, r
     count = len(predictions.targets)
 
     blocks = []
-    with _decode_once(model) as most_per_block:
-        block_size = most_per_block or count
+    with _decode_once(model) as max_block_size:
+        block_size = max_block_size or count
         for start in range(0, count, block_size):
             part = slice(start, start + block_size)
             logits = compute_logits(model, predictions, part)  # (N, V)
             targets = predictions.targets[part]  # (N,)
 
-            table = logits.log_softmax(dim=-1)  # (N, V)
-            logprobs = table.gather(-1, targets[:, None])[:, 0]  # (N,)
-            entropies = -(table.exp() * table).nan_to_num(0.0).sum(dim=-1)  # an impossible token gives 0 × -inf
+            all_logprobs = logits.log_softmax(dim=-1)  # (N, V)
+            logprobs = all_logprobs.gather(-1, targets[:, None])[:, 0]  # (N,)
+            entropies = (
+                -(all_logprobs.exp() * all_logprobs).nan_to_num(0.0).sum(dim=-1)
+            )  # an impossible token gives 0 × -inf
             variances = torch.zeros_like(logprobs)
             if rounded_to is not None:
-                variances = compute_rounding_variance(logits, table, targets, rounded_to)
+                variances = compute_rounding_variance(logits, all_logprobs, targets, rounded_to)
             blocks.append(torch.stack([logprobs, entropies, variances]))
 
     scores = torch.cat(blocks, dim=1)  # (3, P)
@@ -131,13 +133,13 @@ def _score_batch(model: Any, batch: Batch, image_encoder: ImageEncoder | None, r
 
 @contextmanager
 def _decode_once(model: Any) -> Iterator[int | None]:
-    """Run the decoder only at the block's first call of the model, and reuse its output for later calls.
+    """Inside the `with`, run the decoder only on the model's first call, and reuse its output for later calls.
 
     Yields the number of tokens to ask for per call, or None if the model has no decoder that is separate from its head.
     """
-    whole = unwrap_adapter(model)
-    decoder = whole.base_model
-    if decoder is whole:
+    language_model = unwrap_adapter(model)
+    decoder = language_model.base_model
+    if decoder is language_model:
         yield None
         return
 
@@ -151,7 +153,7 @@ def _decode_once(model: Any) -> Iterator[int | None]:
 
     with restore_attributes(decoder, "forward"):
         decoder.forward = forward_once
-        yield max(1, BLOCK_LOGITS // whole.config.get_text_config().vocab_size)
+        yield max(1, BLOCK_LOGITS // language_model.config.get_text_config().vocab_size)
 
 
 def compute_rounding_variance(logits: Any, table: Any, targets: Any, dtype: str) -> Any:
@@ -183,19 +185,19 @@ def _group_into_batches(sequences: Sequence[TrainingExample], tree: bool) -> Ite
     order = sorted(range(len(rows)), key=lambda index: rows[index] if tree else (len(rows[index]),))
 
     batch: list[int] = []
-    held = 0  # the batch's tokens once this row is in it
+    batch_tokens = 0  # the batch's tokens once this row is in it
     for index in order:
         row = rows[index]
         if tree:
             shared = count_common_tokens(rows[batch[-1]], row) if batch else 0
-            held += len(row) - shared
+            batch_tokens += len(row) - shared
         else:
-            held = (len(batch) + 1) * len(row)  # the others are padded to this one, the longest so far
+            batch_tokens = (len(batch) + 1) * len(row)  # the others are padded to this one, the longest so far
 
-        if batch and held > BATCH_TOKENS:
+        if batch and batch_tokens > BATCH_TOKENS:
             yield batch
             batch = []
-            held = len(row)
+            batch_tokens = len(row)
         batch.append(index)
     if batch:
         yield batch

@@ -83,8 +83,7 @@ class TrainerSettings:
 
     @property
     def written_dtype(self) -> str:
-        """The dtype of a saved full model. One for an engine stays float32, so that the rounding loss can be
-        measured."""
+        """The dtype of a saved full model. It is float32 if an engine serves it, to measure the rounding loss."""
         return "float32" if self.merged else self.dtype
 
 
@@ -153,6 +152,6 @@ def build_sft_update(config: SftConfig) -> UpdatePlan:
 
 
 def _build_common_plan(config: RaftConfig | SftConfig) -> UpdatePlan:
-    """Take over the settings that have the same name in the block `training` and in UpdatePlan."""
-    alike = config.training.model_dump(include={plan_field.name for plan_field in fields(UpdatePlan)})
-    return UpdatePlan(**alike, measured_tokens=MEASURED_TOKENS, seed=config.seed)
+    """Copy the settings that have the same name in the config's `training` block and in UpdatePlan."""
+    shared_settings = config.training.model_dump(include={plan_field.name for plan_field in fields(UpdatePlan)})
+    return UpdatePlan(**shared_settings, measured_tokens=MEASURED_TOKENS, seed=config.seed)

@@ -117,8 +117,8 @@ def run_sft(
     Args:
         resume: a checkpoint of the same job to continue from.
         best: the checkpoint with the lowest eval_loss so far, if that is not `resume`.
-        on_checkpoint: it is called with each checkpoint once that is complete.
-        on_start: it is called with the state that tracks the best checkpoint, and takes a request to stop.
+        on_checkpoint: called with each checkpoint once it is complete.
+        on_start: called with the `CheckpointState`, through which the caller can request a stop.
 
     Raises:
         BadInput: the folder is not a model folder, or no row is left to train on.
@@ -128,10 +128,11 @@ def run_sft(
     """
     from haloforge.trainer.ranks import get_rank
 
-    began = time.monotonic()
+    started_at = time.monotonic()
     trainer = ModelTrainer(job.settings)
     if job.adapter_dir:
         trainer.start_adapter(job.adapter_dir)
+
     limit = job.max_tokens or read_context_length(job.settings.model_dir)
     train_rows, eval_rows = split_rows(job.rows, job.validation_split, job.plan.seed)
     tokenizer = load_tokenizer(job.settings.model_dir, job.settings.trust_remote_code, job.template)
@@ -143,6 +144,7 @@ def run_sft(
             f"{job.validation_split}), and the others are longer than {limit} tokens; raise data.max_seq_length, or "
             "use shorter rows"
         )
+
     checkpoints = None
     if job.schedule is not None:
         checkpoint = Path(resume) if resume else None
@@ -153,24 +155,25 @@ def run_sft(
             resume=checkpoint,
             best=Path(best) if best else checkpoint,
             on_checkpoint=on_checkpoint,
-            ends_at=None if job.schedule.seconds is None else began + job.schedule.seconds,
+            ends_at=None if job.schedule.seconds is None else started_at + job.schedule.seconds,
         )
         if on_start is not None:
             on_start(checkpoints)
-    out = Path(out_dir) / (f"rank-{get_rank()}" if get_rank() else FINAL_MODEL)
+
+    model_dir = Path(out_dir) / (f"rank-{get_rank()}" if get_rank() else FINAL_MODEL)
     try:
         with stop_on_disk_error(Path(out_dir)):
             if checkpoints is None:
-                update = trainer.update(train, job.plan, out, on_log)
+                update = trainer.update(train, job.plan, model_dir, on_log)
             else:
-                update = trainer.fine_tune_with_checkpoints(train, held_out, job.plan, out, checkpoints, on_log)
+                update = trainer.fine_tune_with_checkpoints(train, held_out, job.plan, model_dir, checkpoints, on_log)
     except TrainingOutOfMemory as e:
         checkpointing = None if job.settings.gradient_checkpointing else "hardware.gradient_checkpointing"
         raise e.with_advice(f"data.max_seq_length: {e.fits}", checkpointing, "use a GPU with more memory") from None
 
     cut_short = checkpoints is not None and checkpoints.is_cut_short
     return SftReport(
-        model_dir=str(out),
+        model_dir=str(model_dir),
         update=update,
         train_rows=len(train),
         eval_rows=len(held_out),
@@ -186,8 +189,10 @@ def run_sft(
 
 def split_rows(rows: Sequence[SftRow], share: float, seed: int) -> tuple[list[SftRow], list[SftRow]]:
     """Split rows into training and held-out rows, keeping all rows of one prompt on the same side."""
-    keys = sorted({row.family for row in rows}, key=lambda k: hashlib.sha256(f"{seed}\0{k}".encode()).digest())
-    held_out = set(keys[: floor(share * len(keys))])
+    families = sorted(
+        {row.family for row in rows}, key=lambda family: hashlib.sha256(f"{seed}\0{family}".encode()).digest()
+    )
+    held_out = set(families[: floor(share * len(families))])
     return [r for r in rows if r.family not in held_out], [r for r in rows if r.family in held_out]
 
 
@@ -196,29 +201,30 @@ def count_long_rows(
 ) -> tuple[int, bool]:
     """Return how many rows have more than `limit` tokens, and whether that is an estimate.
 
-    Rows with fewer bytes than that are not tokenised. Of many others, only the largest and an even sample are.
+    A row with fewer than `limit` bytes cannot be too long, and is not tokenised. If many rows remain, only the largest
+    and an evenly spaced sample of the rest are tokenised.
     """
     if limit is None:
         return 0, False
-    frame = sum(map(len, render_example(tokenizer, "x", "x", system_prompt))) + _THOUGHT_MARK_TOKENS
+    template_tokens = sum(map(len, render_example(tokenizer, "x", "x", system_prompt))) + _THOUGHT_MARK_TOKENS
 
     def count_bytes(row: SftRow) -> int:
-        shown_again = row.form.gap.before if row.form.gap else ""
-        texts = (f"{row.prompt or ''}{shown_again}{row.completion}", *(turn.text for turn in row.before))
-        return sum(frame + len(text.encode("utf-8", "replace")) for text in texts)
+        repeated_prefix = row.form.gap.before if row.form.gap else ""
+        texts = (f"{row.prompt or ''}{repeated_prefix}{row.completion}", *(turn.text for turn in row.before))
+        return sum(template_tokens + len(text.encode("utf-8", "replace")) for text in texts)
 
-    def count_long(some: Sequence[SftRow]) -> int:
-        return len(some) - sum(1 for _ in make_examples(tokenizer, some, system_prompt, limit))
+    def count_long(subset: Sequence[SftRow]) -> int:
+        return len(subset) - sum(1 for _ in make_examples(tokenizer, subset, system_prompt, limit))
 
-    doubtful = sorted((row for row in rows if count_bytes(row) > limit), key=count_bytes)
-    others = doubtful[:-TOKENISED_ROWS]
-    largest = doubtful[-TOKENISED_ROWS:]
+    candidates = sorted((row for row in rows if count_bytes(row) > limit), key=count_bytes)
+    others = candidates[:-TOKENISED_ROWS]
+    largest = candidates[-TOKENISED_ROWS:]
     sample = others[:: 1 + len(others) // TOKENISED_ROWS]
     return count_long(largest) + count_long(sample) * len(others) // max(1, len(sample)), len(sample) < len(others)
 
 
 TOKENISED_ROWS = 500
-"""Before a training, so many of the largest rows are tokenised, and at most as many others."""
+"""`count_long_rows` tokenises this many of the largest rows, and at most as many others."""
 _THOUGHT_MARK_TOKENS = 32
 """An upper bound on the tokens that a chat template adds around a reasoning trace."""
 
@@ -228,10 +234,10 @@ def make_examples(
 ) -> Iterator[TrainingExample]:
     for i, row in enumerate(rows):
         if row.prompt is None:
-            whole = render_text(tokenizer, row.completion)
+            token_ids = render_text(tokenizer, row.completion)
             # The first token has no context to be predicted from, so it serves as the prompt.
-            prompt = whole[:1]
-            completion = whole[1:]
+            prompt = token_ids[:1]
+            completion = token_ids[1:]
         else:
             prompt, completion = render_example(
                 tokenizer, row.prompt, row.completion, system_prompt, row.before, row.form

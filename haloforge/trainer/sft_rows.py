@@ -61,7 +61,7 @@ _USUAL_PAIRS = (
     ("prompt", "completion"), ("prompt", "reference"), ("instruction", "output"), ("question", "answer"),
     ("question", "solution"), ("problem", "solution"), ("problem", "deepseek_solution"),
 )  # fmt: skip
-"""Question and answer fields that are a pair, whatever other fields a row has."""
+"""Question and answer fields that always form a pair, whatever other fields the row has."""
 _NO_QUESTION = re.compile(r"[\s.?_–—-]*|\s*(?:n/a|nan|none|null)\s*", re.I)
 """Matches the placeholders that datasets use for a question that they may not redistribute."""
 _SYSTEM = ("system", "system_prompt", "system_message", "system_instruction")
@@ -93,7 +93,7 @@ class SftRow:
         return self.completion if question is None else question
 
     def convert(self, name: ProjectForm) -> SftRow:
-        """Return the row of a project's task in the named form. Where that has a gap, the answer is just its code."""
+        """Convert the row of a project's task to the named form. In a form with a gap, the answer is only the code."""
         form = self.form.convert(name, self.prompt or "", self.before)
         if form.gap is None:
             return self
@@ -101,6 +101,7 @@ class SftRow:
         after_prefill = self.completion.removeprefix(self.form.prefill)
         code = after_prefill.partition("\n```")[0].strip("\n")
 
+        # Indent the code to the depth of the gap.
         depth = 0
         if form.gap.is_body:
             depth = min(measure_statements(code, form.gap.language).values(), default=0)
@@ -120,18 +121,18 @@ class _Message(NamedTuple):
 
 @dataclass
 class _Findings:
-    """What the user is told about a file, once all of its rows have been read."""
+    """Statistics and warnings about a file, which are reported once all of its rows have been read."""
 
     rows: int = 0
     marked: int = 0
     """The rows that are marked for evaluation only."""
     measured: int = 0
-    """The rows that were left out because a public benchmark measures with them."""
+    """The rows that were left out because they are test tasks of a public benchmark."""
     left_out: Counter[str] = field(default_factory=Counter)
     sets: Counter[str] = field(default_factory=Counter)
-    """The rows of each public dataset, and under "" the others."""
+    """The number of rows from each public dataset. The key "" counts all other rows."""
     unclear_marks: dict[str, str] = field(default_factory=dict)
-    """The first place of each quality column whose value is not understood."""
+    """For each quality column with a value that is not understood, where in the file that first occurs."""
     thought_fields: set[str] = field(default_factory=set)
 
     def report(self, path: Path) -> None:
@@ -147,8 +148,8 @@ class _Findings:
                 place,
                 name,
             )
-        for what, times in self.left_out.items():
-            _log.warning("%s: %s is not trained on (in %d of the rows)", path, what, times)
+        for reason, count in self.left_out.items():
+            _log.warning("%s: %s is not trained on (in %d of the rows)", path, reason, count)
 
 
 def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: bool = True) -> list[SftRow]:
@@ -203,7 +204,7 @@ def _is_marked_for_evaluation(row: Row) -> bool:
 
 
 def _add_sql_schema(row: Row, folder: Path) -> Row:
-    """Return a SQL task with the schema in its prompt, as RAFT asks it. Any other row stays as it is."""
+    """Add the schema to a SQL task's prompt, as RAFT does. Any other row is returned unchanged."""
     written_answer_fields = (*CONVERSATION_FIELDS, *_PAIRS.keys() - {"reference"})
     if not is_sql_row(row) or read_first_field(row, written_answer_fields):
         return row
@@ -236,23 +237,23 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
     if _is_task(row):
         row = _read_task(row)
 
-    used, messages = _parse_conversation(row)
+    used_fields, messages = _parse_conversation(row)
     messages = _add_thought_field(row, messages)
     for name in _CONTENT_FIELDS:
-        if row.get(name) and name not in used and not _repeats(row[name], messages):
+        if row.get(name) and name not in used_fields and not _repeats(row[name], messages):
             left_out[f'"{name}"'] += 1
 
     if row.get("weight") in (0, "0"):
         left_out["a row with weight 0"] += 1
-    elif used == ["text"]:
+    elif used_fields == ["text"]:
         yield SftRow(prompt=None, completion=messages[0].text)
     else:
-        for answer in _list_answers(messages, " and ".join(used), train_on, left_out):
+        for answer in _list_answers(messages, " and ".join(used_fields), train_on, left_out):
             yield _add_prefill(answer, row)
 
 
 def _add_thought_field(row: Row, messages: tuple[_Message, ...]) -> tuple[_Message, ...]:
-    """Add the reasoning trace that the row has in a field of its own to the last answer, unless it is there already."""
+    """Add the row's separate reasoning field to its last answer, unless the messages already contain it."""
     name = next((name for name in THOUGHT_FIELDS if str(row.get(name)).lower() not in _SWITCHES), None)
     if not name or messages[-1].role != "assistant" or _repeats(row[name], messages):
         return messages
@@ -279,36 +280,38 @@ def _list_thought_fields(row: Row) -> set[str]:
 
 
 def _list_answers(
-    whole: tuple[_Message, ...], name: str, train_on: TrainOn, left_out: Counter[str]
+    conversation: tuple[_Message, ...], name: str, train_on: TrainOn, left_out: Counter[str]
 ) -> Iterator[SftRow]:
     """Yield a row for each answer of a conversation that is trained on. `name` names its fields in an error."""
-    first = next((number for number, turn in enumerate(whole) if turn.role == "user"), 0)
-    preamble = [turn for turn in whole[:first] if turn.role != "assistant"]  # a greeting has no question
-    messages = _join_answers((*preamble, *whole[first:]))
+    first_question = next((number for number, turn in enumerate(conversation) if turn.role == "user"), 0)
+    preamble = [
+        turn for turn in conversation[:first_question] if turn.role != "assistant"
+    ]  # a greeting has no question
+    messages = _join_answers((*preamble, *conversation[first_question:]))
 
     def has_question(number: int) -> bool:
-        is_follow_up = number > first + 1
+        is_follow_up = number > first_question + 1
         return is_follow_up or not _NO_QUESTION.fullmatch(messages[number - 1].text)
 
-    # Each list narrows the one before it, and the user is told of every step that loses something.
+    # Each list filters the one before it, and the user is warned of every filter that drops something.
     replies = [number for number, turn in enumerate(messages) if turn.role == "assistant"]
     answers = [number for number in replies if number > 0 and messages[number - 1].role == "user"]
     weighted = [number for number in answers if messages[number].weight]
-    written = [number for number in weighted if messages[number].text.strip()]
-    usable = [number for number in written if has_question(number)]
+    non_empty = [number for number in weighted if messages[number].text.strip()]
+    usable = [number for number in non_empty if has_question(number)]
     if not answers:
         raise BadInput(f"{name}: there is no answer of the assistant to learn")
 
-    weights = {turn.weight for turn in whole if turn.role == "assistant"}
-    lost = {
-        "an empty answer": len(weighted) > len(written),
-        "an answer to a question without a word": len(written) > len(usable),
+    weights = {turn.weight for turn in conversation if turn.role == "assistant"}
+    omissions = {
+        "an empty answer": len(weighted) > len(non_empty),
+        "an answer to a question without a word": len(non_empty) > len(usable),
         "an answer marked with weight 0 or train false": 0 in weights,
         "a weight other than 0 and 1 (its answer counts as 1)": bool(weights - {0, 1, None}),
-        "an answer that follows no question": len(preamble) < first or len(replies) > len(answers),
+        "an answer that follows no question": len(preamble) < first_question or len(replies) > len(answers),
         "a question without an answer": messages[-1].role == "user",
     }
-    left_out.update(what for what, is_so in lost.items() if is_so)
+    left_out.update(reason for reason, applies in omissions.items() if applies)
 
     trained = usable if train_on == "all" else usable[-1:]
     for number in trained:
@@ -317,7 +320,7 @@ def _list_answers(
 
 
 def _is_task(row: Row) -> bool:
-    """Tell whether the row needs its dataset's own reader. LeetCodeDataset's `prompt`, for one, is test code."""
+    """Whether the row needs its dataset's own reader. In LeetCodeDataset, for example, `prompt` is test code."""
     set_format = find_set_format(row)
     if set_format is None or read_first_field(row, CONVERSATION_FIELDS):
         return False
@@ -327,17 +330,17 @@ def _is_task(row: Row) -> bool:
 def _read_task(row: Row) -> Row:
     """Convert a task of a public dataset to a question with its reference answer."""
     task = name_function(parse_task(row))
-    asked = {"prompt": [*format_messages(task.before), {"role": "user", "content": task.text}]}
+    prompt_fields = {"prompt": [*format_messages(task.before), {"role": "user", "content": task.text}]}
     answer_field = read_first_field(row, ("response", "completion"))
     if answer_field:
-        return {**asked, "completion": row[answer_field]}
+        return {**prompt_fields, "completion": row[answer_field]}
 
     task = add_solution(task)
     if task.reference is None and not row.keys() & {"solutions", "canonical_solution"}:
         raise BadInput(f'the row is a task of {task.origin.set_name} without an answer to learn; add "reference"')
     if task.reference is None:
-        return {**asked, "completion": ""}
-    return {**asked, "reference": task.reference.replace("\r\n", "\n"), "language": task.language}
+        return {**prompt_fields, "completion": ""}
+    return {**prompt_fields, "reference": task.reference.replace("\r\n", "\n"), "language": task.language}
 
 
 def _find_pair(row: Row) -> tuple[str, str] | None:
@@ -351,22 +354,22 @@ def _find_pair(row: Row) -> tuple[str, str] | None:
     return None
 
 
-def _choose_question(row: Row, first: str, answer: str) -> str:
+def _choose_question(row: Row, question_field: str, answer: str) -> str:
     """Return the field that `answer` replies to, or raise BadInput if the row has two different questions."""
-    asked = row[first]
-    if (first, answer) in _USUAL_PAIRS or not isinstance(asked, str):
-        return first
+    question = row[question_field]
+    if (question_field, answer) in _USUAL_PAIRS or not isinstance(question, str):
+        return question_field
     if answer == "response" and all(row.get(name) for name in ("instruction", "seed")):
         return "instruction"  # in self-oss-instruct, `prompt` is the text from which the row was generated
 
     for name in _QUESTIONS:
         other = row[name].strip() if isinstance(row.get(name), str) else ""
-        if other not in asked and asked.strip() not in other:
+        if other not in question and question.strip() not in other:
             raise BadInput(
-                f'the row has two questions, "{first}" and "{name}", and nothing says which of them "{answer}" '
-                'answers; remove the other one, or call it "system" if it is a system text'
+                f'the row has two questions, "{question_field}" and "{name}", and nothing says which of them '
+                f'"{answer}" answers; remove the other one, or call it "system" if it is a system text'
             )
-    return first
+    return question_field
 
 
 def _repeats(value: object, messages: tuple[_Message, ...]) -> bool:
@@ -411,27 +414,27 @@ def _parse_pair(
     row: Row, question: str, answer: str, preamble: tuple[_Message, ...]
 ) -> tuple[list[str], tuple[_Message, ...]]:
     """Parse a row with the fields `question` and `answer`. `preamble` is used if it has no other system message."""
-    used = [question, answer]
-    asked = [turn._replace(weight=None) for turn in _parse_side(row, question, "user")]
-    answered = list(_parse_side(row, answer, "assistant"))
+    used_fields = [question, answer]
+    prompt_messages = [turn._replace(weight=None) for turn in _parse_side(row, question, "user")]
+    answer_messages = list(_parse_side(row, answer, "assistant"))
 
-    if asked[-1].role == "assistant":  # the prompt ends with a prefill
-        prefill = asked.pop()
-        answered[0] = answered[0]._replace(text=prefill.text + answered[0].text)
-    if answer == "reference" and "```" not in answered[0].text:  # a task's reference answer is bare code
+    if prompt_messages[-1].role == "assistant":  # the prompt ends with a prefill
+        prefill = prompt_messages.pop()
+        answer_messages[0] = answer_messages[0]._replace(text=prefill.text + answer_messages[0].text)
+    if answer == "reference" and "```" not in answer_messages[0].text:  # a task's reference answer is bare code
         language = row.get("language") or ""
-        answered = [_Message("assistant", f"```{language}\n{answered[0].text.rstrip()}\n```")]
-    if question in ("instruction", "prompt") and row.get("input") and asked:  # Alpaca
-        asked[-1] = _Message("user", f"{asked[-1].text}\n\n{read_text_field(row, 'input')}")
-        used.append("input")
+        answer_messages = [_Message("assistant", f"```{language}\n{answer_messages[0].text.rstrip()}\n```")]
+    if question in ("instruction", "prompt") and row.get("input") and prompt_messages:  # Alpaca
+        prompt_messages[-1] = _Message("user", f"{prompt_messages[-1].text}\n\n{read_text_field(row, 'input')}")
+        used_fields.append("input")
 
     history = list(_parse_history(row.get("history") or []))
-    used.append("history")
+    used_fields.append("history")
 
     # A system message at the head of the history or of the question moves to the front.
-    systems = [turn for turn in history[:1] + asked[:1] if turn.role == "system"]
-    others = [turn for turn in history + asked if turn not in systems]
-    return used, (*(systems or preamble), *others, *answered)
+    systems = [turn for turn in history[:1] + prompt_messages[:1] if turn.role == "system"]
+    others = [turn for turn in history + prompt_messages if turn not in systems]
+    return used_fields, (*(systems or preamble), *others, *answer_messages)
 
 
 def _parse_history(value: object) -> Iterator[_Message]:
@@ -471,15 +474,15 @@ def _unwrap(message: _Message) -> tuple[_Message, ...]:
 
 
 def _decode_conversation(value: object) -> object:
-    """Return the list of messages that a text spells out, or else the value as it is."""
-    found = parse_structure(value) if isinstance(value, str) else value
-    return found if is_conversation(found) else value
+    """Parse a text that holds a serialised list of messages. Any other value is returned unchanged."""
+    parsed = parse_structure(value) if isinstance(value, str) else value
+    return parsed if is_conversation(parsed) else value
 
 
 def _parse_messages(value: Any, name: str) -> tuple[_Message, ...]:
     messages: list[_Message] = []
-    for turn, written in zip(parse_turns(value, name), value, strict=True):
-        messages += _unwrap(_Message(turn.role, turn.text, read_weight(written)))
+    for turn, raw_message in zip(parse_turns(value, name), value, strict=True):
+        messages += _unwrap(_Message(turn.role, turn.text, read_weight(raw_message)))
     return tuple(messages)
 
 

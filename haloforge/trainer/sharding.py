@@ -24,17 +24,18 @@ def shard_base(model: Any, device: torch.device) -> None:
     """Move a model from RAM to the device layer by layer, and keep this rank's share of each."""
     decoder = model.get_decoder()
     mesh = init_device_mesh(device.type, (count_ranks(),))
-    lists = [module for module in decoder.modules() if isinstance(module, torch.nn.ModuleList)]
-    if not lists:
+    module_lists = [module for module in decoder.modules() if isinstance(module, torch.nn.ModuleList)]
+    if not module_lists:
         raise BadInput(f"training.shard finds no list of layers in {type(model).__name__}: leave it out")
 
-    layers = max(lists, key=lambda modules: sum(weight.numel() for weight in modules.parameters()))
+    # The list with the most weights holds the decoder layers.
+    layers = max(module_lists, key=lambda modules: sum(weight.numel() for weight in modules.parameters()))
     for layer in layers:
         fully_shard(layer, mesh=mesh)
     model.to(device)
 
-    whole = {weight for weight in decoder.parameters() if not isinstance(weight, DTensor)}
-    fully_shard(decoder, mesh=mesh, ignored_params=whole)  # as FSDP's root, the decoder prefetches the next layer
+    unsharded = {weight for weight in decoder.parameters() if not isinstance(weight, DTensor)}
+    fully_shard(decoder, mesh=mesh, ignored_params=unsharded)  # as FSDP's root, the decoder prefetches the next layer
 
 
 @contextmanager
@@ -70,7 +71,7 @@ def load_adapter_on_shards(base: Any, folder: str, is_trainable: bool) -> Any:
 def count_held_bytes(model: Any) -> tuple[int, int]:
     """Return the bytes of the frozen weights that this rank holds, and the bytes of all frozen weights."""
     frozen = [weight for weight in model.parameters() if not weight.requires_grad]
-    held = (weight.to_local() if isinstance(weight, DTensor) else weight for weight in frozen)
-    held_bytes = sum(shard.nbytes for shard in held)
+    local_shards = (weight.to_local() if isinstance(weight, DTensor) else weight for weight in frozen)
+    held_bytes = sum(shard.nbytes for shard in local_shards)
     all_bytes = sum(weight.numel() * weight.element_size() for weight in frozen)
     return held_bytes, all_bytes

@@ -66,14 +66,14 @@ class WeightMasks(TrainerCallback):
             mask = self.masks[name]
             moved = (weight - self.initial[name]).abs()
             count = round(self.settings.mask_update_fraction * int(mask.sum()))
-            frozen = mask_largest(torch.where(mask, -moved, -torch.inf), count)
-            unfrozen = mask_largest(torch.where(mask, -torch.inf, self._gradients[name]), count)
-            self.masks[name] = (mask & ~frozen) | unfrozen
+            dropped = mask_largest(torch.where(mask, -moved, -torch.inf), count)
+            grown = mask_largest(torch.where(mask, -torch.inf, self._gradients[name]), count)
+            self.masks[name] = (mask & ~dropped) | grown
 
             state = getattr(optimizer, "optimizer", optimizer).state.get(weight, {})
-            for value in state.values():  # resets the optimizer's moments of the weights that were just unfrozen
+            for value in state.values():  # reset the optimizer's moments for the newly trained weights
                 if torch.is_tensor(value) and value.shape == weight.shape:
-                    value.mul_(~unfrozen)
+                    value.mul_(~grown)
 
 
 def get_gradient(weight: Any) -> torch.Tensor:

@@ -53,13 +53,13 @@ class Targets:
 
 def resolve_targets(config: ConfigT, model_dir: str) -> ConfigT:
     """Return the config with `auto` replaced by this model's module names, and log what is left out."""
-    wanted = config.lora.target_modules
-    if wanted != "auto":
+    target_modules = config.lora.target_modules
+    if target_modules != "auto":
         return config
-    found = find_linear_layers(model_dir, config.model.trust_remote_code)
-    if found.left_out:
-        log.info("the adapter is on %s; it leaves out %s", ", ".join(found.names), ", ".join(found.left_out))
-    return config.with_values({"lora.target_modules": found.names})
+    targets = find_linear_layers(model_dir, config.model.trust_remote_code)
+    if targets.left_out:
+        log.info("the adapter is on %s; it leaves out %s", ", ".join(targets.names), ", ".join(targets.left_out))
+    return config.with_values({"lora.target_modules": targets.names})
 
 
 def check_lora_settings(config: RaftConfig | SftConfig, start: StartPoint) -> None:
@@ -75,35 +75,41 @@ def check_lora_settings(config: RaftConfig | SftConfig, start: StartPoint) -> No
 
 
 def _warn_of_overridden(config: RaftConfig | SftConfig, adapter: str) -> None:
-    own = {"use_rslora": False} | read_adapter_config(adapter)
+    adapter_config = {"use_rslora": False} | read_adapter_config(adapter)
     for name, value in config.lora.model_dump(mode="json", exclude_unset=True).items():
-        kept = own.get(name, own.get(f"lora_{name}"))
-        is_same = {*value} == {*kept} if isinstance(value, list) and isinstance(kept, list) else value in (kept, "auto")
+        adapter_value = adapter_config.get(name, adapter_config.get(f"lora_{name}"))
+        is_same = (
+            {*value} == {*adapter_value}
+            if isinstance(value, list) and isinstance(adapter_value, list)
+            else value in (adapter_value, "auto")
+        )
         if not is_same:
-            log.warning("lora.%s %s has no effect: the adapter %s is continued with %s", name, value, adapter, kept)
-    if config.method == "dora" and not own.get("use_dora"):
+            log.warning(
+                "lora.%s %s has no effect: the adapter %s is continued with %s", name, value, adapter, adapter_value
+            )
+    if config.method == "dora" and not adapter_config.get("use_dora"):
         log.warning("method dora has no effect: the adapter %s is continued as a plain LoRA", adapter)
 
 
-def _check_targets(wanted: tuple[str, ...], model_dir: str) -> None:
+def _check_targets(targets: tuple[str, ...], model_dir: str) -> None:
     """Check that the target modules exist. Before a download, that is known only for the usual model types."""
     shapes = read_weight_shapes(model_dir)
     modules = {f".{_WEIGHT.sub('', name)}" for name, shape in shapes.items() if _WEIGHT.search(name) and len(shape) > 1}
-    there = select_linear_layers(shapes).names
-    if not there:
+    available = select_linear_layers(shapes).names
+    if not available:
         if read_text_config(model_dir).get("model_type") not in USUAL_MODEL_TYPES:
             return
-        there = PROJECTIONS
+        available = PROJECTIONS
         modules = {f".{name}" for name in (*PROJECTIONS, *TOKEN_LAYERS)}
-        wanted = tuple(name.rpartition(".")[2] for name in wanted)
-    modules.add(".lm_head")  # one that is tied to the embedding is not stored
+        targets = tuple(name.rpartition(".")[2] for name in targets)
+    modules.add(".lm_head")  # a head that is tied to the embedding is not stored
 
-    absent = [name for name in wanted if not any(module.endswith(f".{name}") for module in modules)]
-    lack = f"{model_dir} has no such modules; it has {', '.join(there)}: choose from these, or leave it at auto"
-    if len(absent) == len(wanted):
-        raise BadInput(f"lora.target_modules is {', '.join(wanted) or 'empty'}, but {lack}")
+    absent = [name for name in targets if not any(module.endswith(f".{name}") for module in modules)]
+    problem = f"{model_dir} has no such modules; it has {', '.join(available)}: choose from these, or leave it at auto"
+    if len(absent) == len(targets):
+        raise BadInput(f"lora.target_modules is {', '.join(targets) or 'empty'}, but {problem}")
     if absent:
-        log.warning("in lora.target_modules, %s has no effect: %s", ", ".join(absent), lack)
+        log.warning("in lora.target_modules, %s has no effect: %s", ", ".join(absent), problem)
 
 
 def select_linear_layers(shapes: Shapes) -> Targets:
@@ -113,31 +119,31 @@ def select_linear_layers(shapes: Shapes) -> Targets:
     refuses. The language model is taken to be the stack of layers with the most weights, as vision towers are stacks
     too.
     """
-    weights: Counter[str] = Counter()
-    layers: dict[str, set[str]] = {}
+    weights_by_stack: Counter[str] = Counter()
+    modules_by_stack: dict[str, set[str]] = {}
     for name, shape in shapes.items():
         if match := _IN_LAYER.match(name):
-            weights[match[1]] += prod(shape)
+            weights_by_stack[match[1]] += prod(shape)
             if len(shape) == 2 and _WEIGHT.search(name):
-                layers.setdefault(match[1], set()).add(_WEIGHT.sub("", match[3]))
-    if not weights:
+                modules_by_stack.setdefault(match[1], set()).add(_WEIGHT.sub("", match[3]))
+    if not weights_by_stack:
         return Targets(())
 
-    stack, _ = weights.most_common(1)[0]
-    inside = layers.get(stack, set())
-    left_out = [f"all of {other}" for other in sorted(layers) if other != stack]
+    stack, _ = weights_by_stack.most_common(1)[0]
+    modules = modules_by_stack.get(stack, set())
+    left_out = [f"all of {other}" for other in sorted(modules_by_stack) if other != stack]
 
     if any(_EXPERTS.search(name) for name in shapes if name.startswith(f"{stack}.")):
-        attention = {name for name in inside if _ATTENTION.search(name)}
-        others = ", ".join(_list_last_names(inside - attention))
+        attention = {name for name in modules if _ATTENTION.search(name)}
+        others = ", ".join(_list_last_names(modules - attention))
         left_out.insert(0, f"the experts and all else but attention ({others})")
-        inside = attention
+        modules = attention
 
-    unsupported = {name for name in inside if _UNSUPPORTED.search(name)}
+    unsupported = {name for name in modules if _UNSUPPORTED.search(name)}
     if unsupported:
         left_out.insert(0, ", ".join(_list_last_names(unsupported)))
-        inside = inside - unsupported
-    return Targets(_list_last_names(inside), tuple(left_out))
+        modules = modules - unsupported
+    return Targets(_list_last_names(modules), tuple(left_out))
 
 
 def _list_last_names(modules: set[str]) -> tuple[str, ...]:
@@ -148,19 +154,19 @@ def _list_last_names(modules: set[str]) -> tuple[str, ...]:
 
 def find_linear_layers(model_dir: str, trust_remote_code: bool) -> Targets:
     """Find the model's layers that get an adapter, or raise BadInput if it has none."""
-    found = _find_servable_layers(model_dir, trust_remote_code)
+    targets = _find_servable_layers(model_dir, trust_remote_code)
     if read_text_config(model_dir).get("attention_k_eq_v"):
         # In the larger Gemma 4 models k_proj also makes the values, but vLLM applies its adapter to the keys only.
-        return Targets(tuple(name for name in found.names if name != "k_proj"), ("k_proj", *found.left_out))
-    return found
+        return Targets(tuple(name for name in targets.names if name != "k_proj"), ("k_proj", *targets.left_out))
+    return targets
 
 
 def _find_servable_layers(model_dir: str, trust_remote_code: bool) -> Targets:
-    if (found := select_linear_layers(read_weight_shapes(model_dir))).names:
-        return found
+    if (targets := select_linear_layers(read_weight_shapes(model_dir))).names:
+        return targets
     if read_config(model_dir).get("model_type") in USUAL_MODEL_TYPES:
         return Targets(PROJECTIONS)
     tensors = build_on_meta_device(model_dir, trust_remote_code).state_dict()
-    if (found := select_linear_layers({name: list(tensor.shape) for name, tensor in tensors.items()})).names:
-        return found
+    if (targets := select_linear_layers({name: list(tensor.shape) for name, tensor in tensors.items()})).names:
+        return targets
     raise BadInput(f"no linear layers are found in {model_dir}: name those to adapt in lora.target_modules")

@@ -51,13 +51,13 @@ class LeanTrainer(SFTTrainer):
         super().__init__(model=model, **arguments)
 
         # TRL casts a quantised model's adapter to bfloat16, in which most steps are too small to change a weight.
-        for weight, before in trained:
-            if weight.dtype != before.dtype:
-                weight.data = before
+        for weight, original in trained:
+            if weight.dtype != original.dtype:
+                weight.data = original
 
         self.model_accepts_loss_kwargs = True  # makes the Trainer count each step's tokens for any model
         self.remove_callback(PrinterCallback)
-        self._clipped_tokens: Any = 0  # it becomes a tensor, so that no pass waits for a GPU
+        self._clipped_tokens: Any = 0  # becomes a tensor, so that counting never waits for the GPU
         self._counted_tokens = 0
 
         self.ranks = self.accelerator.num_processes
@@ -73,7 +73,7 @@ class LeanTrainer(SFTTrainer):
 
         `num_items_in_batch` is the number of labels in the whole optimizer step.
         """
-        # The ranks' gradients are averaged, not summed, so each divides by its part of the tokens only.
+        # The ranks' gradients are averaged, not summed, so each rank divides by its share of the step's tokens.
         tokens = num_items_in_batch / self.ranks if self.ranks > 1 else num_items_in_batch
 
         def run_pass(batch: Any) -> Any:
@@ -93,7 +93,7 @@ class LeanTrainer(SFTTrainer):
         return loss
 
     def log(self, logs: dict[str, float], start_time: float | None = None) -> None:
-        """Add the share of the tokens since the last row that were clipped."""
+        """Log a row, with the share of the tokens that were clipped since the previous row."""
         if self._counted_tokens:
             logs["clipped_share"] = float(self._clipped_tokens) / self._counted_tokens
             self._clipped_tokens = 0
@@ -121,13 +121,13 @@ class LeanTrainer(SFTTrainer):
         self.write_weights(Path(output_dir))
 
     def create_model_card(self, *_: Any, **__: Any) -> None:
-        """Write nothing. TRL's model card is a form for the hub."""
+        """Write nothing. TRL's model card is only a template for the hub."""
 
     def load_weights(self, checkpoint: Path) -> None:
         self._load_from_checkpoint(str(checkpoint))
 
     def _load_from_checkpoint(self, resume_from_checkpoint: str, model: Any = None) -> None:
-        """Load a full model ourselves, because the Trainer expects files to name tensors as the model does."""
+        """Load a full model with our own code, because the Trainer expects stored names to equal parameter names."""
         if unwrap_adapter(self.model) is self.model:
             load_model_weights(self.model, Path(resume_from_checkpoint))
         else:

@@ -44,6 +44,8 @@ def use_weights(model: Any, change: Callable[[], None]) -> Iterator[None]:
 
 def measure_change(model: Any, before: Weights) -> float:
     """Return the L2 norm of the weights' change since `before`, divided by the norm of `before`."""
-    moved = sum(float((p.detach() - before[name]).double().square().sum()) for name, p in get_trainable(model).items())
-    size = sum(float(tensor.double().square().sum()) for tensor in before.values())
-    return float((moved / size) ** 0.5)
+    squared_change = sum(
+        float((weight.detach() - before[name]).double().square().sum()) for name, weight in get_trainable(model).items()
+    )
+    squared_norm = sum(float(tensor.double().square().sum()) for tensor in before.values())
+    return float((squared_change / squared_norm) ** 0.5)

@@ -1,6 +1,6 @@
-"""What works with each architecture of the registry, as tests/end_to_end/test_families.py finds it.
+"""Lists the features that work with each architecture in the registry, as tested by tests/end_to_end/test_families.py.
 
-The trainer does not go by this table. It probes the loaded model, so it is right for any other architecture too.
+The trainer does not use this table. It probes the loaded model, so it handles any other architecture too.
 """
 
 from __future__ import annotations
@@ -19,15 +19,17 @@ class Support:
     sync: Literal["adapter", "merged on a CPU", "merged"] = "adapter"
     """How an update reaches vLLM."""
     cpu_needs: tuple[Literal["torchvision", "AMX", "bfloat16"], ...] = ()
-    """What vLLM's CPU build cannot run it without: a package of the GPU profiles, Intel's instructions, a dtype."""
+    """What vLLM's CPU build needs for it: the torchvision package, Intel's AMX instructions, or the bfloat16 dtype."""
     quantised: bool = True
     """Whether its GGUF file can be quantised."""
 
     def list_limits(self, serves: bool = True) -> list[str]:
         """Say what does not work, and what happens instead. `serves` is False for a training without vLLM."""
-        rows = [name for name, works in (("packing", self.packing), ("prefix sharing", self.prefix_tree)) if not works]
+        unsupported = [
+            name for name, works in (("packing", self.packing), ("prefix sharing", self.prefix_tree)) if not works
+        ]
         slower = "slower on a GPU" if self.prefix_tree else "slower"  # a CPU does not pack by default
-        limits = [f"it trains without {' or '.join(rows)}, which is {slower}"] if rows else []
+        limits = [f"it trains without {' or '.join(unsupported)}, which is {slower}"] if unsupported else []
         if serves and self.sync != "adapter":
             where = "" if self.sync == "merged" else "on a CPU, "
             limits.append(f"{where}vLLM restarts on a merged model after each training")

@@ -1,7 +1,7 @@
 """Tells full models, adapters and other folders apart, and finds the start point of a run.
 
-Reads JSON and the headers of weight files only, so a wrong path is found before anything heavy loads. Of a model on
-the hub only the small files are fetched here; its weights follow once a run begins (`StartPoint.fetch_weights`).
+Reads only JSON and the headers of weight files, so a wrong path is found before anything heavy loads. For a model on
+the hub, only the small files are fetched here; its weights follow once a run begins (`StartPoint.fetch_weights`).
 """
 
 from __future__ import annotations
@@ -27,22 +27,25 @@ log = logging.getLogger("haloforge")
 
 _CONTEXT_KEYS = ("max_position_embeddings", "n_positions", "max_sequence_length", "seq_length")
 TOKEN_LAYERS = ("embed_tokens", "wte", "embed_in", "word_embeddings", "tok_embeddings", "lm_head", "embed_out")
-"""Layers with a row for each token. Two of them may be one matrix, and an adapter may have more rows than its base."""
+"""Layers with a row for each token. Two of them may be tied, and an adapter may have more rows than its base."""
 _CYCLE = re.compile(r"(?:\A|/)cycle_\d+/?\Z")
 
 
 def find_model(name: str, revision: str | None = None) -> Path:
     """Return the folder of a model or adapter, given a path or a hub id. A hub model's weights may still be missing.
 
-    The folder of a run or fine-tuning means its `final_model`; `cycle_N` of a run is `cycle_N_final`. A folder that
-    is gone from the hub's cache means the same commit of that model. Raises BadInput that says where it was looked for.
+    The folder of a run or an SFT resolves to its `final_model`, and a run's `cycle_N` to `cycle_N_final`. A folder that
+    was deleted from the hub's cache resolves to the same commit of that model.
+
+    Raises:
+        BadInput: the model was not found. The message lists the places that were searched.
     """
     if _CYCLE.search(name):
         with contextlib.suppress(BadInput):
             return paths.find_input(f"{name.rstrip('/')}_final", "model")
     try:
-        found = paths.find_input(name, "model")
-        return found / "final_model" if (found / "final_model").is_dir() else found
+        folder = paths.find_input(name, "model")
+        return folder / "final_model" if (folder / "final_model").is_dir() else folder
     except BadInput as missing:
         if hub_id := hub.find_hub_id(Path(name)):
             revision = Path(name).name
@@ -50,9 +53,9 @@ def find_model(name: str, revision: str | None = None) -> Path:
         if not hub.is_hub_id(name):
             raise
 
-        kept = hub.find_cached_model(name, revision)
-        if kept is not None and is_whole(kept):
-            return kept
+        cached = hub.find_cached_model(name, revision)
+        if cached is not None and is_whole(cached):
+            return cached
         try:
             return hub.fetch_small_files(name, revision)
         except BadInput as e:
@@ -73,11 +76,11 @@ class StartPoint:
 
     @property
     def digest(self) -> str:
-        """Fingerprints of the folders; the same files give the same digest wherever they lie."""
+        """The fingerprints of the folders. The same files give the same digest, whatever their path."""
         return " ".join(map(fingerprint, self.folders))
 
     def renew_digest(self, stored: dict[str, Any], key: str = "start_digest") -> None:
-        """If a stored identity has an earlier digest of this very start point, put today's in its place."""
+        """If `stored[key]` is this start point's digest as an earlier release computed it, update it in place."""
         if stored.get(key) == " ".join(fingerprint(folder, hub.is_fetched_by_us) for folder in self.folders):
             stored[key] = self.digest
         elif stored.get(key) == " ".join(map(fingerprint_by_sizes, self.folders)):
@@ -115,15 +118,17 @@ class StartPoint:
 def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None = None) -> StartPoint:
     """Return the start point that `sft_checkpoint` (a full model or an adapter) and `model` name together.
 
-    An adapter brings its base from its own config; `model` may then only repeat it. A base that was moved is
+    An adapter names its base in its own config, and `model` must then agree with it. A base that was moved is
     recognised by its folder's name.
 
     Raises:
-        BadInput: neither is given, a folder is no complete model or adapter, or the two contradict each other.
+        BadInput: neither is given, a folder is not a complete model or adapter, or the two contradict each other.
     """
     start = checkpoint or model
     if not start:
         raise BadInput("no model given: set sft_checkpoint or model to a model or adapter folder")
+
+    # A full model is its own base.
     folder = Path(start)
     if not (folder / "adapter_config.json").is_file():
         _require_start(folder)
@@ -136,24 +141,35 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
             f"{start} is not a complete adapter: adapter_config.json or adapter_model.safetensors is missing, empty "
             "or cut short; copy or train it again"
         )
+
+    # Find the base that the adapter records: a local folder, or else a model on the hub.
     config = read_adapter_config(folder)
-    recorded = str(config.get("base_model_name_or_path") or "")
-    base = next((p for p in (Path(recorded), folder / recorded) if recorded and is_model(p)), None)
-    if base is None and not model and (hub.is_hub_id(recorded) or hub.find_hub_id(Path(recorded))):
-        base = find_model(recorded, config.get("revision"))
+    recorded_base = str(config.get("base_model_name_or_path") or "")
+    base = next(
+        (path for path in (Path(recorded_base), folder / recorded_base) if recorded_base and is_model(path)), None
+    )
+    if base is None and not model and (hub.is_hub_id(recorded_base) or hub.find_hub_id(Path(recorded_base))):
+        base = find_model(recorded_base, config.get("revision"))
+
+    # If `model` is given too, it must be that base, possibly moved.
     if checkpoint and model:
-        is_that_commit = recorded == hub.find_hub_id(Path(model)) and config.get("revision") in (None, Path(model).name)
-        moved_here = base is None and (Path(recorded).name in ("", Path(model).name) or is_that_commit)
+        is_same_commit = recorded_base == hub.find_hub_id(Path(model)) and config.get("revision") in (
+            None,
+            Path(model).name,
+        )
+        moved_here = base is None and (Path(recorded_base).name in ("", Path(model).name) or is_same_commit)
         if not moved_here and (base is None or base.resolve() != Path(model).resolve()):
             raise BadInput(
-                f"adapter {checkpoint} belongs to base {recorded}, but model is {model}: set model to that base "
+                f"adapter {checkpoint} belongs to base {recorded_base}, but model is {model}: set model to that base "
                 "or leave it out"
             )
         base = _require_start(Path(model))
+
     if base is None:
         raise BadInput(
-            f"adapter {start} names base {recorded or 'nothing'} (adapter_config.json, base_model_name_or_path), which "
-            "is not a model folder on this machine: put the base there, or write its folder into that field"
+            f"adapter {start} names base {recorded_base or 'nothing'} (adapter_config.json, "
+            "base_model_name_or_path), which is not a model folder on this machine: put the base there, or write its "
+            "folder into that field"
         )
     require_fit(folder, base)
     return StartPoint(str(base), str(start))
@@ -163,19 +179,21 @@ def require_model(folder: Path) -> Path:
     """Return `folder` if it holds a full model.
 
     Raises:
-        BadInput: with what is missing in it.
+        BadInput: it does not. The message says what is missing.
     """
     if not folder.is_dir():
-        lacks = "it does not exist" if not folder.exists() else "it is a file"
+        problem = "it does not exist" if not folder.exists() else "it is a file"
     elif not (folder / "config.json").is_file():
-        lacks = "it has no config.json"
+        problem = "it has no config.json"
     elif not read_config(folder):
-        lacks = "its config.json is not a JSON object"
-    elif bad := find_faulty_weights(folder):
-        lacks = f"of its weights, {', '.join(bad[:3])}{', …' if len(bad) > 3 else ''} missing or damaged"
+        problem = "its config.json is not a JSON object"
+    elif faulty_files := find_faulty_weights(folder):
+        problem = (
+            f"of its weights, {', '.join(faulty_files[:3])}{', …' if len(faulty_files) > 3 else ''} missing or damaged"
+        )
     else:
         return folder
-    raise BadInput(f"{folder} is not a model folder: {lacks}; give the folder that save_pretrained wrote")
+    raise BadInput(f"{folder} is not a model folder: {problem}; give the folder that save_pretrained wrote")
 
 
 def _require_start(folder: Path) -> Path:
@@ -183,12 +201,12 @@ def _require_start(folder: Path) -> Path:
 
 
 def _is_fetched_later(folder: Path) -> bool:
-    """Whether the folder is a model's or adapter's in the hub's cache whose weights are still to come."""
+    """Whether the folder is in the hub's cache, and its weights have not been fetched yet."""
     return hub.find_hub_id(folder) is not None and not is_whole(folder)
 
 
 def is_whole(folder: Path) -> bool:
-    """Whether the folder holds a whole adapter or a whole full model."""
+    """Whether the folder holds a complete adapter or a complete full model."""
     return is_complete_adapter(folder) if (folder / "adapter_config.json").is_file() else is_model(folder)
 
 
@@ -201,18 +219,18 @@ def is_model(folder: str | Path) -> bool:
 
 
 def is_complete_adapter(folder: str | Path) -> bool:
-    """Whether the folder holds a PEFT adapter whose weight file is whole; empty or half-written ones do not."""
+    """Whether the folder holds a PEFT adapter whose weight file is complete, not empty or half-written."""
     weights = Path(folder, "adapter_model.safetensors")
     return bool(read_adapter_config(folder).get("peft_type")) and _is_whole_file(weights)
 
 
 def read_adapter_shape(folder: str | Path) -> tuple[int, tuple[str, ...]]:
-    """Return the rank of an adapter, and the last names of the modules that it changes.
+    """Return an adapter's rank, and the short names (such as `q_proj`) of the modules that it changes.
 
     The names come from its tensors, because PEFT's `target_modules` may also be a pattern or whole paths.
 
     Raises:
-        BadInput: it is no LoRA adapter.
+        BadInput: it is not a LoRA adapter.
     """
     rank = read_adapter_config(folder).get("r")
     if not isinstance(rank, int):
@@ -223,16 +241,16 @@ def read_adapter_shape(folder: str | Path) -> tuple[int, tuple[str, ...]]:
 
 
 _WRAPPERS = ("_orig_mod", "module", "_fsdp_wrapped_module", "_checkpoint_wrapped_module", "base_model")
-"""What torch.compile, DDP, FSDP, checkpointing and a second PEFT model put into the names of tensors."""
+"""The name parts that torch.compile, DDP, FSDP, gradient checkpointing and a nested PEFT model add to tensor names."""
 _TEXT_PART = re.compile(r"^(model\.language_model|language_model\.model)\.")
-"""A multimodal model's language part, which its files and its adapters may name in different ways."""
+"""Matches the prefix of a multimodal model's language part, which its files and adapters may spell differently."""
 
 
 def require_fit(adapter: Path, base: Path) -> None:
-    """Compare the adapter's matrices with the base's by their shapes, where both are plain safetensors.
+    """Check that the adapter's matrices fit the base's by their shapes, if both are unquantised safetensors.
 
     Raises:
-        BadInput: names the first module that the base lacks or has in another size.
+        BadInput: they do not. The message names the first module that the base lacks or has in another size.
     """
     if read_adapter_config(adapter).get("layer_replication"):
         raise BadInput(
@@ -254,13 +272,13 @@ def require_fit(adapter: Path, base: Path) -> None:
         width = shape[-1] if side == "A.weight" else shape[0]  # A: (r, inputs), B: (outputs, r)
         if weight is None:
             _refuse_misnamed_key(adapter, name, module, shapes)
-            what = f"the base has no {module}"
+            problem = f"the base has no {module}"
         elif width not in weight:
-            what = f"{module} is {' × '.join(map(str, weight))} in the base, but the adapter needs a side of {width}"
+            problem = f"{module} is {' × '.join(map(str, weight))} in the base, but the adapter needs a side of {width}"
         else:
             continue
         raise BadInput(
-            f"adapter {adapter} was made for another base than {base}: {what}; use the base that it was trained on"
+            f"adapter {adapter} was made for another base than {base}: {problem}; use the base that it was trained on"
         )
 
 
@@ -290,7 +308,7 @@ def count_parameters(folder: str | Path) -> int:
 
 
 def list_weight_files(folder: Path) -> list[Path]:
-    """Return the safetensors files that transformers loads, whether they are there or not."""
+    """Return the safetensors files that transformers would load, whether or not they exist."""
     shards = read_json_object(folder / "model.safetensors.index.json").get("weight_map") or {"": "model.safetensors"}
     return [folder / file for file in sorted({*shards.values()})]
 
@@ -308,23 +326,23 @@ def read_tensor_shapes(file: Path) -> dict[str, list[int]]:
 def ensure_permanent_folder(folder: str) -> str:
     """Return the folder or, if it is in a job's temporary directory, a copy under HALOFORGE_HOME that is made once.
 
-    What is trained on a model names its folder, so that folder must stay.
+    A trained adapter records its base's folder, so that folder must outlive the job.
     """
     if not paths.is_temporary(Path(folder)):
         return folder
     digest = fingerprint(folder)
     if find_cached_copy(digest) is None:
-        with make_folder(paths.locate_cached_model(digest), shared=True) as aside:
-            shutil.copytree(folder, aside)
+        with make_folder(paths.locate_cached_model(digest), shared=True) as partial:
+            shutil.copytree(folder, partial)
     return str(paths.locate_cached_model(digest))
 
 
 def find_cached_copy(digest: str) -> Path | None:
-    """Return this node's copy of the model with this fingerprint. One that has changed since is removed."""
-    kept = paths.locate_cached_model(digest)
-    if kept.is_dir() and fingerprint(kept) != digest:
-        shutil.rmtree(kept)
-    return kept if kept.is_dir() else None
+    """Return this node's cached copy of the model with this fingerprint, or None. A modified copy is deleted."""
+    cached = paths.locate_cached_model(digest)
+    if cached.is_dir() and fingerprint(cached) != digest:
+        shutil.rmtree(cached)
+    return cached if cached.is_dir() else None
 
 
 def read_config(model_dir: str | Path) -> dict[str, Any]:
@@ -368,6 +386,7 @@ def find_faulty_weights(folder: Path) -> list[str]:
 
 
 def _is_whole_file(file: Path) -> bool:
+    """Whether a weight file is complete. A safetensors file must end exactly where its last tensor does."""
     if file.suffix != ".safetensors":
         return file.is_file() and file.stat().st_size > 0
     tensors, start = _read_header(file)
@@ -376,16 +395,16 @@ def _is_whole_file(file: Path) -> bool:
 
 
 def _read_header(file: Path) -> tuple[dict[str, Any], int]:
-    """Return the tensors of a safetensors file by name, and the offset of their data; none for any other file.
+    """Return a safetensors file's tensor headers by name and the offset of their data, or ({}, 0) for any other file.
 
-    Format: 8 bytes of header length n (little endian), n bytes of JSON with shapes and offsets into the rest, the rest.
+    The format is 8 bytes of header length (little endian), a JSON header with shapes and offsets, and then the data.
     """
-    with contextlib.suppress(OSError, ValueError, LookupError, TypeError, AttributeError), file.open("rb") as f:
-        n = int.from_bytes(f.read(8), "little")
-        header = json.loads(f.read(n)) if n <= file.stat().st_size - 8 else {}
+    with contextlib.suppress(OSError, ValueError, LookupError, TypeError, AttributeError), file.open("rb") as stream:
+        header_length = int.from_bytes(stream.read(8), "little")
+        header = json.loads(stream.read(header_length)) if header_length <= file.stat().st_size - 8 else {}
         tensors = {name: tensor for name, tensor in header.items() if name != "__metadata__"}
         if all(isinstance(t["data_offsets"][1], int) and isinstance(t["shape"], list) for t in tensors.values()):
-            return tensors, 8 + n
+            return tensors, 8 + header_length
     return {}, 0
 
 

@@ -1,4 +1,4 @@
-"""What adapters of other trainers may have besides plain LoRA: PEFT's variants, whole layers, a vocabulary."""
+"""Checks adapters from other trainers for more than plain LoRA: PEFT's variants, full layers, a changed vocabulary."""
 
 from __future__ import annotations
 
@@ -25,25 +25,26 @@ NOT_SERVED_SETTINGS = (
     "kasa_config",
     "monteclora_config",
 )
-"""Settings of PEFT that the engine does not serve, or that the check of the weight sync cannot compare."""
+"""PEFT settings that the engine does not serve, or that the sync check cannot compare."""
 NOT_MERGED_SETTINGS = ("alora_invocation_tokens", "arrow_config", "use_qalora")
-"""Settings of PEFT whose effect is no change of the base's weights, so that merging is no remedy."""
+"""PEFT settings whose effect cannot be expressed as a change of the base's weights, so merging does not help."""
 PLAIN_INITS = ("true", "false", "gaussian", "eva", "orthogonal", "mica", "lora_ga")
 """The values of `init_lora_weights` that vLLM accepts. With others, PEFT changes the base as it loads the adapter."""
 
 
 def count_token_rows(adapter: Path) -> int | None:
     """Return the number of rows in the adapter's full embeddings or output head, or None if it has neither."""
-    ends = tuple(f".{layer}{inside}.weight" for layer in TOKEN_LAYERS for inside in _WRAPPERS)
+    suffixes = tuple(f".{layer}{wrapper}.weight" for layer in TOKEN_LAYERS for wrapper in _WRAPPERS)
     shapes = read_tensor_shapes(adapter / "adapter_model.safetensors")
-    return max((shape[0] for name, shape in shapes.items() if name.endswith(ends)), default=None)
+    return max((shape[0] for name, shape in shapes.items() if name.endswith(suffixes)), default=None)
 
 
 _WRAPPERS = ("", ".base_layer", ".token_adapter.base_layer")
+"""The name parts that PEFT may put between a token layer and its `.weight`."""
 
 
 def require_usable_adapter(start: StartPoint, is_served: bool) -> None:
-    """Raises BadInput if a part of the adapter would be lost, or would not fit, beside its unchanged base.
+    """Raise BadInput if the adapter cannot be used as it is on its base, because a part would be lost or not fit.
 
     Args:
         is_served: whether the adapter goes to vLLM, which takes LoRA matrices only.
@@ -60,33 +61,33 @@ def require_usable_adapter(start: StartPoint, is_served: bool) -> None:
             "serve and which cannot be merged into a model: start from its base, or from a plain LoRA adapter"
         )
 
-    rows = count_token_rows(adapter)
-    known = read_text_config(base).get("vocab_size")
-    new_tokens = sorted(_list_added_tokens(adapter) - _list_added_tokens(base)) if rows else []
+    adapter_vocab_size = count_token_rows(adapter)
+    base_vocab_size = read_text_config(base).get("vocab_size")
+    new_tokens = sorted(_list_added_tokens(adapter) - _list_added_tokens(base)) if adapter_vocab_size else []
     feature = _find_unserved_feature(adapter) if is_served else None
-    if rows and known and rows != known:
-        what = f"a vocabulary of {rows} tokens, and its base one of {known}"
+    if adapter_vocab_size and base_vocab_size and adapter_vocab_size != base_vocab_size:
+        problem = f"a vocabulary of {adapter_vocab_size} tokens, and its base one of {base_vocab_size}"
     elif new_tokens:
-        what = f"tokens that its base lacks, such as {new_tokens[0]!r}"
+        problem = f"tokens that its base lacks, such as {new_tokens[0]!r}"
     elif feature:
-        what = f"more than plain LoRA matrices ({feature}), which the engine does not serve"
+        problem = f"more than plain LoRA matrices ({feature}), which the engine does not serve"
     else:
         return
     raise BadInput(
-        f"adapter {adapter} has {what}: make a full model of it with `haloforge export {adapter} --format merged`, "
+        f"adapter {adapter} has {problem}: make a full model of it with `haloforge export {adapter} --format merged`, "
         "and use that"
     )
 
 
 def _find_unserved_feature(adapter: Path) -> str | None:
-    """Name what keeps the adapter from being served, in the words of its own files."""
+    """Return the config setting or tensor name that keeps the adapter from being served, or None."""
     config = read_adapter_config(adapter)
     if config.get("peft_type") != "LORA":
         return f"peft_type {config.get('peft_type')}"
     init = str(config.get("init_lora_weights", True))
     if init.lower() not in PLAIN_INITS:
         return f"init_lora_weights {init}"
-    if config.get("use_dora"):  # the engine gets it merged, so it may have whatever PEFT can merge
+    if config.get("use_dora"):  # DoRA is served merged, so anything that PEFT can merge is fine
         return None
 
     for key in NOT_SERVED_SETTINGS:
@@ -94,7 +95,7 @@ def _find_unserved_feature(adapter: Path) -> str | None:
             return key
     if config.get("bias", "none") != "none":
         return f"bias {config['bias']}"
-    # The tensors also show what a later release of PEFT adds.
+    # Checking the tensors also catches features that later releases of PEFT add.
     for name in read_tensor_shapes(adapter / "adapter_model.safetensors"):
         if not name.endswith((".lora_A.weight", ".lora_B.weight")):
             return name

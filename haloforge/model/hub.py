@@ -1,7 +1,7 @@
 """Fetches models from the Hugging Face hub into its client's cache, and translates the client's errors.
 
 The small files of a model come first: they are enough to check a run. Its weights follow when the run begins.
-Not here: data sets (haloforge/data/hub.py).
+Datasets are fetched by haloforge/data/hub.py.
 """
 
 from __future__ import annotations
@@ -22,10 +22,11 @@ log = logging.getLogger("haloforge")
 
 _ID = re.compile(r"[\w.-]+/[\w.-]+", re.ASCII)
 _IN_CACHE = re.compile(r"models--([\w.-]+?)--([\w.-]+)", re.ASCII)
+"""Matches a model's folder in the hub's cache, `models--OWNER--NAME`."""
 HUB_TIMEOUT_S = 20.0
-"""Seconds after which the hub counts as out of reach. Other calls of the client wait and repeat for half a minute."""
+"""After this many seconds the hub counts as unreachable. The client's other calls retry for half a minute."""
 _SMALL_FILE_ENDINGS = (".json", ".txt", ".model", ".jinja", ".py", ".tiktoken")
-"""Endings of the files besides the weights that are read."""
+"""The extensions of the files that are needed besides the weights."""
 _TRAINING_RECORDS = re.compile(r".+_results\.json|trainer_state\.json")
 """Files about a model's own training, which nothing reads."""
 _PARALLEL_DOWNLOADS = 8
@@ -42,8 +43,8 @@ def is_hub_id(name: str) -> bool:
 
 def find_hub_id(folder: Path) -> str | None:
     """Return the hub id of a model whose folder is in the client's cache; None for any other folder."""
-    owner = _IN_CACHE.fullmatch(folder.parent.parent.name)
-    return f"{owner[1]}/{owner[2]}" if owner and folder.parent.name == "snapshots" else None
+    match = _IN_CACHE.fullmatch(folder.parent.parent.name)
+    return f"{match[1]}/{match[2]}" if match and folder.parent.name == "snapshots" else None
 
 
 def find_cached_model(name: str, revision: str | None = None) -> Path | None:
@@ -51,9 +52,9 @@ def find_cached_model(name: str, revision: str | None = None) -> Path | None:
     from huggingface_hub import try_to_load_from_cache
 
     for file in ("config.json", "adapter_config.json"):
-        found = try_to_load_from_cache(name, file, revision=revision)
-        if isinstance(found, str):
-            return Path(found).parent
+        path = try_to_load_from_cache(name, file, revision=revision)
+        if isinstance(path, str):
+            return Path(path).parent
     return None
 
 
@@ -61,14 +62,14 @@ def fetch_small_files(name: str, revision: str | None = None) -> Path:
     """Fetch all of a model but its weights, and return its folder in the cache.
 
     Raises:
-        BadInput: there is no such model, it has no files that we can use, it needs a login, or there is no network.
+        BadInput: there is no such model, it has no usable files, it needs a login, or there is no network.
         RunStopped: the disk is full.
     """
     return _fetch(name, revision, weights=False)
 
 
 def fetch_weights(folder: Path) -> None:
-    """Fetch the weights of a model whose small files are in `folder`; what is there already is not fetched again.
+    """Fetch the weights of a model whose small files are in `folder`. Files that are already cached are skipped.
 
     Raises:
         RunStopped: there is no room for them.
@@ -80,7 +81,10 @@ def fetch_weights(folder: Path) -> None:
 
 
 def is_fetched_by_us(file: Path) -> bool:
-    """Whether the file is not one that only other programs add to a model in the cache, as vLLM adds its README."""
+    """Whether this is a file of the model, and not one that another program added to the hub's cache.
+
+    vLLM, for example, downloads the README.
+    """
     is_needed = _is_small_file(file.name) or file.suffix in (".safetensors", ".bin")
     return file.is_file() and (is_needed or not find_hub_id(file.parent))
 
@@ -92,45 +96,49 @@ def _is_small_file(name: str) -> bool:
 def _fetch(name: str, revision: str | None, weights: bool) -> Path:
     from huggingface_hub import HfApi, constants, hf_hub_download, try_to_load_from_cache
 
-    otherwise = f"; where there is a network: hf download {name}, and copy its folder here"
-    with translate_hub_errors(name, "model", otherwise):
-        about = HfApi().model_info(name, revision=revision, files_metadata=True, timeout=HUB_TIMEOUT_S)
-        sizes = {file.rfilename: file.size or 0 for file in about.siblings or []}
+    offline_advice = f"; where there is a network: hf download {name}, and copy its folder here"
+    with translate_hub_errors(name, "model", offline_advice):
+        # List the repository's files, and find those with the weights.
+        info = HfApi().model_info(name, revision=revision, files_metadata=True, timeout=HUB_TIMEOUT_S)
+        sizes = {file.rfilename: file.size or 0 for file in info.siblings or []}
         index = "model.safetensors.index.json"
         shards: dict[str, str] = {}
         if index in sizes:
             file = Path(hf_hub_download(name, index, revision=revision))
             shards = json.loads(file.read_text(encoding="utf-8"))["weight_map"]
-        heavy = _select_weight_files(list(sizes), shards.values())
-        if not {"config.json", "adapter_config.json"} & {*sizes} or not heavy:
+        weight_files = _select_weight_files(list(sizes), shards.values())
+        if not {"config.json", "adapter_config.json"} & {*sizes} or not weight_files:
             raise BadInput(
                 f"{name} on the hub is no model that transformers loads: it has no config.json with weights as "
                 "safetensors; formats for other programs (GGUF, MLX, ONNX) cannot be trained"
             )
-        wanted = heavy if weights else [*filter(_is_small_file, sizes)]
-        missing = [p for p in wanted if not isinstance(try_to_load_from_cache(name, p, revision=revision), str)]
-        needed = sum(sizes[path] for path in missing)
+
+        # Check that the weights fit on the disk.
+        files_to_fetch = weight_files if weights else [*filter(_is_small_file, sizes)]
+        missing = [p for p in files_to_fetch if not isinstance(try_to_load_from_cache(name, p, revision=revision), str)]
+        needed_bytes = sum(sizes[path] for path in missing)
         cache = Path(constants.HF_HUB_CACHE)
         if weights and missing:
             cache.mkdir(parents=True, exist_ok=True)
             free = shutil.disk_usage(cache).free
-            if needed > free:
+            if needed_bytes > free:
                 raise RunStopped(
-                    f"the weights of {name} need {needed / 1e9:.1f} GB, and {cache} has {free / 1e9:.1f} GB left: make "
-                    "room, or set HF_HOME to a folder on a larger disk"
+                    f"the weights of {name} need {needed_bytes / 1e9:.1f} GB, and {cache} has {free / 1e9:.1f} GB "
+                    "left: make room, or set HF_HOME to a folder on a larger disk"
                 )
-            size = f" ({needed / 1e9:.1f} GB)" if needed else ""  # a mirror may name no sizes
+            size = f" ({needed_bytes / 1e9:.1f} GB)" if needed_bytes else ""  # a mirror may report no sizes
             log.info("fetching the weights of %s%s into %s", name, size, cache)
-        # File by file, because mirrors of the hub answer that, and seldom the listing that snapshot_download asks for.
-        first = Path(hf_hub_download(name, wanted[0], revision=revision))
-        folder = first.parents[len(Path(wanted[0]).parts) - 1]
-        with ThreadPoolExecutor(_PARALLEL_DOWNLOADS) as pool:  # all of the first file's commit
-            list(pool.map(lambda path: hf_hub_download(name, path, revision=folder.name), wanted[1:]))
+
+        # Download file by file, because mirrors of the hub seldom serve the listing that snapshot_download needs.
+        first = Path(hf_hub_download(name, files_to_fetch[0], revision=revision))
+        folder = first.parents[len(Path(files_to_fetch[0]).parts) - 1]
+        with ThreadPoolExecutor(_PARALLEL_DOWNLOADS) as pool:  # pin the other files to the first file's commit
+            list(pool.map(lambda path: hf_hub_download(name, path, revision=folder.name), files_to_fetch[1:]))
         return folder
 
 
 def require_login(name: str) -> None:
-    """Raises BadInput where nothing could be uploaded under this hub id."""
+    """Raise BadInput unless `name` is a hub id and the user is logged in to the hub."""
     from huggingface_hub import HfApi
     from huggingface_hub.errors import HfHubHTTPError, LocalTokenNotFoundError
 
@@ -162,21 +170,22 @@ def upload(name: str, folder: Path) -> str:
 def _select_weight_files(files: list[str], shards: Iterable[str] = ()) -> list[str]:
     """Return the files of a repository that hold the weights which transformers loads.
 
-    Args: shards: the files that the repository's index names.
+    Args:
+        shards: the files that the repository's index names.
     """
     names = [name for name in files if "/" not in name]
     adapter = [name for name in names if name == "adapter_model.safetensors"]
-    safe = [name for name in names if name == "model.safetensors"] or sorted({*shards} & {*names})
-    return adapter or safe or [name for name in names if re.fullmatch(r"pytorch_model(-\d+-of-\d+)?\.bin", name)]
+    safetensors = [name for name in names if name == "model.safetensors"] or sorted({*shards} & {*names})
+    return adapter or safetensors or [name for name in names if re.fullmatch(r"pytorch_model(-\d+-of-\d+)?\.bin", name)]
 
 
 @contextmanager
 def translate_hub_errors(name: str, kind: str, otherwise: str) -> Iterator[None]:
-    """Turn errors of the hub's client into ours.
+    """Turn the errors of the hub's client into haloforge errors.
 
     Args:
-        kind: model or data set.
-        otherwise: what to do without the hub; the end of the messages.
+        kind: "model" or "data set".
+        otherwise: advice on what to do without the hub, which is appended to the messages.
     """
     from huggingface_hub import constants
     from huggingface_hub.errors import (
@@ -208,9 +217,9 @@ def translate_hub_errors(name: str, kind: str, otherwise: str) -> Iterator[None]
             ) from e
         if "Consistency check" in str(e):
             raise RunStopped(f"the download of {name} broke off; repeat the command to go on with it") from e
-        answer = e.__cause__ if isinstance(e, LocalEntryNotFoundError) else e
-        if isinstance(answer, HfHubHTTPError):
-            raise BadInput(f"the hub refuses {name}: {str(answer).splitlines()[0]}; try again later") from e
+        cause = e.__cause__ if isinstance(e, LocalEntryNotFoundError) else e
+        if isinstance(cause, HfHubHTTPError):
+            raise BadInput(f"the hub refuses {name}: {str(cause).splitlines()[0]}; try again later") from e
         raise no_network from e
     except Exception as e:
         if type(e).__module__.split(".")[0] in ("httpx", "httpx2", "httpcore", "httpcore2"):

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 class InfillFormat(NamedTuple):
-    """The tokens before the prefix, the suffix and the model's own words."""
+    """The special tokens that come before the prefix, the suffix and the middle, which the model writes."""
 
     prefix: str
     suffix: str
@@ -28,23 +28,23 @@ INFILL_FORMATS = (
 _OTHER_ENDS = ("<|file_sep|>", "<|fim_pad|>", "<|file_separator|>", "<file_sep>", "<fim_pad>")
 """The tokens besides EOS with which these models end the middle."""
 _DOCUMENT_END = "<|endoftext|>"
-"""Qwen's chat models end a middle with this token of their base, and not with their EOS."""
+"""Qwen's chat models end a middle with their base model's end token, not with their own EOS."""
 
 
 @lru_cache(8)
 def find_infill_tokens(tokenizer: PreTrainedTokenizerBase) -> InfillFormat | None:
-    """Return the format whose tokens the model has, be it a base model or a chat model."""
-    known = tokenizer.get_added_vocab()
+    """Return the format whose tokens are in the vocabulary, for a base model or a chat model alike."""
+    added_tokens = tokenizer.get_added_vocab()
     for infill_format in INFILL_FORMATS:
-        if all(mark in known for mark in infill_format):
+        if all(mark in added_tokens for mark in infill_format):
             return infill_format
     return None
 
 
 def find_infill_format(tokenizer: PreTrainedTokenizerBase) -> InfillFormat | None:
-    """Return the format of a base model, and None for a chat model.
+    """Return a base model's fill-in-the-middle format, or None for a chat model.
 
-    Qwen's base models have a chat template too. Theirs does not end a turn with their EOS.
+    Qwen's base models have a chat template too. They are recognised because their EOS is not its end-of-turn token.
     """
     template = str(tokenizer.chat_template or "")
     is_base = not template or ("<|im_end|>" in template and tokenizer.eos_token != "<|im_end|>")
@@ -54,6 +54,6 @@ def find_infill_format(tokenizer: PreTrainedTokenizerBase) -> InfillFormat | Non
 @lru_cache(8)
 def list_middle_ends(tokenizer: PreTrainedTokenizerBase) -> tuple[int, ...]:
     """Return the ids of the tokens that end a middle. The first is the one that training teaches."""
-    known = tokenizer.get_added_vocab()
-    end = known.get(_DOCUMENT_END, tokenizer.eos_token_id)
-    return (int(end), *(known[mark] for mark in _OTHER_ENDS if mark in known))
+    added_tokens = tokenizer.get_added_vocab()
+    end = added_tokens.get(_DOCUMENT_END, tokenizer.eos_token_id)
+    return (int(end), *(added_tokens[mark] for mark in _OTHER_ENDS if mark in added_tokens))

@@ -1,4 +1,4 @@
-"""Cuts what a model wrote into a gap as editors do, because a model that fills in the middle seldom stops by itself."""
+"""Truncates a fill-in-the-middle completion to its gap, as code editors do, because models seldom stop there."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from haloforge.core.gaps import Gap
 from haloforge.judge.answers.lexing import mask_literals, measure_nesting, measure_statements
 from haloforge.judge.answers.parsing import count_statements
 
-_GOES_ON = re.compile(r"\s*(?:(?:else|elif|except|finally|catch)\b|[{.?:]|&&|\|\|)")
-"""The start of a line that belongs to the statement before it, at the same indentation."""
+_CONTINUATION = re.compile(r"\s*(?:(?:else|elif|except|finally|catch)\b|[{.?:]|&&|\|\|)")
+"""Matches a line that continues the previous statement at the same indentation, such as `else:` or `.map(f)`."""
 _MAX_TRIED_ENDS = 8
 
 
@@ -25,9 +25,9 @@ class Middle(NamedTuple):
 
 
 def cut_middle(text: str, gap: Gap) -> Middle:
-    """Return the part of a model's text that belongs into the gap.
+    """Return the part of a model's text that belongs in the gap.
 
-    It ends where the text leaves the gap's block or runs into the code behind the gap. Unless the gap is a whole
+    It ends where the text leaves the gap's block or repeats the code after the gap. Unless the gap is a whole function
     body, it also ends where a second statement begins.
 
     Args:
@@ -35,34 +35,47 @@ def cut_middle(text: str, gap: Gap) -> Middle:
     """
     text = text.replace("\r\n", "\n")
     block = text[: _find_block_end(text, gap)]
-    rows = block.split("\n")
-    following = next((row.rstrip() for row in gap.after.split("\n") if row.strip()), None)
+    lines = block.split("\n")
+    first_line_after = next((line.rstrip() for line in gap.after.split("\n") if line.strip()), None)
+
+    # By indentation: the middle may end before any later statement at the gap's level, except after a decorator.
     statements = measure_statements(block, gap.language)
-    level = max(len(gap.margin), next(iter(statements.values()), 0))
+    gap_indent = max(len(gap.margin), next(iter(statements.values()), 0))
     ends = [
-        at
-        for previous, at in pairwise(statements)
-        if statements[at] <= level
-        and not rows[previous].lstrip().startswith(("@", "#["))
-        and (rows[at].rstrip() == following or not (gap.is_body or _GOES_ON.match(rows[at])))
+        number
+        for previous, number in pairwise(statements)
+        if statements[number] <= gap_indent
+        and not lines[previous].lstrip().startswith(("@", "#["))
+        and (lines[number].rstrip() == first_line_after or not (gap.is_body or _CONTINUATION.match(lines[number])))
     ]
-    end = min(ends, default=len(rows))
-    if not gap.is_body:  # the grammar knows better than the layout, unless the statement is broken
-        tried = sorted({*ends, *(at for at, row in enumerate(rows) if row.rstrip() == following), len(rows)})
-        longest_first = reversed(tried[:_MAX_TRIED_ENDS])
-        end = next((at for at in longest_first if count_statements("\n".join(rows[:at]), gap.language) == 1), end)
-    return Middle("\n".join(rows[:end]).rstrip(), end < len(rows) or block != text)
+    end = min(ends, default=len(lines))
+
+    # By grammar, which is more reliable unless the code is broken: take the longest text that is one statement.
+    if not gap.is_body:
+        candidate_ends = sorted(
+            {*ends, *(number for number, line in enumerate(lines) if line.rstrip() == first_line_after), len(lines)}
+        )
+        longest_first = reversed(candidate_ends[:_MAX_TRIED_ENDS])
+        end = next(
+            (number for number in longest_first if count_statements("\n".join(lines[:number]), gap.language) == 1), end
+        )
+    return Middle("\n".join(lines[:end]).rstrip(), end < len(lines) or block != text)
 
 
 def _find_block_end(text: str, gap: Gap) -> int:
     """Return the offset at which the text leaves the gap's block, by a fence, a brace or Python's indentation."""
+    # Mask literals and comments, and cut at the first Markdown fence. The fence is replaced with NUL bytes first, so
+    # that its backticks do not open a string.
     mask = mask_literals(f"\n{text}".replace("\n```", "\n\0\0\0")[1:], gap.language).partition("\0\0\0")[0]
     text = text[: len(mask)]
+
     if gap.language == "python":
         statements = measure_statements(text, gap.language)
-        level = max(len(gap.margin) + gap.is_body, next(iter(statements.values()), 0))
-        end = next((at for at, indent in statements.items() if indent < level), None)
+        gap_indent = max(len(gap.margin) + gap.is_body, next(iter(statements.values()), 0))
+        end = next((index for index, indent in statements.items() if indent < gap_indent), None)
         return len("\n".join(text.split("\n")[:end]))
+
+    # In other languages the block ends at the first unmatched closing brace, unless the whole text parses.
     depths = accumulate(measure_nesting(char, "{", "}") for char in mask)
-    end = next((at for at, depth in enumerate(depths) if depth < 0), None)
+    end = next((index for index, depth in enumerate(depths) if depth < 0), None)
     return end if end is not None and count_statements(text, gap.language) is None else len(text)

@@ -25,9 +25,9 @@ COMMERCIAL_USE = {
     **dict.fromkeys(("Apache-2.0", "MIT", "DeepSeek", "Gemma", "Llama", "OpenRAIL-M"), True),
     "Qwen Research": False,
 }
-"""Whether a licence allows commercial use. The makers' own licences do so on conditions."""
+"""Whether a licence allows commercial use. The model makers' own licences allow it under conditions."""
 PROJECT_REGISTRY = Path(".config/models.json")
-"""Where a LlamaHome project has its own registry, seen from the working directory."""
+"""The path of a LlamaHome project's own registry, relative to the working directory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,9 +41,9 @@ class KnownModel:
     config: Mapping[str, Any]
     """The sizes from the model's config.json; empty if they are not known."""
     documented_gb: float | None = None
-    """Memory that earlier documents named; haloforge's own estimate goes by the sizes."""
+    """The memory requirement that earlier documentation gave. haloforge's own estimate uses `config` instead."""
     targets: tuple[str, ...] = PROJECTIONS
-    """Last names of the modules that get an adapter."""
+    """The short names (such as `q_proj`) of the modules that get an adapter."""
     for_programs: bool = False
     """Whether it is a code model."""
     refused: str | None = None
@@ -81,14 +81,14 @@ class KnownModel:
 @dataclass(frozen=True, slots=True)
 class ModelFamily:
     default: str
-    """The version that is meant where none is named."""
+    """The version that is used if none is named."""
     models: Mapping[str, KnownModel]
 
 
 def read_families(project: Path = PROJECT_REGISTRY) -> dict[str, ModelFamily]:
     """Return all families by name. Raises BadInput where the project's registry cannot be read."""
-    known = dict(_read_own_registry())
-    return _add_project(known, project) if project.is_file() else known
+    families = dict(_read_own_registry())
+    return _add_project(families, project) if project.is_file() else families
 
 
 def list_models() -> list[KnownModel]:
@@ -100,21 +100,21 @@ def find_known_model(name: str, version: str | None = None) -> KnownModel | None
 
     Raises BadInput, with suggestions, for an unknown family or version.
     """
-    known = read_families()
-    family = known.get(name.lower())
+    families = read_families()
+    family = families.get(name.lower())
     if family is None and version is None and hub.is_hub_id(name):
         return next((model for model in list_models() if (model.id or "").lower() == name.lower()), None)
     if family is None:
-        raise BadInput(f"no model family {name!r}; {_suggest_similar(name, known)}, or give a hub id, OWNER/NAME")
-    wanted = (version or family.default).lower()
-    if wanted not in family.models:
-        raise BadInput(f"{name} has no version {version!r}; {_suggest_similar(wanted, family.models)}")
-    return family.models[wanted]
+        raise BadInput(f"no model family {name!r}; {_suggest_similar(name, families)}, or give a hub id, OWNER/NAME")
+    version_key = (version or family.default).lower()
+    if version_key not in family.models:
+        raise BadInput(f"{name} has no version {version!r}; {_suggest_similar(version_key, family.models)}")
+    return family.models[version_key]
 
 
-def _suggest_similar(word: str, known: Mapping[str, Any]) -> str:
-    near = difflib.get_close_matches(word.lower(), known, 1)
-    return f"did you mean {near[0]!r}?" if near else f"there are {', '.join(known)}"
+def _suggest_similar(word: str, choices: Mapping[str, Any]) -> str:
+    matches = difflib.get_close_matches(word.lower(), choices, 1)
+    return f"did you mean {matches[0]!r}?" if matches else f"there are {', '.join(choices)}"
 
 
 @cache
@@ -124,17 +124,18 @@ def _read_own_registry() -> Mapping[str, ModelFamily]:
 
 
 def _family(name: str, entry: Mapping[str, Any]) -> ModelFamily:
+    """Parse a family of known.yaml. Each model is [hub id, documented GB, the SIZE_KEYS…, optional overrides]."""
     models = {}
-    for version, (id_, documented, *rest) in entry["models"].items():
+    for version, (id_, documented_gb, *rest) in entry["models"].items():
         sizes = rest[: len(SIZE_KEYS)]
-        more = dict(rest[len(SIZE_KEYS)]) if len(rest) > len(SIZE_KEYS) else {}
-        refused, licence, targets = (more.pop(key, entry.get(key)) for key in ("refused", "licence", "lora"))
+        overrides = dict(rest[len(SIZE_KEYS)]) if len(rest) > len(SIZE_KEYS) else {}
+        refused, licence, targets = (overrides.pop(key, entry.get(key)) for key in ("refused", "licence", "lora"))
         models[version] = KnownModel(
             family=name,
             version=version,
             id=id_,
-            config={**entry["config"], **dict(zip(SIZE_KEYS, sizes, strict=True)), **more},
-            documented_gb=documented,
+            config={**entry["config"], **dict(zip(SIZE_KEYS, sizes, strict=True)), **overrides},
+            documented_gb=documented_gb,
             targets=tuple(targets or PROJECTIONS),
             for_programs=entry.get("code", False),
             refused=refused,
@@ -144,7 +145,7 @@ def _family(name: str, entry: Mapping[str, Any]) -> ModelFamily:
     return ModelFamily(entry["default"], models)
 
 
-def _add_project(known: dict[str, ModelFamily], file: Path) -> dict[str, ModelFamily]:
+def _add_project(families: dict[str, ModelFamily], file: Path) -> dict[str, ModelFamily]:
     """Merge a LlamaHome project's registry into the families: versions, default versions and memory.
 
     A version that is new here needs its hub id, under `ids`, to be downloaded.
@@ -158,7 +159,7 @@ def _add_project(known: dict[str, ModelFamily], file: Path) -> dict[str, ModelFa
         raise BadInput(f"{file} must have an object for each model family")
 
     for name, entry in entries.items():
-        family = known.get(name.lower(), ModelFamily("", {}))
+        family = families.get(name.lower(), ModelFamily("", {}))
         memory = _object(entry, "min_gpu_memory", file, name)
         ids = _object(entry, "ids", file, name)
         versions = entry.get("versions")
@@ -175,8 +176,8 @@ def _add_project(known: dict[str, ModelFamily], file: Path) -> dict[str, ModelFa
         default = str(entry.get("default_version") or family.default or next(iter(models), ""))
         if default not in models:
             raise BadInput(f"{file}: the default_version {default!r} of {name} is not one of its versions")
-        known[name.lower()] = ModelFamily(default, models)
-    return known
+        families[name.lower()] = ModelFamily(default, models)
+    return families
 
 
 def _object(entry: Mapping[str, Any], key: str, file: Path, name: str) -> Mapping[str, Any]:

@@ -1,7 +1,7 @@
-"""A transformers model whose weights stay in their files until they are asked for.
+"""Wraps a transformers model whose weights stay in their files until they are needed.
 
 A checkpoint's tensor names often differ from the model's parameter names, and transformers fuses some tensors while it
-loads, such as the experts of a layer. Its own conversion rules translate in both directions here.
+loads, such as the experts of a layer. This module uses transformers' own conversion rules in both directions.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class LazyWeights:
-    """Gives a model that was built on the meta device placeholders for its weights, and loads single ones on demand.
+    """Replaces the weights of a model built on the meta device with placeholders, and loads single ones on demand.
 
     Args:
         stored: the checkpoint's tensors by name, memory-mapped.
@@ -27,7 +27,7 @@ class LazyWeights:
         from transformers.conversion_mapping import get_model_conversion_mapping
         from transformers.core_model_loading import WeightConverter, WeightRenaming, dot_natural_key, rename_source_key
 
-        # On the CPU, because PEFT moves an adapter to the device of its base layer.
+        # The placeholders are on the CPU, because PEFT moves an adapter to the device of its base layer.
         placeholders = {name: make_placeholder(tensor) for name, tensor in model.state_dict().items()}
         model.load_state_dict(placeholders, assign=True)
         model.tie_weights()
@@ -67,7 +67,7 @@ class LazyWeights:
         return self.list_stored_names(name)
 
     def load(self, tensors: Iterable[Tensor]) -> None:
-        """Read the values, as float32, of those of the tensors that are still placeholders.
+        """Load the stored values, as float32, into those of the tensors that are still placeholders.
 
         Raises:
             ValueError: the checkpoint lacks one, or has it quantised.
@@ -90,7 +90,7 @@ class LazyWeights:
         return self._convert(converter, name).get(name)
 
     def convert_to_stored(self, name: str, tensor: Tensor) -> dict[str, Tensor]:
-        """Return a parameter's values as the checkpoint names and splits them."""
+        """Convert a parameter's values into the checkpoint's tensors, by their stored names."""
         if not (converter := self._find_converter(name)):
             return dict.fromkeys(self.list_stored_names(name), tensor)
         reverse = converter.reverse_transform()
@@ -103,8 +103,8 @@ class LazyWeights:
         return deepcopy(self._converters[pattern]) if pattern else None
 
     def _convert(self, converter: Any, name: str) -> dict[str, Tensor]:
-        made = converter.convert(name, model=self._model, config=self._model.config)
-        return {key: tensors[0] if isinstance(tensors, list) else tensors for key, tensors in made.items()}
+        converted = converter.convert(name, model=self._model, config=self._model.config)
+        return {key: tensors[0] if isinstance(tensors, list) else tensors for key, tensors in converted.items()}
 
 
 def build_on_meta_device(folder: str | Path, trust_remote_code: bool, multimodal: bool = False) -> Any:
@@ -113,9 +113,9 @@ def build_on_meta_device(folder: str | Path, trust_remote_code: bool, multimodal
     from transformers import AutoConfig, AutoModelForCausalLM, AutoModelForImageTextToText
 
     config = AutoConfig.from_pretrained(folder, trust_remote_code=trust_remote_code)
-    kind = AutoModelForImageTextToText if multimodal else AutoModelForCausalLM
+    model_class = AutoModelForImageTextToText if multimodal else AutoModelForCausalLM
     with torch.device("meta"):
-        return kind.from_config(config, trust_remote_code=trust_remote_code).float().eval()
+        return model_class.from_config(config, trust_remote_code=trust_remote_code).float().eval()
 
 
 def _explain_missing(name: str) -> ValueError:

@@ -1,4 +1,4 @@
-"""Decides the form in which a model is asked for a project's gaps and bodies, and records it beside trained weights."""
+"""Decides the prompt form for a project's tasks (chat or fill-in-the-middle), and records it beside trained weights."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ConfigT = TypeVar("ConfigT", RaftConfig, SftConfig)
 
 
 def decide_form(config: ConfigT, start: StartPoint, has_project_tasks: bool) -> ConfigT:
-    """Return the config with `generation.project_form` decided. Without a project's tasks, `auto` may remain.
+    """Return the config with `generation.project_form` resolved. If no task is from a project, `auto` may remain.
 
     Raises:
         BadInput: the setting asks for fill-in-the-middle, and the model has no tokens for it.
@@ -46,13 +46,13 @@ def set_form(config: ConfigT, form: ProjectForm) -> ConfigT:
 
 
 def apply_form(tasks: Mapping[str, Task], config: RaftConfig) -> dict[str, Task]:
-    """Return the tasks as the config has them asked, after `decide_form`."""
+    """Return the tasks, with those from a project set to the config's form. Call `decide_form` first."""
     form = config.generation.project_form
     return {id_: replace(task, asked_as=form) if task.place else task for id_, task in tasks.items()}
 
 
 def read_form(start: StartPoint) -> ProjectForm:
-    """Return the form that a model was trained in. An adapter without a record is older than the record."""
+    """Return a model's training form. An adapter without a record is from a release that used "quoted"."""
     record = read_json_object(Path(start.adapter_dir or start.base_dir) / RECORD_FILE)
     form: ProjectForm = record.get("project_form", "")
     if form in get_args(ProjectForm):
@@ -61,6 +61,6 @@ def read_form(start: StartPoint) -> ProjectForm:
 
 
 def record_form(model: Path, form: ProjectForm) -> None:
-    """Write the record into a trained model's folder. That of an earlier release stays as it is."""
+    """Write the form into a trained model's folder, unless that has a record. "quoted" is implied by having none."""
     if form != "quoted" and not (model / RECORD_FILE).exists():
         write_text(model / RECORD_FILE, json.dumps({"project_form": form}) + "\n")

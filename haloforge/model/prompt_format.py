@@ -1,7 +1,7 @@
 """The prompt format that a model was trained in: its chat template, the template's variables and its system prompt.
 
-Training writes the format into the model's folder. Whatever asks the model later, be it another training, a benchmark
-or an export, takes it over into its settings with `inherit_prompt_format`, and reads only those from then on.
+Training writes the format into the model's folder. Any later use of the model, such as another training, a benchmark or
+an export, copies the format into its settings with `inherit_prompt_format`, and from then on reads only the settings.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ log = logging.getLogger("haloforge")
 RECORD_FILE = "prompt_format.json"
 TEMPLATE_FILE = "chat_template.jinja"
 _TRAINED_MODEL = re.compile(r"final_model|checkpoint-\d+|cycle_\d+_\w+")
-"""The names of the models in the folder of a run or a fine-tuning."""
+"""Matches the names of the model folders inside the output folder of a run or an SFT."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class PromptFormat:
 
 
 def inherit_prompt_format(config: ConfigT, start: StartPoint) -> ConfigT:
-    """Return the config with the format that the model was trained in, wherever the user has not set another.
+    """Return the config with the format that the model was trained in, except for the parts that the user has set.
 
     Raises:
         BadInput: the model's record cannot be read, or has a secret that was not kept on this machine.
@@ -52,10 +52,10 @@ def inherit_prompt_format(config: ConfigT, start: StartPoint) -> ConfigT:
     if trained.system_prompt and "system_prompt" not in config.generation.model_fields_set:
         inherited["generation.system_prompt"] = trained.system_prompt
 
-    own_variables = config.model.chat_template_kwargs
-    wants_no_variables = not own_variables and "chat_template_kwargs" in config.model.model_fields_set
-    if trained.chat_template_kwargs.keys() - own_variables.keys() and not wants_no_variables:
-        inherited["model.chat_template_kwargs"] = trained.chat_template_kwargs | own_variables
+    user_variables = config.model.chat_template_kwargs
+    wants_no_variables = not user_variables and "chat_template_kwargs" in config.model.model_fields_set
+    if trained.chat_template_kwargs.keys() - user_variables.keys() and not wants_no_variables:
+        inherited["model.chat_template_kwargs"] = trained.chat_template_kwargs | user_variables
 
     if inherited:
         log.info("asking %s as it was trained, with its own %s", start.folders[-1], ", ".join(inherited))
@@ -73,8 +73,8 @@ def read_prompt_format(start: StartPoint) -> PromptFormat:
     base_template = read_chat_template(base)
     template = read_chat_template(model) or base_template or ""
     variables = _find_changed_tokens(model, base, template) | recorded.chat_template_kwargs
-    is_own = template and template != base_template
-    return replace(recorded, chat_template=template if is_own else None, chat_template_kwargs=variables)
+    has_own_template = template and template != base_template
+    return replace(recorded, chat_template=template if has_own_template else None, chat_template_kwargs=variables)
 
 
 def record_prompt_format(model: Path, config: RaftConfig | SftConfig) -> None:
@@ -119,7 +119,7 @@ def _read_record(model: Path) -> PromptFormat:
 
 
 def _read_settings_of_training(model: Path) -> PromptFormat:
-    """Read the format from the output folder that the model lies in. Releases without the record kept it only there."""
+    """Read the format from the config in the model's parent folder, where earlier releases kept the only copy."""
     if not _TRAINED_MODEL.fullmatch(model.name):
         return PromptFormat()
     try:
@@ -130,7 +130,7 @@ def _read_settings_of_training(model: Path) -> PromptFormat:
 
 
 def _find_changed_tokens(adapter: Path, base: Path, template: str) -> dict[str, str]:
-    """Find the special tokens that the template writes, and that the adapter's tokenizer names unlike its base's."""
+    """Return the adapter's BOS and EOS tokens, if the template uses them and they differ from the base's."""
     changed = {}
     for name in ("bos_token", "eos_token"):
         token = _read_special_token(adapter, name)

@@ -1,7 +1,7 @@
 """The one place where a prompt and an answer become token ids: SFT, sampling, training and benchmark all use it.
 
-With a chat template the template decides, generation prompt included: an answer that SFT learns is what the template's
-text of the whole conversation has behind the prompt. Without a template the plain form is used:
+If the model has a chat template, that decides the format, including the generation prompt. The answer that SFT learns
+is the part of the rendered conversation that follows the prompt. Without a template, the plain form is used:
 
     [system prompt, blank line]
     ### Task
@@ -9,9 +9,9 @@ text of the whole conversation has behind the prompt. Without a template the pla
     ### Answer
     <answer><EOS>
 
-In the plain form an answer also ends at the stop string "\\n### Task", so that a base model which goes on
-to invent the next task still stops. Not here: what a sampled answer is trained on. That is the sampled
-token ids themselves, never a re-encoding.
+In the plain form an answer also ends at the stop string "\\n### Task", so that a base model which goes on to invent the
+next task still stops. Sampled answers are not rendered here: they are trained on their sampled token ids, never on a
+re-encoding of their text. A "thought" is a reasoning trace.
 """
 
 from __future__ import annotations
@@ -44,11 +44,13 @@ PLAIN_STOP = "\n### Task"
 
 _BATCH_PROMPTS = 256
 _PROBE = "haloforge-probe-7c1f"
+"""A unique placeholder for a message, to find what a chat template writes around it."""
 _LONE_CHARACTER = "\U0010fffd"
-"""A character for private use, which no token joins to the text behind it."""
-_OPENED = re.compile(r"<think>\s*\Z")
+"""A private-use character, which no token merges with the text after it."""
+_OPEN_THOUGHT = re.compile(r"<think>\s*\Z")
+"""Matches a prompt that ends with an open `<think>`."""
 _THOUGHT = re.compile(r"\s*(?:<think>(.*?)|(.*?)^)</think>\s*", re.S | re.M)
-"""The thought that an answer begins with; its first mark is absent where the prompt had it."""
+"""Matches the thought at the start of an answer. Its `<think>` is absent if the prompt ended with that tag."""
 _CHANNELS = {
     "<|channel|>analysis<|message|>": "<think>\n",
     "<|end|><|start|>assistant<|channel|>final<|message|>": "\n</think>\n\n",
@@ -56,7 +58,7 @@ _CHANNELS = {
     "<|channel>thought\n": "<think>\n",
     "<channel|>": "</think>\n\n",
 }
-"""Marks of GPT-OSS and Gemma 4, and what stands for them in an answer's text."""
+"""Maps the thought markers of GPT-OSS and Gemma 4 to their replacements in an answer's text."""
 _TAKES_THOUGHTS = re.compile(r"reasoning_content|[.'\"]thinking\b")
 """Matches a template that reads the thought from a separate field."""
 _FINDS_THOUGHTS = re.compile(r"split\(\s*['\"]</think>")
@@ -89,10 +91,10 @@ def load_tokenizer(
 ) -> PreTrainedTokenizerBase:
     """Load the tokenizer of a model or adapter folder, with right padding and a pad token (EOS if it has none).
 
-    Where pad and EOS are the same id, nobody may mask labels by id: an EOS that belongs to an answer is trained.
+    The pad token may be EOS, so labels must never be masked by token id: an EOS that ends an answer is trained on.
 
     Args:
-        template: variables that its chat template gets each time, and perhaps another template (`ModelBlock.template`).
+        template: variables for the chat template, and optionally another template (`ModelBlock.template`).
 
     Raises:
         BadInput: the folder has no loadable tokenizer, or the tokenizer has no EOS token.
@@ -107,7 +109,8 @@ def load_tokenizer(
             f"the tokenizer in {model_dir} has no EOS token, so no answer could end; "
             "set eos_token in its tokenizer_config.json"
         )
-    if tokenizer.chat_template is None:  # some vision models have it beside their tokenizer
+
+    if tokenizer.chat_template is None:  # some vision models keep it in a separate file
         tokenizer.chat_template = read_json_object(Path(model_dir) / "chat_template.json").get("chat_template")
     if tokenizer.pad_token_id is None:
         tokenizer.pad_token = tokenizer.eos_token
@@ -116,10 +119,10 @@ def load_tokenizer(
     variables = dict(template or {})
     tokenizer.chat_template = variables.pop(TEMPLATE_TEXT_KEY, tokenizer.chat_template)
     if variables:
-        ours = {*inspect.signature(tokenizer.apply_chat_template).parameters} - {"tools", "documents"}
-        if taken := sorted(ours & {*variables}):
+        reserved = {*inspect.signature(tokenizer.apply_chat_template).parameters} - {"tools", "documents"}
+        if conflicts := sorted(reserved & {*variables}):
             raise BadInput(
-                f"model.chat_template_kwargs has {', '.join(taken)}, which haloforge decides itself; expected "
+                f"model.chat_template_kwargs has {', '.join(conflicts)}, which haloforge decides itself; expected "
                 "variables of the model's chat template, such as enable_thinking"
             )
         tokenizer.apply_chat_template = partial(tokenizer.apply_chat_template, **variables)
@@ -127,27 +130,29 @@ def load_tokenizer(
 
 
 def warn_of_unused_variables(tokenizer: PreTrainedTokenizerBase, names: Iterable[str]) -> None:
-    """Log a warning if the chat template has no use for variables of model.chat_template_kwargs."""
+    """Warn about variables of model.chat_template_kwargs that the chat template does not use."""
     template = str(tokenizer.get_chat_template()) if tokenizer.chat_template else ""
-    if unread := [name for name in names if not re.search(rf"\b{re.escape(name)}\b", template)]:
+    if unused := [name for name in names if not re.search(rf"\b{re.escape(name)}\b", template)]:
         log.warning(
             "model.chat_template_kwargs: %s has no effect, because the model's chat template %s",
-            ", ".join(unread),
+            ", ".join(unused),
             "never mentions it" if template else "is missing",
         )
 
 
 def _tokenizer_class(folder: Path) -> Any:
-    """Return the class that AutoTokenizer would choose, if the folder and our table agree; else AutoTokenizer."""
+    """Return the tokenizer class from TOKENIZER_CLASSES if the folder's config agrees with it, else AutoTokenizer."""
     import transformers
 
-    model = read_config(folder)
-    own = read_json_object(folder / "tokenizer_config.json")
-    kind = str(model.get("model_type"))
-    own_class = str(own.get("tokenizer_class")).removesuffix("Fast")
-    name = own_class if (kind, own_class) == ("llama", "GPT2Tokenizer") else TOKENIZER_CLASSES.get(kind)  # SmolLM2
-    brings_code = "auto_map" in model or "auto_map" in own
-    if name is None or brings_code or name not in (own_class, "TokenizersBackend"):
+    model_config = read_config(folder)
+    tokenizer_config = read_json_object(folder / "tokenizer_config.json")
+    model_type = str(model_config.get("model_type"))
+    saved_class = str(tokenizer_config.get("tokenizer_class")).removesuffix("Fast")
+
+    # SmolLM2 is a Llama with GPT-2's tokenizer.
+    name = saved_class if (model_type, saved_class) == ("llama", "GPT2Tokenizer") else TOKENIZER_CLASSES.get(model_type)
+    has_remote_code = "auto_map" in model_config or "auto_map" in tokenizer_config
+    if name is None or has_remote_code or name not in (saved_class, "TokenizersBackend"):
         name = "AutoTokenizer"
     return getattr(transformers, name)
 
@@ -164,12 +169,13 @@ def render_prompt(
 
     Args:
         images: the number of images before the text; each is one token here.
-        before: the conversation up to here. A system text in it takes the place of `system_prompt`.
-        form: another way to ask than the usual one.
+        before: the earlier turns. A system message among them replaces `system_prompt`.
+        form: a prompt form other than plain chat, such as a prefill or fill-in-the-middle.
 
     Raises:
         BadInput: the chat template does not take such a conversation.
     """
+    # A gap uses fill-in-the-middle tokens if possible. Otherwise the code before it becomes a prefill.
     if form is not None and form.gap:
         if form.infills and (infill := find_infill_tokens(tokenizer)):
             return _encode_opening(tokenizer, infill.join(form.gap.before, form.gap.after))
@@ -195,12 +201,12 @@ def _find_answer_header(tokenizer: PreTrainedTokenizerBase) -> str:
     """Return what the chat template puts between the prompt and an answer, such as a channel or an empty thought."""
     if not tokenizer.chat_template:
         return ""
-    asked = _apply_chat_template(tokenizer, [Turn("user", "x")])
-    whole = _apply_chat_template(tokenizer, [Turn("user", "x"), Turn("assistant", _PROBE)])
+    prompt_text = _apply_chat_template(tokenizer, [Turn("user", "x")])
+    conversation_text = _apply_chat_template(tokenizer, [Turn("user", "x"), Turn("assistant", _PROBE)])
     try:
-        return _cut_prompt(asked, whole, _PROBE).rpartition(_PROBE)[0]
+        return _cut_prompt(prompt_text, conversation_text, _PROBE).rpartition(_PROBE)[0]
     except BadInput:  # the template writes a finished conversation differently from its prompt
-        return "\n</think>\n\n" if _OPENED.search(asked) else ""
+        return "\n</think>\n\n" if _OPEN_THOUGHT.search(prompt_text) else ""
 
 
 def count_prompt_tokens(
@@ -213,13 +219,15 @@ def count_prompt_tokens(
     if not tokenizer.chat_template or any(forms):
         pairs = zip(tasks, forms, strict=True)
         return [
-            len(render_prompt(tokenizer, p.text, system_prompt, p.before, form, len(p.images))) for p, form in pairs
+            len(render_prompt(tokenizer, task.text, system_prompt, task.before, form, len(task.images)))
+            for task, form in pairs
         ]
+
     lengths: list[int] = []
-    for at in range(0, len(tasks), _BATCH_PROMPTS):
+    for start in range(0, len(tasks), _BATCH_PROMPTS):
         texts = [
-            _apply_chat_template(tokenizer, build_conversation(p.text, system_prompt, p.before), len(p.images))
-            for p in tasks[at : at + _BATCH_PROMPTS]
+            _apply_chat_template(tokenizer, build_conversation(task.text, system_prompt, task.before), len(task.images))
+            for task in tasks[start : start + _BATCH_PROMPTS]
         ]
         lengths += map(len, tokenizer(texts, add_special_tokens=False, return_attention_mask=False)["input_ids"])
     return lengths
@@ -232,9 +240,9 @@ def build_conversation(text: str, system_prompt: str | None, before: Sequence[Tu
 
 
 def find_opened_thought(tokenizer: PreTrainedTokenizerBase, prompt: Sequence[int]) -> str:
-    """Return the mark with which the prompt opens a thought, as DeepSeek-R1's template does; usually ""."""
-    found = _OPENED.search(str(tokenizer.decode(list(prompt[-16:]), clean_up_tokenization_spaces=False)))
-    return found[0] if found else ""
+    """Return the `<think>` that ends the prompt, as in DeepSeek-R1's template, or "" if there is none."""
+    match = _OPEN_THOUGHT.search(str(tokenizer.decode(list(prompt[-16:]), clean_up_tokenization_spaces=False)))
+    return match[0] if match else ""
 
 
 def has_own_marks(tokenizer: PreTrainedTokenizerBase) -> bool:
@@ -243,21 +251,22 @@ def has_own_marks(tokenizer: PreTrainedTokenizerBase) -> bool:
 
 
 def decode_answer(tokenizer: PreTrainedTokenizerBase, ids: Sequence[int], continues: bool = False) -> str:
-    """Decode sampled tokens. A thought stands between `<think>` and `</think>`, whatever marks the model has.
+    """Decode sampled tokens. A thought is put between `<think>` and `</think>`, whatever markers the model uses.
 
-    Args: continues: they follow a prefill or code, so a space at their start counts. SentencePiece would drop it.
+    Args:
+        continues: the tokens follow a prefill or code, so a leading space counts. SentencePiece would drop it.
     """
-    skips = not has_own_marks(tokenizer)
-    decode = partial(tokenizer.decode, skip_special_tokens=skips, clean_up_tokenization_spaces=False)
-    lead = _encode(tokenizer, "\n") if continues else []
-    text = str(decode([*lead, *ids])).removeprefix(str(decode(lead)))
-    return text if skips else normalise_thought_marks(text)
+    skips_special = not has_own_marks(tokenizer)
+    decode = partial(tokenizer.decode, skip_special_tokens=skips_special, clean_up_tokenization_spaces=False)
+    leading_ids = _encode(tokenizer, "\n") if continues else []
+    text = str(decode([*leading_ids, *ids])).removeprefix(str(decode(leading_ids)))
+    return text if skips_special else normalise_thought_marks(text)
 
 
 def normalise_thought_marks(text: str) -> str:
     """Replace the thought marks of GPT-OSS and Gemma 4 with `<think>` and `</think>`."""
-    for mark, ours in _CHANNELS.items():
-        text = text.replace(mark, ours)
+    for mark, replacement in _CHANNELS.items():
+        text = text.replace(mark, replacement)
     return text
 
 
@@ -279,13 +288,13 @@ def _format_plain(turn: Turn) -> str:
 
 
 def build_plain_template(tokenizer: PreTrainedTokenizerBase) -> str:
-    """Return the plain form as a Jinja chat template, for runtimes that can ask a model in no other way."""
+    """Return the plain form as a Jinja chat template, for runtimes that can only prompt through a template."""
     has_bos = _encode_opening(tokenizer, "x")[:1] == [tokenizer.bos_token_id]
     template = "{{ bos_token }}" if has_bos else ""
     template += "{% for message in messages %}"
     for role in ("system", "user", "assistant"):
-        before, _, behind = _format_plain(Turn(role, _PROBE)).partition(_PROBE)
-        text = f"{json.dumps(before)} + message['content'] + {json.dumps(behind)}"
+        before, _, after = _format_plain(Turn(role, _PROBE)).partition(_PROBE)
+        text = f"{json.dumps(before)} + message['content'] + {json.dumps(after)}"
         template += "{% if message['role'] == '" + role + "' %}{{ " + text + " }}{% endif %}"
     return template + "{% endfor %}"
 
@@ -295,11 +304,12 @@ def render_text(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
     ids = _encode(tokenizer, text.rstrip())
     if not {*ids[-1:]} & {*find_stop_token_ids(tokenizer), *list_middle_ends(tokenizer)}:
         ids = [*_encode(tokenizer, text), find_end_token_id(tokenizer)]
-    start = _encode_opening(tokenizer, "x")[: -len(_encode(tokenizer, "x"))]
-    return ids if ids[: len(start)] == start else start + ids
+    bos_ids = _encode_opening(tokenizer, "x")[: -len(_encode(tokenizer, "x"))]
+    return ids if ids[: len(bos_ids)] == bos_ids else bos_ids + ids
 
 
 def _render_rest(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
+    """Encode the remainder of an answer, and append the end token."""
     return [*_encode_continuation(tokenizer, text), find_end_token_id(tokenizer)]
 
 
@@ -311,68 +321,79 @@ def render_example(
     before: Sequence[Turn] = (),
     form: Form | None = None,
 ) -> tuple[list[int], list[int]]:
-    """Return the token ids of a prompt, as it is sampled from, and of its answer, as SFT learns it.
+    """Return the token ids of a prompt, exactly as for sampling, and those of its answer, as SFT learns it.
 
-    Args: form: how the model will be asked. The answer begins with its prefill, or is the code for its gap.
+    Args:
+        form: how the model will be prompted. The answer begins with the form's prefill, or is the code for its gap.
 
     Raises:
         BadInput: the chat template does not take such a conversation, or has no room for the answer's thought.
     """
     if form is not None and form.gap:
-        asked_ids = render_prompt(tokenizer, text, system_prompt, before, form)
+        gap_prompt = render_prompt(tokenizer, text, system_prompt, before, form)
         if form.infills:
-            return asked_ids, [*_encode(tokenizer, answer), list_middle_ends(tokenizer)[0]]
-        return asked_ids, _encode(tokenizer, answer + "\n")  # an end token here would teach it to stop in mid-code
+            return gap_prompt, [*_encode(tokenizer, answer), list_middle_ends(tokenizer)[0]]
+        return gap_prompt, _encode(tokenizer, answer + "\n")  # an end token would teach stopping in mid-code
 
     prompt = render_prompt(tokenizer, text, system_prompt, before)
     if form is not None and form.prefill:
-        opened = render_prompt(tokenizer, text, system_prompt, before, form)
+        prefilled_prompt = render_prompt(tokenizer, text, system_prompt, before, form)
         rest = answer.removeprefix(form.prefill)
         if form.fills_gap and find_infill_format(tokenizer) and (gap := find_gap(text)):
             middle = rest.removesuffix("\n```")
             if not middle.startswith(gap.margin):
                 middle = indent(middle, gap.margin)
-            return opened, [*_encode(tokenizer, middle), int(tokenizer.eos_token_id)]
-        return prompt, opened[len(prompt) :] + _render_rest(tokenizer, rest)  # no token spans the opening's end
+            return prefilled_prompt, [*_encode(tokenizer, middle), int(tokenizer.eos_token_id)]
+        # The prefill and the rest are encoded separately, as in sampling, so no token spans the boundary.
+        return prompt, prefilled_prompt[len(prompt) :] + _render_rest(tokenizer, rest)
     if not tokenizer.chat_template:
         return prompt, _render_rest(tokenizer, answer)
 
     # The template decides how an answer is written, so it renders the conversation without the answer and with it.
     turns = build_conversation(text, system_prompt, before)
-    asked = _apply_chat_template(tokenizer, turns)
-    behind, end = _find_ending(tokenizer)
-    end = [*end[:-1], find_end_token_id(tokenizer)]
-    answered = _apply_chat_template(tokenizer, [*turns, Turn("assistant", answer)])
-    reply = _cut_prompt(asked, answered, answer).removesuffix(behind)
+    prompt_text = _apply_chat_template(tokenizer, turns)
+    closing_text, end_ids = _find_ending(tokenizer)
+    end_ids = [*end_ids[:-1], find_end_token_id(tokenizer)]
+    conversation_text = _apply_chat_template(tokenizer, [*turns, Turn("assistant", answer)])
+    reply = _cut_prompt(prompt_text, conversation_text, answer).removesuffix(closing_text)
 
-    whole = _encode(tokenizer, asked + reply)
-    if whole[: len(prompt)] == prompt:
-        return prompt, whole[len(prompt) :] + end
-    return prompt, _encode_continuation(tokenizer, reply) + end  # no sampled token spans the boundary
+    all_ids = _encode(tokenizer, prompt_text + reply)
+    if all_ids[: len(prompt)] == prompt:
+        return prompt, all_ids[len(prompt) :] + end_ids
+    # A token spans the boundary between prompt and answer, which cannot happen in sampling: encode them separately.
+    return prompt, _encode_continuation(tokenizer, reply) + end_ids
 
 
-def _cut_prompt(asked: str, whole: str, answer: str) -> str:
-    """Return what the template's text of a conversation has behind the prompt."""
-    found = _THOUGHT.match(answer)
-    thought = (found[1] or found[2] or "").strip() if found else ""
-    opened = _OPENED.search(asked)
+def _cut_prompt(prompt: str, conversation: str, answer: str) -> str:
+    """Return the part of the rendered conversation that follows the rendered prompt.
+
+    Raises:
+        BadInput: the template drops the answer's thought, or the conversation does not continue the prompt.
+    """
+    thought_match = _THOUGHT.match(answer)
+    thought = (thought_match[1] or thought_match[2] or "").strip() if thought_match else ""
+    open_tag = _OPEN_THOUGHT.search(prompt)
 
     reply = None
-    if whole.startswith(asked):
-        reply = whole[len(asked) :]
-    elif opened and whole.startswith(asked[: opened.start()]):
-        reply = whole[opened.start() :]
-        if reply.startswith("<think>"):  # and closes it at once, without the prompt's line end
+    if conversation.startswith(prompt):
+        reply = conversation[len(prompt) :]
+    elif open_tag and conversation.startswith(prompt[: open_tag.start()]):
+        reply = conversation[open_tag.start() :]
+        if reply.startswith("<think>"):  # the template opens the thought too, but with other whitespace
             reply = reply.removeprefix("<think>").lstrip()
-        else:  # thoughts of the past are left out, but this one is to be learnt
+        else:  # the template drops past thoughts, but this one must be learnt
             reply = f"{thought}\n</think>\n\n{reply.lstrip()}"
-    elif not found and (before := whole.rpartition(answer.strip() or "\0")[0]) and asked.startswith(before):
-        reply = whole[len(before) :]  # the prompt ends in an empty thought that past answers lack, as in Gemma 4
+    elif (
+        not thought_match
+        and (before := conversation.rpartition(answer.strip() or "\0")[0])
+        and prompt.startswith(before)
+    ):
+        reply = conversation[len(before) :]  # the prompt ends in an empty thought that past answers lack, as in Gemma 4
 
     if reply is None or thought not in reply:
         raise BadInput(
             f"the model's chat template has no place for the thought of the answer {answer[:40]!r} behind a prompt "
-            f"that ends in {asked[-30:]!r}: set model.chat_template_kwargs.enable_thinking to true, if the template "
+            f"that ends in {prompt[-30:]!r}: set model.chat_template_kwargs.enable_thinking to true, if the template "
             "knows it, or take the thoughts out of the answers"
         )
     return reply
@@ -382,7 +403,7 @@ def find_end_token_id(tokenizer: PreTrainedTokenizerBase) -> int:
     """Return the token with which answers are trained to end: the chat template's end of a turn, or else EOS.
 
     Qwen's base models have a chat template, but were not trained on its end token. An adapter leaves the output head
-    frozen and can hardly teach it to them, so they end with EOS.
+    frozen and can hardly teach them that token, so they end with EOS.
     """
     is_chat_model = tokenizer.chat_template and not find_infill_format(tokenizer)
     return _find_ending(tokenizer)[1][-1] if is_chat_model else int(tokenizer.eos_token_id)
@@ -391,23 +412,28 @@ def find_end_token_id(tokenizer: PreTrainedTokenizerBase) -> int:
 def _find_ending(tokenizer: PreTrainedTokenizerBase) -> tuple[str, list[int]]:
     """Return the text that the chat template puts after an answer, and its token ids up to the end token."""
     turns = [Turn("user", "x"), Turn("assistant", _PROBE)]
-    behind = _apply_chat_template(tokenizer, turns).rpartition(_PROBE)[2]
-    special = {id for id, token in tokenizer.added_tokens_decoder.items() if token.special}
-    special.update(tokenizer.all_special_ids)
-    ids = _encode(tokenizer, behind)
-    text = list(takewhile(lambda id: id not in special, ids))
-    if marks := list(takewhile(special.__contains__, ids[len(text) :])):
+    closing_text = _apply_chat_template(tokenizer, turns).rpartition(_PROBE)[2]
+    all_special_ids = {id for id, token in tokenizer.added_tokens_decoder.items() if token.special}
+    all_special_ids.update(tokenizer.all_special_ids)
+
+    # Keep the plain tokens, and then the special ones up to EOS, or only the first if EOS is not among them.
+    ids = _encode(tokenizer, closing_text)
+    text_ids = list(takewhile(lambda id: id not in all_special_ids, ids))
+    if special_ids := list(takewhile(all_special_ids.__contains__, ids[len(text_ids) :])):
         eos = int(tokenizer.eos_token_id)
-        return behind, text + marks[: marks.index(eos) + 1 if eos in marks else 1]
+        return closing_text, text_ids + special_ids[: special_ids.index(eos) + 1 if eos in special_ids else 1]
+
     # GLM's answers end where the next turn begins.
-    following = _encode(tokenizer, _apply_chat_template(tokenizer, [*turns, turns[0]]).rpartition(_PROBE)[2])[:1]
-    ends = following and following[0] in special and following[0] != tokenizer.bos_token_id
-    return behind, following if ends else [int(tokenizer.eos_token_id)]
+    next_turn_ids = _encode(tokenizer, _apply_chat_template(tokenizer, [*turns, turns[0]]).rpartition(_PROBE)[2])[:1]
+    is_end_token = next_turn_ids and next_turn_ids[0] in all_special_ids and next_turn_ids[0] != tokenizer.bos_token_id
+    return closing_text, next_turn_ids if is_end_token else [int(tokenizer.eos_token_id)]
 
 
 def find_stop_token_ids(tokenizer: PreTrainedTokenizerBase, model_dir: str | Path | None = None) -> list[int]:
-    """Return the sorted stop token ids: EOS, the template's end-of-turn token, those of generation_config.json, and
-    those that end a filled-in middle."""
+    """Return the sorted ids of all stop tokens.
+
+    They are EOS, the template's end-of-turn token, those in generation_config.json, and the end-of-middle tokens.
+    """
     end_of_turn = _find_ending(tokenizer)[1][-1:] if tokenizer.chat_template else []
     middle_ends = list_middle_ends(tokenizer)[1:] if find_infill_format(tokenizer) else ()  # of a base model
     ids = {int(tokenizer.eos_token_id), *end_of_turn, *middle_ends}
@@ -442,9 +468,10 @@ def _encode_continuation(tokenizer: PreTrainedTokenizerBase, text: str) -> list[
 
 
 def _apply_chat_template(tokenizer: PreTrainedTokenizerBase, turns: Sequence[Turn], images: int = 0) -> str:
-    """Return the chat template's text of a conversation, up to where the model speaks if its turn is next.
+    """Render a conversation with the chat template, adding the generation prompt unless the assistant spoke last.
 
-    Args: images: the number of images that the last turn begins with.
+    Args:
+        images: the number of images that the last turn begins with.
     """
     from jinja2 import TemplateError
 
@@ -455,6 +482,7 @@ def _apply_chat_template(tokenizer: PreTrainedTokenizerBase, turns: Sequence[Tur
     if images or wants_parts:
         messages = [{**message, "content": [{"type": "text", "text": message["content"]}]} for message in messages]
         messages[-1]["content"][:0] = [{"type": "image"}] * images
+
     try:
         return str(
             tokenizer.apply_chat_template(messages, tokenize=False, add_generation_prompt=turns[-1].role != "assistant")
@@ -462,7 +490,9 @@ def _apply_chat_template(tokenizer: PreTrainedTokenizerBase, turns: Sequence[Tur
     except TemplateError as e:
         if turns[0].role != "system":
             raise BadInput(f"the model's chat template does not take this conversation: {e}") from e
-    first, *others = turns[1:]  # some families (Gemma's first) refuse the system role
+
+    # Some families, such as the first Gemma, refuse the system role: prepend its text to the first message.
+    first, *others = turns[1:]
     return _apply_chat_template(tokenizer, [Turn(first.role, f"{turns[0].text}\n\n{first.text}"), *others], images)
 
 
@@ -476,10 +506,10 @@ def _examine_template(template: str) -> tuple[bool, bool]:
 
 
 def _add_thought_keys(message: dict[str, Any]) -> dict[str, Any]:
-    """Return a message with its thought under the names that templates have for it."""
-    found = _THOUGHT.match(message["content"])
-    if not found:
+    """Move a message's thought into the separate fields that chat templates read."""
+    match = _THOUGHT.match(message["content"])
+    if not match:
         return message
-    thought = (found[1] or found[2] or "").strip()
-    reply = message["content"][found.end() :]
+    thought = (match[1] or match[2] or "").strip()
+    reply = message["content"][match.end() :]
     return {**message, "content": reply, "reasoning_content": thought, "thinking": thought}

@@ -1,4 +1,4 @@
-"""The sizes of a language model, by its config.json, and what follows from them: weights, cache, activations."""
+"""Reads a language model's dimensions from its config.json, and estimates its weights, KV cache and activations."""
 
 from __future__ import annotations
 
@@ -13,17 +13,20 @@ from haloforge.core.errors import BadInput
 from haloforge.model.checkpoint import read_text_config
 
 PROJECTIONS = ("q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj")
-"""Last names of the linear layers in models like Llama and Qwen."""
+"""The short names of the linear layers in models like Llama and Qwen."""
 LAYER_ACTIVATION_BYTES = (72, 16)
-"""Bytes that a decoder layer keeps for the backward pass, per token and per unit of its hidden and inner size. They
-allow for any architecture, for dropout, and for inputs that are kept in float32."""
+"""The bytes that a decoder layer keeps for the backward pass, per token and per unit of (hidden size, MLP width).
+
+They allow for any architecture, for dropout, and for inputs that are kept in float32.
+"""
 LAYER_BACKWARD_BYTES = (16, 7)
 """Additional bytes that a layer needs while its gradients are computed, in the same units."""
 StepKind = Literal["any", "LoRA", "LoRA with dropout"]
-"""A plain LoRA in BF16 on a GPU keeps about half of that, as traces show for the types in _TRACED_TYPES."""
+"""The kind of training step. For the types in _TRACED_TYPES, a BF16 LoRA on a GPU keeps about half the bytes above."""
 TRACED_MARGIN = 1.05
+"""The safety factor on activation sizes that come from traces."""
 BLOCK_TOKENS = 16
-"""vLLM hands out its cache in blocks of so many tokens."""
+"""vLLM allocates its KV cache in blocks of this many tokens."""
 STATES_PER_SAMPLE = 2
 """How many states vLLM keeps per sample for a stateful layer when it caches prefixes."""
 
@@ -34,7 +37,7 @@ class UnknownModelSize(BadInput):
 
 @dataclass(frozen=True, slots=True)
 class ModelShape:
-    """Sizes of a decoder, by its config.json."""
+    """The dimensions of a decoder, from its config.json."""
 
     hidden: int
     layers: int
@@ -49,9 +52,9 @@ class ModelShape:
     experts: int
     """The number of MLPs in a layer; 1 for a dense model."""
     active_experts: int
-    """MLPs that a token goes through."""
+    """The number of MLPs that each token passes through."""
     tied_embeddings: bool
-    """The output head is the embedding."""
+    """Whether the output head shares the embedding's weights."""
     window_layers: int = 0
     """Layers that attend to the last `window` tokens only."""
     window: int = 0
@@ -59,7 +62,7 @@ class ModelShape:
     """Layers that carry a state of `state_bytes` in place of keys and values: linear attention, Mamba."""
     state_bytes: int = 0
     layer_embeddings: int = 0
-    """Weights of the embeddings that each layer has of its own, as in the small Gemma 4 models."""
+    """The number of weights in per-layer embeddings, as in the small Gemma 4 models."""
     other_weights: int = 0
     """Weights that some layers have beyond the usual ones."""
     model_type: str = ""
@@ -81,21 +84,24 @@ class ModelShape:
         return 2 * (self.layers - self.state_layers) * self.kv_heads * self.head_dim * bytes_each
 
     def lay_out_cache(self, tokens: int, bytes_each: int) -> tuple[int, int]:
-        """Return the bytes of a block in vLLM's cache, and the blocks that a sample of so many tokens holds.
+        """Return the bytes of a block in vLLM's KV cache, and the number of blocks that a sample of `tokens` needs.
 
         A block serves a group of layers of one kind. All groups are equally large, and a state fills a whole block
         (vllm/v1/core/kv_cache_utils.py).
         """
         token_bytes = 2 * self.kv_heads * self.head_dim * bytes_each
         block_tokens = BLOCK_TOKENS * max(1, ceil(self.state_bytes / (BLOCK_TOKENS * token_bytes)))
-        whole = ceil(tokens / block_tokens)
-        kinds = [
-            (self.layers - self.window_layers - self.state_layers, whole),
-            (self.window_layers, min(whole, ceil(self.window / block_tokens) + 1)),
+
+        full_blocks = ceil(tokens / block_tokens)
+        layers_and_blocks = [
+            (self.layers - self.window_layers - self.state_layers, full_blocks),
+            (self.window_layers, min(full_blocks, ceil(self.window / block_tokens) + 1)),
             (self.state_layers, STATES_PER_SAMPLE),
         ]
-        group = min(layers for layers, _ in kinds if layers)
-        return group * block_tokens * token_bytes, sum(ceil(layers / group) * blocks for layers, blocks in kinds)
+        group_size = min(layers for layers, _ in layers_and_blocks if layers)
+        return group_size * block_tokens * token_bytes, sum(
+            ceil(layers / group_size) * blocks for layers, blocks in layers_and_blocks
+        )
 
     def adapter(self, rank: int) -> int:
         """Return the number of parameters of a LoRA on all projections."""
@@ -105,17 +111,19 @@ class ModelShape:
 
     def activations(self, tokens: int, checkpointing: bool, step: StepKind = "any") -> int:
         """Return the bytes that a training step holds in its backward pass, without logits."""
-        layer, more = (
+        layer_bytes, backward_bytes = (
             size[0] * self.hidden + size[1] * self.mlp_width * self.active_experts
             for size in (LAYER_ACTIVATION_BYTES, LAYER_BACKWARD_BYTES)
         )
         if step != "any" and self.model_type in _TRACED_TYPES:
             attention = (self.heads + self.kv_heads) * self.head_dim * _TRACED_TYPES[self.model_type]
             dropout = 18 * self.hidden + 2 * self.mlp_width if step == "LoRA with dropout" else 0
-            layer = int(TRACED_MARGIN * (12 * self.hidden + attention + 8 * self.mlp_width + dropout))
-            more = more // 2
-        kept = layer + 2 * self.hidden * self.layers if checkpointing else layer * self.layers
-        return tokens * (kept + more)
+            layer_bytes = int(TRACED_MARGIN * (12 * self.hidden + attention + 8 * self.mlp_width + dropout))
+            backward_bytes = backward_bytes // 2
+
+        # With gradient checkpointing, only each layer's 16-bit input is stored, plus one recomputed layer.
+        stored_bytes = layer_bytes + 2 * self.hidden * self.layers if checkpointing else layer_bytes * self.layers
+        return tokens * (stored_bytes + backward_bytes)
 
 
 def read_model_shape(model_dir: str | Path) -> ModelShape:
@@ -133,11 +141,11 @@ def parse_model_shape(config: Mapping[str, Any]) -> ModelShape:
         kv_heads = 1 if config.get("multi_query") else heads
 
     experts = next((config[key] for key in EXPERT_COUNT_KEYS if config.get(key)), 1)
-    inner = config.get("intermediate_size") or 4 * hidden
+    intermediate_size = config.get("intermediate_size") or 4 * hidden
 
-    kinds = _count_layer_types(config, layers)
+    layer_types = _count_layer_types(config, layers)
     state_bytes = _measure_state(config)
-    state_layers = kinds["linear_attention"] + kinds["mamba"] if state_bytes else 0
+    state_layers = layer_types["linear_attention"] + layer_types["mamba"] if state_bytes else 0
     window = config.get("sliding_window") or 0
 
     return ModelShape(
@@ -146,19 +154,19 @@ def parse_model_shape(config: Mapping[str, Any]) -> ModelShape:
         heads,
         kv_heads=kv_heads,
         head_dim=config.get("head_dim") or hidden // heads,
-        mlp_width=inner if experts == 1 else config.get("moe_intermediate_size") or inner,
+        mlp_width=intermediate_size if experts == 1 else config.get("moe_intermediate_size") or intermediate_size,
         mlp_matrices=2 if config.get("model_type") in _WITHOUT_GATE else 3,
         vocabulary=config.get("vocab_size") or 0,
         experts=experts,
         active_experts=(config.get("num_experts_per_tok") or config.get("top_k_experts") or 1) if experts > 1 else 1,
         tied_embeddings=bool(config.get("tie_word_embeddings")),
-        window_layers=kinds["sliding_attention"] if window else 0,
+        window_layers=layer_types["sliding_attention"] if window else 0,
         window=window,
         state_layers=state_layers,
         state_bytes=state_bytes if state_layers else 0,  # a Granite without Mamba layers still names their sizes
         layer_embeddings=layers * (config.get("vocab_size") or 0) * (config.get("hidden_size_per_layer_input") or 0),
         model_type=str(config.get("model_type")),
-        other_weights=_count_gemma4_weights(config, layers, kinds["sliding_attention"]),
+        other_weights=_count_gemma4_weights(config, layers, layer_types["sliding_attention"]),
     )
 
 
@@ -177,11 +185,11 @@ def _count_layer_types(config: Mapping[str, Any], layers: int) -> Counter[str]:
     """Count the layers of each type. A missing `layer_types` is filled in as transformers does it."""
     if config.get("layer_types"):
         return Counter(config["layer_types"])
-    if every := config.get("full_attention_interval"):
-        return Counter(linear_attention=layers - layers // every)
-    every = config.get("sliding_window_pattern") or _FULL_ATTENTION_INTERVALS.get(str(config.get("model_type")))
-    if isinstance(every, int):
-        return Counter(sliding_attention=layers - layers // every)
+    if interval := config.get("full_attention_interval"):
+        return Counter(linear_attention=layers - layers // interval)
+    interval = config.get("sliding_window_pattern") or _FULL_ATTENTION_INTERVALS.get(str(config.get("model_type")))
+    if isinstance(interval, int):
+        return Counter(sliding_attention=layers - layers // interval)
     return Counter(sliding_attention=0 if "use_sliding_window" in config else layers)
 
 
@@ -202,7 +210,7 @@ def _measure_state(config: Mapping[str, Any]) -> int:
 
 
 _TRACED_TYPES = {"llama": 4, "mistral": 4, "qwen2": 4, "qwen3": 8}
-"""Bytes that a layer keeps per unit of its queries and keys (tests/rehearsals/test_memory.py)."""
+"""By model type: the traced bytes that a layer keeps per query and key dimension (tests/rehearsals/test_memory.py)."""
 _FULL_ATTENTION_INTERVALS = {"gemma2": 2, "gemma3": 6, "gemma3_text": 6, "gemma4": 6, "gpt_oss": 2}
 _WITHOUT_GATE = {"falcon", "gpt2", "gpt_bigcode", "gpt_neo", "gpt_neox", "gptj", "opt", "phi", "starcoder2"}
 EXPERT_COUNT_KEYS = ("num_experts", "num_local_experts", "n_routed_experts")

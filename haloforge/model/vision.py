@@ -1,8 +1,7 @@
-"""Vision models: detects them, counts the tokens that their images take, and prepares image inputs for the
-trainer.
+"""Detects vision models, counts the tokens that their images take, and prepares image inputs for the trainer.
 
-The engine reads images by itself, and gets each as one token. Not here: which images a task has, and how files
-become pixels (haloforge/judge/tasks/image_files.py).
+The engine does its own image processing, and gets one placeholder token for each image. Loading a task's images is in
+haloforge/judge/tasks/image_files.py.
 """
 
 from __future__ import annotations
@@ -22,11 +21,11 @@ from haloforge.judge.tasks.image_files import open_image, read_image_size
 from haloforge.model.checkpoint import read_config
 
 MODELS_WITHOUT_TORCHVISION = {"idefics3", "smolvlm", "paligemma", "blip-2", "phi3_v", "molmo", "ovis", "keye"}
-"""Model types that vLLM serves where torchvision is absent."""
+"""The model types that vLLM can serve without torchvision."""
 MODELS_WITH_IMAGE_ROWS = {"idefics2", "idefics3", "smolvlm"}
-"""Model types that want a row of images for each prompt; the others take all images of a batch in one row."""
+"""The model types whose processor takes a list of images per prompt. The others take one flat list per batch."""
 FEATURE_CACHE_BYTES = 2**30
-"""Main memory for the trainer's cached image features: some 800 images of SmolVLM-256M, or 100 of Qwen2-VL-7B."""
+"""The RAM for the trainer's cached image features: about 800 images of SmolVLM-256M, or 100 of Qwen2-VL-7B."""
 _IMAGE_TOKEN_KEYS = ("image_token_id", "image_token_index", "video_token_id", "video_token_index")
 """Keys of config.json that name the placeholder tokens for images and videos."""
 
@@ -58,22 +57,21 @@ def require_vision_model(model_dir: str | Path) -> None:
 
 
 class ImageEncoder:
-    """Turns the images of samples into what a model's `forward` takes.
+    """Turns the images of samples into inputs for a model's `forward`.
 
-    The vision encoder is usually frozen, and slower than the rest. So each image is encoded once, as long
-    as the cache has room for its features. The encoder takes 97% of a pass of SmolVLM-256M on a CPU; an image's
-    features serve all samples, epochs and proofs, as in vLLM.
+    The vision encoder is usually frozen, and slow: it takes 97% of a pass of SmolVLM-256M on a CPU. So each image is
+    encoded once, as in vLLM. Its features are reused for all samples, epochs and sync checks while they fit the cache.
     """
 
     def __init__(self, model: Any, model_dir: str, most_pixels: int, trust_remote_code: bool = False) -> None:
         from transformers import AutoImageProcessor
 
         self._processor: Any = AutoImageProcessor.from_pretrained(model_dir, trust_remote_code=trust_remote_code)
-        self._takes = set(inspect.signature(type(model).forward).parameters)
-        self._in_rows = model.config.model_type in MODELS_WITH_IMAGE_ROWS
+        self._forward_parameters = set(inspect.signature(type(model).forward).parameters)
+        self._takes_image_rows = model.config.model_type in MODELS_WITH_IMAGE_ROWS
         self._places = find_image_token_ids(model_dir)
-        self._most_pixels = most_pixels
-        self._remembers = "mm_encoder_outputs" in self._takes
+        self._max_pixels = most_pixels
+        self._remembers = "mm_encoder_outputs" in self._forward_parameters
         """Whether the model accepts precomputed image features in place of pixels."""
         self._known: OrderedDict[str, _ImageFeatures] = OrderedDict()
         """Cached features by image digest, with the most recently used last."""
@@ -93,24 +91,25 @@ class ImageEncoder:
         inputs = self._encode_images(model, [image_file for row in rows for image_file in row])
         if inputs is None:
             inputs = {name: value.to(input_ids.device) for name, value in self._pixels(rows).items()}
-        if "mm_token_type_ids" in self._takes:  # 1 where a token is a piece of an image
-            places = torch.tensor(self._places, device=input_ids.device)
-            inputs["mm_token_type_ids"] = torch.isin(input_ids, places).int()
+        if "mm_token_type_ids" in self._forward_parameters:  # 1 where a token is a piece of an image
+            image_token_ids = torch.tensor(self._places, device=input_ids.device)
+            inputs["mm_token_type_ids"] = torch.isin(input_ids, image_token_ids).int()
         return inputs
 
     def _pixels(self, rows: Sequence[Sequence[ImageFile]]) -> dict[str, Any]:
-        images = [[open_image(image_file, self._most_pixels) for image_file in row] for row in rows]
-        given = images if self._in_rows else [image for row in images for image in row]
-        found = self._processor(images=given, return_tensors="pt")
-        return {name: value for name, value in found.items() if name in self._takes}
+        images = [[open_image(image_file, self._max_pixels) for image_file in row] for row in rows]
+        processor_images = images if self._takes_image_rows else [image for row in images for image in row]
+        processed = self._processor(images=processor_images, return_tensors="pt")
+        return {name: value for name, value in processed.items() if name in self._forward_parameters}
 
     def _encode_images(self, model: Any, image_files: Sequence[ImageFile]) -> dict[str, Any] | None:
-        """Return the images' features as model inputs; None if they can change or the model needs more than them."""
+        """Return the images' features as model inputs, or None if the encoder is trained or they do not suffice."""
         import torch
         from transformers.modeling_outputs import BaseModelOutputWithPooling
 
         if not self._remembers or not _is_frozen(model):
             return None
+
         all_features = []
         for image_file in image_files:
             features = self._known.pop(image_file.digest, None) or self._encode_image(model, image_file)
@@ -119,37 +118,43 @@ class ImageEncoder:
                 return None
             all_features.append(features)
             self._known[image_file.digest] = features
+
+        # Evict the least recently used features.
         while sum(features.size for features in self._known.values()) > FEATURE_CACHE_BYTES:
             self._known.popitem(last=False)
-        found = [piece.to(model.device) for features in all_features for piece in features.pieces]
-        output = BaseModelOutputWithPooling(pooler_output=torch.cat(found) if all_features[0].joined else tuple(found))
-        beside = {
+
+        pieces = [piece.to(model.device) for features in all_features for piece in features.pieces]
+        output = BaseModelOutputWithPooling(
+            pooler_output=torch.cat(pieces) if all_features[0].joined else tuple(pieces)
+        )
+        extra_inputs = {
             name: torch.cat([features.extra_inputs[name] for features in all_features]).to(model.device)
             for name in all_features[0].extra_inputs
         }
-        return {"mm_encoder_outputs": {"image": output}, **beside}
+        return {"mm_encoder_outputs": {"image": output}, **extra_inputs}
 
     def _encode_image(self, model: Any, image_file: ImageFile) -> _ImageFeatures | None:
         import torch
 
         inputs = self._pixels([[image_file]])
-        wanted = inspect.signature(model.get_image_features).parameters
+        accepted = inspect.signature(model.get_image_features).parameters
         was_training = model.training
         model.eval()
         try:
             with torch.no_grad():
                 output = model.get_image_features(
-                    **{name: value.to(model.device) for name, value in inputs.items() if name in wanted},
+                    **{name: value.to(model.device) for name, value in inputs.items() if name in accepted},
                     return_dict=True,
                 )
         finally:
             model.train(was_training)
+
         if {*output} - {"last_hidden_state", "pooler_output", "hidden_states", "attentions"}:
             return None  # such as Qwen3-VL, whose later layers also take image features
         joined = isinstance(output.pooler_output, torch.Tensor)
         pieces = [output.pooler_output] if joined else output.pooler_output
-        beside = {name: value for name, value in inputs.items() if not name.startswith("pixel_")}
-        return _ImageFeatures(tuple(piece.cpu() for piece in pieces), joined, beside)
+        extra_inputs = {name: value for name, value in inputs.items() if not name.startswith("pixel_")}
+        return _ImageFeatures(tuple(piece.cpu() for piece in pieces), joined, extra_inputs)
 
 
 @dataclass(frozen=True)
@@ -158,7 +163,7 @@ class _ImageFeatures:
 
     pieces: tuple[Any, ...]
     joined: bool
-    """The model wants the pieces of a batch as one tensor."""
+    """Whether the model takes the pieces of a batch concatenated into one tensor."""
     extra_inputs: dict[str, Any]
     """Other inputs of the image, such as its number of tokens in each direction."""
 
@@ -181,17 +186,17 @@ class ImageTokenCounter:
         from transformers import AutoProcessor
         from transformers.utils import logging
 
-        logging.set_verbosity_error()  # it warns of settings that no model here uses
+        logging.set_verbosity_error()  # silences warnings about settings that no model here uses
         try:
             self._processor: Any = AutoProcessor.from_pretrained(model_dir, trust_remote_code=trust_remote_code)
         except (OSError, ValueError, ImportError) as e:
             raise BadInput(f"the processor for images in {model_dir} does not load: {e}") from e
-        self._most_pixels = most_pixels
+        self._max_pixels = most_pixels
         self._count = cache(self._count_anew)
 
     def count_extra_tokens(self, images: Sequence[ImageFile]) -> int:
-        """Return how many tokens a prompt with these images has beyond one for each of them."""
-        return sum(self._count(*read_image_size(image_file, self._most_pixels)) - 1 for image_file in images)
+        """Return how many tokens these images add to a prompt that already has one placeholder for each."""
+        return sum(self._count(*read_image_size(image_file, self._max_pixels)) - 1 for image_file in images)
 
     def _count_anew(self, width: int, height: int) -> int:
         return int(self._processor._get_num_multimodal_tokens(image_sizes=[(height, width)])["num_image_tokens"][0])

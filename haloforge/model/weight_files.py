@@ -1,4 +1,4 @@
-"""Reads a model's weight files without loading them, and writes a model like it, one tensor at a time."""
+"""Memory-maps a model's weight files, and writes a copy with other weights, one tensor at a time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ WEIGHT_ENDINGS = (
     ".safetensors", ".bin", ".pt", ".pth", ".ckpt", ".h5", ".msgpack", ".ot", ".tflite", ".gguf", ".onnx",
     ".index.json",
 )  # fmt: skip
-"""Endings of the files that hold or list weights, in any format."""
+"""The extensions of the files that hold or index weights, in any format."""
 
 
 class WeightFiles:
@@ -36,18 +36,23 @@ class WeightFiles:
         """Write the model with other weights, and copy the rest of it: configuration, tokenizer, code and licence.
 
         Args:
-            get: returns the values for a tensor name. It is called once for each, so only one is in memory at a time.
+            get: returns the values for a tensor name. It is called once per tensor, so only one is in memory at a time.
             reshaped: the tensors that may have new shapes or new names.
-            config: changes to its config.json.
+            config: changes to the copy's config.json.
         """
         layout = self._lay_out(reshaped, dtype)
         out.mkdir(parents=True, exist_ok=True)
         for name, tensors in layout.items():
             _write_file(out / name, tensors, get)
+
         if list(layout) != ["model.safetensors"]:
             size = sum(tensor.nbytes for tensors in layout.values() for tensor in tensors.values())
-            index = {"metadata": {"total_size": size}, "weight_map": {n: name for name in layout for n in layout[name]}}
+            index = {
+                "metadata": {"total_size": size},
+                "weight_map": {tensor_name: name for name in layout for tensor_name in layout[name]},
+            }
             (out / INDEX_FILE).write_text(json.dumps(index, indent=2, sort_keys=True) + "\n", encoding="utf-8")
+
         for file in self._folder.iterdir():
             if file.is_file() and not file.name.startswith(".") and not file.name.endswith(WEIGHT_ENDINGS):
                 shutil.copyfile(file, out / file.name)
@@ -64,12 +69,12 @@ class WeightFiles:
         stored = self.tensors
         target = getattr(torch, dtype)
         floats = [tensor for tensor in stored.values() if tensor.is_floating_point() and tensor.element_size() > 1]
-        cast = {torch.float16, torch.bfloat16, max(floats, key=torch.numel).dtype}
+        dtypes_to_cast = {torch.float16, torch.bfloat16, max(floats, key=torch.numel).dtype}
 
         def describe(name: str) -> Tensor:
             old = stored.get(name)
-            kind = target if old is None or old.dtype in cast else old.dtype
-            return torch.empty(reshaped.get(name, old).shape, dtype=kind, device="meta")
+            new_dtype = target if old is None or old.dtype in dtypes_to_cast else old.dtype
+            return torch.empty(reshaped.get(name, old).shape, dtype=new_dtype, device="meta")
 
         layout = {file: {name: describe(name) for name in tensors} for file, tensors in self._files.items()}
         layout[max(layout)] |= {name: describe(name) for name in reshaped if name not in stored}
@@ -84,6 +89,7 @@ def _map_files(folder: Path) -> dict[str, dict[str, Tensor]]:
     files = list_weight_files(folder)
     if all(file.is_file() for file in files):
         return {file.name: load_file(file) for file in files}
+
     shards = read_json_object(folder / "pytorch_model.bin.index.json").get("weight_map") or {"": "pytorch_model.bin"}
     return {
         f"{Path(name).stem.removeprefix('pytorch_')}.safetensors": torch.load(
@@ -94,6 +100,7 @@ def _map_files(folder: Path) -> dict[str, dict[str, Tensor]]:
 
 
 def change_config(file: Path, changes: dict[str, Any]) -> None:
+    """Update a JSON config file, and its `text_config` if it has one."""
     config = read_json_object(file) | changes
     parts = [config]
     if isinstance(config.get("text_config"), dict):
@@ -105,7 +112,7 @@ def change_config(file: Path, changes: dict[str, Any]) -> None:
 
 
 def _write_file(file: Path, layout: Mapping[str, Tensor], get: Callable[[str], Tensor]) -> None:
-    """Write the format by hand, because the safetensors library wants all tensors of a file in memory at once."""
+    """Write a safetensors file by hand, because the library needs all of a file's tensors in memory at once."""
     import torch
 
     names = sorted(layout, key=lambda name: (-layout[name].element_size(), name))  # so that each tensor is aligned
@@ -116,10 +123,11 @@ def _write_file(file: Path, layout: Mapping[str, Tensor], get: Callable[[str], T
         start = end
         end = end + layout[name].nbytes
         header[name] = {"dtype": codes[layout[name].dtype], "shape": layout[name].shape, "data_offsets": (start, end)}
-    text = json.dumps(header, separators=(",", ":")).encode()
-    text += b" " * (-len(text) % 8)
+    header_bytes = json.dumps(header, separators=(",", ":")).encode()
+    header_bytes += b" " * (-len(header_bytes) % 8)  # pad, so that the data begins at a multiple of 8 bytes
+
     with file.open("wb") as out:
-        out.write(len(text).to_bytes(8, "little") + text)
+        out.write(len(header_bytes).to_bytes(8, "little") + header_bytes)
         for name in names:
             tensor = get(name).detach().to(layout[name].dtype)
             if tensor.shape != layout[name].shape:

@@ -1,1 +1,1 @@
-"""Models behind a server: its address, a client for OpenAI's protocol, its replies, and concurrent requests."""
+"""Clients for models on a server: its address, OpenAI's protocol, parsing of replies, and concurrent requests."""

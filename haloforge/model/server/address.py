@@ -1,4 +1,4 @@
-"""A server's address as people type it, which key goes there, and whether it is on this machine."""
+"""Parses a server's address, finds its API key, and tells whether the server is on this machine."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from haloforge.core.secrecy import note_secrets
 log = logging.getLogger("haloforge")
 
 KEY_VARIABLE = "HALOFORGE_API_KEY"
-"""Holds the key for any server that --url names."""
+"""This variable holds the API key for any server that --url names."""
 PROVIDER_KEYS = {
     "api.openai.com": "OPENAI_API_KEY",
     "api.deepseek.com": "DEEPSEEK_API_KEY",
@@ -26,13 +26,14 @@ PROVIDER_KEYS = {
 }
 """The variable in which each provider's own clients look for the key."""
 _ROUTE = re.compile(r"/(?:chat/completions|completions|models|messages)$")
+"""Matches an API route at the end of a URL's path, which is stripped to get the base address."""
 _OLLAMA_CLOUD = re.compile(r"[:-]cloud$")
-"""The end of the names of models for which a local Ollama passes requests on to ollama.com."""
+"""Matches the names of models for which a local Ollama forwards requests to ollama.com."""
 
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Where a server is. As a string it has neither login nor query, which may hold a key."""
+    """A server's address. Its string form omits the login and the query, which may hold a key."""
 
     origin: str
     """Scheme, host and port."""
@@ -47,14 +48,14 @@ class Address:
     @property
     def is_local(self) -> bool:
         try:
-            number = ipaddress.ip_address(self.host)
+            ip = ipaddress.ip_address(self.host)
         except ValueError:
             return self.host == "localhost"
-        return number.is_loopback or number.is_unspecified
+        return ip.is_loopback or ip.is_unspecified
 
     @property
     def is_encrypted(self) -> bool:
-        """True of providers, and seldom of one's own server."""
+        """Whether the scheme is HTTPS, as it is for hosted providers but seldom for self-hosted servers."""
         return self.origin.startswith("https:")
 
     @property
@@ -63,18 +64,18 @@ class Address:
         return str(self).removesuffix("/v1")
 
     def list_bases(self) -> list[str]:
-        """Where the routes of OpenAI's protocol may begin, the likelier place first."""
+        """Return the possible base URLs of OpenAI's routes, with and without `/v1`, the likelier one first."""
         bases = [f"{self.root}/v1", self.root]
         return bases if self.path.endswith("/v1") or not self.path else bases[::-1]
 
     @property
     def credentials(self) -> list[str]:
-        """The login and the query's values, which servers quote in their errors."""
+        """The login and the query's values. Servers may quote them in errors, where they must be hidden."""
         return [*(self.login or ()), *(value for _, value in self.query)]
 
 
 def parse_address(url: str) -> Address:
-    """Read `--url`, with or without scheme, `/v1` and route. Raises BadInput, whose message does not quote it."""
+    """Parse `--url`, with or without scheme, `/v1` and route. Raises BadInput, which does not quote the URL."""
     url = url.strip()
     try:
         parts = urlsplit(url if "://" in url else f"//{url}")
@@ -84,7 +85,7 @@ def parse_address(url: str) -> Address:
             raise ValueError
     except ValueError:
         raise BadInput("--url is no address of a server; expected one like http://127.0.0.1:8080") from None
-    note_secrets({"path": parts.path.split("/")}, wary=True)  # some gateways take their key there
+    note_secrets({"path": parts.path.split("/")}, wary=True)  # some gateways take their key in the path
 
     scheme = parts.scheme
     if not scheme:
@@ -101,12 +102,12 @@ def parse_address(url: str) -> Address:
 
 
 def find_key(address: Address) -> str | None:
-    """The key for this server from the environment. A provider's key is sent to no other machine than its own."""
+    """Return this server's API key from the environment. A provider's key is sent to no other remote host."""
     return read_key(KEY_VARIABLE, "OPENAI_API_KEY" if address.is_local else PROVIDER_KEYS.get(address.host, ""))
 
 
 def read_key(*variables: str) -> str | None:
-    """The value of the first of these variables that is set. Raises BadInput if no request could carry it."""
+    """Return the value of the first of these variables that is set. Raises BadInput if it cannot go into a header."""
     for variable in variables:
         if key := os.environ.get(variable, "").strip():
             if not (key.isascii() and key.isprintable()):
@@ -116,9 +117,9 @@ def read_key(*variables: str) -> str | None:
 
 
 def warn_if_remote(address: Address, model: str) -> None:
-    """Say that tasks will leave this machine, if they will."""
+    """Warn if the prompts will leave this machine."""
     if not address.is_local:
-        plain = "" if address.is_encrypted else ", unencrypted"
-        log.warning("code leaves this machine: the tasks' prompts are sent to %s%s", address.host, plain)
+        encryption_note = "" if address.is_encrypted else ", unencrypted"
+        log.warning("code leaves this machine: the tasks' prompts are sent to %s%s", address.host, encryption_note)
     elif _OLLAMA_CLOUD.search(model):
         log.warning("code leaves this machine: Ollama sends the prompts for %s to its cloud", model)

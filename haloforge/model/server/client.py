@@ -1,7 +1,7 @@
 """The one client for servers that speak OpenAI's protocol: benchmarks, teachers and task generation all use it.
 
-It fits a request to what the server takes. A task that the server will not answer gives a `Reply` that says what it
-lacks; a server that answers nothing raises RunStopped. One request asks for one answer, as many servers demand.
+It adapts each request to what the server accepts. If the server fails on one task, `Reply.lacks` says why; if it fails
+on everything, RunStopped is raised. Each request asks for one completion, because many servers allow no more.
 """
 
 from __future__ import annotations
@@ -34,35 +34,37 @@ from haloforge.model.server.replies import (
 log = logging.getLogger("haloforge")
 
 TIMEOUT_S = 1800.0
-"""For one reply: a large model on a slow machine thinks for many minutes."""
+"""The timeout for one reply. A large model on a slow machine can reason for many minutes."""
 CHAT = "/chat/completions"
 COMPLETIONS = "/completions"
 INFILL = "/infill"
 GENERATE = "/api/generate"
 MESSAGES = "/messages"
 _OWN_ROUTES = {INFILL: parse_infill, GENERATE: parse_generated, MESSAGES: parse_message}
-"""The routes of llama.cpp, Ollama and Anthropic, with the readers of their replies."""
+"""The native routes of llama.cpp, Ollama and Anthropic, with the parser for each one's replies."""
 PROVIDER_INFILL = {
     "api.deepseek.com": ("/beta/completions", ""),
     "api.mistral.ai": ("/v1/fim/completions", "codestral"),
     "codestral.mistral.ai": ("/v1/fim/completions", "codestral"),
 }
-"""A provider's route that takes a `suffix`, and how the names of the models begin that have it."""
+"""For each provider: its route that takes a `suffix`, and the name prefix of the models that support it."""
 NAMED_MODELS = 8
+"""An error about an unknown model lists at most this many of the server's models."""
 _VARIABLES = "chat_template_kwargs"
 _TEXT_FIELDS = ("prompt", "suffix", "input_prefix", "input_suffix")
 _WORD = re.compile(r"[^\w\s]?[^\W\d]+|\d{1,3}|[^\w\s]+")
-"""Tokenizers split a text into about these pieces first, so it has hardly fewer tokens than pieces."""
+"""Approximates a tokenizer's pre-tokenisation. A text has at least about as many tokens as it has matches."""
 _MIN_CONTEXT_TOKENS = 250
+"""A prompt token count below this is not taken as a sign that the server truncated the prompt."""
 
 
 class Client:
-    """Asks one model of one server, any number of things at once, inside of `async with`.
+    """Sends concurrent requests to one model on one server. Use it inside `async with`.
 
     The keyword arguments of its requests are those of the protocol: max_tokens, temperature, top_p, seed, stop.
 
     Args:
-        fields: the user's own fields of each request, which are sent as they are. None leaves a field out.
+        fields: the user's extra fields, which are sent unchanged with every request. A value of None removes a field.
     """
 
     chat_route = CHAT
@@ -78,7 +80,7 @@ class Client:
         self._is_ollama = False
         self._context_tokens: int | None = None
         self._bases = address.list_bases()
-        """Narrowed to one by the first reply."""
+        """The candidate base URLs. The first reply narrows them to one."""
 
     async def __aenter__(self) -> Self:
         warn_if_remote(self.address, self.model)
@@ -89,7 +91,7 @@ class Client:
         await self._connection.close()
 
     async def load_model(self, chat: bool) -> None:
-        """Ask something trivial, because many servers load a model on its first request. Raises RunStopped."""
+        """Send a trivial request, because many servers load a model on its first request. Raises RunStopped."""
         await self._answers_anything(CHAT if chat else COMPLETIONS, {"messages" if chat else "prompt": ""})
         if self.address.host in PROVIDER_KEYS:
             return
@@ -105,24 +107,27 @@ class Client:
                 self._context_tokens = model.get("context_length")
 
     async def chat(self, messages: Sequence[Mapping[str, Any]], **sampling: Any) -> Reply:
-        """The assistant's next message. Raises RunStopped."""
-        if self._is_ollama and _VARIABLES in sampling.keys() - self.quirks.dropped:  # it would ignore them in silence
+        """Return the assistant's next message. Raises RunStopped."""
+        if self._is_ollama and _VARIABLES in sampling.keys() - self.quirks.dropped:  # it would silently ignore them
             log.warning("Ollama takes no %s; for thinking it takes --request reasoning_effort=…", _VARIABLES)
             self.quirks = replace(self.quirks, dropped=self.quirks.dropped | {_VARIABLES})
         return await self._ask(self.chat_route, {"messages": [*messages], **sampling})
 
     async def complete(self, prompt: str, **sampling: Any) -> Reply:
-        """Continue a text. Ollama's `/completions` would put it into the chat template. Raises RunStopped."""
+        """Continue a raw text. Raises RunStopped.
+
+        On Ollama this uses its native route, because its `/completions` would apply the chat template.
+        """
         return await self._ask(GENERATE if self._is_ollama else COMPLETIONS, {"prompt": prompt, **sampling})
 
     async def fill(self, route: str, before: str, after: str, **sampling: Any) -> Reply:
-        """The code between two texts, by the route that `find_infill_route` gave. Raises RunStopped."""
+        """Generate the code between two texts, through the route from `find_infill_route`. Raises RunStopped."""
         if route == INFILL:
             return await self._ask(route, {"input_prefix": before, "input_suffix": after, **sampling})
         return await self._ask(route, {"prompt": before, "suffix": after, **sampling})
 
     async def list_models(self) -> list[dict[str, Any]]:
-        """What the server says of its models; nothing where it does not tell. Raises RunStopped."""
+        """Return the server's descriptions of its models, or an empty list if it gives none. Raises RunStopped."""
         for base in self._bases:
             listing = await self._probe(f"{base}/models")
             models = listing.get("data")
@@ -131,20 +136,20 @@ class Client:
         return []
 
     async def find_infill_route(self) -> str | None:
-        """The route that fills in the middle with this model, if there is one. Raises RunStopped.
+        """Return the fill-in-the-middle route for this model, or None if there is none. Raises RunStopped.
 
-        That `/completions` takes a `suffix` proves nothing: llama.cpp and LM Studio ignore it.
+        A server that accepts a `suffix` at `/completions` may not use it: llama.cpp and LM Studio ignore it.
         """
-        if known := PROVIDER_INFILL.get(self.address.host):
-            return known[0] if self.model.startswith(known[1]) else None
+        if provider_route := PROVIDER_INFILL.get(self.address.host):
+            return provider_route[0] if self.model.startswith(provider_route[1]) else None
         trial = {"model": self.model, "input_prefix": "x = ", "input_suffix": "\n", "max_tokens": 1}
         if isinstance((await self._probe(self.address.root + INFILL, trial)).get("content"), str):
             return INFILL
-        shown = await self._probe(f"{self.address.root}/api/show", {"model": self.model})  # Ollama's
-        return COMPLETIONS if "insert" in (shown.get("capabilities") or ()) else None
+        ollama_info = await self._probe(f"{self.address.root}/api/show", {"model": self.model})
+        return COMPLETIONS if "insert" in (ollama_info.get("capabilities") or ()) else None
 
     async def _probe(self, url: str, body: Request | None = None) -> dict[str, Any]:
-        """The reply of a route that the server may lack; then it is empty."""
+        """Return the reply of a route that the server may lack, or an empty dict if it does."""
         try:
             return (await self._connection.send(url, body, dict, is_probe=True))[0]
         except RequestFailed as e:
@@ -153,6 +158,7 @@ class Client:
             return {}
 
     async def _ask(self, route: str, request: Request) -> Reply:
+        """Send a request. A failure caused by the task becomes a `Reply`; any other raises RunStopped."""
         try:
             reply = await self._send_fitted(route, request)
             if self._was_shortened(request, reply.tokens_in):
@@ -163,10 +169,11 @@ class Client:
         except RequestFailed as e:
             failure = e
 
-        says_no_room = failure.status in (400, 422, 500) and NO_ROOM.search(str(failure))
-        if failure.status == 413 or says_no_room:
+        says_too_long = failure.status in (400, 422, 500) and NO_ROOM.search(str(failure))
+        if failure.status == 413 or says_too_long:
             return Reply("", tokens_in=0, tokens_out=0, lacks=TOO_LONG, details=str(failure))
 
+        # The task is to blame only if the server still answers a trivial request.
         is_refusal = failure.status in (400, 403, 422)
         may_be_the_task = is_refusal or failure.status in (BROKEN, TIMED_OUT) or failure.status >= 500
         if may_be_the_task and await self._answers_anything(route, request):
@@ -179,18 +186,18 @@ class Client:
             return Reply("", tokens_in=0, tokens_out=0, lacks=lacks, details=str(failure), seconds=failure.seconds)
         raise await self._explain(failure)
 
-    def _was_shortened(self, request: Request, read: int) -> bool:
-        """Whether the server has read a full context, or clearly fewer tokens than the request has."""
+    def _was_shortened(self, request: Request, tokens_read: int) -> bool:
+        """Whether the server truncated the prompt: it filled the context, or read clearly too few tokens."""
         texts = [request.get(name) for name in _TEXT_FIELDS]
         texts += [message["content"] for message in request.get("messages", ())]
         words = sum(len(_WORD.findall(text)) for text in texts if isinstance(text, str))
 
-        if _MIN_CONTEXT_TOKENS <= read < 0.8 * words:
+        if _MIN_CONTEXT_TOKENS <= tokens_read < 0.8 * words:
             return True
-        return bool(self._context_tokens and read + 1 >= self._context_tokens)
+        return bool(self._context_tokens and tokens_read + 1 >= self._context_tokens)
 
     async def _answers_anything(self, route: str, request: Request) -> bool:
-        """Whether the same request with a trivial text gets a reply, so that a failure was due to its task."""
+        """Whether the same request with a trivial text gets a reply, which shows that a failure was due to the task."""
         texts: Request = dict.fromkeys(_TEXT_FIELDS, "x")
         texts["messages"] = [{"role": "user", "content": "Hi"}]
         trivial = {name: texts.get(name, value) for name, value in request.items()} | {"max_tokens": 16}
@@ -201,9 +208,9 @@ class Client:
         return True
 
     async def _send_fitted(self, route: str, request: Request, is_probe: bool = False) -> Reply:
-        """Send the request, changed as the server's refusals suggest. What helps all requests is kept for them."""
+        """Send the request, and retry with changes while the server's errors suggest any. Remember what worked."""
         quirks = self.quirks
-        lacked_room = False
+        overflowed_context = False
         while True:
             body = self._make_body(route, quirks.apply(request))
             try:
@@ -211,14 +218,14 @@ class Client:
                 break
             except RequestFailed as e:
                 if e.models_fault:
-                    spent = request["max_tokens"] if e.models_fault == CUT_OFF and e.status == 400 else 0
+                    tokens_spent = request["max_tokens"] if e.models_fault == CUT_OFF and e.status == 400 else 0
                     reply = Reply(
                         "",
                         tokens_in=0,
-                        tokens_out=spent,
+                        tokens_out=tokens_spent,
                         lacks=e.models_fault,
                         details=str(e),
-                        has_thought=bool(spent),
+                        has_thought=bool(tokens_spent),
                         seconds=e.seconds,
                     )
                     break
@@ -227,18 +234,22 @@ class Client:
                 if adapted is None or self._make_body(route, adapted.apply(request)) == body:
                     raise
                 quirks = adapted
-                lacked_room = lacked_room or bool(NO_ROOM.search(str(e)))
+                overflowed_context = overflowed_context or bool(NO_ROOM.search(str(e)))
 
         for name in sorted(quirks.dropped - self.quirks.dropped - {"system"}):
             log.warning("%s takes no %s, so the server's default counts", self.model, name)
-        most_tokens = self.quirks.most_tokens if lacked_room else quirks.most_tokens  # a shorter task has more room
-        self.quirks = Quirks(quirks.limit_name, most_tokens, quirks.dropped | self.quirks.dropped)
+        # A limit that was lowered for a context overflow is not remembered, because a shorter task has more room.
+        max_tokens = self.quirks.most_tokens if overflowed_context else quirks.most_tokens
+        self.quirks = Quirks(quirks.limit_name, max_tokens, quirks.dropped | self.quirks.dropped)
         return reply
 
     def _make_body(self, route: str, request: Request) -> Request:
+        """Build the JSON body for a route, with the user's fields overriding the request's."""
         replaced = LIMIT_NAMES if self.fields.keys() & LIMIT_NAMES else ()
         merged = {"model": self.model, **request, **dict.fromkeys(replaced), **self.fields}
         body = {name: value for name, value in merged.items() if value is not None}
+
+        # Anthropic takes the system prompt as a field, and Ollama takes the sampling parameters under "options".
         if route == MESSAGES and body["messages"][0]["role"] == "system":
             body |= {"system": body["messages"][0]["content"], "messages": body["messages"][1:]}
         if route == GENERATE:
@@ -250,7 +261,7 @@ class Client:
         return body
 
     async def _send(self, route: str, body: Request, is_probe: bool) -> Reply:
-        """Send to the first of the route's possible places that exists."""
+        """Send the request to each candidate base URL in turn, until one has the route."""
         is_standard = route in (CHAT, COMPLETIONS, MESSAGES)
         if is_standard:
             bases = self._bases
@@ -259,21 +270,22 @@ class Client:
         else:
             bases = [self.address.origin]
 
-        missing = []
+        not_found = []
         for base in bases:
             try:
                 reply, seconds = await self._connection.send(base + route, body, partial(_parse_reply, route), is_probe)
             except RequestFailed as e:
                 if e.status not in (404, 405):
                     raise
-                missing.append(e)
+                not_found.append(e)
                 continue
             if is_standard:
                 self._bases = [base]
             return replace(reply, seconds=seconds)
 
-        if of_model := [e for e in missing if "model" in str(e).lower()]:
-            raise of_model[0]
+        # A 404 that mentions the model means that the route exists, but the model does not.
+        if model_errors := [e for e in not_found if "model" in str(e).lower()]:
+            raise model_errors[0]
         raise RequestFailed(404, f"there is no {' and no '.join(base + route for base in bases)}")
 
     async def _explain(self, failure: RequestFailed) -> RunStopped:
@@ -284,8 +296,8 @@ class Client:
             advice = f"; {'correct the key, or ' if self._key else ''}export {KEY_VARIABLE}=… with this server's key"
         elif failure.status in (400, 404) and "model" in str(failure).lower():
             names = [str(model["id"]) for model in await self.list_models()]
-            more = ", …" if len(names) > NAMED_MODELS else ""
-            advice = f"; its models are {', '.join(names[:NAMED_MODELS])}{more}" if names else ""
+            ellipsis = ", …" if len(names) > NAMED_MODELS else ""
+            advice = f"; its models are {', '.join(names[:NAMED_MODELS])}{ellipsis}" if names else ""
         elif failure.status == 404 or 300 <= failure.status < 400:
             advice = "; correct --url"
         elif failure.wait_s:
@@ -305,7 +317,7 @@ def _parse_reply(route: str, body: Mapping[str, Any]) -> Reply:
 
 
 def explain_stop(address: Address, reason: str) -> RunStopped:
-    """The error for a server that answers nothing."""
+    """Return the error for a server that fails on every request."""
     return RunStopped(
         f"{address} does not answer as it should: {reason}; what is done is kept, and the same command continues"
     )

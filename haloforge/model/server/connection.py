@@ -1,7 +1,7 @@
-"""JSON over HTTP to one server, with retries. Whatever goes wrong is a `RequestFailed` without a key in its message.
+"""Sends JSON over HTTP to one server, with retries. Every failure is a `RequestFailed` with no API key in its message.
 
-This is not the `openai` package, because that retries llama.cpp's "not supported" (501) and a used-up quota, waits in
-silence, and takes an error that comes with status 200 (LM Studio, OpenRouter) for a reply.
+The `openai` package is not used, because it retries llama.cpp's "not supported" (501) and an exhausted quota, waits
+silently, and mistakes an error that comes with status 200 (LM Studio, OpenRouter) for a reply.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ Parsed = TypeVar("Parsed")
 
 RETRIES = 5
 RATE_LIMIT_RETRIES = 8
-"""The retries outlast a limit per minute, where the server does not say how long to wait."""
+"""Enough retries to outlast a per-minute rate limit, if the server does not say how long to wait."""
 FIRST_WAIT_S = 0.5
 """Doubled for each further retry."""
 LONGEST_WAIT_S = 600.0
-"""A server that asks for more patience ends the command, which can be resumed."""
+"""If a server asks for a longer wait, the command ends. It can be resumed."""
 CONNECT_TIMEOUT_S = 10.0
 MESSAGE_CHARACTERS = 400
 
@@ -41,11 +41,13 @@ UNREACHABLE = 0
 BROKEN = 1
 """The connection broke, or gave no JSON object."""
 TIMED_OUT = 2
-"""The connection stayed silent."""
+"""The server did not reply in time."""
 
 _JSON = {"Content-Type": "application/json"}
 _NO_QUOTA = re.compile(r"insufficient_quota|PerDay|limit: 0\b")
+"""Matches a 429 error that means an exhausted or daily quota, for which a retry does not help."""
 _RETRY_DELAY = re.compile(r"""(?:retryDelay\W+|(?:retry|try again) in )(\d+(?:\.\d+)?)(m?s)\b""", re.I)
+"""Matches a delay in an error's text, such as "try again in 250ms", and captures its number and unit."""
 _MODELS_FAULTS = {
     CUT_OFF: re.compile(r"higher max_\w*tokens|token repeat limit"),  # OpenAI, Ollama
     UNPARSED: re.compile(
@@ -55,9 +57,9 @@ _MODELS_FAULTS = {
         r"|output_parse_failed|tool_use_failed"  # Groq
     ),
 }
-"""The errors by which servers report what their model wrote."""
+"""Matches server errors that are caused by the model's output, keyed by the `Reply.lacks` that they stand for."""
 _NO_ROUTE = re.compile(r"Unexpected endpoint")
-"""What LM Studio says, with status 200."""
+"""LM Studio's error for an unknown route, which comes with status 200."""
 
 
 class RequestFailed(Exception):
@@ -68,12 +70,12 @@ class RequestFailed(Exception):
         self.status = status
         self.wait_s = wait_s
         self.models_fault: str | None = None
-        """What the reply lacked, if the server says that the model's output is the cause."""
+        """The value for `Reply.lacks`, if the server says that the model's output caused the failure."""
         self.seconds = 0.0
 
 
 class Connection:
-    """Must be closed."""
+    """An HTTP client for one server. The caller must `close` it."""
 
     def __init__(self, address: Address, key: str | None, timeout_s: float, is_anthropic: bool = False) -> None:
         self._address = address
@@ -95,19 +97,19 @@ class Connection:
     async def send(
         self, url: str, body: Mapping[str, Any] | None, parse: Callable[[dict[str, Any]], Parsed], is_probe: bool
     ) -> tuple[Parsed, float]:
-        """POST the body, or GET without one. Returns the reply and its seconds. Raises RequestFailed.
+        """POST the body, or GET without one. Return the parsed reply and its duration, or raise RequestFailed.
 
         Args:
             parse: reads the reply, or raises RequestFailed, which is retried like any other.
-            is_probe: the server may lack the route, so a broken reply or status 500 is taken as its answer.
+            is_probe: the server may lack the route, so a broken reply or status 500 is not retried.
         """
         retries = 0
         while True:
-            began = time.monotonic()
+            started_at = time.monotonic()
             try:
-                return parse(await self._send_once(url, body)), time.monotonic() - began
+                return parse(await self._send_once(url, body)), time.monotonic() - started_at
             except RequestFailed as e:
-                e.seconds = time.monotonic() - began
+                e.seconds = time.monotonic() - started_at
                 if e.models_fault or retries >= self._count_retries(e) or (is_probe and e.status in (BROKEN, 500)):
                     raise
                 wait_s = FIRST_WAIT_S * 2**retries * random.uniform(0.75, 1) if e.wait_s is None else e.wait_s
@@ -117,10 +119,10 @@ class Connection:
             retries += 1
 
     def _count_retries(self, failure: RequestFailed) -> int:
-        """How often a request that fails so is sent again."""
+        """Return how many times to retry a request that fails in this way."""
         if failure.status == 429:
             return 0 if (failure.wait_s or 0) > LONGEST_WAIT_S else RATE_LIMIT_RETRIES
-        if failure.status in (TIMED_OUT, 504, 524):  # we or a gateway gave up; the model may have worked, for money
+        if failure.status in (TIMED_OUT, 504, 524):  # timed out here or at a gateway; each try may be billed
             return 1
         if failure.status == UNREACHABLE:  # a server that has answered may be restarting
             return RETRIES if self._has_answered else 1
@@ -132,7 +134,7 @@ class Connection:
         try:
             if body is None:
                 response = await self._http.get(url)
-            else:  # as ASCII, because a task may hold bytes that are no UTF-8
+            else:  # ASCII-escaped JSON, because a task may hold text that is not valid UTF-8
                 response = await self._http.post(url, content=json.dumps(body), headers=_JSON)
         except (httpx2.ConnectError, httpx2.ConnectTimeout) as e:
             raise self._fail(UNREACHABLE, f"no connection ({e or 'timed out'})") from None
@@ -151,14 +153,14 @@ class Connection:
         raise self._read_failure(response, reply)
 
     def _read_failure(self, response: httpx2.Response, reply: Any) -> RequestFailed:
-        """Return the failure with the status that fits its cause, whichever the server sent. `reply` is the JSON."""
+        """Return the failure, with a status that fits its cause, whatever the server sent. `reply` is the JSON."""
         status = response.status_code
         message = _find_message(reply) or response.text
         wait_s = _parse_wait(response.headers, response.text)
         if response.is_success:
             is_page = "html" in response.headers.get("Content-Type", "")
             status = 404 if is_page or _NO_ROUTE.search(message) else _find_status(reply)
-        elif status == 429 and "too large" in message:  # it exceeds a minute's tokens by itself, so no wait helps
+        elif status == 429 and "too large" in message:  # exceeds the per-minute token limit alone, so waiting is futile
             status = 413
         elif status == 429 and (_NO_QUOTA.search(response.text) or ("current quota" in message and wait_s is None)):
             status = 402
@@ -167,31 +169,32 @@ class Connection:
             message = f"it redirects to {response.headers.get('Location', '').partition('?')[0]}"
 
         failure = self._fail(status, f"HTTP {response.status_code}, {message}", wait_s)
-        faults = (lack for lack, words in _MODELS_FAULTS.items() if words.search(response.text))
+        faults = (lack for lack, pattern in _MODELS_FAULTS.items() if pattern.search(response.text))
         failure.models_fault = next(faults, None)
         return failure
 
     def _fail(self, status: int, message: str, wait_s: float | None = None) -> RequestFailed:
+        """Return a failure whose message is one short, printable line without secrets."""
         words = hide_secrets(message, known=[self._key or "", *self._address.credentials]).split()
         printable = "".join(filter(str.isprintable, " ".join(words)))
         return RequestFailed(status, printable[:MESSAGE_CHARACTERS], wait_s)
 
 
 def _find_message(reply: Any) -> str:
-    """The words of an error, wherever this server's JSON has them."""
+    """Return an error's message from any of the JSON layouts that servers use."""
     if isinstance(reply, list):
         return "; ".join(map(_find_message, reply))
     if not isinstance(reply, dict):
         return "" if reply is None else str(reply)
-    if "msg" in reply:  # FastAPI's, which also quotes the request
+    if "msg" in reply:  # FastAPI's validation error; its other fields quote the request
         return f"{reply.get('loc')}: {reply['msg']}"
-    if isinstance(about := reply.get("metadata"), dict) and about.get("raw"):  # OpenRouter quotes its provider
-        return f"{reply.get('message')}: {about['raw']}"
+    if isinstance(metadata := reply.get("metadata"), dict) and metadata.get("raw"):  # OpenRouter quotes its provider
+        return f"{reply.get('message')}: {metadata['raw']}"
     return _find_message(next((reply[key] for key in ("error", "message", "detail") if reply.get(key)), None))
 
 
 def _find_status(reply: Any) -> int:
-    """The status inside an error that came with status 200."""
+    """Return the status code inside an error that came with status 200."""
     error = reply.get("error") if isinstance(reply, dict) else None
     code = error.get("code") if isinstance(error, dict) else None
     return code if isinstance(code, int) and 400 <= code < 600 else BROKEN

@@ -1,4 +1,4 @@
-"""What a served model replied, read from the JSON of OpenAI's protocol or of a server's own route."""
+"""Parses a served model's reply from the JSON of OpenAI's protocol, or of a server's native route."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DECLINED = "the model declined to answer"
 TOO_SLOW = "the reply did not end in time"
 SHORTENED = "the server shortened the prompt to fit its context"
 MODELS_FAULTS = (CUT_OFF, EMPTY, UNPARSED, DECLINED, TOO_SLOW)
-"""What the model causes, so that asking again would be a second try. All else is the server's fault."""
+"""Failures caused by the model, for which asking again would be a second attempt. All others are the server's."""
 _LACKS_BY_REASON = {
     **dict.fromkeys(("length", "model_length", "limit"), CUT_OFF),  # OpenAI, Mistral, llama.cpp's /infill
     **dict.fromkeys(("max_tokens", "model_context_window_exceeded", "pause_turn"), CUT_OFF),  # Anthropic
@@ -36,30 +36,30 @@ class Reply:
     tokens_out: int
     """Tokens of the text and of the thought; 0 where the server does not count."""
     lacks: str | None = None
-    """Why it is not whole, as one of the texts above; None if it is."""
+    """Why the reply is incomplete, as one of the constants above, or None if it is complete."""
     details: str = ""
-    """The server's own words for a refusal or a failure."""
+    """The server's message for a refusal or a failure."""
     thought: str = ""
-    """The reasoning that the server gave apart from the text."""
+    """The reasoning trace, if the server returned it separately from the text."""
     has_thought: bool = False
-    """The model has reasoned, whether or not the server shows that."""
+    """Whether the model has reasoned, even if the server hides the trace."""
     seconds: float = 0.0
-    """From the request to the reply, without failed attempts and waiting."""
+    """The time from request to reply, without failed attempts and waits."""
     model: str = ""
     """The model that has answered, if the server says so."""
 
     def __post_init__(self) -> None:
-        for name in ("text", "thought"):  # JSON can hold half of a character, and no file can
+        for name in ("text", "thought"):  # JSON can hold a lone surrogate, which UTF-8 files cannot
             object.__setattr__(self, name, getattr(self, name).encode(errors="replace").decode())
 
     @property
     def problem(self) -> str:
-        """What the reply lacks, with the server's words."""
+        """Why the reply is incomplete, followed by the server's message."""
         return ": ".join(filter(None, (self.lacks, self.details)))
 
 
 def find_lack(text: str, reason: str | None) -> str | None:
-    """What a reply lacks that ended for this reason."""
+    """Return the value of `Reply.lacks` for a reply with this text and finish reason."""
     return _LACKS_BY_REASON.get(str(reason)) or (None if text.strip() else EMPTY)
 
 
@@ -71,34 +71,39 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
     text, thought = _split_content(message.get("content"))
     thought = next((message[name] for name in THOUGHT_FIELDS if message.get(name)), thought)
 
-    read, written, total = (int(usage.get(f"{name}_tokens") or 0) for name in ("prompt", "completion", "total"))
-    unlisted = max(0, total - read - written) if read else 0  # Gemini counts a thought only in the total
-    hidden = unlisted or (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
+    tokens_in, tokens_out, total = (int(usage.get(f"{name}_tokens") or 0) for name in ("prompt", "completion", "total"))
+    # Gemini counts reasoning tokens only in the total.
+    unlisted_tokens = max(0, total - tokens_in - tokens_out) if tokens_in else 0
+    reasoning_tokens = unlisted_tokens or (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
 
     reason = choice.get("finish_reason")
     lacks = DECLINED if message.get("refusal") else find_lack(text, reason)
-    if choice.get("error") or (lacks == EMPTY and not (reason or written or thought)):
+    if choice.get("error") or (lacks == EMPTY and not (reason or tokens_out or thought)):
         lacks = FAILED
 
     ends_in_thought = lacks == CUT_OFF and not text and "message" in choice
-    has_thought = bool(str(thought).strip() or hidden or ends_in_thought or shows_thought(text))
+    has_thought = bool(str(thought).strip() or reasoning_tokens or ends_in_thought or shows_thought(text))
     model = str(body.get("model") or "")
-    return Reply(text, read, written + unlisted, lacks, thought=str(thought), has_thought=has_thought, model=model)
+    return Reply(
+        text, tokens_in, tokens_out + unlisted_tokens, lacks, thought=str(thought), has_thought=has_thought, model=model
+    )
 
 
 def parse_message(body: Mapping[str, Any]) -> Reply:
-    """Read the reply of Anthropic's `/messages`, which counts cached tokens apart."""
+    """Read the reply of Anthropic's `/messages`, which counts cached input tokens separately."""
     text, thought = _split_content([*body["content"]])
     usage = body.get("usage") or {}
-    read = sum(count or 0 for name, count in usage.items() if name.endswith("input_tokens"))
-    return Reply(text, read, usage.get("output_tokens") or 0, find_lack(text, body["stop_reason"]), thought=thought)
+    tokens_in = sum(count or 0 for name, count in usage.items() if name.endswith("input_tokens"))
+    return Reply(
+        text, tokens_in, usage.get("output_tokens") or 0, find_lack(text, body["stop_reason"]), thought=thought
+    )
 
 
 def parse_generated(body: Mapping[str, Any]) -> Reply:
     """Read the reply of Ollama's `/api/generate`."""
-    read, written = (int(body.get(name) or 0) for name in ("prompt_eval_count", "eval_count"))
+    tokens_in, tokens_out = (int(body.get(name) or 0) for name in ("prompt_eval_count", "eval_count"))
     lacks = find_lack(body["response"], body.get("done_reason"))
-    return Reply(body["response"], read, written, lacks, model=str(body.get("model") or ""))
+    return Reply(body["response"], tokens_in, tokens_out, lacks, model=str(body.get("model") or ""))
 
 
 def parse_infill(body: Mapping[str, Any]) -> Reply:
@@ -110,7 +115,7 @@ def parse_infill(body: Mapping[str, Any]) -> Reply:
 
 
 def _split_content(content: Any) -> tuple[str, str]:
-    """The text and the thought of a message's content, which Mistral and Anthropic give as a list of parts."""
+    """Split a message's content into text and thought. Mistral and Anthropic give it as a list of parts."""
     if not isinstance(content, list):
         return str(content or ""), ""
     thoughts = (_split_content(part.get("thinking"))[0] for part in content)

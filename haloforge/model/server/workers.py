@@ -12,16 +12,16 @@ Item = TypeVar("Item")
 
 
 async def run_workers(items: Iterable[Item], work: Callable[[Item], Awaitable[None]], at_once: int) -> None:
-    """Do the work on each item, on `at_once` at a time.
+    """Await `work` for each item, `at_once` at a time.
 
-    After an error no further item is begun. Those under way are finished, because their replies are paid for, and then
-    the first error is raised.
+    After an error no further item is started. Running ones are finished, because their replies are already paid for,
+    and then the first error is raised.
     """
-    waiting = iter(items)
+    remaining = iter(items)
     errors: list[HaloforgeError] = []
 
     async def take_items() -> None:
-        for item in waiting:
+        for item in remaining:
             if errors:
                 return
             try:

@@ -1,1 +1,1 @@
-"""GPUs, memory and number formats of a machine, and which model and settings fit into them."""
+"""Detects a machine's GPUs, memory and number formats, and decides which model and settings fit."""

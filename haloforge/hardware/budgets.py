@@ -1,8 +1,8 @@
-"""How the memory of GPUs is shared between the engine and the trainer. Pure arithmetic, done before anything loads.
+"""Divides GPU memory between the engine and the trainer. This is pure arithmetic, done before anything loads.
 
-What a user types wins. A plan that cannot work is refused with the figures. Not here: finding the GPUs
-(haloforge.hardware.devices), what a model needs (haloforge.hardware.needs), the settings that would make it fit
-(haloforge.hardware.sizing), and CPUs (haloforge.actors.cpu_plan).
+Sizes that the user has set take precedence. A plan that cannot work is refused, with the figures. devices.py finds the
+GPUs, needs.py estimates what a model needs, sizing.py suggests settings that would fit, and actors/cpu_plan.py divides
+the CPUs.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES
 MAX_ENGINE_GPU_SHARE = 0.9
 """The largest share of a GPU that an engine takes, even if it has the GPU to itself."""
 SPARE_SHARE = 0.05
-"""The share of free memory that is left over, because vLLM wants its share to be free after its runtime took some."""
+"""The share of free memory that is left unplanned. vLLM needs its share to be free after its runtime has taken some."""
 MIN_SPARE_BYTES = int(0.75 * GIB)
 WANTED_SAMPLES = 64
 """How many samples the KV cache should hold at once. With fewer, a GPU spends its time reading the weights."""
@@ -29,8 +29,8 @@ SLEEPING_RAM_SHARE = 0.8
 """The share of a machine's RAM that the weights of a sleeping engine and a sleeping trainer may fill."""
 
 SleepMode = Literal["no", "restart", "sleep"]
-"""What an engine does while the trainer needs its GPU: nothing, end and start again, or keep its weights in RAM."""
-_RESTING = {"restart": "ended while the trainer works", "sleep": "asleep while the trainer works"}
+"""What an engine does while the trainer needs its GPU: nothing, shut down and restart, or move its weights to RAM."""
+_SLEEP_DESCRIPTIONS = {"restart": "ended while the trainer works", "sleep": "asleep while the trainer works"}
 
 
 class NotEnoughMemory(BadInput):
@@ -54,11 +54,11 @@ class GpuPlan:
     """Memory limit of the trainer; None: no limit."""
     sleep_mode: SleepMode = "no"
     reason: str = ""
-    """Why `placement: auto` chose it, where that is not plain."""
+    """Why `placement: auto` chose this plan, if that is not obvious."""
     samples: int = 0
-    """Whole samples that the KV cache holds at once; 0 without a GPU."""
+    """The number of full-length samples that the KV cache holds at once; 0 without a GPU."""
     requests: int = 0
-    """The KV cache has room for this many running requests, whose answers are not whole yet."""
+    """The number of running requests that the KV cache holds, assuming that their answers are half finished."""
     most_requests: int | None = None
     """The most concurrent requests with which vLLM starts; None for no limit."""
     unified: bool = False
@@ -70,9 +70,9 @@ class GpuPlan:
         return self.mode if self.sleep_mode == "no" else self.sleep_mode
 
     def describe(self) -> str:
-        resting = _RESTING.get(self.sleep_mode)
+        sleep_text = _SLEEP_DESCRIPTIONS.get(self.sleep_mode)
         if self.mode == "cpu":
-            return f"cpu, the engine {resting}" if resting else "cpu"
+            return f"cpu, the engine {sleep_text}" if sleep_text else "cpu"
 
         gpus = f"{self.engine_gpus:g} GPUs" if self.engine_gpus > 1 else "a GPU"
         size = f" {self.kv_cache_bytes / GIB:.1f} GiB," if self.kv_cache_bytes else ""
@@ -80,8 +80,8 @@ class GpuPlan:
         if self.mode == "alone":
             return engine
 
-        if resting:
-            engine += f", {resting}"
+        if sleep_text:
+            engine += f", {sleep_text}"
         trainer = f"trainer {self.trainer_bytes / GIB:.1f} GiB" if self.trainer_bytes else "trainer has its own GPU"
         reason = f" ({self.reason})" if self.reason else ""
         return f"{self.name}: {engine}; {trainer}{reason}"
@@ -98,16 +98,19 @@ def plan_gpus(
     ram: int | None = None,
     has_small_updates: bool = False,
 ) -> GpuPlan:
-    """Share out the GPUs of the generator's node, and of the trainer's where that is another one (else None).
+    """Divide the GPUs between the engine and the trainer.
 
     Args:
-        workers, ranks: GPUs of the first engine and of the trainer; `need` is what each of them holds.
-        ram: all RAM of the node, in bytes; None: enough.
-        has_small_updates: small updates are requested, so the engine should not end between them.
+        trainer_gpus: the GPUs of the trainer's node, or None if that is the engine's node.
+        need: the memory needed on each GPU.
+        workers: the number of GPUs of the first engine.
+        ranks: the number of GPUs of the trainer.
+        ram: the node's total RAM in bytes. None assumes that there is enough.
+        has_small_updates: the user has asked for small updates, so the engine should not restart between them.
 
     Raises:
-        NotEnoughMemory: they have too little memory, with the figures.
-        BadInput: there are not as many as the placement needs.
+        NotEnoughMemory: the GPUs have too little memory. The message has the figures.
+        BadInput: there are fewer GPUs than the placement needs.
     """
     is_one_node = trainer_gpus is None
     is_auto = block.mode == "auto"
@@ -135,12 +138,12 @@ def plan_gpus(
         try:
             return _plan_split(block, kv_cache_gib, engine_gpus[:workers], other_gpus[:ranks], need)
         except NotEnoughMemory:
-            first_is_larger = engine_gpus[0].total_bytes > other_gpus[0].total_bytes  # Ray gives out the first
+            first_is_larger = engine_gpus[0].total_bytes > other_gpus[0].total_bytes  # Ray assigns the first GPU
             may_use_first_alone = is_auto and is_one_node and first_is_larger and not is_spread
             if not may_use_first_alone:
                 raise
 
-    # From here on, engine and trainer have one GPU between them.
+    # From here on, engine and trainer share one GPU.
     if not is_one_node:
         raise BadInput(
             f"placement {block.mode} uses one GPU, so generator and trainer run on one node: name only one node"
@@ -160,11 +163,11 @@ def plan_gpus(
 def _plan_split(
     block: PlacementBlock, kv_cache_gib: float | None, engines: Sequence[Gpu], ranks: Sequence[Gpu], need: MemoryNeeds
 ) -> GpuPlan:
-    """Give the engine and each of the trainer's ranks GPUs of their own. The smallest of each side decides."""
+    """Give the engine and each trainer rank GPUs of their own. Each side is planned for its smallest GPU."""
     engine_gpu = min(engines, key=count_usable_bytes)
     trainer_gpu = min(ranks, key=count_usable_bytes)
-    who = "trainer" if len(ranks) == 1 else "trainer, in each rank,"
-    _require_memory(need.trainer, trainer_gpu.total_bytes, trainer_gpu, who)
+    role = "trainer" if len(ranks) == 1 else "trainer, in each rank,"
+    _require_memory(need.trainer, trainer_gpu.total_bytes, trainer_gpu, role)
     plan = plan_engine_gpu(block, kv_cache_gib, engine_gpu, need)
     limit = _to_bytes(block.trainer_memory_gib)
     return replace(plan, mode="split", engine_gpus=len(engines), trainer_gpus=1, trainer_bytes=limit or None)
@@ -173,7 +176,10 @@ def _plan_split(
 def _choose_for_one_gpu(
     block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu, need: MemoryNeeds, ram: int | None, no_restart: bool
 ) -> GpuPlan:
-    """Share the GPU if the cache then holds enough samples, or else take turns. `no_restart` prefers sleep."""
+    """Run engine and trainer side by side if the KV cache then holds enough samples, or else let them take turns.
+
+    With `no_restart`, restarting the engine is the last resort.
+    """
     sleeping_ram = (need.weights + need.base) / SLEEPING_RAM_SHARE
     may_sleep = ram is None or gpu.unified or sleeping_ram <= ram
     modes: tuple[SleepMode, ...] = ("no", "sleep", "restart") if may_sleep else ("no", "restart")
@@ -198,9 +204,9 @@ def _choose_for_one_gpu(
     if "no" in plans:
         return replace(best, reason=f"by turns, because side by side the cache holds {plans['no'].samples} samples")
 
-    wanted = (need.engine + need.trainer) / GIB
-    free = count_usable_bytes(gpu) / GIB
-    reason = f"by turns, because together they need {wanted:.1f} GiB, and {free:.1f} can be had"
+    needed_gib = (need.engine + need.trainer) / GIB
+    free_gib = count_usable_bytes(gpu) / GIB
+    reason = f"by turns, because together they need {needed_gib:.1f} GiB, and {free_gib:.1f} can be had"
     if not may_sleep:
         reason += f"; to sleep they would need {sleeping_ram / GIB:.0f} GiB of RAM"
     return replace(best, reason=reason)
@@ -210,12 +216,13 @@ def plan_engine_gpu(block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu,
     """Plan an engine without a trainer. Raises NotEnoughMemory if the model does not fit."""
     _require_memory(need.engine, int(MAX_ENGINE_GPU_SHARE * gpu.total_bytes), gpu, "engine")
     engine = min(_to_bytes(block.engine_memory_gib) or _limit_engine_bytes(gpu, need), count_usable_bytes(gpu))
-    typed_cache = _to_bytes(kv_cache_gib) or None
-    plan = GpuPlan("alone", engine_gpus=1, engine_share=_round_share(engine, gpu), kv_cache_bytes=typed_cache)
-    return _count_cache(plan, typed_cache or engine - need.engine_bytes_without_cache, gpu, need)
+    configured_cache = _to_bytes(kv_cache_gib) or None
+    plan = GpuPlan("alone", engine_gpus=1, engine_share=_round_share(engine, gpu), kv_cache_bytes=configured_cache)
+    return _count_cache(plan, configured_cache or engine - need.engine_bytes_without_cache, gpu, need)
 
 
 def _count_cache(plan: GpuPlan, cache_bytes: int, gpu: Gpu, need: MemoryNeeds) -> GpuPlan:
+    """Return the plan with the number of samples and requests that a KV cache of `cache_bytes` holds."""
     most_requests = max(1, cache_bytes // need.state_block_bytes) if need.state_block_bytes else None
     samples = max(0, need.count_samples(cache_bytes))
     requests = cache_bytes // (need.request_bytes or need.cache)
@@ -228,55 +235,58 @@ def count_usable_bytes(gpu: Gpu) -> int:
 
 def _limit_engine_bytes(gpu: Gpu, need: MemoryNeeds) -> int:
     """Return the most bytes that an engine may take. With unified memory it takes no more than it can use."""
-    most = int(MAX_ENGINE_GPU_SHARE * gpu.total_bytes)
-    return min(most, need.max_engine_bytes) if gpu.unified else most
+    limit = int(MAX_ENGINE_GPU_SHARE * gpu.total_bytes)
+    return min(limit, need.max_engine_bytes) if gpu.unified else limit
 
 
 def _plan_one_gpu(
     sleep_mode: SleepMode, block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu, need: MemoryNeeds
 ) -> GpuPlan:
-    """Plan engine and trainer on one GPU: side by side, or by turns, each with all but what the other keeps."""
-    usable_bytes = count_usable_bytes(gpu)
-    by_turns = sleep_mode != "no"
-    without_cache = need.engine_bytes_without_cache
-    typed_engine = _to_bytes(block.engine_memory_gib)
-    typed_trainer = _to_bytes(block.trainer_memory_gib)
-    typed_cache = _to_bytes(kv_cache_gib)
+    """Plan engine and trainer on one GPU, side by side or taking turns.
 
-    # Weights that wait in RAM are still in the way where that is the GPU's memory too.
+    When they take turns, each gets all memory except what the sleeping one keeps on the GPU.
+    """
+    usable_bytes = count_usable_bytes(gpu)
+    takes_turns = sleep_mode != "no"
+    without_cache = need.engine_bytes_without_cache
+    configured_engine = _to_bytes(block.engine_memory_gib)
+    configured_trainer = _to_bytes(block.trainer_memory_gib)
+    configured_cache = _to_bytes(kv_cache_gib)
+
+    # With unified memory, weights that were moved to RAM still take up the GPU's memory.
     engine_weights = need.weights if gpu.unified else 0
     trainer_weights = need.base + need.adapter if gpu.unified else 0
     held_by_engine = ENGINE_RUNTIME_BYTES + engine_weights if sleep_mode == "sleep" else 0
-    if by_turns:
-        trainer_bytes = typed_trainer or usable_bytes - held_by_engine
+    if takes_turns:
+        trainer_bytes = configured_trainer or usable_bytes - held_by_engine
         held_by_trainer = TRAINER_RUNTIME_BYTES + trainer_weights
     else:
-        full_engine = typed_engine or max(need.max_engine_bytes, without_cache + typed_cache)
+        full_engine = configured_engine or max(need.max_engine_bytes, without_cache + configured_cache)
         spare_bytes = max(0, usable_bytes - full_engine - need.trainer)
-        trainer_bytes = typed_trainer or need.trainer + min(need.welcome, spare_bytes)
+        trainer_bytes = configured_trainer or need.trainer + min(need.welcome, spare_bytes)
         held_by_trainer = trainer_bytes
 
     engine_room = usable_bytes - held_by_trainer
     trainer_room = usable_bytes - held_by_engine
-    least_engine = without_cache + max(typed_cache, need.cache)
-    least_trainer = typed_trainer or need.trainer
-    engine_bytes = typed_engine or min(engine_room, max(_limit_engine_bytes(gpu, need), least_engine))
-    both_fit = least_engine <= engine_bytes <= engine_room and least_trainer <= trainer_room
+    min_engine = without_cache + max(configured_cache, need.cache)
+    min_trainer = configured_trainer or need.trainer
+    engine_bytes = configured_engine or min(engine_room, max(_limit_engine_bytes(gpu, need), min_engine))
+    both_fit = min_engine <= engine_bytes <= engine_room and min_trainer <= trainer_room
     if not both_fit:
-        with_trainer = f", beside {held_by_trainer / GIB:.1f} of the sleeping trainer" if by_turns else ""
+        with_trainer = f", beside {held_by_trainer / GIB:.1f} of the sleeping trainer" if takes_turns else ""
         with_engine = f", beside {held_by_engine / GIB:.1f} of the sleeping engine" if held_by_engine else ""
         your_cache = f", of yours {kv_cache_gib:g}" if kv_cache_gib else ""
         budgets = {"engine_memory_gib": block.engine_memory_gib, "trainer_memory_gib": block.trainer_memory_gib}
-        typed = " and ".join(f"placement.{key} is {size:g}" for key, size in budgets.items() if size)
+        budget_text = " and ".join(f"placement.{key} is {size:g}" for key, size in budgets.items() if size)
         raise NotEnoughMemory(
-            f"placement {sleep_mode if by_turns else 'shared'} does not fit {gpu.name}: the engine needs at least "
-            f"{least_engine / GIB:.1f} GiB (weights {need.weights / GIB:.1f}, KV cache for {need.longest_tokens} "
-            f"tokens {need.cache / GIB:.1f}{your_cache}){with_trainer}, and the trainer {least_trainer / GIB:.1f}"
+            f"placement {sleep_mode if takes_turns else 'shared'} does not fit {gpu.name}: the engine needs at least "
+            f"{min_engine / GIB:.1f} GiB (weights {need.weights / GIB:.1f}, KV cache for {need.longest_tokens} "
+            f"tokens {need.cache / GIB:.1f}{your_cache}){with_trainer}, and the trainer {min_trainer / GIB:.1f}"
             f"{with_engine}, but only {usable_bytes / GIB:.1f} of {gpu.total_bytes / GIB:.1f} GiB can be had"
-            + (f", and {typed}" if typed else "")
+            + (f", and {budget_text}" if budget_text else "")
         )
 
-    cache_bytes = typed_cache or engine_bytes - without_cache
+    cache_bytes = configured_cache or engine_bytes - without_cache
     plan = GpuPlan(
         "shared",
         engine_gpus=0.5,
@@ -302,19 +312,19 @@ def _require_two_gpus(for_engine: int, for_trainer: int, is_one_node: bool) -> N
         )
 
 
-def _require_memory(wanted: int, limit: int, gpu: Gpu, who: str) -> None:
-    have = min(limit, count_usable_bytes(gpu))
-    if wanted > have:
+def _require_memory(needed: int, limit: int, gpu: Gpu, role: str) -> None:
+    available = min(limit, count_usable_bytes(gpu))
+    if needed > available:
         raise NotEnoughMemory(
-            f"the {who} needs about {wanted / GIB:.1f} GiB, but {gpu.name} has room for {have / GIB:.1f}"
+            f"the {role} needs about {needed / GIB:.1f} GiB, but {gpu.name} has room for {available / GIB:.1f}"
         )
 
 
-def _round_share(wanted: int, gpu: Gpu) -> float:
+def _round_share(size_bytes: int, gpu: Gpu) -> float:
     """Convert bytes to vLLM's share of the GPU, rounded down."""
-    return math.floor(1000 * (wanted + 1) / gpu.total_bytes) / 1000
+    return math.floor(1000 * (size_bytes + 1) / gpu.total_bytes) / 1000
 
 
 def _to_bytes(gib: float | None) -> int:
-    """Convert a size that the user may have set. An unset one is 0."""
+    """Convert an optional size from GiB to bytes. An unset size is 0."""
     return int((gib or 0) * GIB)

@@ -1,10 +1,11 @@
-"""What GPUs this node has and how much of their memory is free, read without torch.
+"""Detects this node's GPUs and their free memory, without torch.
 
-NVIDIA through nvidia-smi; AMD through the kernel's own files (KFD topology, amdgpu's memory counters), so that it
-works where amdsmi is missing or wrong. An APU computes in the machine's memory, up to the kernel's limit for graphics
-(TTM), or in the BIOS carve-out if that is larger; never in both. GPUs that CUDA_VISIBLE_DEVICES or HIP_VISIBLE_DEVICES
-hides from this process are left out, as Ray leaves them out.
-Run by us on machines without a GPU only; the files' formats are tested.
+NVIDIA GPUs are read through nvidia-smi. AMD GPUs are read from the kernel's own files (KFD topology, amdgpu's memory
+counters), which works even where amdsmi is missing or wrong. An APU uses either the machine's RAM, up to the kernel's
+limit for graphics (TTM), or the BIOS carve-out if that is larger; never both. Like Ray, this module leaves out GPUs
+that CUDA_VISIBLE_DEVICES or HIP_VISIBLE_DEVICES hides.
+
+This code has only been run on machines without a GPU; the tests cover the files' formats.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from haloforge.hardware import builds
 
 GIB = 2**30
 APU_TARGETS = {90002, 90009, 90012, 100103, 100303, 100305, 100306, 110003, 110500, 110501, 110502, 110503}
-"""AMD's GPUs that are part of a processor, by the kernel's number: major × 10000 + minor × 100 + stepping."""
+"""AMD's integrated GPUs, by the kernel's gfx target: major × 10000 + minor × 100 + stepping."""
 STRIX_HALO_TARGET = 110501
 SMALLEST_CARD_BYTES = 2 * GIB
 """A GPU with at most this much VRAM counts as an APU, even if it is not in APU_TARGETS."""
@@ -47,7 +48,7 @@ class Gpu:
     """nvidia | amd"""
     total_bytes: int
     free_bytes: int
-    """Memory that a new process can get; RESERVE_BYTES less if the memory is unified."""
+    """The memory that a new process can get. With unified memory, RESERVE_BYTES is already subtracted."""
     unified: bool = False
     """Whether the GPU shares the machine's RAM, as an APU does."""
     used_bytes: int = 0
@@ -75,36 +76,37 @@ def select_usable_gpus(found: Sequence[Gpu], target: str | None) -> tuple[Gpu, .
 def choose_vendor(present: Collection[str], target: str | None) -> str | None:
     """Return the vendor whose GPUs a run uses, or None if there are no GPUs.
 
-    A torch computes on those of one vendor. Until one for GPUs is installed, NVIDIA's count: beside them, AMD's is
-    most often the small one inside of a Ryzen.
+    A torch build supports one vendor's GPUs. If no GPU build is installed, NVIDIA is preferred, because an AMD GPU
+    beside an NVIDIA one is usually the small one integrated in a Ryzen.
     """
     vendors = [vendor for vendor in BUILD_BY_VENDOR if vendor in present]
-    return min(vendors, key=lambda vendor: BUILD_BY_VENDOR[vendor] != target, default=None)  # the build's own first
+    return min(vendors, key=lambda vendor: BUILD_BY_VENDOR[vendor] != target, default=None)  # the build's vendor wins
 
 
 def detect_nvidia_gpus(root: Path) -> list[Gpu]:
     """List NVIDIA's GPUs. One whose memory reads "[N/A]" shares the machine's RAM, as in a DGX Spark or a Jetson."""
-    wanted = os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")
-    if wanted[0].startswith("MIG-"):
+    visible = os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")
+    if visible[0].startswith("MIG-"):
         slices = list_mig_slices()
-        return [slices[name] for name in wanted if name in slices]
+        return [slices[name] for name in visible if name in slices]
 
-    found = []
+    gpus = []
     rows = query_nvidia_smi("name", "memory.total", "memory.free", "memory.used", "utilization.gpu")
     for name, *sizes, percent in rows:
         busy = int(percent) / 100 if percent.isdigit() else None
         if all(number.isdigit() for number in sizes):
             total, free, used = (int(number) * 2**20 for number in sizes)
-            found.append(Gpu(name, "nvidia", total, free, used_bytes=used, busy=busy))
+            gpus.append(Gpu(name, "nvidia", total, free, used_bytes=used, busy=busy))
         elif sizes[0] in ("[N/A]", "[Not Supported]"):
             total = read_memory_bytes(root, "MemTotal")
             available = read_memory_bytes(root, "MemAvailable")
             free = max(0, available - RESERVE_BYTES)
-            found.append(Gpu(name, "nvidia", total, free, unified=True, used_bytes=total - available, busy=busy))
-    return found
+            gpus.append(Gpu(name, "nvidia", total, free, unified=True, used_bytes=total - available, busy=busy))
+    return gpus
 
 
 _SLICE = re.compile(r"MIG (\d+g\.(\d+)gb\S*)\s+Device\s+\d+: \(UUID: (MIG-[^)]+)\)")
+"""Matches a MIG line of `nvidia-smi -L`, and captures the profile, its size in GB and the UUID."""
 
 
 def list_mig_slices() -> dict[str, Gpu]:
@@ -116,68 +118,72 @@ def list_mig_slices() -> dict[str, Gpu]:
 
 
 def query_nvidia_smi(*fields: str) -> list[list[str]]:
-    """Return these fields for each GPU that this process may use. nvidia-smi numbers GPUs as CUDA does with
-    CUDA_DEVICE_ORDER=PCI_BUS_ID."""
+    """Return these fields for each GPU that this process may use.
+
+    nvidia-smi numbers the GPUs as CUDA does with CUDA_DEVICE_ORDER=PCI_BUS_ID.
+    """
     table = _run_nvidia_smi(f"--query-gpu={','.join(('index', 'uuid', *fields))}", "--format=csv,noheader,nounits")
     rows = [[part.strip() for part in line.split(",")] for line in table.splitlines() if line.strip()]
-    asked = select_visible_gpus([(row[0], row[1]) for row in rows], os.environ.get("CUDA_VISIBLE_DEVICES"))
-    return [rows[i][2:] for i in asked]
+    visible = select_visible_gpus([(row[0], row[1]) for row in rows], os.environ.get("CUDA_VISIBLE_DEVICES"))
+    return [rows[i][2:] for i in visible]
 
 
 def _run_nvidia_smi(*options: str) -> str:
     """Return nvidia-smi's output, or "" if it is absent, fails or hangs."""
     try:
-        done = run_tool(["nvidia-smi", *options], limit_s=30, text=True)
+        result = run_tool(["nvidia-smi", *options], limit_s=30, text=True)
     except (OSError, RunStopped):
         return ""
-    return "" if done.returncode else done.stdout
+    return "" if result.returncode else result.stdout
 
 
 def select_visible_gpus(names: Sequence[tuple[str, str]], wanted: str | None) -> list[int]:
-    """Return the indexes of the GPUs that a value of CUDA_VISIBLE_DEVICES or the like names, in order; all for None.
+    """Return the indexes of the GPUs that `wanted`, a value of CUDA_VISIBLE_DEVICES or the like, selects, in its order.
 
-    As the drivers read it, the list ends at the first entry that is no GPU, such as -1.
+    None selects all. As in the drivers, the list ends at the first entry that is not a GPU, such as -1.
 
     Args:
-        names: number and UUID of each GPU; the beginning of a UUID is enough.
+        names: the number and UUID of each GPU. An entry may give just the beginning of a UUID.
     """
     if wanted is None:
         return list(range(len(names)))
-    found: list[int] = []
+    selected: list[int] = []
     for entry in map(str.strip, wanted.split(",")):
         is_uuid = entry.startswith("GPU-")
-        fits = [i for i, (index, uuid) in enumerate(names) if entry == index or (is_uuid and uuid.startswith(entry))]
-        if not fits:
+        matches = [i for i, (index, uuid) in enumerate(names) if entry == index or (is_uuid and uuid.startswith(entry))]
+        if not matches:
             break
-        found.append(fits[0])
-    return found
+        selected.append(matches[0])
+    return selected
 
 
 def read_amd_targets(root: Path) -> list[int]:
-    """Return the kernel's number of each AMD GPU: major × 10000 + minor × 100 + stepping."""
+    """Return each AMD GPU's gfx target, which the kernel encodes as major × 10000 + minor × 100 + stepping."""
     return [properties.get("gfx_target_version", 0) for properties in _read_amd_nodes(root)]
 
 
 def _read_amd_nodes(root: Path) -> list[dict[str, int]]:
     """Return the kernel's description of each GPU that this process may use. An entry without SIMD units is a CPU."""
     nodes = sorted((root / "sys/class/kfd/kfd/topology/nodes").glob("*"), key=lambda p: p.name.zfill(4))
-    found = [properties for node in nodes if (properties := _read_properties(node / "properties")).get("simd_count")]
-    names = [(str(i), f"GPU-{properties.get('unique_id', 0):x}") for i, properties in enumerate(found)]
-    return [found[i] for i in select_visible_gpus(names, _read_amd_visibility() or None)]
+    gpus = [properties for node in nodes if (properties := _read_properties(node / "properties")).get("simd_count")]
+    names = [(str(i), f"GPU-{properties.get('unique_id', 0):x}") for i, properties in enumerate(gpus)]
+    return [gpus[i] for i in select_visible_gpus(names, _read_amd_visibility() or None)]
 
 
 def _read_amd_visibility() -> str:
-    """Return the list of visible AMD GPUs. HIP takes an empty variable for one that is not there."""
+    """Return the list of visible AMD GPUs from the environment. HIP treats an empty variable as unset."""
     return next(filter(None, (os.environ.get(f"{name}_VISIBLE_DEVICES") for name in ("HIP", "CUDA", "ROCR"))), "")
 
 
 def detect_amd_gpus(root: Path) -> list[Gpu]:
     """Read AMD's GPUs from /sys below `root`."""
-    found = []
+    gpus = []
     for properties in _read_amd_nodes(root):
-        number = properties.get("gfx_target_version", 0)
+        gfx_target = properties.get("gfx_target_version", 0)
         device = root / f"sys/class/drm/renderD{properties.get('drm_render_minor', 0)}/device"
-        name = AMD_TARGET_NAMES.get(number, f"gfx{number // 10000}{number // 100 % 100:x}{number % 100:x}")
+        name = AMD_TARGET_NAMES.get(
+            gfx_target, f"gfx{gfx_target // 10000}{gfx_target // 100 % 100:x}{gfx_target % 100:x}"
+        )
 
         # VRAM is the GPU's own memory, and GTT the part of the machine's RAM that it may use.
         vram = _read_number(device / "mem_info_vram_total")
@@ -185,7 +191,7 @@ def detect_amd_gpus(root: Path) -> list[Gpu]:
         gtt = _read_number(device / "mem_info_gtt_total")
         gtt_used = _read_number(device / "mem_info_gtt_used")
 
-        is_apu = number in APU_TARGETS or properties.get("cpu_cores_count", 0) > 0 or vram <= SMALLEST_CARD_BYTES
+        is_apu = gfx_target in APU_TARGETS or properties.get("cpu_cores_count", 0) > 0 or vram <= SMALLEST_CARD_BYTES
         unified = is_apu and gtt > vram  # the kernel's apu_prefer_gtt
         if unified:
             pages = _read_number(root / "sys/module/ttm/parameters/pages_limit")
@@ -198,26 +204,26 @@ def detect_amd_gpus(root: Path) -> list[Gpu]:
             used = vram_used
             free = vram - vram_used
 
-        percent = device / "gpu_busy_percent"
-        busy = _read_number(percent) / 100 if percent.exists() else None
-        found.append(Gpu(name, "amd", total, free, unified, used, busy))
-    return found
+        busy_file = device / "gpu_busy_percent"
+        busy = _read_number(busy_file) / 100 if busy_file.exists() else None
+        gpus.append(Gpu(name, "amd", total, free, unified, used, busy))
+    return gpus
 
 
 def move_amd_visibility() -> None:
-    """Name the visible AMD GPUs by HIP's variable alone, before Ray starts.
+    """Move the list of visible AMD GPUs into HIP_VISIBLE_DEVICES. Call it before Ray starts.
 
-    Ray reads only that one and narrows it for each actor, and vLLM refuses to start where CUDA's then differs. Ray
-    also refuses ROCR's without HIP's, and Slurm may set ROCR's for the GPUs of any vendor.
+    Ray reads only that variable and narrows it for each actor; vLLM refuses to start if CUDA_VISIBLE_DEVICES then
+    differs. Ray also refuses ROCR_VISIBLE_DEVICES without HIP's variable, and Slurm may set it for any vendor's GPUs.
     """
-    wanted = _read_amd_visibility()
+    visible = _read_amd_visibility()
     rocr = os.environ.get("ROCR_VISIBLE_DEVICES")
     if rocr is not None and not os.environ.get("HIP_VISIBLE_DEVICES"):
-        os.environ["HIP_VISIBLE_DEVICES"] = wanted
-        if rocr == wanted:  # HIP counts within ROCR's list, so the same list must not apply twice
+        os.environ["HIP_VISIBLE_DEVICES"] = visible
+        if rocr == visible:  # HIP counts within ROCR's list, so the same list must not apply twice
             del os.environ["ROCR_VISIBLE_DEVICES"]
     if builds.read_torch_target() == "rocm" and os.environ.pop("CUDA_VISIBLE_DEVICES", "") != "":
-        os.environ["HIP_VISIBLE_DEVICES"] = wanted
+        os.environ["HIP_VISIBLE_DEVICES"] = visible
 
 
 def read_memory_bytes(root: Path, what: str) -> int:
@@ -230,6 +236,7 @@ def read_memory_bytes(root: Path, what: str) -> int:
         for limit_file, usage_file, prefix in CGROUP_MEMORY_NAMES:
             if limit := _read_number(cgroup / limit_file):
                 counters = _read_properties(cgroup / "memory.stat")
+                # The page cache counts as usage, but can be reclaimed.
                 cache = sum(counters.get(f"{prefix}{kind}_file", 0) for kind in ("active", "inactive"))
                 sizes.append(limit if what == "MemTotal" else limit - _read_number(cgroup / usage_file) + cache)
     return max(0, min(sizes))

@@ -1,7 +1,7 @@
-"""The number format that suits a device: BF16 where it computes in it, and never where it has to be emulated.
+"""Chooses the number format for a device: BF16 where that is native, and never where it has to be emulated.
 
-Emulated BF16 gives the same results several times more slowly, and nothing else hints at the cause. Reads what the
-kernel and nvidia-smi say, without torch. `apply_device_formats` puts what the devices decide into a config.
+Emulated BF16 gives the same results several times more slowly, with no hint at the cause. This module asks the kernel
+and nvidia-smi, without torch. `apply_device_formats` writes the choices into a config.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ STRIX_HALO_VARIABLES = {
 }
 """Environment variables for engine and trainer; docs/reference/strix-halo.md has the reasons."""
 STRIX_HALO_ATTENTION = "TRITON_ATTN"
-"""vLLM's own choice there falls back to a slow kernel for sliding windows, and for heads of another size than 128."""
+"""On Strix Halo, the default backend uses a slow kernel for sliding windows, and head sizes other than 128."""
 BF16_CPU_FLAGS = {"avx512_bf16", "amx_bf16", "bf16"}
-"""Processor flags, of x86 and of ARM, that mean matrix products in BF16."""
+"""The x86 and ARM processor flags that indicate native BF16 matrix products."""
 MIN_BF16_CAPABILITY = 8.0
 """NVIDIA's first compute capability with BF16."""
 
@@ -46,7 +46,7 @@ class Device:
     """Whether the device supports BF16 natively."""
     is_strix_halo: bool = False
     variables: Mapping[str, str] = field(default_factory=dict)
-    """Environment variables that processes on this device should have, and that its node has not set."""
+    """The environment variables that processes on this device need, except those that its node has already set."""
 
     def describe(self) -> str:
         return "this GPU" if self.gpu else "this processor"
@@ -68,13 +68,15 @@ def cpu_has_bf16(root: Path = Path("/")) -> bool:
 
 
 def gpu_has_bf16(root: Path = Path("/")) -> bool:
-    """Whether every GPU of this node that a run can use computes in BF16; True where its driver does not tell."""
-    found = {
+    """Whether every usable GPU of this node supports BF16. True if the driver does not say."""
+    support_by_vendor = {
         "nvidia": [nvidia_has_bf16(capability) for (capability,) in query_nvidia_smi("compute_cap")],
         "amd": [amd_has_bf16(target) for target in read_amd_targets(root)],
     }
-    vendor = choose_vendor([vendor for vendor, native in found.items() if native], builds.read_torch_target())
-    return vendor is None or all(found[vendor])
+    vendor = choose_vendor(
+        [vendor for vendor, native in support_by_vendor.items() if native], builds.read_torch_target()
+    )
+    return vendor is None or all(support_by_vendor[vendor])
 
 
 def nvidia_has_bf16(capability: str) -> bool:
@@ -90,7 +92,7 @@ def amd_has_bf16(target: int) -> bool:
 def choose_engine_dtype(wanted: Literal["auto"] | Dtype, device: Device) -> Dtype:
     """Return the engine's dtype: the user's choice, or else the fastest that the device supports.
 
-    Raises BadInput where vLLM refuses what is typed.
+    Raises BadInput if vLLM would refuse the user's choice on this device.
     """
     if wanted == "auto":
         if device.bf16:
@@ -116,7 +118,8 @@ def choose_trainer_bf16(wanted: Literal["auto"] | bool, device: Device) -> bool:
 def list_emulated_formats(choices: dict[str, Any], device: Device) -> list[str]:
     """Return a notice for each setting whose 16-bit format the device has to emulate.
 
-    Args: choices: the value by the key's name, as it was typed.
+    Args:
+        choices: the settings' values by key, as the user gave them.
     """
     emulated = {"bfloat16", True} if device.gpu else {"bfloat16", "float16", True}
     return [

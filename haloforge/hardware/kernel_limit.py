@@ -1,4 +1,4 @@
-"""The kernel's limit on the RAM that an AMD APU may use (`ttm.pages_limit`), which is half of it unless it is set."""
+"""Advises on the kernel's limit on the RAM that an AMD APU may use (`ttm.pages_limit`), by default half of the RAM."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PAGE_SIZE = 4096
 
 
 def round_up_installed_gib(ram: int) -> int:
-    """Estimate the installed GiB from the bytes that the kernel counts, which are somewhat fewer."""
+    """Estimate the installed RAM in GiB from the kernel's total in bytes, which is somewhat less."""
     return 16 * math.ceil(ram / (16 * GIB))
 
 
@@ -37,12 +37,12 @@ def raise_limit(gpu: Gpu, ram: int | None) -> Gpu | None:
         return None
 
     limit = recommend_limit_gib(round_up_installed_gib(ram)) * GIB
-    is_short_of_ram = gpu.free_bytes < gpu.total_bytes - gpu.used_bytes  # other programs hold it, not the limit
+    is_short_of_ram = gpu.free_bytes < gpu.total_bytes - gpu.used_bytes  # other programs, not the limit, hold it back
     if limit <= gpu.total_bytes or is_short_of_ram:
         return None
     return replace(gpu, total_bytes=limit, free_bytes=min(limit, ram - RESERVE_BYTES) - gpu.used_bytes)
 
 
 def describe_raising(raised: Gpu) -> str:
-    """Tell how to get a GPU that `raise_limit` has returned."""
+    """Describe how to set the kernel limit of a GPU that `raise_limit` has returned."""
     return f"the kernel lets the GPU use more memory: {explain_setting_limit(raised.total_bytes // GIB)}"

@@ -1,6 +1,6 @@
-"""How much memory a model needs in the engine and in the trainer, from its config and the headers of its weight files.
+"""Estimates a model's memory in the engine and in the trainer, from its config and the headers of its weight files.
 
-Estimates, made before anything loads. Not here: who gets how much of a GPU (haloforge.hardware.budgets).
+The estimates are made before anything loads. budgets.py uses them to divide the GPUs.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from haloforge.model.checkpoint import count_parameters
 from haloforge.model.shape import StepKind, read_model_shape
 
 ENGINE_RUNTIME_BYTES = int(1.5 * GIB)
-"""Runtime context and captured graphs of an engine. They stay on the GPU while it sleeps."""
+"""An engine's runtime context and captured graphs, which stay on the GPU while it sleeps."""
 TRAINER_RUNTIME_BYTES = 1 * GIB
-"""Runtime context and allocator of the trainer. They stay on the GPU while its weights wait in RAM."""
+"""The trainer's runtime context and allocator, which stay on the GPU while its weights are in RAM."""
 STEP_TOKENS = 8192
 """The default number of tokens in one step of an engine on a GPU."""
 ENGINE_LOGIT_ROWS = 1024
-"""Rows of logits that the engine makes at once when it scores (vllm/v1/worker/gpu/sample/prompt_logprob.py)."""
+"""The rows of logits that the engine computes at once when it scores (vllm/v1/worker/gpu/sample/prompt_logprob.py)."""
 TRAINER_LOGIT_ROWS = 256
-"""Rows of logits that the trainer makes at once when it scores."""
+"""The rows of logits that the trainer computes at once when it scores."""
 MAX_DENSE_LOGITS = 2**28
-"""Logits (labels × vocabulary) that a training pass makes at once at most, 1 GiB in float32."""
+"""The most logits (labels × vocabulary) that a training pass computes at once: 1 GiB in float32."""
 MAX_DENSE_LOGITS_ON_GPU = MAX_DENSE_LOGITS // 4
 LOGIT_BYTES = 12
 """Bytes per logit, including its softmax and its gradient."""
@@ -35,8 +35,10 @@ CPU_PASS_BYTES = 3 * GIB
 free memory, so that a resumed run adds its gradients in the same order."""
 
 TRAINED_WEIGHT_BYTES = {"full": 20, "sparse": 25}
-"""Bytes for each weight that is itself trained: float32, with gradient, the two moments of AdamW and a copy from
-before; for sparse also where it began, and whether it may move."""
+"""The bytes per trained weight: float32 values for the weight, its gradient, AdamW's two moments and a rollback copy.
+
+Method sparse adds the initial value and one byte of mask.
+"""
 QUANTISED_WEIGHT_BYTES = {4: 0.53, 8: 1.0}
 """Bytes per quantised weight, including its scales, by bit width."""
 
@@ -77,16 +79,16 @@ class MemoryNeeds:
     welcome: int = 0
     """Extra memory that the trainer can use for whole passes without gradient checkpointing."""
     sample_bytes: int = 0
-    """A prompt of mean length with a whole answer holds this much cache; 0 means as much as `cache`."""
+    """The KV cache of a prompt of mean length with a full-length answer. 0 means the same as `cache`."""
     longest_sample_bytes: int = 0
-    """The longest prompt with a whole answer holds this much cache."""
+    """The KV cache of the longest prompt with a full-length answer."""
     request_bytes: int = 0
-    """A running request is planned with half an answer, which is the most that it holds on average while it grows.
-    If the cache fills up all the same, vLLM lets the newest requests wait."""
+    """The KV cache of a running request, planned with half an answer: the most that it holds on average as it grows.
+    If the cache still fills up, vLLM makes the newest requests wait."""
     state_block_bytes: int = 0
     """The size of a cache block in a model with state layers, else 0. vLLM needs one block per request."""
     parameters: int = 0
-    """The number of the whole model's weights."""
+    """The whole model's parameter count."""
 
     @property
     def engine_bytes_without_cache(self) -> int:
@@ -94,11 +96,11 @@ class MemoryNeeds:
 
     @property
     def cache(self) -> int:
-        """The least KV cache with which vLLM starts: that of one longest sequence, while it is read."""
+        """The smallest KV cache with which vLLM starts: enough to prefill one sequence of maximum length."""
         return max(self.kv_per_token * self.longest_tokens, self.longest_sample_bytes)
 
     def count_samples(self, cache_bytes: int) -> int:
-        """Return how many whole samples a cache holds. Short answers and shared prompts make room for more."""
+        """Return how many full-length samples a KV cache holds. Short answers and shared prompts make room for more."""
         return cache_bytes // (self.sample_bytes or self.cache)
 
     @property
@@ -146,14 +148,17 @@ def estimate_memory_needs(
     """Estimate the memory that the engine and the trainer need on each GPU.
 
     Args:
-        requests, step_tokens: how many requests and tokens the engine works on at once.
-        bits: the width of a weight, with method qlora.
-        prompt_tokens, answer_tokens: the lengths of the longest prompt and of a whole answer; None: max_model_len.
-        workers, shards: the number of GPUs over which the engine, and the trainer, spread the model.
+        requests: how many requests the engine runs at once.
+        step_tokens: the most tokens in one step of the engine.
+        bits: the width of a quantised weight, with method qlora.
+        prompt_tokens: the length of the longest prompt.
+        answer_tokens: the length of a full answer. None means `max_model_len`.
+        workers: the number of GPUs over which the engine spreads the model.
+        shards: the number of GPUs over which the trainer spreads the base.
     """
     shape = read_model_shape(model_dir)
-    weights = count_parameters(model_dir) or shape.weights
-    adapter = shape.adapter(lora_r) if method in ADAPTER_METHODS else 0
+    parameters = count_parameters(model_dir) or shape.weights
+    adapter_parameters = shape.adapter(lora_r) if method in ADAPTER_METHODS else 0
 
     # A pass of the trainer.
     tokens = batch_size * max_model_len
@@ -162,8 +167,8 @@ def estimate_memory_needs(
     is_traced = trains_on_gpu and not prompts.has_images
     step = classify_gpu_step(method, trainer_bytes_per_weight, dropout > 0) if is_traced else "any"
     activations = shape.activations(tokens, checkpointing, step)
-    # Scoring comes after the step, so only what it needs beyond that counts.
-    scoring = 24 * TRAINER_LOGIT_ROWS * shape.vocabulary - activations
+    # Scoring runs after the step has freed its activations, so only its excess over them counts.
+    scoring_bytes = 24 * TRAINER_LOGIT_ROWS * shape.vocabulary - activations
     # Samples with images never get the tiled loss.
     dense_logits = MAX_DENSE_LOGITS_ON_GPU if trains_on_gpu and not prompts.has_images else MAX_DENSE_LOGITS
 
@@ -173,37 +178,37 @@ def estimate_memory_needs(
 
     mean_prompt = prompts.mean_tokens or prompt_tokens
     answer = answer_tokens or max_model_len
-    block, blocks = lay_out_cache(mean_prompt + answer)
+    block_bytes, blocks = lay_out_cache(mean_prompt + answer)
     _, longest_blocks = lay_out_cache(prompt_tokens + answer)
     _, request_blocks = lay_out_cache(mean_prompt + answer // 2)
-    caches = min(workers, shape.kv_heads)
+    cache_shards = min(workers, shape.kv_heads)
 
     # The trainer's frozen base.
-    embeddings = min(weights, shape.embeddings)
-    layers = weights - embeddings
-    if shards > 1:  # two layers are whole at a time: the one that computes, and the next
-        layers = layers // shards + 2 * layers // shape.layers
+    embedding_parameters = min(parameters, shape.embeddings)
+    layer_parameters = parameters - embedding_parameters
+    if shards > 1:  # two layers are gathered at a time: the running one and the next
+        layer_parameters = layer_parameters // shards + 2 * layer_parameters // shape.layers
     bytes_per_layer_weight = QUANTISED_WEIGHT_BYTES[bits] if method == "qlora" else trainer_bytes_per_weight
-    frozen_bytes = int(bytes_per_layer_weight * layers) + trainer_bytes_per_weight * embeddings
+    frozen_bytes = int(bytes_per_layer_weight * layer_parameters) + trainer_bytes_per_weight * embedding_parameters
 
     # A step of the engine.
     token_width = 2 * shape.hidden + 3 * shape.mlp_width * shape.active_experts
     engine_logits = (engine_bytes_per_weight + 4) * ENGINE_LOGIT_ROWS * shape.vocabulary
 
     return MemoryNeeds(
-        weights=(weights + 2 * adapter) * engine_bytes_per_weight // workers,
-        kv_per_token=shape.cached(engine_bytes_per_weight) // caches,
+        weights=(parameters + 2 * adapter_parameters) * engine_bytes_per_weight // workers,
+        kv_per_token=shape.cached(engine_bytes_per_weight) // cache_shards,
         longest_tokens=max_model_len,
         requests=requests,
         step_bytes=engine_bytes_per_weight * step_tokens * token_width + engine_logits,
-        base=TRAINED_WEIGHT_BYTES[method] * weights if method in TRAINED_WEIGHT_BYTES else frozen_bytes,
-        adapter=24 * adapter,
+        base=TRAINED_WEIGHT_BYTES[method] * parameters if method in TRAINED_WEIGHT_BYTES else frozen_bytes,
+        adapter=24 * adapter_parameters,
         activations=activations,
-        logits=max(LOGIT_BYTES * min(tokens * shape.vocabulary, dense_logits), scoring),
+        logits=max(LOGIT_BYTES * min(tokens * shape.vocabulary, dense_logits), scoring_bytes),
         welcome=max(0, shape.activations(max(tokens, MAX_PASS_TOKENS), checkpointing=False, step=step) - activations),
-        sample_bytes=block * blocks // caches,
-        longest_sample_bytes=block * longest_blocks // caches,
-        request_bytes=block * request_blocks // caches,
-        state_block_bytes=block // caches if shape.state_layers else 0,
-        parameters=weights,
+        sample_bytes=block_bytes * blocks // cache_shards,
+        longest_sample_bytes=block_bytes * longest_blocks // cache_shards,
+        request_bytes=block_bytes * request_blocks // cache_shards,
+        state_block_bytes=block_bytes // cache_shards if shape.state_layers else 0,
+        parameters=parameters,
     )

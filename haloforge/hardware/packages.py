@@ -1,4 +1,4 @@
-"""The packages that a command needs beyond the base install: their pinned versions, and what installs them."""
+"""Checks for the packages that a command needs beyond the base install, and says how to install them."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ import haloforge
 from haloforge.core.errors import MissingTool
 from haloforge.hardware.devices import BUILD_BY_VENDOR, detect_gpus
 
-ALONE = {
+SINGLE_INSTALL_COMMANDS = {
     "ray": 'pip install "haloforge[cluster]"',
     "huggingface_hub": "pip install huggingface_hub",
     "numpy": "pip install numpy",
     "pyarrow": "pip install pyarrow",
 }
-"""Modules that are enough for some commands, and what installs each without the rest."""
+"""For modules that are enough for some commands: how to install each without the full setup."""
 RUN_PACKAGES = ("ray", "torch", "transformers", "peft", "trl", "vllm", "tensorboard")
 """What a RAFT run needs."""
 
@@ -35,7 +35,7 @@ def require_packages(*names: str) -> None:
 
 
 def require_libnuma() -> None:
-    """Raises MissingTool where vLLM's build for CPUs cannot load its kernels, of which vLLM itself only warns."""
+    """Raise MissingTool if libnuma is missing. vLLM's CPU build then cannot load its kernels, but only warns."""
     try:
         ctypes.CDLL("libnuma.so.1")
     except OSError as e:
@@ -47,10 +47,10 @@ def require_libnuma() -> None:
 
 
 def require_kernel_compiler() -> None:
-    """Raises MissingTool where Triton cannot compile the small C files with which an engine on a GPU starts."""
+    """Raise MissingTool unless Triton can compile the small C files that an engine on a GPU needs to start."""
     header = Path(sysconfig.get_path("include")) / "Python.h"
     compiler = os.environ.get("CC") or shutil.which("gcc") or shutil.which("clang")
-    if absent := [name for name, there in (("gcc", compiler), (str(header), header.is_file())) if not there]:
+    if absent := [name for name, is_present in (("gcc", compiler), (str(header), header.is_file())) if not is_present]:
         raise MissingTool(
             f"the engine cannot compile its GPU kernels without {' and '.join(absent)}: apt-get install gcc "
             f"python3.{sys.version_info.minor}-dev, or dnf install gcc python3-devel"
@@ -64,10 +64,14 @@ def require_extra(name: str) -> None:
 
 
 def missing_packages(names: Sequence[str]) -> MissingTool:
-    """Return the error of a command that needs these modules, with the line that installs them."""
+    """Return the error for a command that lacks these modules, with the command that installs them."""
     profile = next((BUILD_BY_VENDOR[gpu.vendor] for gpu in detect_gpus()), "cpu")
     them = "it" if len(names) == 1 else "them"
-    alone = f"; {them} alone: `{ALONE[names[0]]}`" if len(names) == 1 and names[0] in ALONE else ""
+    alone = (
+        f"; {them} alone: `{SINGLE_INSTALL_COMMANDS[names[0]]}`"
+        if len(names) == 1 and names[0] in SINGLE_INSTALL_COMMANDS
+        else ""
+    )
     return MissingTool(
         f"this command needs {', '.join(names)}, which this Python ({sys.executable}) lacks: "
         f"`haloforge setup {profile}` installs {them} with all that runs models{alone}"
@@ -87,7 +91,7 @@ def read_pins(*lists: str) -> dict[str, str]:
 def parse_vllm_release(version: str) -> str:
     """Return the release that a build of vLLM was made from, such as 0.32.0 for 0.32.0+rocm723.
 
-    A build from a release's own commit, with local changes, is numbered as the next patch with `.dev0`. AMD's are.
+    A build from a release's commit with local changes, as AMD's are, is numbered as the next patch with `.dev0`.
     """
     public = version.partition("+")[0]
     at_tag = re.fullmatch(r"(\d+\.\d+)\.([1-9]\d*)\.dev0", public)
@@ -114,8 +118,8 @@ def normalise_name(name: str) -> str:
 def explain_import_error(error: ModuleNotFoundError) -> Exception:
     """Return an error with advice if `haloforge setup` installs the missing module, else `error` itself."""
     module = (error.name or "").partition(".")[0]
-    brought = {"vllm", "PIL"} | set(read_pins("cpu"))
-    if not module or importlib.util.find_spec(module) or not {module, normalise_name(module)} & brought:
+    installable = {"vllm", "PIL"} | set(read_pins("cpu"))
+    if not module or importlib.util.find_spec(module) or not {module, normalise_name(module)} & installable:
         return error
     return missing_packages([module])
 

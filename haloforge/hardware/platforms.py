@@ -1,6 +1,6 @@
 """Reports the limits of systems other than Linux on x86-64, before any Linux-only module is imported.
 
-`make setup` runs this file with whatever Python the system has, so it imports nothing of haloforge's.
+`make setup` runs this file with whatever Python the system has, so it imports nothing from haloforge.
 """
 
 from __future__ import annotations

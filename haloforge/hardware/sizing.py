@@ -1,4 +1,4 @@
-"""Shares out a run's GPUs by its settings, and finds the settings with which it would fit where it does not."""
+"""Plans a run's GPUs from its settings. If the run does not fit, suggests settings with which it would."""
 
 from __future__ import annotations
 
@@ -44,9 +44,9 @@ REQUESTS_ON_GPU = 256
 MAX_GPUS = 8
 """The most GPUs per machine that a suggestion assumes."""
 MIN_ANSWER_TOKENS = 128
-"""Tokens of an answer below which a suggestion would be of no use."""
+"""No suggestion lowers `generation.max_new_tokens` below this, because such short answers are of no use."""
 ASSUMED_PROMPT_TOKENS = 512
-"""Tokens of the longest prompt, where no prompts are given."""
+"""The length that is assumed for the longest prompt if no prompts are given."""
 
 
 @dataclass(frozen=True)
@@ -75,34 +75,34 @@ def measure_hardware(gpus: Sequence[Gpu] | None = None, mode: str = "auto") -> H
     if gpus is not None:
         return HardwareBudget(gpus, Device(gpu=True, bf16=True), ram)
 
-    every = devices.detect_all_gpus() if mode != "cpu" else ()
+    all_gpus = devices.detect_all_gpus() if mode != "cpu" else ()
     target = builds.read_torch_target()
-    here = devices.select_usable_gpus(every, target)
-    others = [gpu.name for gpu in every if gpu not in here]
-    if target is None and others:
+    usable = devices.select_usable_gpus(all_gpus, target)
+    unusable = [gpu.name for gpu in all_gpus if gpu not in usable]
+    if target is None and unusable:
         log.info(
             "no torch is installed yet, so these figures are for %s alone, not for %s",
-            ", ".join(gpu.name for gpu in here),
-            ", ".join(others),
+            ", ".join(gpu.name for gpu in usable),
+            ", ".join(unusable),
         )
-    if here and not builds.can_use_gpus(mode, "this machine", builds.read_package_builds()):
-        here = ()
+    if usable and not builds.can_use_gpus(mode, "this machine", builds.read_package_builds()):
+        usable = ()
 
-    device = formats.detect_device(bool(here))
+    device = formats.detect_device(bool(usable))
     total_ram = devices.read_memory_bytes(Path("/"), "MemTotal")
-    return HardwareBudget(here, device, ram, total_ram)
+    return HardwareBudget(usable, device, ram, total_ram)
 
 
 def compute_sequence_limit(config: RaftConfig, model_dir: str, longest_prompt: int) -> int:
     """Return the engine's maximum sequence length in tokens, including one position for scoring."""
-    wanted = longest_prompt + config.generation.max_new_tokens + 1
-    return config.generation.max_model_len or min(wanted, read_context_length(model_dir) or wanted)
+    needed = longest_prompt + config.generation.max_new_tokens + 1
+    return config.generation.max_model_len or min(needed, read_context_length(model_dir) or needed)
 
 
 def compute_step_tokens(config: RaftConfig, max_model_len: int, on_gpu: bool) -> int:
-    """Return the number of tokens in one step of the engine. vLLM takes no fewer than there are requests."""
-    usual = max(STEP_TOKENS, config.in_flight) if on_gpu else max(max_model_len, 4096)
-    return config.generation.max_num_batched_tokens or usual
+    """Return the number of tokens in one step of the engine. vLLM requires at least one for each request."""
+    default = max(STEP_TOKENS, config.in_flight) if on_gpu else max(max_model_len, 4096)
+    return config.generation.max_num_batched_tokens or default
 
 
 def apply_gpu_plan(config: RaftConfig, plan: GpuPlan) -> RaftConfig:
@@ -120,13 +120,13 @@ class Sizing:
     config: RaftConfig
     model_dir: str
     prompt: int
-    """Tokens of the longest prompt."""
+    """The length of the longest prompt in tokens."""
     engine_gpus: Sequence[Gpu]
     trainer_gpus: Sequence[Gpu] | None = None
     """The GPUs of the trainer's node, if that is another node."""
     trains: bool = True
     ram: int | None = None
-    """All RAM of the node, in bytes; None where engine and trainer are on several."""
+    """The node's total RAM in bytes. None if engine and trainer are on different nodes."""
     prompts: PromptSizes = UNKNOWN_PROMPTS
 
     @cached_property
@@ -152,7 +152,7 @@ class Sizing:
             engine_bytes_per_weight=BYTES_PER_WEIGHT[generation.dtype],
             trainer_bytes_per_weight=2 if hardware.bf16 else 4,
             max_model_len=length,
-            batch_size=1 if on_gpu else config.training.batch_size,  # there a pass is as large as the memory allows
+            batch_size=1 if on_gpu else config.training.batch_size,  # on a GPU, passes are sized to the free memory
             lora_r=config.lora.r,
             checkpointing=on_gpu if hardware.gradient_checkpointing == "auto" else hardware.gradient_checkpointing,
             requests=REQUESTS_ON_GPU if self.engine_gpus and not generation.batch_size else config.in_flight,
@@ -178,31 +178,31 @@ class Sizing:
     def plan_and_warn(self) -> GpuPlan:
         """Plan the GPUs for a run, and warn if its config leaves them idle."""
         plan = self.plan()
-        if waste := self.explain_small_batch():
-            _warn_once(waste)
+        if warning := self.explain_small_batch():
+            _warn_once(warning)
         return plan
 
     def explain_small_batch(self) -> str | None:
-        """Name the cost of a `generation.batch_size` that is at most half of what the GPU would get without it."""
-        typed = self.config.generation.batch_size
-        unset = self._change({"generation.batch_size": None})
-        if not typed or not self.engine_gpus or not unset.fits():
+        """Return a warning if the user's `generation.batch_size` is at most half of what the GPU could run."""
+        batch_size = self.config.generation.batch_size
+        with_default = self._change({"generation.batch_size": None})
+        if not batch_size or not self.engine_gpus or not with_default.fits():
             return None
 
         raft = self.config.raft
-        room = apply_gpu_plan(unset.config, unset.plan()).generation.batch_size or 0
-        room = min(room, self.prompts.count or room, raft.update_size or room)
-        if room < 2 * typed:
+        possible = apply_gpu_plan(with_default.config, with_default.plan()).generation.batch_size or 0
+        possible = min(possible, self.prompts.count or possible, raft.update_size or possible)
+        if possible < 2 * batch_size:
             return None
         return (
-            f"generation.batch_size {typed} gives the GPU {self.config.in_flight} requests at once, but it has room "
-            f"for {room * raft.samples_per_prompt}, so sampling takes up to {room / typed:.3g} times as many decoding "
-            "steps: leave the key out, or set it to null"
+            f"generation.batch_size {batch_size} gives the GPU {self.config.in_flight} requests at once, but it has "
+            f"room for {possible * raft.samples_per_prompt}, so sampling takes up to {possible / batch_size:.3g} times "
+            "as many decoding steps: leave the key out, or set it to null"
         )
 
     def _plan(self) -> GpuPlan:
         block = self.config.placement
-        cache = self.config.generation.kv_cache_gib
+        cache_gib = self.config.generation.kv_cache_gib
         workers = self.config.generation.tensor_parallel
         ranks = self.config.training.ranks
 
@@ -211,24 +211,32 @@ class Sizing:
                 return GpuPlan("cpu")
             if len(self.engine_gpus) < workers:
                 raise BadInput(f"generation.tensor_parallel is {workers}, but the GPUs are {len(self.engine_gpus)}")
-            return replace(plan_engine_gpu(block, cache, self.engine_gpus[0], self.need), engine_gpus=workers)
+            return replace(plan_engine_gpu(block, cache_gib, self.engine_gpus[0], self.need), engine_gpus=workers)
 
         has_small_updates = isinstance(self.config.raft.prompts_per_update, int)
-        found = plan_gpus(
-            block, cache, self.engine_gpus, self.trainer_gpus, self.need, workers, ranks, self.ram, has_small_updates
+        plan = plan_gpus(
+            block,
+            cache_gib,
+            self.engine_gpus,
+            self.trainer_gpus,
+            self.need,
+            workers,
+            ranks,
+            self.ram,
+            has_small_updates,
         )
 
-        if found.mode == "cpu" and self.ram:
+        if plan.mode == "cpu" and self.ram:
             engine_bytes = workers * self.need.weights
             trainer_bytes = ranks * (self.need.base + self.need.adapter)
-            take_turns = found.sleep_mode == "restart"
+            take_turns = plan.sleep_mode == "restart"
             needed = max(engine_bytes, trainer_bytes) if take_turns else engine_bytes + trainer_bytes
-            if lacking := explain_missing_ram(needed, self.ram, "engine and trainer"):
-                raise NotEnoughMemory(lacking)
-        return found
+            if shortage := explain_missing_ram(needed, self.ram, "engine and trainer"):
+                raise NotEnoughMemory(shortage)
+        return plan
 
     def remedy(self) -> str:
-        """Suggest the GPU, the kernel's limit or else the settings that make it fit, and ways for a large model."""
+        """Suggest how to make the run fit: another of the machine's GPUs, a higher kernel limit, or other settings."""
         for number, gpu in enumerate(self.engine_gpus if self.trainer_gpus is None else ()):
             with suppress(BadInput):  # the settings ask for several GPUs
                 if replace(self, engine_gpus=[gpu]).fits():
@@ -245,11 +253,13 @@ class Sizing:
     def _suggest_settings(self) -> str:
         values = next((values for values in self._changes() if self._change(values).fits()), None)
         if values is not None:
-            words = "It fits with " + " and ".join(_format_setting(key, value) for key, value in values.items())
+            advice = "It fits with " + " and ".join(_format_setting(key, value) for key, value in values.items())
         else:
-            words = f"No setting makes it fit: use a smaller model, or a GPU with {math.ceil(self.least_gpu / GIB)} GiB"
+            advice = (
+                f"No setting makes it fit: use a smaller model, or a GPU with {math.ceil(self.least_gpu / GIB)} GiB"
+            )
 
-        sentences = [words]
+        sentences = [advice]
         is_large = values is None or values.get("method") == "qlora" or "training.shard" in values
         if is_large:
             sentences += self._offer_ways_for_large_models()
@@ -266,6 +276,7 @@ class Sizing:
         room = count_usable_bytes(gpu)
         if self.trains and self.need.trainer > room and self.config.method in ADAPTER_METHODS:
             yield describe_smaller_trainers(lambda values: self._change(values).need.trainer, room)
+
         if self.need.engine > (room := min(room, int(MAX_ENGINE_GPU_SHARE * gpu.total_bytes))):
             for workers in (2, 4, MAX_GPUS):
                 with suppress(BadInput):  # the attention heads do not divide evenly
@@ -278,10 +289,10 @@ class Sizing:
 
     @property
     def least_gpu(self) -> int:
-        """Bytes of the smallest GPU on which engine and trainer can work by turns, or the engine alone."""
+        """The size in bytes of the smallest GPU on which the run fits, with engine and trainer taking turns."""
         need = self.need
-        wanted = max(need.engine + TRAINER_RUNTIME_BYTES, need.trainer) if self.trains else need.engine
-        return math.ceil(wanted / MAX_ENGINE_GPU_SHARE)
+        needed = max(need.engine + TRAINER_RUNTIME_BYTES, need.trainer) if self.trains else need.engine
+        return math.ceil(needed / MAX_ENGINE_GPU_SHARE)
 
     def fits(self) -> bool:
         """Whether the run works with these settings."""
@@ -294,34 +305,34 @@ class Sizing:
     def _changes(self) -> Iterator[Mapping[str, Any]]:
         """Yield changes to try: one at a time, cheapest first, then all together with ever shorter answers."""
         config = self.config
-        typed = {
+        user_limits = {
             "placement.engine_memory_gib": config.placement.engine_memory_gib,
             "placement.trainer_memory_gib": config.placement.trainer_memory_gib,
             "generation.kv_cache_gib": config.generation.kv_cache_gib,
             "generation.max_model_len": config.generation.max_model_len,
         }
-        singles: list[tuple[str, Any]] = [(key, None) for key, value in typed.items() if value is not None]
+        single_changes: list[tuple[str, Any]] = [(key, None) for key, value in user_limits.items() if value is not None]
         if self.trains and config.hardware.gradient_checkpointing is False:
-            singles.append(("hardware.gradient_checkpointing", True))
+            single_changes.append(("hardware.gradient_checkpointing", True))
         if self.trains and config.placement.mode in ("shared", "sleep"):
-            singles.append(("placement.mode", "restart"))
+            single_changes.append(("placement.mode", "restart"))
         if self.trains and config.method not in ("lora", "qlora"):
-            singles.append(("method", "lora"))
+            single_changes.append(("method", "lora"))
         if self.trains and config.method == "lora" and config.training.ranks > 1:
-            singles.append(("training.shard", True))
-        yield from ({key: value} for key, value in singles)
+            single_changes.append(("training.shard", True))
+        yield from ({key: value} for key, value in single_changes)
 
-        together = dict(singles)
-        yield together
+        all_changes = dict(single_changes)
+        yield all_changes
         if self.trains and config.method == "lora" and not config.training.shard:
-            yield {key: value for key, value in together.items() if key != "training.shard"} | {"method": "qlora"}
+            yield {key: value for key, value in all_changes.items() if key != "training.shard"} | {"method": "qlora"}
 
         answer_tokens = config.generation.max_new_tokens
         while True:
             answer_tokens = answer_tokens * 7 // 8 // 64 * 64  # an eighth less, rounded down to a multiple of 64
             if answer_tokens < MIN_ANSWER_TOKENS:
                 return
-            yield {**together, "generation.max_new_tokens": answer_tokens}
+            yield {**all_changes, "generation.max_new_tokens": answer_tokens}
 
 
 @cache
@@ -333,7 +344,8 @@ def _warn_once(message: str) -> None:
 def describe_smaller_trainers(measure: Callable[[Mapping[str, Any]], int], room: int) -> str:
     """Describe the trainer's needs with a quantised base, and sharded over the fewest GPUs of `room` bytes.
 
-    Args: measure: bytes on each GPU, with these settings changed.
+    Args:
+        measure: returns the bytes on each GPU after the given changes to the settings.
     """
     quantised = measure({"method": "qlora", "qlora.bits": 4, "training.shard": False})
     for ranks in range(2, MAX_GPUS + 1):
@@ -357,7 +369,9 @@ def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, r
 
     A model whose sizes are not known is left to the trainer.
 
-    Args: gpu: the trainer's GPU. ram: its node's total RAM.
+    Args:
+        gpu: the trainer's GPU, or None if it trains on a CPU.
+        ram: the total RAM of the trainer's node.
     """
 
     def estimate(changes: Mapping[str, Any]) -> MemoryNeeds:
@@ -377,37 +391,37 @@ def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, r
             shards=changed.training.ranks if changed.training.shard else 1,
         )
 
-    def lacks(method: Method) -> str | None:
+    def describe_shortage(method: Method) -> str | None:
         """Describe the memory that this method lacks, or return None if it fits."""
-        found = estimate({"method": method, "training.shard": config.training.shard and method == "lora"})
-        if gpu and found.trainer > gpu.total_bytes:
+        needs = estimate({"method": method, "training.shard": config.training.shard and method == "lora"})
+        if gpu and needs.trainer > gpu.total_bytes:
             return (
-                f"method {method} needs {found.trainer / GIB:.1f} GiB for this model, but {gpu.name} has "
+                f"method {method} needs {needs.trainer / GIB:.1f} GiB for this model, but {gpu.name} has "
                 f"{gpu.total_bytes / GIB:.1f}"
             )
-        weights = config.training.ranks * (found.base + found.adapter)
+        weights = config.training.ranks * (needs.base + needs.adapter)
         return explain_missing_ram(weights, ram, f"method {method}") if not gpu and ram else None
 
     try:
-        lacking = lacks(config.method)
+        shortage = describe_shortage(config.method)
     except UnknownModelSize:
         return
-    if lacking:
-        others = [method for method in ADAPTER_METHODS if not lacks(method)]
-        remedy = f"it fits with method {' or '.join(others)}" if others else "use a smaller model"
-        if gpu and "lora" not in others:
+    if shortage:
+        fitting_methods = [method for method in ADAPTER_METHODS if not describe_shortage(method)]
+        remedy = f"it fits with method {' or '.join(fitting_methods)}" if fitting_methods else "use a smaller model"
+        if gpu and "lora" not in fitting_methods:
             remedy += f". {describe_smaller_trainers(lambda changes: estimate(changes).trainer, gpu.total_bytes)}"
 
         raised = kernel_limit.raise_limit(gpu, ram) if gpu else None
         if raised and estimate({}).trainer <= raised.total_bytes:
             remedy = f"it fits as it is once {kernel_limit.describe_raising(raised)}. With the present limit, {remedy}"
-        raise NotEnoughMemory(f"{lacking}; {remedy}")
+        raise NotEnoughMemory(f"{shortage}; {remedy}")
 
 
 def measure_alone(config: RaftConfig | SftConfig) -> HardwareBudget | None:
     """Measure this machine, or return None if the config names a cluster or nodes: the run is then checked there."""
     placement = config.placement
-    nodes = [placement.trainer_node, getattr(placement, "generator_node", None)]  # fine-tuning has only the first
+    nodes = [placement.trainer_node, getattr(placement, "generator_node", None)]  # an SFT config has no generator_node
     named = (config.cluster.address, os.environ.get("RAY_ADDRESS"), *nodes)
     return None if any(named) else measure_hardware(mode=placement.mode)
 

@@ -1,4 +1,4 @@
-"""Where a run's engines go, beside the first one (haloforge.hardware.budgets). Pure arithmetic."""
+"""Places a run's additional engines; budgets.py plans the first one. This is pure arithmetic."""
 
 from __future__ import annotations
 
@@ -30,32 +30,41 @@ def place_engines(
     config: RaftConfig, need: MemoryNeeds, first: GpuPlan, machines: Sequence[MachineRoom], generator: int, trainer: int
 ) -> list[EnginePlace]:
     """Place all engines, the first on machine `generator`. Raises BadInput if more are requested than fit."""
-    wanted = config.generation.engines
+    requested = config.generation.engines
     if first.mode == "cpu":
         spare = _find_processors(config, need, machines, generator, trainer)
     else:
         spare = _find_gpus(config, need, first, machines, generator, trainer)
     if config.placement.generator_node:
         spare = [(machine, share) for machine, share in spare if machine == generator]
-    if wanted and wanted > 1 + len(spare):
-        what = "CPUs" if first.mode == "cpu" else "GPUs that the trainer does not use"
+    if requested and requested > 1 + len(spare):
+        unit = "CPUs" if first.mode == "cpu" else "GPUs that the trainer does not use"
         raise BadInput(
-            f"generation.engines is {wanted}, but there is room for {1 + len(spare)}: each needs "
-            f"{config.generation.tensor_parallel} of the {what}, with {need.engine / GIB:.1f} GiB; lower or unset it"
+            f"generation.engines is {requested}, but there is room for {1 + len(spare)}: each needs "
+            f"{config.generation.tensor_parallel} of the {unit}, with {need.engine / GIB:.1f} GiB; lower or unset it"
         )
-    return [(generator, first), *spare][:wanted]
+    return [(generator, first), *spare][:requested]
 
 
 def _find_processors(
     config: RaftConfig, need: MemoryNeeds, machines: Sequence[MachineRoom], generator: int, trainer: int
 ) -> list[EnginePlace]:
-    """Return a CPU place on each machine without generator or trainer. A set engine count allows several, evenly."""
+    """Return places for additional engines on CPUs.
+
+    By default, each machine without the generator or the trainer gets one. If `generation.engines` is set, any machine
+    may get several, in round-robin order.
+    """
     workers = config.generation.tensor_parallel
-    room = [min(machine.cpus, machine.ram_bytes // need.engine) // workers for machine in machines]
-    places = [(turn, n) for n, count in enumerate(room) for turn in range(count) if (turn, n) != (0, generator)]
+    capacities = [min(machine.cpus, machine.ram_bytes // need.engine) // workers for machine in machines]
+    places = [
+        (turn, index)
+        for index, count in enumerate(capacities)
+        for turn in range(count)
+        if (turn, index) != (0, generator)
+    ]
     if config.generation.engines is None:
-        places = [(turn, n) for turn, n in places if turn == 0 and n != trainer]
-    return [(n, GpuPlan("cpu")) for _, n in sorted(places)]
+        places = [(turn, index) for turn, index in places if turn == 0 and index != trainer]
+    return [(index, GpuPlan("cpu")) for _, index in sorted(places)]
 
 
 def _find_gpus(
@@ -65,13 +74,14 @@ def _find_gpus(
     workers = config.generation.tensor_parallel
     places: list[EnginePlace] = []
     for index, machine in enumerate(machines):
-        taken = 0.0
+        taken_gpus = 0.0
         if index == generator:
-            taken += first.engine_gpus
+            taken_gpus += first.engine_gpus
         if index == trainer:
-            taken += first.trainer_gpus * config.training.ranks
-        count = int(len(machine.gpus) - taken) // workers
+            taken_gpus += first.trainer_gpus * config.training.ranks
+        count = int(len(machine.gpus) - taken_gpus) // workers
 
+        # With unequal GPUs, Ray might give an extra engine the one that the shared plan was sized for.
         has_unequal_gpus = len({gpu.total_bytes for gpu in machine.gpus}) > 1
         may_displace = index == generator and first.mode == "shared" and has_unequal_gpus
         if count <= 0 or may_displace:

@@ -34,12 +34,14 @@ _PUBLIC_NAMES = {
 _LAZY_NAMES = {
     **_PUBLIC_NAMES,
     "CodeTaskset": "rewards.taskset",
-    "load_environment": "rewards.verifiers",  # what `verifiers` up to 0.3 looks for
+    "load_environment": "rewards.verifiers",  # the entry point that `verifiers` 0.3 and older look for
 }
 
 
 def __getattr__(name: str) -> Any:
-    if name == "__all__":  # the package `verifiers` looks here for the taskset, which needs that package
+    # The `verifiers` package finds CodeTaskset through `__all__`. List it only once that package is loaded, because
+    # importing CodeTaskset needs it.
+    if name == "__all__":
         names = list(_PUBLIC_NAMES)
         if "verifiers.v1" in sys.modules:
             names.append("CodeTaskset")

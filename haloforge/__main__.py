@@ -1,4 +1,4 @@
-"""`haloforge …`, and `python -m haloforge …`: can be interrupted while haloforge.commands is loaded."""
+"""Entry point of `haloforge` and `python -m haloforge`. Installs the Ctrl-C handler before importing the commands."""
 
 from __future__ import annotations
 
@@ -12,15 +12,17 @@ from haloforge.processes import interrupts
 def main() -> None:
     interrupts.exit_on_interrupt()
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding.lower() != "utf-8":
-        sys.stdout.reconfigure(errors="backslashreplace")  # a character that the terminal lacks ends no command
+        # Escape characters that the terminal cannot encode, instead of crashing.
+        sys.stdout.reconfigure(errors="backslashreplace")
     say_limits()
+
     from haloforge.commands.cli import main
 
     main()
 
 
 def llamahome() -> None:
-    """LlamaHome's command: its verbs are those of `haloforge models`, and its `models` is `list`."""
+    """The `llamahome` command: `llamahome X` runs `haloforge models X`, and `llamahome models` lists the models."""
     sys.argv[1:2] = ["models", "list"] if sys.argv[1:2] == ["models"] else ["models", *sys.argv[1:2]]
     main()
 

@@ -1,4 +1,4 @@
-"""Modules that have moved, found under the names that released docs, examples and users' own code import them by."""
+"""Keeps the old import paths of moved modules working, because released docs and users' code rely on them."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ MOVED = {
     "watching.tensorboard_log": "run.folders.tensorboard_log",
     "watching.terminal": "progress.terminal",
 }
-"""Old → new, within haloforge. What lies in a package moves with it, unless it has a row of its own."""
+"""Old module name → new name, both relative to `haloforge`. Submodules follow their package unless they are listed."""
 
 
 PREDECESSOR = {
@@ -81,11 +81,15 @@ PREDECESSOR = {
     "sft": "api.predecessor",
     "sft.trainer": "api.predecessor.sft_trainer",
 }
-"""Modules of `halo_forge`, halo-forge's package, whose names are others here."""
+"""The same for modules of the predecessor package `halo_forge` that have a different name in haloforge."""
 
 
 class MovedModules(MetaPathFinder, Loader):
-    """Asked first: a package that has moved would else load its modules a second time, under the old name."""
+    """An import hook that makes an old module name an alias of the new module.
+
+    It must be first in `sys.meta_path`. Otherwise Python would load a moved package's submodules a second time, under
+    their old names.
+    """
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -93,18 +97,20 @@ class MovedModules(MetaPathFinder, Loader):
         return ModuleSpec(name, self) if new_name(name) else None
 
     def exec_module(self, module: ModuleType) -> None:
-        new = new_name(module.__name__)
-        assert new is not None
-        sys.modules[module.__name__] = importlib.import_module(new)
+        current_name = new_name(module.__name__)
+        assert current_name is not None
+        sys.modules[module.__name__] = importlib.import_module(current_name)
 
 
 def new_name(name: str) -> str | None:
-    """Where the module is today; None where it has not moved."""
+    """Return the current name of a moved module, or None if it has not moved."""
     top, *parts = name.split(".")
     if top not in ("haloforge", "halo_forge"):
         return None
     table = MOVED if top == "haloforge" else {**MOVED, **PREDECESSOR}
-    for n in range(len(parts), 0, -1):
-        if new := table.get(".".join(parts[:n])):
-            return ".".join(("haloforge", new, *parts[n:]))
+
+    # The longest matching prefix wins.
+    for length in range(len(parts), 0, -1):
+        if new_prefix := table.get(".".join(parts[:length])):
+            return ".".join(("haloforge", new_prefix, *parts[length:]))
     return None if top == "haloforge" else ".".join(("haloforge", *parts))

@@ -1,4 +1,4 @@
-"""`python -m haloforge.raft` is `haloforge raft train`. The way to the algorithm:
+"""`python -m haloforge.raft` is `haloforge raft train`. To get from here to the algorithm, read:
 
 1. `train` in commands/raft.py reads the flags. (From Python, `haloforge.train_raft` takes its place.)
 2. `run_job` in jobs/raft.py checks the inputs, and starts Ray and the actors.

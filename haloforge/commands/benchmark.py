@@ -1,4 +1,4 @@
-"""`haloforge benchmark`: how good a model is, on your tasks or on a public set, and whether another is better."""
+"""`haloforge benchmark`: evaluate models on your own tasks or on a public benchmark, and compare the results."""
 
 from __future__ import annotations
 
@@ -95,41 +95,44 @@ def run(
         if samples is None:
             samples = 0 if server else 20
 
-        typed = {
+        flag_values = {
             "verifier.type": verifier,
             "generation.temperature": temperature,
             "verifier.skip_bad": skip_bad or None,
         }
-        settings = resolve_settings(config, set_, typed)
+        settings = resolve_settings(config, set_, flag_values)
         task_file = prompts or settings.prompts
         if not task_file:
             raise BadInput("name the tasks with --prompts")
         settings = settings.with_values({"prompts": task_file})
+
         from haloforge.benchmark.forms import add_examples, add_own_answers
         from haloforge.benchmark.own_answers import is_run_folder
         from haloforge.data.questions import read_questions
         from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
 
-        bad = make_bad_rows(settings)
-        shown = choose_database(database, tables, no_values)
+        bad_rows = make_bad_rows(settings)
+        shown_database = choose_database(database, tables, no_values)
 
         def read(file: str, what: str, **options: Any) -> dict[str, Task]:
-            if shown:
-                questions = read_questions(paths.find_input(file, what), shown, settings.allow_weak)
+            if shown_database:
+                questions = read_questions(paths.find_input(file, what), shown_database, settings.allow_weak)
                 return {task.id: task for task in questions}
             return read_tasks(file, what, **options)
 
-        every_task = read(task_file, "prompts") if shown else read_tasks_for(settings, task_file, bad=bad)
-        tasks = dict(islice(every_task.items(), limit))
-        examples = find_task_file(few_shot, "few-shot examples") if few_shot else None
-        if examples and is_run_folder(examples):
-            tasks = add_own_answers(tasks, examples)
+        all_tasks = read(task_file, "prompts") if shown_database else read_tasks_for(settings, task_file, bad=bad_rows)
+        tasks = dict(islice(all_tasks.items(), limit))
+        examples_path = find_task_file(few_shot, "few-shot examples") if few_shot else None
+        if examples_path and is_run_folder(examples_path):
+            tasks = add_own_answers(tasks, examples_path)
         elif few_shot:
             tasks = add_examples(tasks, read(few_shot, "few-shot examples", untested=True).values())
 
         name = Path(task_file).stem
         command = list_typed(context)
-        measure_and_print(settings, name, tasks, model, samples, k, output, answers, fresh, quiet, server, bad, command)
+        measure_and_print(
+            settings, name, tasks, model, samples, k, output, answers, fresh, quiet, server, bad_rows, command
+        )
 
 
 @app.command("eval")
@@ -167,15 +170,29 @@ def evaluate(
         if samples is None:
             samples = 0 if server else 1
 
-        name, _, part = benchmark.lower().replace("multipl-e", "multipl_e").replace("+", "_plus").partition("-")
-        data = find_set(name)
-        split = split or part or (data.for_evaluation[0] if data.for_evaluation else None)
-        typed = {"generation.temperature": temperature, "verifier.skip_bad": skip_bad or None}
-        settings = resolve_settings(config, set_, typed)
-        bad = make_bad_rows(settings)
-        chosen = {task.id: task for task in islice(tasks(name, split, input, bad.reasons), limit)}
+        # A suffix names the split: "MultiPL-E-rs" is the split `rs` of `multipl_e`. "HumanEval+" is `humaneval_plus`.
+        name, _, split_suffix = benchmark.lower().replace("multipl-e", "multipl_e").replace("+", "_plus").partition("-")
+        dataset = find_set(name)
+        split = split or split_suffix or (dataset.for_evaluation[0] if dataset.for_evaluation else None)
+
+        flag_values = {"generation.temperature": temperature, "verifier.skip_bad": skip_bad or None}
+        settings = resolve_settings(config, set_, flag_values)
+        bad_rows = make_bad_rows(settings)
+        selected_tasks = {task.id: task for task in islice(tasks(name, split, input, bad_rows.reasons), limit)}
         measure_and_print(
-            settings, name, chosen, model, samples, k, output, answers, fresh, quiet, server, bad, list_typed(context)
+            settings,
+            name,
+            selected_tasks,
+            model,
+            samples,
+            k,
+            output,
+            answers,
+            fresh,
+            quiet,
+            server,
+            bad_rows,
+            list_typed(context),
         )
 
 
@@ -191,12 +208,14 @@ def compare(
     with exit_on_error(debug):
         if len(results) < 2:
             raise BadInput("name two results or more")
+
+        # Label each result by its file's stem, or by its whole path if two stems are equal.
         stems = {Path(name).stem for name in results}
         stems_differ = len(stems) == len(set(results))
         files = {}
-        for typed in results:
-            name = Path(typed).stem if stems_differ else typed
-            files[name] = paths.find_input(typed, "result")
+        for argument in results:
+            name = Path(argument).stem if stems_differ else argument
+            files[name] = paths.find_input(argument, "result")
 
         if output and not output.lower().endswith((".html", ".htm")):
             raise BadInput(f"--output {output} is for an HTML page; expected a name that ends in .html")
@@ -235,9 +254,9 @@ def full(
         if (model is None) == (suite is None):
             raise BadInput("name a model with --model, or several with --suite")
         summary: dict[str, Any] = {}
-        top = paths.resolve_output(output)
-        folders = {name: top / Path(name).name for name in MODEL_SUITES[suite]} if suite else {str(model): top}
-        require_own_outputs(top, folders.values())
+        root = paths.resolve_output(output)
+        folders = {name: root / Path(name).name for name in MODEL_SUITES[suite]} if suite else {str(model): root}
+        require_own_outputs(root, folders.values())
 
         for name, folder in folders.items():
             summary[name] = measure_before_and_after(
@@ -252,15 +271,15 @@ def full(
                 quiet=quiet,
                 debug=debug,
             )
-            write_summary(top, summary)
+            write_summary(root, summary)
             difference = summary[name]["difference"]
             lines = [difference] if isinstance(difference, str) else difference
             show(name, *lines)
-        show(f"summary: {paths.format_path(top / SUMMARY_FILE)}")
+        show(f"summary: {paths.format_path(root / SUMMARY_FILE)}")
 
 
 def resolve_settings(config: str | None, set_: list[str] | None, typed: dict[str, Any]) -> RaftConfig:
-    """The checked settings, of the flags over `--set` over the config file."""
+    """Merge and validate the settings. Flags (`typed`) override `--set`, which overrides the config file."""
     layers = [schema.read_layer(schema.find_config(config))] if config else []
     values = dict(schema.parse_setting(text) for text in set_ or [])
     for key in filter(is_for_training, values):
@@ -270,18 +289,18 @@ def resolve_settings(config: str | None, set_: list[str] | None, typed: dict[str
 
 
 def list_typed(context: typer.Context) -> tuple[str, ...]:
-    """Return the command with the options that decide its answers, but for the model and its address and form."""
+    """Rebuild the command line with the options that affect the answers, except --model, --url and --form."""
     words = [str(context.info_name)]
-    not_deciding = ("model", "url", "form", "output", "fresh", "quiet", "debug")
+    omitted_options = ("model", "url", "form", "output", "fresh", "quiet", "debug")
     for name, value in context.params.items():
-        if name in not_deciding or value is None or value is False:
+        if name in omitted_options or value is None or value is False:
             continue
         flag = f"--{name.strip('_').replace('_', '-')}"
         if value is True:
             words.append(flag)
         elif isinstance(value, list | tuple):
-            for repeated in value:
-                words += [flag, str(repeated)]
+            for item in value:
+                words += [flag, str(item)]
         else:
             words += [flag, str(value)]
     return tuple(words)
@@ -331,7 +350,7 @@ def measure_and_print(
     bad: BadRows | None = None,
     command: tuple[str, ...] = (),
 ) -> None:
-    """Measure some models, or verify answers, and print the result."""
+    """Evaluate the models, or verify the ready-made `answers`, and print the result. Several models are ranked."""
     from haloforge.benchmark.figures import choose_ks
     from haloforge.benchmark.job import Benchmark, collect_references, judge_answers, measure_model
     from haloforge.benchmark.results import format_result
@@ -341,36 +360,38 @@ def measure_and_print(
     bad = bad or make_bad_rows(config)
     ks = parse_ks(k)
     models = [*dict.fromkeys(models or filter(None, [config.start_point]))]
-    name_either = "name a model with --model, or answers with --answers"
+    usage_hint = "name a model with --model, or answers with --answers"
     if answers and models:
-        raise BadInput(f"{name_either}; not both")
+        raise BadInput(f"{usage_hint}; not both")
     if not answers and not models:
-        raise BadInput(name_either)
+        raise BadInput(usage_hint)
 
-    file = paths.resolve_output(output or f"results/{Path(answers or models[0]).name}-{name}.json")
+    result_file = paths.resolve_output(output or f"results/{Path(answers or models[0]).name}-{name}.json")
     if not answers:
-        benchmark = Benchmark(config, name, tasks, file, samples, choose_ks(ks, samples), command=command)
+        benchmark = Benchmark(config, name, tasks, result_file, samples, choose_ks(ks, samples), command=command)
         benchmark = benchmark.without_bad_rows(bad)
         if len(models) > 1:
-            return measure_and_rank(benchmark, models, file if output else file.parent, fresh, quiet, server)
+            return measure_and_rank(
+                benchmark, models, result_file if output else result_file.parent, fresh, quiet, server
+            )
         result = measure_model(benchmark, models[0], fresh, quiet, server)
     else:
-        benchmark = Benchmark(config, name, tasks, file, ks=ks or ()).without_bad_rows(bad)
+        benchmark = Benchmark(config, name, tasks, result_file, ks=ks or ()).without_bad_rows(bad)
         if answers == "reference":
-            given = collect_references(benchmark.tasks)
+            loaded_answers = collect_references(benchmark.tasks)
         else:
             path = paths.find_input(answers, "answers")
             unusable: list[UnusableRow] = []
-            given = read_answers(path, benchmark.tasks.values(), unusable.append, config.verifier.untested)
+            loaded_answers = read_answers(path, benchmark.tasks.values(), unusable.append, config.verifier.untested)
             bad.settle({f"{path}, {row.place}": row.reason for row in unusable})
-        result = judge_answers(benchmark, given, answers, quiet)
-    show(*format_result(result, paths.format_path(file)))
+        result = judge_answers(benchmark, loaded_answers, answers, quiet)
+    show(*format_result(result, paths.format_path(result_file)))
 
 
 def measure_and_rank(
     benchmark: Benchmark, models: Sequence[str], folder: Path, fresh: bool, quiet: bool, server: Server | None
 ) -> None:
-    """Measure each model in turn, and print the ranking. One that fails does not keep the others from it."""
+    """Evaluate each model in turn and print the ranking. If a model fails, the others are still ranked."""
     from haloforge.benchmark.comparison_page import require_own_page
     from haloforge.benchmark.definition import require_own_result
     from haloforge.benchmark.job import measure_model
@@ -378,7 +399,8 @@ def measure_and_rank(
 
     if folder.suffix == ".json" or folder.is_file():
         raise BadInput(f"--output is the file {folder.name}; for several models name a folder")
-    if not server:  # a mistyped name should not wait until the models before it are measured
+    # Report a mistyped model name now, not after the earlier models have been evaluated.
+    if not server:
         for model in models:
             find_start_point(model)
 
@@ -407,7 +429,7 @@ def measure_and_rank(
 
 
 def print_ranking(files: Mapping[str, Path], page: Path | None = None) -> None:
-    """Print the ranking of these results by name, and write its page, by default beside the first of them."""
+    """Print the ranking of the result files (label → path) and write the HTML page, by default beside the first."""
     from haloforge.benchmark.comparison_page import require_own_page, write_comparison_page
     from haloforge.benchmark.ranking import rank_results
     from haloforge.benchmark.results import build_result_table, read_result

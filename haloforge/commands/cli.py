@@ -56,11 +56,12 @@ SECTIONS = {
         "vlm": Command("vlm:app", "Improve and measure vision-language models."),
     },
 }
-"""The sections of `haloforge --help`. The main commands stand in the order in which a user needs them."""
+"""The sections of `haloforge --help`. The main commands are listed in the order in which a user needs them."""
 COMMANDS = {name: command for section in SECTIONS.values() for name, command in section.items()}
 UNLISTED = {"info", "version", "models train", "benchmark full"}
-"""Commands that work, and are in docs/reference/cli.md, but that `--help` leaves out: others do their jobs."""
+"""Working, documented commands that `--help` hides because other commands cover the same need."""
 NO_LIMIT = 999
+"""A length limit for help summaries that is never reached."""
 
 
 class SectionedGroup(TyperGroup):
@@ -99,12 +100,14 @@ def build_app(loaded: Container[str] = COMMANDS) -> typer.Typer:
         epilog="All commands and options: docs/reference/cli.md",
     )
     app.callback()(options)
+
     for name, (place, summary) in COMMANDS.items():
         if name not in loaded:
             app.command(name, short_help=summary)(lambda: None)
             continue
-        file, _, attribute = place.partition(":")
-        module = import_module(f"haloforge.commands.{file}")
+
+        module_name, _, attribute = place.partition(":")
+        module = import_module(f"haloforge.commands.{module_name}")
         command = getattr(module, attribute)
         if isinstance(command, typer.Typer):
             app.add_typer(command, name=name, help=summary, cls=DescribedGroup)
@@ -118,8 +121,8 @@ def version() -> None:
     print(__version__)
 
 
-def _version(wanted: bool) -> None:
-    if wanted:
+def _version(is_requested: bool) -> None:
+    if is_requested:
         version()
         raise typer.Exit
 
@@ -131,6 +134,7 @@ def options(
 
 
 def main() -> None:
+    # The first argument that is not an option names the only command to import.
     run_app(lambda: build_app([word for word in sys.argv[1:] if not word.startswith("-")][:1])())
 
 

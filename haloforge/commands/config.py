@@ -31,12 +31,12 @@ def show(
 ) -> None:
     """Print every value that a run would have here, and where it comes from."""
     with exit_on_error():
-        typed = dict(schema.parse_setting(text) for text in set_ or [])
-        keys = set(typed)
+        overrides = dict(schema.parse_setting(text) for text in set_ or [])
+        keys = set(overrides)
         if config:
             keys.update(schema.read_layer(schema.find_config(config)).values)
-        kind = choose_schema(for_, keys)
-        for line in schema.format_config(output.resolve_config(kind, config, typed)):
+        config_class = choose_schema(for_, keys)
+        for line in schema.format_config(output.resolve_config(config_class, config, overrides)):
             print(line)
 
 
@@ -47,17 +47,17 @@ def validate(
 ) -> None:
     """Check config files. Exits with 2 if one is invalid."""
     with exit_on_error():
-        wrong = []
+        errors = []
         for file in files:
             try:
                 layer = schema.read_layer(schema.find_config(file))
-                checked = schema.resolve(choose_schema(for_, layer.values), [layer]).config
-                check_verifier(file, checked)
-                print(f"{file}: ok ({'raft' if isinstance(checked, RaftConfig) else 'sft'})")
+                config = schema.resolve(choose_schema(for_, layer.values), [layer]).config
+                check_verifier(file, config)
+                print(f"{file}: ok ({'raft' if isinstance(config, RaftConfig) else 'sft'})")
             except BadInput as e:
-                wrong.append(str(e))
-        if wrong:
-            raise BadInput("\n  ".join(wrong))
+                errors.append(str(e))
+        if errors:
+            raise BadInput("\n  ".join(errors))
 
 
 def check_verifier(file: str, config: RaftConfig | SftConfig) -> None:
@@ -79,7 +79,7 @@ def print_schema(kind: Annotated[str, typer.Argument(help="raft or sft")] = "raf
 
 
 def choose_schema(kind: str | None, keys: Iterable[str]) -> type[RaftConfig] | type[SftConfig]:
-    """The one that is named, or else the one that fits the keys."""
+    """Return the schema that `kind` names, or without `kind` the one that best fits the keys."""
     return find_schema(kind) if kind else best_fitting_schema(keys)
 
 
@@ -90,12 +90,12 @@ def find_schema(kind: str) -> type[RaftConfig] | type[SftConfig]:
 
 
 def best_fitting_schema(keys: Iterable[str]) -> type[RaftConfig] | type[SftConfig]:
-    """The schema that knows most of the keys and of their blocks; RAFT's where both know as many."""
+    """Return the schema that recognises more of the keys and their top-level blocks. RAFT wins a tie."""
     keys = list(keys)
-    known: dict[type[RaftConfig] | type[SftConfig], set[str]] = {
+    keys_by_schema: dict[type[RaftConfig] | type[SftConfig], set[str]] = {
         RaftConfig: {*schema.list_keys(RaftConfig), *FORMER_RAFT_KEYS},
         SftConfig: {*schema.list_keys(SftConfig), *FORMER_SFT_KEYS},
     }
     names = [name for key in keys for name in (key, key.partition(".")[0])]
     names += [LLAMAHOME_KEYS.get(key, FINE_TUNING_KEYS.get(key.rpartition(".")[2], "")) for key in keys]
-    return max(known, key=lambda kind: sum(name in known[kind] for name in names))
+    return max(keys_by_schema, key=lambda kind: sum(name in keys_by_schema[kind] for name in names))

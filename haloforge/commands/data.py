@@ -1,4 +1,4 @@
-"""`haloforge data`: prompts with tests and rows for SFT, out of public sets and files of one's own."""
+"""`haloforge data`: build RAFT tasks and SFT rows from public data sets or from the user's own files."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ Price = Annotated[str | None, typer.Option(metavar="IN,OUT", help="USD per milli
 MaxCost = Annotated[float | None, typer.Option(min=0, help="stop after spending so many USD")]
 MaxTokens = Annotated[int | None, typer.Option(min=1, help="stop after so many tokens")]
 Quiet = Annotated[bool, typer.Option("--quiet", help="print no progress")]
-_SHOWN = 5
-"""Reasons that are printed."""
+_MAX_REASONS_SHOWN = 5
+"""`format_reasons` lists this many reasons, and sums up the rest in one line."""
 
 
 @app.command()
@@ -68,6 +68,7 @@ def prepare(
             return
         if not dataset:
             raise BadInput("name a data set with --dataset, or list them with --list")
+
         file = paths.resolve_output(output or f"data/{dataset}.jsonl")
         done = preparation.prepare_data(
             dataset,
@@ -80,6 +81,7 @@ def prepare(
             system_prompt=system_prompt,
             all_tests=all_tests,
         )
+
         show(f"{done.rows} rows for {'raft' if done.format == 'prompts' else 'sft'} train: {paths.format_path(file)}")
         show(*format_reasons("left out", done.left_out.counts, done.left_out.first))
         if done.incomplete:
@@ -87,11 +89,14 @@ def prepare(
 
 
 def format_reasons(what: str, counts: Counter[str], first: Mapping[str, str] | None = None) -> list[str]:
-    """Lines for the commonest reasons, with their counts and, where it is known, the first place of each."""
+    """Format the most common reasons with their counts. `first` maps a reason to where it first occurred."""
     places = {reason: f" (first: {place})" for reason, place in (first or {}).items()}
-    lines = [f"{what}: {count} × {reason}{places.get(reason, '')}" for reason, count in counts.most_common(_SHOWN)]
-    others = counts.total() - sum(count for _, count in counts.most_common(_SHOWN))
-    return lines + ([f"{what}: {others} for other reasons (--debug lists all)"] if others else [])
+    lines = [
+        f"{what}: {count} × {reason}{places.get(reason, '')}"
+        for reason, count in counts.most_common(_MAX_REASONS_SHOWN)
+    ]
+    other_count = counts.total() - sum(count for _, count in counts.most_common(_MAX_REASONS_SHOWN))
+    return lines + ([f"{what}: {other_count} for other reasons (--debug lists all)"] if other_count else [])
 
 
 @app.command()
@@ -121,12 +126,14 @@ def split(
             raise BadInput("--held-out and --validation are more than 1 together")
         path = paths.find_input(file, "input")
         rows = read_all_rows(path)
+
         shares = {"train.jsonl": 1 - held_out - validation, "heldout.jsonl": held_out}
         shares |= {"validation.jsonl": validation} if validation else {}
         if all(map(is_mined, rows)):
             parts = split_mined_rows(rows, path.parent, [*shares.values()], seed, functions)
         else:
             parts = divide([extract_question(row, path.parent) for row in rows], [*shares.values()], seed)
+
         folder = paths.resolve_output(output) if output else path.parent
         selections = {
             folder / name: [row for row, part in zip(rows, parts, strict=True) if part == number]
@@ -134,8 +141,8 @@ def split(
         }
         write_selections(selections, SPLIT_COMMAND, [path])
 
-        for written, chosen in selections.items():
-            show(f"{len(chosen)} rows: {paths.format_path(written)}")
+        for written_file, selected_rows in selections.items():
+            show(f"{len(selected_rows)} rows: {paths.format_path(written_file)}")
         if LEFT_OUT in parts:
             show(f"{parts.count(LEFT_OUT)} rows are left out: a training prompt shows their answers")
         if SURPLUS in parts:
@@ -156,20 +163,21 @@ def decontaminate(
     with exit_on_error(debug):
         path = paths.find_input(file, "input")
         rows = read_all_rows(path)
-        found = find_leaking_rows(rows, path.parent, against, words)
-        clean = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.clean.jsonl")
-        dropped = clean.with_name(f"{clean.stem}.dropped.jsonl")
+        leaks = find_leaking_rows(rows, path.parent, against, words)
+        clean_file = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.clean.jsonl")
+        dropped_file = clean_file.with_name(f"{clean_file.stem}.dropped.jsonl")
 
-        selections = {clean: [row for at, row in enumerate(rows) if at not in found]}
-        if found:
-            selections[dropped] = [
-                {**rows[at], "overlap": leak.reason, "overlaps_with": leak.measured_name} for at, leak in found.items()
+        selections = {clean_file: [row for index, row in enumerate(rows) if index not in leaks]}
+        if leaks:
+            selections[dropped_file] = [
+                {**rows[index], "overlap": leak.reason, "overlaps_with": leak.measured_name}
+                for index, leak in leaks.items()
             ]
         write_selections(selections, "data decontaminate", [path, *map(Path, against)])
 
-        show(f"{len(rows) - len(found)} of {len(rows)} rows are left: {paths.format_path(clean)}")
-        if found:
-            show(f"dropped, with the reason of each: {paths.format_path(dropped)}")
+        show(f"{len(rows) - len(leaks)} of {len(rows)} rows are left: {paths.format_path(clean_file)}")
+        if leaks:
+            show(f"dropped, with the reason of each: {paths.format_path(dropped_file)}")
 
 
 @app.command()
@@ -206,37 +214,45 @@ def validate(
 
     with exit_on_error(debug):
         path = paths.find_input(file, "prompts")
-        bad = BadRows(skip_bad)
-        prompts = [*map(add_solution, read_prompts(path, bad=bad))]
+        bad_rows = BadRows(skip_bad)
+        prompts = [*map(add_solution, read_prompts(path, bad=bad_rows))]
         report = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.audit.jsonl")
         if report.is_dir():
             raise BadInput(f"--output {output} is a folder; expected a file, such as findings.jsonl")
-        held = report.with_name(f"{path.stem}.held.jsonl")
+        kept_tasks_file = report.with_name(f"{path.stem}.held.jsonl")
         require_own_file(report, lambda file: has_rows_with(file, "id", "tried", "accepted"), [path])
-        # The tasks that hold look like the user's own. They are only ever written beside the findings.
-        require_own_file(held, lambda _: report.exists(), [path])
+        # The file of kept tasks looks like any task file of the user's. We only ever write it beside a report, so it
+        # counts as ours if the report exists.
+        require_own_file(kept_tasks_file, lambda _: report.exists(), [path])
 
         with stop_on_write_error(report):
             report.parent.mkdir(parents=True, exist_ok=True)
+
         settings = dict(parse_setting(text, "--args", "cpu_s=2") for text in args or [])
         settings |= {"max_workers": max_workers} if max_workers else {}
         settings |= {"python_packages": packages.split(",")} if packages else {}
         judge = Judge(verifier, settings)
-        refused = judge.check([prompt for prompt in prompts if prompt.reference], bad)
-        prompts = [prompt for prompt in prompts if prompt.id not in refused]
+        refused_ids = judge.check([prompt for prompt in prompts if prompt.reference], bad_rows)
+        prompts = [prompt for prompt in prompts if prompt.id not in refused_ids]
+
         findings = asyncio.run(audit_with_progress(prompts, judge, changes))
         with replace_file(report) as out:
             out.writelines(format_json_line(make_finding_row(finding)) for finding in findings)
-        show(*describe_findings(findings), *bad.summarise(), f"all findings: {paths.format_path(report)}")
-        if loose := Counter(finding.not_held.partition(":")[0] for finding in findings if finding.not_held):
-            write_prompts(held, [task for task, finding in zip(prompts, findings, strict=True) if not finding.not_held])
-            show(*format_reasons("left out", loose), f"the other tasks: {paths.format_path(held)}")
-        wrong = any(finding.reference and not finding.reference.success for finding in findings)
-        raise typer.Exit(EXIT_FAILURES if wrong else EXIT_DONE)
+        show(*describe_findings(findings), *bad_rows.summarise(), f"all findings: {paths.format_path(report)}")
+
+        # If some mined tasks have tests that are too weak or wrong, write a copy of the task file without them.
+        if drop_reasons := Counter(finding.not_held.partition(":")[0] for finding in findings if finding.not_held):
+            write_prompts(
+                kept_tasks_file, [task for task, finding in zip(prompts, findings, strict=True) if not finding.not_held]
+            )
+            show(*format_reasons("left out", drop_reasons), f"the other tasks: {paths.format_path(kept_tasks_file)}")
+
+        has_failing_reference = any(finding.reference and not finding.reference.success for finding in findings)
+        raise typer.Exit(EXIT_FAILURES if has_failing_reference else EXIT_DONE)
 
 
 async def audit_with_progress(prompts: list[Task], judge: Judge, changes: int) -> list[AuditFinding]:
-    """The findings, with progress in the terminal. Raises BadInput before any work if no prompt has a reference."""
+    """Audit the prompts' tests while showing progress. Raises BadInput at once if no prompt has a reference."""
     from haloforge.data.audit import audit
 
     if not any(prompt.reference for prompt in prompts):
@@ -281,6 +297,7 @@ def generate(
             return
         if not topic:
             raise BadInput("name a topic with --topic, or list them with --list")
+
         spec = find_topic(topic)
         generator = TrainingDataGenerator(
             get_backend(backend, model, url),
@@ -292,10 +309,11 @@ def generate(
             limit=limit,
             quiet=quiet,
         )
+
         file = paths.resolve_output(output or f"data/{spec.name}_generated.jsonl")
-        done = generator.generate_all(file)
-        show(f"{done.kept} new tasks: {paths.format_path(file)}", f"used: {done.spent}")
-        show(*format_reasons("not kept", done.refused))
+        outcome = generator.generate_all(file)
+        show(f"{outcome.kept} new tasks: {paths.format_path(file)}", f"used: {outcome.spent}")
+        show(*format_reasons("not kept", outcome.refused))
 
 
 @app.command()
@@ -330,29 +348,36 @@ def answer(
     from haloforge.judge.tasks.prompts import read_prompts
 
     with exit_on_error(debug, quiet):
-        bad = BadRows(skip_bad)
+        bad_rows = BadRows(skip_bad)
         judge = Judge()
         path = paths.find_input(file, "prompts")
         left_out = Counter[str]()
 
-        apart = [paths.find_input(name, "held-out tasks") for name in held_out or ()]
-        if not apart:
-            apart = [beside for name in ("heldout.jsonl", "validation.jsonl") for beside in path.parent.glob(name)]
-        measured = [task for task_file in apart for task in read_prompts(task_file, "allow", bad=bad)]
-        tasks = choose_tasks(read_prompts(path, "allow", bad=bad), measured, left_out)[:limit]
-        refused = judge.check(tasks, bad)
-        tasks = [task for task in tasks if task.id not in refused]
+        # Never ask the teacher about evaluation tasks. By default these are the files that `data split` wrote.
+        held_out_files = [paths.find_input(name, "held-out tasks") for name in held_out or ()]
+        if not held_out_files:
+            held_out_files = [
+                sibling for name in ("heldout.jsonl", "validation.jsonl") for sibling in path.parent.glob(name)
+            ]
+        held_out_tasks = [
+            task for task_file in held_out_files for task in read_prompts(task_file, "allow", bad=bad_rows)
+        ]
+        tasks = choose_tasks(read_prompts(path, "allow", bad=bad_rows), held_out_tasks, left_out)[:limit]
+        refused_ids = judge.check(tasks, bad_rows)
+        tasks = [task for task in tasks if task.id not in refused_ids]
         if not tasks:
             raise BadInput(f"a teacher can be asked about no task of {file}: {'; '.join(left_out)}")
 
         deadline = parse_deadline(None, hours)
         spent = Spent(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens, deadline=deadline)
         service = find_teacher(backend, model, url)
-        rows = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.answers.jsonl")
-        teacher = Teacher(service, judge, rows, spent)
+        answers_file = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.answers.jsonl")
+        teacher = Teacher(service, judge, answers_file, spent)
         asyncio.run(teacher.answer(tasks, at_once or service.at_once, quiet))
-        show(f"{teacher.kept} new rows for sft train: {paths.format_path(rows)}", f"used: {spent}")
-        show(*format_reasons("not asked", left_out), *format_reasons("not solved", teacher.failed), *bad.summarise())
+        show(f"{teacher.kept} new rows for sft train: {paths.format_path(answers_file)}", f"used: {spent}")
+        show(
+            *format_reasons("not asked", left_out), *format_reasons("not solved", teacher.failed), *bad_rows.summarise()
+        )
 
 
 app.command()(mining.mine)

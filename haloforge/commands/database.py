@@ -1,4 +1,4 @@
-"""The options with which `improve` and `benchmark run` take a spreadsheet of questions to a database."""
+"""Options of `improve` and `benchmark run` for text-to-SQL tasks: a spreadsheet of questions about a database."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ def choose_database(database: str | None, tables: str | None, no_values: bool) -
         if tables or no_values:
             raise BadInput(f"{'--tables' if tables else '--no-values'} needs --database")
         return None
+
     from haloforge.data.questions import ShownDatabase
     from haloforge.judge.languages.sql.engines import refuse_address
 

@@ -1,7 +1,7 @@
-"""`haloforge doctor`: the sandbox level of this node, what a stronger level needs, and all else that may stop a run.
+"""`haloforge doctor`: report the sandbox level, what a stronger level would need, and other problems of this machine.
 
-As in a run, `haloforge.judge.sandbox.level` finds the level by probing a sandbox. Settings are read only to explain the
-result.
+As in a run, `haloforge.judge.sandbox.level` finds the level by probing a sandbox. Kernel settings are read only to
+explain the result.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ def doctor(
     hub: Annotated[bool, typer.Option("--hub", help="also try to reach the Hugging Face hub")] = False,
 ) -> None:
     """Check this machine: sandbox, hardware, packages, disks. Exits with 2 if no sandbox works."""
-    who = "root" if os.geteuid() == 0 else f"user {os.geteuid()}"
-    print(f"node      {platform.node()}, Linux {platform.release()}, {platform.machine()}, as {who}")
+    user = "root" if os.geteuid() == 0 else f"user {os.geteuid()}"
+    print(f"node      {platform.node()}, Linux {platform.release()}, {platform.machine()}, as {user}")
+
     try:
         level = sandbox.level()
     except MissingTool as e:
@@ -33,6 +34,7 @@ def doctor(
         print(f"level     {level} (every canary attack was stopped)")
         for note in sandbox.notes(level):
             print(f"note      {note}")
+
     if level != sandbox.NS:
         for line in isolation.list_missing_for_ns():
             print(f"missing   {line}")
@@ -42,16 +44,16 @@ def doctor(
     for line in isolation.NOT_HELD.get(level, ()):
         print(f"not held  {line}")
 
-    found = list(run_other_checks(hub))
-    print("", *format_checks(found), "", sep="\n")
-    problems = sum(not check.good for check in found)
+    checks = list(run_other_checks(hub))
+    print("", *format_checks(checks), "", sep="\n")
+    problems = sum(not check.good for check in checks)
     noun = "problem" if problems == 1 else "problems"
     print(f"{problems} {noun} found" if problems else "no other problem found")
     raise typer.Exit(EXIT_DONE if level else EXIT_BAD_INPUT)
 
 
 def run_other_checks(ask_hub: bool) -> Iterator[Check]:
-    """All checks but the sandbox."""
+    """Run the checks of hardware, software, disks and network: everything except the sandbox."""
     from haloforge.readiness import hardware, places, software
     from haloforge.readiness.machine import Machine
 

@@ -1,4 +1,4 @@
-"""How a command line ends where a package is missing."""
+"""Turns a missing package into an error message that says how to install it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from haloforge.progress.terminal import end_with, is_debug_on
 
 
 def run_app(app: Callable[[], object]) -> None:
-    """Run a command line. Where it ends because a package is missing, say what installs that."""
+    """Run a command-line app. If it fails on a missing package, exit with the command that installs the package."""
     try:
         app()
     except ModuleNotFoundError as e:

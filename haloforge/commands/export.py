@@ -42,7 +42,7 @@ def export(
 
         if upload:
             hub.require_login(upload)
-        written, lost = job.export_model(
+        exported_path, quality_summary = job.export_model(
             model,
             format_,
             output,
@@ -57,6 +57,7 @@ def export(
             reference=reference,
             deadline=parse_deadline(None, hours),
         )
-        show(f"written: {paths.format_path(written)}", lost)
+
+        show(f"written: {paths.format_path(exported_path)}", quality_summary)
         if upload:
-            show(f"uploaded: {hub.upload(upload, written if written.is_dir() else written.parent)}")
+            show(f"uploaded: {hub.upload(upload, exported_path if exported_path.is_dir() else exported_path.parent)}")

@@ -52,7 +52,7 @@ def improve(
     Each step is printed as you would type it. The same command resumes.
     """
     with exit_on_error(debug):
-        shown = choose_database(database, tables, no_values)
+        shown_database = choose_database(database, tables, no_values)
         deadline = parse_deadline(until, hours)
         if deadline is None:
             raise BadInput("say when it must be done: --until 07:00, or --hours 8")
@@ -67,9 +67,12 @@ def improve(
 
         flags = [("--python", python), ("--test-command", test_command)]
         flags += [("--env", variable) for variable in env or ()]
-        mining = [word for flag, value in flags if value for word in (flag, value)]
-        if mining and not path.is_dir():
-            raise BadInput(f"{mining[0]} is for the tests of a project, and {source} is a file of tasks; leave it out")
+        mining_options = [word for flag, value in flags if value for word in (flag, value)]
+
+        if mining_options and not path.is_dir():
+            raise BadInput(
+                f"{mining_options[0]} is for the tests of a project, and {source} is a file of tasks; leave it out"
+            )
         if kinds and not path.is_dir():
             raise BadInput(f"--kinds is for a project, and {source} is a file of tasks; leave it out")
         chosen_kinds = parse_kinds(kinds) if kinds else ()
@@ -77,9 +80,11 @@ def improve(
             raise BadInput(f"--database is for a file of questions and queries, and {source} is a folder")
         if teacher and overrides.get("raft.references") is False:
             raise BadInput("a teacher's answers are trained on as references: leave out raft.references, or --teacher")
-        asking = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
+        teacher_options = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
 
-        pipeline = Pipeline(path, folder, overrides, deadline, mining, asking, shown, chosen_kinds)
+        pipeline = Pipeline(
+            path, folder, overrides, deadline, mining_options, teacher_options, shown_database, chosen_kinds
+        )
         show("", pipeline.improve())
 
 
@@ -91,17 +96,19 @@ def _check_teacher(
     max_cost: float | None,
     max_tokens: int | None,
 ) -> list[str]:
-    """Return the options of `data answer`. Raises BadInput now for what that command would refuse hours later."""
+    """Validate the teacher's flags now rather than hours later, and return them as options for `data answer`."""
     from haloforge.data.generating.backends import Spent, parse_price
     from haloforge.data.generating.teacher import find_teacher
 
     flags = {"--backend": backend, "--url": url, "--price": price, "--max-cost": max_cost, "--max-tokens": max_tokens}
-    given = {flag: str(value) for flag, value in flags.items() if value is not None}
+    options = {flag: str(value) for flag, value in flags.items() if value is not None}
     if model is None:
-        if given:
-            raise BadInput(f"{next(iter(given))} is for a teacher: name one with --teacher, or leave it out")
+        if options:
+            raise BadInput(f"{next(iter(options))} is for a teacher: name one with --teacher, or leave it out")
         return []
-    given = {"--model": model, "--backend": "openai" if url else "local", **given}
-    find_teacher(given["--backend"], model, url)
+
+    # `find_teacher` and `Spent` are called only because they raise BadInput for invalid values.
+    options = {"--model": model, "--backend": "openai" if url else "local", **options}
+    find_teacher(options["--backend"], model, url)
     Spent(price=parse_price(price), max_cost=max_cost)
-    return [word for pair in given.items() for word in pair]
+    return [word for pair in options.items() for word in pair]

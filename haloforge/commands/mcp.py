@@ -1,4 +1,4 @@
-"""`haloforge mcp`: the judge and the runs as tools of a coding assistant."""
+"""`haloforge mcp`: serve verification and training runs as MCP tools for a coding assistant."""
 
 from __future__ import annotations
 
@@ -38,7 +38,8 @@ def serve(
             os.chdir(Path(folder).expanduser())
         except OSError as e:
             raise BadInput(f"cannot work in {folder}: {e.strerror}; name the folder of your project") from e
-        fixed = read_tasks(tasks, "--tasks") if tasks else {}
+
+        fixed_tasks = read_tasks(tasks, "--tasks") if tasks else {}
         collection = Path(collect).expanduser().resolve() if collect else None
         if collection and tasks and collection == Path(tasks).expanduser().resolve():
             raise BadInput(
@@ -46,7 +47,9 @@ def serve(
             )
         if collection:
             require_collection(collection)
-        interrupts.exit_on_interrupt()  # the SDK would first wait for another line of input
+
+        # On Ctrl-C, the MCP SDK would wait for another line of input before it exits.
+        interrupts.exit_on_interrupt()
         from haloforge.assistant.server import build_server
 
-        build_server(fixed, collection, timeout, allow_weak).run()
+        build_server(fixed_tasks, collection, timeout, allow_weak).run()

@@ -1,4 +1,4 @@
-"""`haloforge data mine`: tasks out of a project."""
+"""`haloforge data mine`: generate tasks from a project's source code and tests."""
 
 from __future__ import annotations
 
@@ -54,28 +54,32 @@ def mine(
         from haloforge.data.mining.kinds import parse_kinds
         from haloforge.judge.verifiers.projects.request import parse_variables
 
-        path = paths.find_input(folder, "project").resolve()
-        if not path.is_dir():
-            raise BadInput(f"{path} is a file; expected the folder of a project")
-        file = paths.resolve_output(output or f"data/{path.name}_mined.jsonl").resolve()
-        if file.is_dir():
+        project_path = paths.find_input(folder, "project").resolve()
+        if not project_path.is_dir():
+            raise BadInput(f"{project_path} is a file; expected the folder of a project")
+        output_file = paths.resolve_output(output or f"data/{project_path.name}_mined.jsonl").resolve()
+        if output_file.is_dir():
             raise BadInput(f"--output {output} is a folder; expected a file, such as tasks.jsonl")
-        named = tuple(filter(None, map(str.strip, (packages or "").split(","))))
-        options = Options(python, test_command, parse_variables(env or ()), test_seconds, prompt_tokens, named)
+
+        package_names = tuple(filter(None, map(str.strip, (packages or "").split(","))))
+        options = Options(python, test_command, parse_variables(env or ()), test_seconds, prompt_tokens, package_names)
+
         workers = max_workers or min(8, count_cpus())
-        work = partial(mine_project, path, file, options, limit, workers, kinds=parse_kinds(kinds), is_easy=easy)
+        work = partial(
+            mine_project, project_path, output_file, options, limit, workers, kinds=parse_kinds(kinds), is_easy=easy
+        )
         show(*asyncio.run(_work_in_thread(work)))
 
 
 async def _work_in_thread(work: Callable[[ListenerGroup], list[str]]) -> list[str]:
-    """The work runs in a daemon thread, so that Ctrl-C waits for no test and no compiler."""
+    """Run `work` in a daemon thread and show its progress, so that Ctrl-C need not wait for a test or a compiler."""
     result = Future[list[str]]()
 
     def run() -> None:
         result.set_running_or_notify_cancel()
         try:
             result.set_result(work(listeners))
-        except BaseException as e:  # whoever waits raises it
+        except BaseException as e:  # re-raised in the awaiting coroutine
             result.set_exception(e)
 
     async with show_progress() as listeners:

@@ -1,4 +1,4 @@
-"""`haloforge models`: what the registry knows, what suits a machine, and the files of models on this one."""
+"""`haloforge models`: list the known models, recommend some for a machine, and manage downloaded ones."""
 
 from __future__ import annotations
 
@@ -39,32 +39,32 @@ def list_(
         rows: list[tuple[str, ...]] = [("model", "hub id", "weights", "GPU", "documented", "tested", "licence", "here")]
         limits: dict[str, list[str]] = {}
         for model in _select_models(family):
-            found = fit.assess_model(model, machine)
-            reason = fit.explain_unusable(model)
-            uses = [use for use in ("raft", "sft", "sample") if found and use in found.uses]
+            model_fit = fit.assess_model(model, machine)
+            unusable_reason = fit.explain_unusable(model)
+            uses = [use for use in ("raft", "sft", "sample") if model_fit and use in model_fit.uses]
 
-            support = None if reason else model.support
+            support = None if unusable_reason else model.support
             tested = "yes" if support else "no"
-            if support and (lacking := support.list_limits()):
+            if support and (limitations := support.list_limits()):
                 tested = "limits"
-                limits[name_architecture(model.config)] = lacking
+                limits[name_architecture(model.config)] = limitations
 
             rows.append(
                 (
                     model.name,
                     model.id or "",
                     f"{model.shape.weights / 1e9:.2f} B" if model.shape else "",
-                    f"{found.least_gpu / GIB:.0f} GiB" if found and not reason else "",
+                    f"{model_fit.least_gpu / GIB:.0f} GiB" if model_fit and not unusable_reason else "",
                     f"{model.documented_gb:g} GB" if model.documented_gb else "",
                     tested,
                     _describe_licence(model),
-                    reason or ", ".join(uses) or "too large",
+                    unusable_reason or ", ".join(uses) or "too large",
                 )
             )
 
         show(*format_columns(rows), "", *LEGEND)
-        for name, lacking in limits.items():
-            show(f"limits of {name}: {'; '.join(lacking)}")
+        for name, limitations in limits.items():
+            show(f"limits of {name}: {'; '.join(limitations)}")
 
 
 def _describe_licence(model: KnownModel) -> str:
@@ -81,7 +81,7 @@ LEGEND = (
 
 
 def format_columns(rows: Sequence[Sequence[str]]) -> list[str]:
-    """Rows as lines, with columns as wide as their widest cell."""
+    """Format rows as aligned lines, with each column as wide as its widest cell."""
     widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
     return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]
 
@@ -93,10 +93,10 @@ def methods(family: Annotated[str | None, typer.Argument(help="only this family"
         rows = [("model", *get_args(Method))]
         for model in _select_models(family):
             if model.config and not fit.explain_unusable(model):
-                found = fit.estimate_gpu_by_method(model)
+                bytes_by_method = fit.estimate_gpu_by_method(model)
                 sizes = (
                     "–" if size is None or size > fit.LARGEST_GPU.total_bytes else f"{size / GIB:.0f}"
-                    for size in found.values()
+                    for size in bytes_by_method.values()
                 )
                 rows.append((model.name, *sizes))
         show(*format_columns(rows), "", "–: no GPU is large enough, or the method does not suit the model")
@@ -112,21 +112,23 @@ def recommend(
     """Name the models that suit this machine, for each use."""
     with exit_on_error():
         machine = _describe_machine(gpu)
-        where = ", ".join(f"{device.name}, {device.free_bytes / GIB:.1f} GiB free" for device in machine.gpus)
-        show(where or f"no GPU; {machine.ram / GIB:.1f} GiB of RAM are free")
+        gpu_summary = ", ".join(f"{device.name}, {device.free_bytes / GIB:.1f} GiB free" for device in machine.gpus)
+        show(gpu_summary or f"no GPU; {machine.ram / GIB:.1f} GiB of RAM are free")
         if not machine.gpus:
             show(f"on a processor, models of more than {fit.MAX_CPU_WEIGHTS / 1e9:g} billion weights would take days")
 
-        known = list_models()
-        chosen = {use: fit.recommend_models(known, machine, use, any_licence=any_licence) for use in fit.MODEL_USES}
-        for use, words in fit.MODEL_USES.items():
-            models = chosen[use]
-            show("", f"to {words}:" if models else f"to {words}: none that the registry knows")
+        known_models = list_models()
+        models_by_use = {
+            use: fit.recommend_models(known_models, machine, use, any_licence=any_licence) for use in fit.MODEL_USES
+        }
+        for use, description in fit.MODEL_USES.items():
+            models = models_by_use[use]
+            show("", f"to {description}:" if models else f"to {description}: none that the registry knows")
             rows = [(f"  {model.name}", model.id or "", _describe_licence(model)) for model in models]
             lines = format_columns(rows) if rows else []
             show(*lines)
 
-        for model in chosen["raft"][:1]:
+        for model in models_by_use["raft"][:1]:
             show("", f"haloforge models download {model.name}")
             show(f"then, with your task file as FILE: haloforge raft train --model {model.id} --tasks FILE")
 
@@ -189,7 +191,7 @@ def remove(name: Name, version: Version = None) -> None:
 
 
 def _select_models(family: str | None) -> list[KnownModel]:
-    """The models of one family, or all. Raises BadInput where there is no such family."""
+    """Return the models of one family, or all models. Raises BadInput for an unknown family."""
     if family is None:
         return list_models()
     model = find_known_model(family)

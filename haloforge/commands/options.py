@@ -25,7 +25,7 @@ def show_json(result: Mapping[str, Any]) -> None:
 
 
 def collect_settings(flags: Mapping[str, Any], set_: Iterable[str] | None) -> dict[str, Any]:
-    """Return the values of the flags that were typed, by their keys, with those of `--set` over them."""
+    """Return the settings given on the command line, by config key. `--set` overrides flags; None means not given."""
     from haloforge.config import parse_setting
 
     return {key: value for key, value in flags.items() if value is not None} | dict(map(parse_setting, set_ or ()))

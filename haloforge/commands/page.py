@@ -1,4 +1,4 @@
-"""`haloforge ui` and `haloforge report`: the page about runs, live or as a file."""
+"""`haloforge ui` and `haloforge report`: the web page of a run, served live or written as an HTML file."""
 
 from __future__ import annotations
 

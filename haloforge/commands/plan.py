@@ -1,6 +1,6 @@
-"""`haloforge plan`: where a RAFT run would work, and the memory that each part takes. Starts nothing.
+"""`haloforge plan`: show a RAFT run's device placement and memory needs, without starting anything.
 
-Needs the model's config.json; its weights are counted where they are there. Other machines are described by --gpu.
+Only the model's config.json is required; weight files are counted if present. `--gpu` describes another machine.
 """
 
 from __future__ import annotations
@@ -47,16 +47,16 @@ def plan(
     debug: Debug = False,
 ) -> None:
     """Show where a new RAFT run would work, how much memory each part takes, and what to change if it does not fit."""
-    typed = {"sft_checkpoint": checkpoint, "model.name": model, "prompts": prompts}
+    flag_values = {"sft_checkpoint": checkpoint, "model.name": model, "prompts": prompts}
     with exit_on_error(debug):
-        settings = collect_settings(typed, set_)
+        settings = collect_settings(flag_values, set_)
         resolved = raft.resolve_config(config, settings, fresh=True).config
         gpus = [parse_gpu(text) for text in gpu] if gpu else None
         show_plan(resolved, gpus, as_json, machines, cpus)
 
 
 def parse_gpu(text: str) -> Gpu:
-    """A GPU of which everything is free; of unified memory all but what compilers and the system need."""
+    """Parse `--gpu NAME,GIB[,unified]` into an idle GPU. Unified memory keeps a reserve for compilers and the OS."""
     name, *rest = (part.strip() for part in text.split(","))
     try:
         total = int(float(rest[0]) * GIB)
@@ -71,30 +71,35 @@ def parse_gpu(text: str) -> Gpu:
 def show_plan(
     config: RaftConfig, gpus: Sequence[Gpu] | None, as_json: bool = False, machines: int = 1, cpus: int | None = None
 ) -> None:
-    """Raises NotEnoughMemory, after the table, where the run does not fit."""
-    planned = describe_plan(config, gpus, machines, cpus)
+    """Print the plan and its warnings. Then raise NotEnoughMemory if the run does not fit."""
+    description = describe_plan(config, gpus, machines, cpus)
     if as_json:
-        show_json(planned)
+        show_json(description)
     else:
-        show(*format_plan(planned))
-    for warning in planned["warnings"]:
+        show(*format_plan(description))
+    for warning in description["warnings"]:
         log.warning("%s", warning)
-    if not planned["fits"]:
-        raise NotEnoughMemory(planned["problem"])
+    if not description["fits"]:
+        raise NotEnoughMemory(description["problem"])
 
 
 def describe_plan(
     config: RaftConfig, gpus: Sequence[Gpu] | None, machines: int = 1, cpus: int | None = None
 ) -> dict[str, Any]:
-    """The plan as JSON (docs/reference/outputs.md#a-plan). Args: gpus: of another machine; None: this one's."""
+    """Return the plan as a JSON object (docs/reference/outputs.md#a-plan).
+
+    Args:
+        gpus: the GPUs of another machine, or None for those of this machine.
+    """
     from haloforge.jobs.preparation.lengths import fit_answer_length
 
     config = fit_answer_length(config)
     model_dir, longest_prompt, sizes = _read_inputs(config)
     machine = measure_hardware(gpus, config.placement.mode)
     gpus = machine.gpus
-    free = machine.ram
+    free_ram = machine.ram
     sizing = machine.size_run(config, model_dir, longest_prompt, sizes)
+
     warnings: list[str] = []
     facts = {
         "model": model_dir,
@@ -103,7 +108,7 @@ def describe_plan(
         "longest_prompt_tokens": longest_prompt,
         "prompt_assumed": not config.prompts,
         "gpus": [asdict(gpu) for gpu in gpus],
-        "free_ram_bytes": free,
+        "free_ram_bytes": free_ram,
         "cache_samples": None,
         "requests_in_flight": None,
         "machines": [],
@@ -112,65 +117,75 @@ def describe_plan(
     }
 
     try:
-        shared = sizing.plan()
+        gpu_plan = sizing.plan()
     except NotEnoughMemory as e:
         memory = list_memory_parts(sizing.need, sizing.need.cache)
         return {"fits": False, "problem": str(e), "placement": None, "memory": memory, **facts}
 
-    cache = compute_cache_bytes(sizing, shared, free)
-    if shared.mode == "cpu" and sizing.need.engine_bytes_without_cache + cache + sizing.need.trainer > free:
+    cache_bytes = compute_cache_bytes(sizing, gpu_plan, free_ram)
+    if gpu_plan.mode == "cpu" and sizing.need.engine_bytes_without_cache + cache_bytes + sizing.need.trainer > free_ram:
         warnings.append(
             f"with answers of generation.max_new_tokens {config.generation.max_new_tokens}, this is more than the RAM "
             "that is available; less is needed with placement: restart, hardware.gradient_checkpointing: true or "
             "training.batch_size: 1"
         )
-    facts["cache_samples"] = shared.samples or sizing.need.count_samples(cache)
-    facts["requests_in_flight"] = apply_gpu_plan(config, shared).in_flight
-    if shared.mode != "cpu" and shared.requests < min(WANTED_SAMPLES, sizing.need.requests):
+    facts["cache_samples"] = gpu_plan.samples or sizing.need.count_samples(cache_bytes)
+    facts["requests_in_flight"] = apply_gpu_plan(config, gpu_plan).in_flight
+    if gpu_plan.mode != "cpu" and gpu_plan.requests < min(WANTED_SAMPLES, sizing.need.requests):
         warnings.append(
-            f"the KV cache holds only {shared.samples} whole samples, so sampling leaves the GPU mostly idle: lower "
+            f"the KV cache holds only {gpu_plan.samples} whole samples, so sampling leaves the GPU mostly idle: lower "
             "generation.max_new_tokens, or take a model that `haloforge models recommend` names"
         )
-    if waste := sizing.explain_small_batch():
-        warnings.append(waste)
+    if small_batch_warning := sizing.explain_small_batch():
+        warnings.append(small_batch_warning)
 
-    room = MachineRoom(gpus, cpus or count_cpus(), free)
-    facts["machines"] = count_parts(sizing, shared, [room] * machines)
-    facts["next_machine"] = count_parts(sizing, shared, [room] * (machines + 1))[-1]
-    memory = list_memory_parts(sizing.need, cache, shared.mode != "cpu")
-    return {"fits": True, "problem": None, "placement": shared.describe(), "memory": memory, **facts}
+    room = MachineRoom(gpus, cpus or count_cpus(), free_ram)
+    facts["machines"] = count_parts(sizing, gpu_plan, [room] * machines)
+    facts["next_machine"] = count_parts(sizing, gpu_plan, [room] * (machines + 1))[-1]
+    memory = list_memory_parts(sizing.need, cache_bytes, gpu_plan.mode != "cpu")
+    return {"fits": True, "problem": None, "placement": gpu_plan.describe(), "memory": memory, **facts}
 
 
 def count_parts(sizing: Sizing, first: GpuPlan, rooms: Sequence[MachineRoom]) -> list[dict[str, int]]:
-    """What a run would start on each of these machines. Raises BadInput where more engines are typed than fit."""
+    """Count the engines, trainer ranks and verifiers that a run would start on each machine.
+
+    Raises BadInput if the config asks for more engines than fit.
+    """
     config = sizing.config
-    engines = [n for n, _ in place_engines(config, sizing.need, first, rooms, generator=0, trainer=0)]
-    free = [room.cpus for room in rooms]
-    threads = config.generation.threads and min(config.generation.threads, free[0] - 1)  # they may be typed for others
-    cpus = plan_cpus(free, [True] * len(rooms), 0, free[0], threads, None, first.mode != "cpu", engines[1:])
-    verifiers = cpus.verifier_nodes[: config.verifiers.count]
+    engine_nodes = [node for node, _ in place_engines(config, sizing.need, first, rooms, generator=0, trainer=0)]
+    free_cpus = [room.cpus for room in rooms]
+    # The configured thread count may be meant for a larger machine, so cap it.
+    threads = config.generation.threads and min(config.generation.threads, free_cpus[0] - 1)
+    cpu_plan = plan_cpus(
+        free_cpus, [True] * len(rooms), 0, free_cpus[0], threads, None, first.mode != "cpu", engine_nodes[1:]
+    )
+    verifier_nodes = cpu_plan.verifier_nodes[: config.verifiers.count]
+
     return [
         {
-            "engines": engines.count(n),
-            "trainer_ranks": 0 if n else config.training.ranks,
-            "verifiers": verifiers.count(n),
+            "engines": engine_nodes.count(node),
+            "trainer_ranks": 0 if node else config.training.ranks,
+            "verifiers": verifier_nodes.count(node),
         }
-        for n in range(len(rooms))
+        for node in range(len(rooms))
     ]
 
 
 def compute_cache_bytes(sizing: Sizing, plan: GpuPlan, free: int) -> int:
-    """The size of the KV cache: on a GPU what is left there, on a processor enough for all requests at once, and at
-    most a quarter of the `free` RAM."""
+    """Return the size of the KV cache.
+
+    On a GPU, the cache takes the rest of the engine's share. On a CPU, unless its size is configured, it holds all
+    requests in flight, up to a quarter of the `free` RAM.
+    """
     if plan.mode != "cpu":
-        share = int((plan.engine_share or 0) * sizing.engine_gpus[0].total_bytes)
-        return plan.kv_cache_bytes or share - sizing.need.engine_bytes_without_cache
-    typed = sizing.config.generation.kv_cache_gib
-    return int(typed * GIB) if typed else min(sizing.config.in_flight * sizing.need.cache, free // 4)
+        engine_bytes = int((plan.engine_share or 0) * sizing.engine_gpus[0].total_bytes)
+        return plan.kv_cache_bytes or engine_bytes - sizing.need.engine_bytes_without_cache
+    configured_gib = sizing.config.generation.kv_cache_gib
+    return int(configured_gib * GIB) if configured_gib else min(sizing.config.in_flight * sizing.need.cache, free // 4)
 
 
 def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
-    """Return the base model's folder, the tokens of the longest prompt, and the sizes of all."""
+    """Return the base model's folder, the longest prompt's length in tokens, and the sizes of all prompts."""
     from haloforge.jobs.preparation.raft import prepare_run
     from haloforge.jobs.preparation.start import ask_as_trained
     from haloforge.model.checkpoint import find_model, read_adapter_config
@@ -181,6 +196,7 @@ def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
         prepared = prepare_run(ask_as_trained(config))
         assert prepared.first_prompt is not None
         return prepared.start.base_dir, prepared.first_prompt.longest_tokens, prepared.first_prompt.sizes
+
     folder = find_model(config.start_point)
     if base := read_adapter_config(folder).get("base_model_name_or_path"):
         folder = find_model(str(base))
@@ -188,7 +204,7 @@ def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
 
 
 def list_memory_parts(need: MemoryNeeds, cache: int, on_gpu: bool = True) -> list[dict[str, Any]]:
-    """What takes memory in the engine and in the trainer. Args: cache: size of the KV cache."""
+    """Break down the memory of the engine and the trainer by part. `cache` is the KV cache's size in bytes."""
     rows: list[tuple[str, int, int, str]] = [
         ("weights", need.weights, need.base, "the engine's with room for two adapters"),
         ("KV cache", cache, 0, f"for {need.count_samples(cache)} whole samples at once"),

@@ -25,7 +25,7 @@ log = logging.getLogger("haloforge")
 DEFAULTS = schema.RaftConfig()
 DEMO = "demo.yaml"
 DEMO_NAMES = {"model", "model.name", "sft_checkpoint", "prompts", "output_dir"}
-"""The demo starts only where none of these is typed."""
+"""The demo runs only if the user has set none of these keys."""
 
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_markup_mode=None)
 """`python -m haloforge.raft`."""
@@ -118,8 +118,8 @@ def train(
     if tasks is None:
         tasks = prompts
 
-    # None means "not typed". A switch that is off must be None too, or it would override the config file.
-    typed: dict[str, Any] = {
+    # None means "not given". A switch that is off must be None too, or it would override the config file.
+    flag_values: dict[str, Any] = {
         "sft_checkpoint": checkpoint,
         "model.name": model,
         "prompts": tasks,
@@ -143,8 +143,8 @@ def train(
         "verifiers.cache": False if no_cache else None,
     }
 
-    with exit_on_error(debug, quiet), ExitStack() as until_end:
-        settings = collect_settings(typed, set_)
+    with exit_on_error(debug, quiet), ExitStack() as exit_stack:
+        settings = collect_settings(flag_values, set_)
         names_a_run = any((config, model, checkpoint, tasks, output)) or not DEMO_NAMES.isdisjoint(settings)
         if not names_a_run:
             log.info("no config, model, prompts or output given: running the built-in demo")
@@ -160,7 +160,7 @@ def train(
         if ui:
             from haloforge.page.serving import serve_page
 
-            until_end.enter_context(serve_page(folder))
+            exit_stack.enter_context(serve_page(folder))
 
         if keep_going:
             # The driver runs in a child process, so that this one outlives it and can start it again.
@@ -215,7 +215,7 @@ def forecast(
 
     Takes the config and --set keys of `raft train`. A run without references reuses the samples.
     """
-    typed = {
+    flag_values = {
         "sft_checkpoint": checkpoint,
         "model.name": model,
         "prompts": prompts,
@@ -225,7 +225,7 @@ def forecast(
         "generation.max_new_tokens": max_new_tokens,
     }
     with exit_on_error(debug, quiet):
-        settings = collect_settings(typed, set_)
+        settings = collect_settings(flag_values, set_)
         resolved = raft.resolve_config(config, settings)
         folder = raft.run_job(resolved, quiet=quiet, forecast_s=60 * minutes)
         log.info("to go on from here: %s", read_launch().format_raft("--output", folder.path))

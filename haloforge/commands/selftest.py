@@ -1,4 +1,4 @@
-"""`haloforge test`: does everything that a run does, from imports to a proved swap, and says what failed."""
+"""`haloforge test`: exercise each stage of a run, from imports to a verified weight sync, and report failures."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ def run_test(
     with exit_on_error(quiet=not verbose):
         from haloforge.readiness import selftest_steps
 
-        told = model or ("none" if level == "smoke" else "a small untrained one")
-        show(SEPARATOR_LINE, f"haloforge {level.capitalize()} Test", f"Model: {told}", SEPARATOR_LINE, "")
+        model_label = model or ("none" if level == "smoke" else "a small untrained one")
+        show(SEPARATOR_LINE, f"haloforge {level.capitalize()} Test", f"Model: {model_label}", SEPARATOR_LINE, "")
         steps = Steps(STEPS[level], verbose)
         selftest_steps.run_steps(steps, model)
         raise typer.Exit(steps.finish())
@@ -49,7 +49,7 @@ def write_report(
     with exit_on_error(quiet=True):
         from haloforge.readiness import machine_report
 
-        if not output.is_dir():  # `write_report` refuses a folder
+        if not output.is_dir():  # `machine_report.write_report` rejects a folder itself
             require_own_file(output, lambda file: has_mark(file, "# haloforge on this machine"))
 
         show(f"this takes up to {minutes:g} minutes")
@@ -58,5 +58,5 @@ def write_report(
         raise typer.Exit(EXIT_DONE if works else EXIT_FAILURES)
 
 
-if __name__ == "__main__":  # toolbox/verify
+if __name__ == "__main__":  # the entry point that toolbox/verify uses
     typer.run(write_report)

@@ -43,7 +43,7 @@ def train(
     debug: Debug = False,
 ) -> None:
     """Fine-tune a model on prompts with answers."""
-    typed: dict[str, Any] = {
+    flag_values: dict[str, Any] = {
         "data.train_file": data,
         "model.name": model,
         "output_dir": output,
@@ -53,10 +53,11 @@ def train(
     with exit_on_error(debug, quiet):
         from haloforge.jobs import sft
 
-        settings = collect_settings(typed, set_)
+        settings = collect_settings(flag_values, set_)
         checkpoint = sft.find_checkpoint(resume, fresh) if resume else None
         if checkpoint is not None:
             settings.setdefault("output_dir", str(checkpoint.parent))
+
         resolved = output_folder.resolve_config(SftConfig, config, settings, fresh)
         deadline = parse_deadline(None, hours)
         if dry_run:

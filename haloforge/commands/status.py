@@ -23,11 +23,13 @@ def show_status(
         status = read_status(find_run_folder(run))
         if not as_json:
             show(*status.lines())
+
         by_actor = {}
         if actors and status.holder and "ray_address" in status.progress:
             from haloforge.actors.statuses import fetch_statuses
 
             by_actor = fetch_statuses(status.progress["ray_address"], status.progress["namespace"])
+
         if as_json:
             show_json(status.describe() | ({"actors": by_actor} if actors else {}))
             return

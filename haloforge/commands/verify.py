@@ -1,4 +1,4 @@
-"""`haloforge verify`: answers in, verdicts out, without a model or a run; and `haloforge verifiers list`."""
+"""`haloforge verify`, which verifies answers without a model or a run, and `haloforge verifiers list`."""
 
 from __future__ import annotations
 
@@ -31,24 +31,24 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True)
 LOCAL_CLUSTER = "auto"
-"""The cluster that runs on this machine."""
+"""Ray's address for the cluster that is running on this machine."""
 NOTHING_CHECKED = (
     "no test was run: add --expect TEXT, which it must print (for the input --stdin TEXT), or --tests FILE"
 )
 
 
 class BareClusterOption(TyperCommand):
-    """Lets `--cluster` stand without an address, which typer's options cannot."""
+    """Allows `--cluster` without a value, meaning the local cluster. Typer has no options with optional values."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        after = dict(zip(args, [*args[1:], ""], strict=False))
-        if "--cluster" in after and not re.fullmatch(rf"{LOCAL_CLUSTER}|\S+:\d+", after["--cluster"]):
-            completed = []
+        next_argument = dict(zip(args, [*args[1:], ""], strict=False))
+        if "--cluster" in next_argument and not re.fullmatch(rf"{LOCAL_CLUSTER}|\S+:\d+", next_argument["--cluster"]):
+            completed_args = []
             for word in args:
-                completed.append(word)
+                completed_args.append(word)
                 if word == "--cluster":
-                    completed.append(LOCAL_CLUSTER)
-            args = completed
+                    completed_args.append(LOCAL_CLUSTER)
+            args = completed_args
         return super().parse_args(ctx, args)
 
 
@@ -103,31 +103,35 @@ def verify(
             settings["max_workers"] = max_workers
         if allow_weak:
             settings["allow_weak"] = True
-        single = source is not None and not is_row_file(source)
+
+        is_single_answer = source is not None and not is_row_file(source)
         checks = TypedChecks(stdin or (), expect or (), tests)
         job = prepare_job(source, input, language, prompts, verifier, settings, skip_bad, cluster, checks, not no_cache)
-        stage = asyncio.run(run_job(job, output, no_cache, quiet, single and output is None, as_json))
+        stage = asyncio.run(run_job(job, output, no_cache, quiet, is_single_answer and output is None, as_json))
         raise typer.Exit(EXIT_DONE if stage.solved == stage.done else EXIT_FAILURES)
 
 
 async def run_job(
     job: VerifyJob, output: str | None, no_cache: bool, quiet: bool, single: bool, as_json: bool
 ) -> Stage:
-    """Verify the answers that have no verdict yet. Returns the counts over all answers."""
+    """Verify the answers that the output file does not have yet. Return the counts over all answers, old and new."""
     from haloforge.judge.verdicts.summary import summarise_verdict
 
     rows = VerdictRows(paths.resolve_output(output), job.made_from) if output else None
-    if rows is not None and not has_content(rows.path):  # otherwise `rows` checks both files as it opens them
+    # If the output has content, `VerdictRows` checks both it and its note file when it opens them.
+    if rows is not None and not has_content(rows.path):
         require_own_file(rows.note, lambda file: is_json_with(file, "made_from"))
+
     with rows or contextlib.nullcontext(), cancel_on_sigterm():
-        done = rows.done if rows else {}
+        # Start the counts from the verdicts of an earlier invocation.
+        finished = rows.done if rows else {}
         total = len(job.answers) + len(job.bad)
-        stage = Stage("verify", unit="answers", total=total, done=len(done), cached=len(done))
-        stage.statuses.update(row["status"] for row in done.values())
-        stage.solved = sum(row["success"] for row in done.values())
+        stage = Stage("verify", unit="answers", total=total, done=len(finished), cached=len(finished))
+        stage.statuses.update(row["status"] for row in finished.values())
+        stage.solved = sum(row["success"] for row in finished.values())
         from_cache = 0
 
-        def give(id: str, result: VerifyResult, answer: str = "") -> None:
+        def emit(id: str, result: VerifyResult, answer: str = "") -> None:
             nonlocal from_cache
             from_cache += result.cached
             if rows:
@@ -141,18 +145,21 @@ async def run_job(
             else:
                 show_json(make_result_row(id, result))
 
-        for bad in job.bad:
-            if bad.id not in done:
-                where = f"{bad.place}: " if bad.place else ""
-                give(bad.id, VerifyResult(False, None, where + bad.reason, status=UNKNOWN))
+        for bad_row in job.bad:
+            if bad_row.id not in finished:
+                location = f"{bad_row.place}: " if bad_row.place else ""
+                emit(bad_row.id, VerifyResult(False, None, location + bad_row.reason, status=UNKNOWN))
                 stage.done += 1
                 stage.statuses[UNKNOWN] += 1
-        missing = [answer for answer in job.answers if answer.id not in done]
-        if missing:
+
+        pending = [answer for answer in job.answers if answer.id not in finished]
+        if pending:
             async with open_judge(job, no_cache) as (judge, cache):
-                stage.started = stage.clock()  # a cluster's answer is not the verifiers' time
+                # Start the clock here, so that connecting to a cluster does not count as verification time.
+                stage.started = stage.clock()
                 async with show_progress(quiet or single, stage):
-                    await verify_answers(missing, judge, cache, stage, lambda a, result: give(a.id, result, a.text))
+                    await verify_answers(pending, judge, cache, stage, lambda a, result: emit(a.id, result, a.text))
+
     if as_json and rows:
         counts = {"verdicts": stage.done, "good": stage.solved, "statuses": dict(stage.statuses)}
         show_json(counts | {"output": paths.format_path(rows.path)})
@@ -163,11 +170,12 @@ async def run_job(
 
 @asynccontextmanager
 async def open_judge(job: VerifyJob, no_cache: bool) -> AsyncIterator[tuple[AnswerJudge, VerdictCache]]:
-    """The judge, on this machine or on a cluster, and the cache of earlier verdicts."""
+    """Yield a judge, local or on a Ray cluster, and the verdict cache."""
     if job.cluster is None:
         with contextlib.closing(job.judge), contextlib.closing(job.judge.open_cache()) as cache:
             yield job.judge, cache
         return
+
     from haloforge.actors.cluster_verifiers import start_verifiers
 
     async with start_verifiers(job.cluster, job.kind, job.settings, job.languages) as pool:
@@ -177,16 +185,17 @@ async def open_judge(job: VerifyJob, no_cache: bool) -> AsyncIterator[tuple[Answ
 
 
 def format_verdict(name: str, result: VerifyResult) -> Iterable[str]:
-    """A verdict as lines for a terminal, without control characters from a program's or a compiler's output."""
+    """Format a verdict for the terminal, without the control characters that programs and compilers may print."""
     from haloforge.judge.verifiers.base import make_printable
 
     reward = "" if result.reward is None else f", reward {result.reward:g}"
     if result.reward and not result.success:
         reward += " of 1 (partial credit, for training)"
-    known = ", from the cache" if result.cached else ""
+    cache_note = ", from the cache" if result.cached else ""
     sandbox = "in the sandbox" if result.level == "ns" else f"in a weaker sandbox, {result.level}"
-    ran = f"{result.cpu_s:.2f} s of CPU time {sandbox}" if result.level else "not run"
-    yield f"{make_printable(name, 200)}: {result.status}{reward} ({ran}{known})"
+    run_note = f"{result.cpu_s:.2f} s of CPU time {sandbox}" if result.level else "not run"
+
+    yield f"{make_printable(name, 200)}: {result.status}{reward} ({run_note}{cache_note})"
     for text in filter(None, (result.details, result.error)):
         yield from (f"  {line}" for line in make_printable(text, 2000).splitlines())
 
@@ -194,18 +203,20 @@ def format_verdict(name: str, result: VerifyResult) -> Iterable[str]:
 def print_summary(stage: Stage, from_cache: int, rows: VerdictRows | None) -> None:
     """Print statuses and counts: to standard output, or to standard error if the rows go to standard output."""
     notes = {COMPILED: "   no test was run on these"}
-    counted = [(status, stage.statuses[status]) for status in STATUSES if stage.statuses[status]]
-    lines = [f"{status:<14} {count:>7}{notes.get(status, '')}" for status, count in counted]
-    new = stage.done - stage.cached
-    words = [f"{stage.done} verdict{'' if stage.done == 1 else 's'}, {stage.solved} good"]
+    status_counts = [(status, stage.statuses[status]) for status in STATUSES if stage.statuses[status]]
+    lines = [f"{status:<14} {count:>7}{notes.get(status, '')}" for status, count in status_counts]
+
+    new_count = stage.done - stage.cached
+    summary_parts = [f"{stage.done} verdict{'' if stage.done == 1 else 's'}, {stage.solved} good"]
     if stage.cached:
-        words.append(f"{stage.cached} {'was' if stage.cached == 1 else 'were'} in the output file already")
+        summary_parts.append(f"{stage.cached} {'was' if stage.cached == 1 else 'were'} in the output file already")
     if from_cache:
-        words.append(f"{from_cache} from the cache")
-    words.append(f"{new} in {stage.seconds:.1f} s")
-    if lost := stage.statuses[INFRA_ERROR]:
-        words.append(f"{lost} lost to faults of the verifiers (the same command tries them again)")
-    lines.append(", ".join(words) + (f": {paths.format_path(rows.path)}" if rows else ""))
+        summary_parts.append(f"{from_cache} from the cache")
+    summary_parts.append(f"{new_count} in {stage.seconds:.1f} s")
+    if infra_errors := stage.statuses[INFRA_ERROR]:
+        summary_parts.append(f"{infra_errors} lost to faults of the verifiers (the same command tries them again)")
+    lines.append(", ".join(summary_parts) + (f": {paths.format_path(rows.path)}" if rows else ""))
+
     if rows:
         show(*lines)
     else:
@@ -216,17 +227,17 @@ def print_summary(stage: Stage, from_cache: int, rows: VerdictRows | None) -> No
 def list_verifiers(cluster: Cluster = None, debug: Debug = False) -> None:
     """List verifiers with their tools, and run a self-test of each. Exits with 1 if one fails."""
     with exit_on_error(debug, quiet=not debug):
-        found: list[SelfTestResult] = []
+        results: list[SelfTestResult] = []
         if cluster is None:
             from haloforge.judge import sandbox
             from haloforge.judge.verifiers import VERIFIERS
             from haloforge.judge.verifiers.self_test import run_self_test
 
             show(f"this machine: {sandbox.level()}")
-            for name in VERIFIERS:  # some take seconds, so each is shown as soon as it is known
+            for name in VERIFIERS:  # self-tests can take seconds, so print each result at once
                 _, tests = run_self_test([name])
                 show(*format_rows(tests))
-                found += tests
+                results += tests
         else:
             from haloforge.actors.cluster_verifiers import run_self_tests
 
@@ -234,23 +245,23 @@ def list_verifiers(cluster: Cluster = None, debug: Debug = False) -> None:
                 if number:
                     show("")
                 show(*format_node(node, level, tests))
-                found += tests
-        raise typer.Exit(EXIT_FAILURES if any(test.works is False for test in found) else EXIT_DONE)
+                results += tests
+        raise typer.Exit(EXIT_FAILURES if any(test.works is False for test in results) else EXIT_DONE)
 
 
 def format_node(node: str, level: str, tests: Iterable[SelfTestResult]) -> Iterable[str]:
-    """The table of a node's verifiers."""
+    """Format one node's sandbox level and self-test results."""
     return [f"{node}: {level}", *format_rows(tests)]
 
 
 def format_rows(tests: Iterable[SelfTestResult]) -> Iterable[str]:
-    """A line for each verifier and language, and one for its tools."""
-    last = ""
+    """Yield a line for each verifier and language, followed by a line with its tools' versions."""
+    previous_verifier = ""
     for test in tests:
         tools = ", ".join(version or f"no {tool}" for tool, version in test.tools.items())
-        how = {True: "works: ", False: "FAILED: ", None: ""}[test.works]
-        name = test.verifier if test.verifier != last else ""
-        last = test.verifier
-        yield f"{name:<10} {test.language:<11} {how}{test.details}"
+        outcome = {True: "works: ", False: "FAILED: ", None: ""}[test.works]
+        name = test.verifier if test.verifier != previous_verifier else ""
+        previous_verifier = test.verifier
+        yield f"{name:<10} {test.language:<11} {outcome}{test.details}"
         if tools:
             yield f"{'':<10} {'':<11} {tools}"

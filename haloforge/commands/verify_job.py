@@ -27,13 +27,13 @@ from haloforge.judge.verifiers.cache_keys import POOL_SETTINGS, serialise_decidi
 from haloforge.judge.verifiers.registry import is_users_own
 
 _PROSE = ("md", "markdown", "txt")
-"""Suffixes of files that hold what a model wrote, words and code."""
+"""Suffixes of files that hold raw model output: prose with code in it."""
 SKIP_BAD_HINT = "use --skip-bad to record answers that cannot be judged as `unknown` and verify the others"
 
 
 @dataclass(frozen=True)
 class TypedChecks:
-    """What `--stdin`, `--expect` and `--tests` say of a single answer."""
+    """The tests of a single answer, as given by `--stdin`, `--expect` and `--tests`."""
 
     inputs: Sequence[str] = ()
     outputs: Sequence[str] = ()
@@ -43,7 +43,7 @@ class TypedChecks:
         return bool(self.inputs or self.outputs or self.tests is not None)
 
     def row(self, language: str | None) -> dict[str, Any]:
-        """The fields of a task that is checked so. Raises BadInput."""
+        """Return these checks as the fields of a task row. Raises BadInput."""
         if self.tests is None:
             return read_cases(self.inputs, self.outputs)
         if self.inputs or self.outputs:
@@ -70,19 +70,21 @@ class VerifyJob:
 
     @property
     def made_from(self) -> dict[str, Any]:
-        """What must match before an existing output file may be continued."""
+        """A fingerprint of the inputs and the verifier. An output file is resumed only if its fingerprint matches."""
         digest = hashlib.sha256()
-        for a in sorted(self.answers, key=lambda a: a.id):
-            task = replace(a.task, graded_as="")  # outputs of versions without that field go on
-            whole = [a.id, a.text, a.as_it_stands, serialise_deciding_fields(task).decode()]
+        for answer in sorted(self.answers, key=lambda answer: answer.id):
+            # Blank `graded_as`, so that output files of releases without that field can still be resumed.
+            task = replace(answer.task, graded_as="")
+            fields = [answer.id, answer.text, answer.as_it_stands, serialise_deciding_fields(task).decode()]
             if self.has_users_verifier and task.metadata:
-                whole.append(to_json(task.metadata, default=repr))
-            digest.update(json.dumps(whole).encode())
+                fields.append(to_json(task.metadata, default=repr))
+            digest.update(json.dumps(fields).encode())
         for bad in sorted(self.bad, key=lambda bad: bad.id):
             digest.update(json.dumps([bad.id]).encode())
+
         settings = {name: value for name, value in self.settings.items() if name not in POOL_SETTINGS}
-        plain = json.loads(json.dumps(settings, default=repr))
-        return {"answers": digest.hexdigest(), "verifier": self.kind, "args": plain}
+        json_settings = json.loads(json.dumps(settings, default=repr))
+        return {"answers": digest.hexdigest(), "verifier": self.kind, "args": json_settings}
 
 
 def prepare_job(
@@ -102,6 +104,7 @@ def prepare_job(
         raise BadInput(
             "name what to verify, one thing only: --input answers.jsonl, a source file, or - for standard input"
         )
+
     judge = Judge(kind, settings, cache)
     bad: list[UnusableRow] = []
     path = None
@@ -117,34 +120,38 @@ def prepare_job(
             )
         if language:
             raise BadInput('--language works with a source file only; in a file of answers, give the rows a "language"')
+
         path = paths.find_input(input or source or "", "input")
         unread = judge.keep_unread
-        rows = BadRows(skip_bad, SKIP_BAD_HINT)
-        tasks = read_prompts(paths.find_input(prompts, "prompts"), keep_unread=unread, bad=rows) if prompts else ()
+        bad_rows = BadRows(skip_bad, SKIP_BAD_HINT)
+        tasks = read_prompts(paths.find_input(prompts, "prompts"), keep_unread=unread, bad=bad_rows) if prompts else ()
         answers = read_answers(path, tasks, bad.append, keep_unread=unread)
+
         if bad and not skip_bad:
             reported = bad if answers else bad[:1]
-            rows.settle({f"{path}, {row.place}": row.reason for row in reported})
+            bad_rows.settle({f"{path}, {row.place}": row.reason for row in reported})
         if not answers and not bad:
             raise BadInput(f'{path} has no answers; each row must have "code" or "completion"')
         _require_tests(judge, answers, path, bool(prompts))
 
+    # Answers whose tasks the verifier cannot judge are an error, unless --skip-bad is given.
     unfit = _find_unfit(judge, answers)
-    of_tasks = {bad.reason: bad for bad in reversed(unfit)}  # answers to one task have one reason
-    if len(of_tasks) > 1 and not skip_bad:
-        reasons = {f"{bad.place}, answer {bad.id!r}": reason for reason, bad in reversed(of_tasks.items())}
+    # Keep the first answer for each reason: all answers to one task share their reason.
+    first_by_reason = {bad.reason: bad for bad in reversed(unfit)}
+    if len(first_by_reason) > 1 and not skip_bad:
+        reasons = {f"{bad.place}, answer {bad.id!r}": reason for reason, bad in reversed(first_by_reason.items())}
         raise BadInput(
             f"{path}: {len(unfit)} answers cannot be judged, those to {format_reasons(reasons)}\n{SKIP_BAD_HINT}"
         )
     if unfit and not skip_bad:
         first = unfit[0]
-        more = f" (and {len(unfit) - 1} more)" if len(unfit) > 1 else ""
-        where = f"{path}, {first.place}, " if path else ""
-        raise BadInput(f"{where}answer {first.id!r}{more}: {first.reason}; {SKIP_BAD_HINT}")
+        more_note = f" (and {len(unfit) - 1} more)" if len(unfit) > 1 else ""
+        location = f"{path}, {first.place}, " if path else ""
+        raise BadInput(f"{location}answer {first.id!r}{more_note}: {first.reason}; {SKIP_BAD_HINT}")
 
     bad += unfit
-    left_out = {answer.id for answer in unfit}
-    answers = [answer for answer in answers if answer.id not in left_out]
+    unfit_ids = {answer.id for answer in unfit}
+    answers = [answer for answer in answers if answer.id not in unfit_ids]
     languages = judge.list_languages([answer.task for answer in answers])
     if cluster is None:
         judge.verifier.prepare(languages)
@@ -163,14 +170,14 @@ def _find_unfit(judge: Judge, answers: list[RowAnswer]) -> list[UnusableRow]:
     return unfit
 
 
-def _require_tests(judge: Judge, answers: Sequence[RowAnswer], path: Path, prompts: bool) -> None:
+def _require_tests(judge: Judge, answers: Sequence[RowAnswer], path: Path, has_prompts_file: bool) -> None:
     """Raises BadInput if rows name tasks but no --prompts file was given and no row has tests.
 
     Otherwise every answer that compiles would pass.
     """
     named = next((answer for answer in answers if answer.named_task), None)
-    tests = any(answer.task.has_checks for answer in answers)
-    if not named or prompts or tests or not judge.needs_tests:
+    has_tests = any(answer.task.has_checks for answer in answers)
+    if not named or has_prompts_file or has_tests or not judge.needs_tests:
         return
     raise BadInput(
         f"{path}, {named.place} names a task ({named.named_task}), but no row has tests: give the file that has "
@@ -179,7 +186,7 @@ def _require_tests(judge: Judge, answers: Sequence[RowAnswer], path: Path, promp
 
 
 def _read_source(name: str, language: str | None, checks: TypedChecks) -> RowAnswer:
-    """Read one answer from a file or from standard input: a program, or the text of a model with the program in it."""
+    """Read one answer from a file or standard input. It is either a program, or model output that contains one."""
     if language and parse_language(language) is None:
         raise BadInput(
             f"--language is {language!r}, which haloforge does not know; docs/reference/languages.md lists them"

@@ -1,4 +1,4 @@
-"""`haloforge vlm`: `raft train` and `benchmark eval` with questions about images, and the verifier for these."""
+"""`haloforge vlm`: `raft train` and `benchmark eval` for questions about images, using the vision verifier."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from haloforge.progress.terminal import exit_on_error, show
 app = typer.Typer(no_args_is_help=True)
 
 VISION_VERIFIER_SETTING = "verifier.type=vision"
-"""Comes before what is typed with --set."""
+"""Placed before the user's `--set` values, so that those can override it."""
 
 Dataset = Annotated[
     str, typer.Option(help="a public set (`haloforge vlm datasets`), or your own file or folder with images")
@@ -54,7 +54,7 @@ def train(
     debug: Debug = False,
 ) -> None:
     """Improve a model with RAFT on questions about images. `haloforge raft train --output` also resumes the run."""
-    typed = {
+    flag_values = {
         "model.name": model,
         "sft_checkpoint": checkpoint,
         "raft.num_cycles": cycles,
@@ -66,19 +66,21 @@ def train(
         from haloforge.data.image_tasks import IMAGE_SETS, find_own_file, load_image_tasks, write_tasks
         from haloforge.data.prepare import is_for_evaluation
 
-        settings = collect_settings(typed, [VISION_VERIFIER_SETTING, *(set_ or [])])
-        asked = raft.resolve_config(config, settings, fresh).config
-        if not asked.start_point:
+        settings = collect_settings(flag_values, [VISION_VERIFIER_SETTING, *(set_ or [])])
+        requested = raft.resolve_config(config, settings, fresh).config
+        if not requested.start_point:
             raise BadInput("name a model with --model, such as Qwen/Qwen2-VL-7B-Instruct")
-        if dataset in IMAGE_SETS and is_for_evaluation(dataset, split) and not asked.train_on_evaluation_data:
+        if dataset in IMAGE_SETS and is_for_evaluation(dataset, split) and not requested.train_on_evaluation_data:
             raise BadInput(
                 f"{dataset}{f' ({split})' if split else ''} is for evaluation only: train on another set or split "
                 "(haloforge vlm datasets), and measure with this one"
             )
-        _look_for_model(asked.start_point, is_fetched=dataset in IMAGE_SETS and not input)
+
+        _look_for_model(requested.start_point, is_fetched=dataset in IMAGE_SETS and not input)
         tasks = load_image_tasks(dataset, split, input, limit)
-        whole = dataset not in IMAGE_SETS and limit is None
-        settings["prompts"] = str(find_own_file(dataset) if whole else write_tasks(dataset, tasks.values()))
+        uses_whole_file = dataset not in IMAGE_SETS and limit is None
+        settings["prompts"] = str(find_own_file(dataset) if uses_whole_file else write_tasks(dataset, tasks.values()))
+
         resolved = raft.resolve_config(config, settings, fresh)
         if dry_run:
             raft.dry_run(resolved, fresh)
@@ -116,6 +118,7 @@ def benchmark(
         settings = benchmarks.resolve_settings(
             config, [VISION_VERIFIER_SETTING, *(set_ or [])], {"generation.temperature": temperature}
         )
+
         _look_for_model(model or settings.start_point, is_fetched=dataset in IMAGE_SETS and not input)
         tasks = load_image_tasks(dataset, split, input, limit)
         benchmarks.measure_and_print(
@@ -124,7 +127,7 @@ def benchmark(
 
 
 def _look_for_model(name: str | None, is_fetched: bool) -> None:
-    """Raises BadInput if there is no such model, before a set of gigabytes is fetched for it."""
+    """Raise BadInput for a missing model before gigabytes of data are downloaded (`is_fetched`) in vain."""
     from haloforge.model.checkpoint import find_model
 
     if is_fetched and name and not name.startswith(paths.BUILTIN_PREFIX):

@@ -52,12 +52,14 @@ def train_raft(
         RunStopped: the run has ended itself. What it has sampled and trained is in its folder.
     """
     deadline = parse_deadline(None, hours)
-    given = Settings(RaftConfig, config, settings)
-    output = paths.resolve_output(given.resolve_alone().output_dir)
-    given.add_verifier(verifier, output)
-    given.add_tasks("prompts", tasks, output)
-    given.add_tasks("evaluation.prompts", eval_tasks, output)
-    return call_in_child(jobs.call_raft_job, given.resolve_with_folder(fresh), fresh, quiet, deadline, quiet=quiet)
+    job_settings = Settings(RaftConfig, config, settings)
+    output = paths.resolve_output(job_settings.resolve_alone().output_dir)
+    job_settings.add_verifier(verifier, output)
+    job_settings.add_tasks("prompts", tasks, output)
+    job_settings.add_tasks("evaluation.prompts", eval_tasks, output)
+    return call_in_child(
+        jobs.call_raft_job, job_settings.resolve_with_folder(fresh), fresh, quiet, deadline, quiet=quiet
+    )
 
 
 @name_arguments
@@ -81,12 +83,12 @@ def train_sft(
     from haloforge.jobs.sft import find_checkpoint
 
     deadline = parse_deadline(None, hours)
-    given = Settings(SftConfig, config, settings)
+    job_settings = Settings(SftConfig, config, settings)
     checkpoint = find_checkpoint(os.fspath(resume), fresh) if resume else None
     if checkpoint:
-        given.values.setdefault("output_dir", str(checkpoint.parent))
-    given.add_tasks("data.train_file", tasks, paths.resolve_output(given.resolve_alone().output_dir))
-    resolved = given.resolve_with_folder(fresh)
+        job_settings.values.setdefault("output_dir", str(checkpoint.parent))
+    job_settings.add_tasks("data.train_file", tasks, paths.resolve_output(job_settings.resolve_alone().output_dir))
+    resolved = job_settings.resolve_with_folder(fresh)
     return call_in_child(jobs.call_sft_job, resolved, fresh, quiet, deadline, checkpoint, quiet=quiet)
 
 
@@ -118,14 +120,16 @@ def evaluate_model(
         raise BadInput("request is for a server: name one with url, or leave it out")
     if samples < 0:
         raise BadInput(f"samples is {samples}; expected 0 or more")
-    given = Settings(RaftConfig, config, settings)
-    if isinstance(tasks, Iterator):  # the rows are read twice: for their name, and for their file
+
+    job_settings = Settings(RaftConfig, config, settings)
+    if isinstance(tasks, Iterator):  # the rows are read twice: to name the result, and to write the task file
         tasks = list(tasks)
     name = name_model(model)
     file = paths.resolve_output(os.fspath(output or f"results/{name}-{name_tasks(tasks)}.json"))
-    given.add_verifier(verifier, file)
-    given.add_tasks("prompts", tasks, file)
-    arguments = (given.resolve_alone(), os.fspath(model), file, samples, url, request or {}, fresh, quiet)
+
+    job_settings.add_verifier(verifier, file)
+    job_settings.add_tasks("prompts", tasks, file)
+    arguments = (job_settings.resolve_alone(), os.fspath(model), file, samples, url, request or {}, fresh, quiet)
     return call_in_child(jobs.call_benchmark_job, *arguments, quiet=quiet)
 
 
@@ -158,11 +162,18 @@ def export_model(
         tasks: what the exported model is measured with. None: a run's held-out tasks.
         check: measure the exported model.
     """
-    given = Settings(RaftConfig, config, settings)
+    job_settings = Settings(RaftConfig, config, settings)
     name = name_model(model)
     folder = paths.resolve_output(os.fspath(output or f"exports/{name}-{format}"))
-    given.add_verifier(verifier, folder)
-    given.add_tasks("prompts", tasks, folder)
+    job_settings.add_verifier(verifier, folder)
+    job_settings.add_tasks("prompts", tasks, folder)
     options = {"quantize": quantize, "dtype": dtype, "llama_cpp": llama_cpp, "check": check}
-    arguments = (os.fspath(model), format, str(folder), options, given.values.get("prompts"), given.resolve_alone())
+    arguments = (
+        os.fspath(model),
+        format,
+        str(folder),
+        options,
+        job_settings.values.get("prompts"),
+        job_settings.resolve_alone(),
+    )
     return call_in_child(jobs.call_export_job, *arguments, quiet=quiet)

@@ -1,8 +1,8 @@
 """Turns Python arguments into a command's settings.
 
-Tasks and verifiers that are Python objects are written to `OUTPUT.inputs/`, beside the output. From there on they are
-files like any others: they reach other nodes, and the commands can resume or export the run.
-On the way back a command's errors are reworded, because callers in Python pass arguments and not flags.
+Tasks and verifiers that are Python objects are written to `OUTPUT.inputs/`, beside the output. As ordinary files, they
+can be sent to other nodes, and the command line can resume or export the run.
+Error messages are reworded to name Python arguments instead of command-line flags.
 """
 
 from __future__ import annotations
@@ -50,9 +50,9 @@ OTHER_SPELLINGS = {
     "--skip-bad": 'verifier={"skip_bad": True}',
     "--no-check": "check=False",
 }
-"""What stands for a flag in a function that has no parameter of the flag's name."""
+"""Command-line flag → how to write it in Python, for functions that have no parameter of the flag's name."""
 _FLAG = re.compile(r"\b(?:haloforge|pip) [a-z][^`;\n]*|(?<![^\s(])--[a-z][a-z-]*")
-"""Matches a flag, or a whole command, which keeps its flags."""
+"""Matches a lone flag such as `--fresh`, or a whole `haloforge …` or `pip …` command, whose flags are not reworded."""
 
 
 class Settings(Generic[ConfigT]):
@@ -65,20 +65,25 @@ class Settings(Generic[ConfigT]):
             config = config.model_dump(mode="json", exclude_unset=True)
         if not (config is None or self._file or isinstance(config, Mapping)):
             raise BadInput(f"config is {config!r}; expected the path of a YAML file, or a dict")
-        below = schema.flatten(_convert_paths(config)) if isinstance(config, Mapping) else {}
-        self.values = below | schema.flatten(_convert_paths(keywords))
+
+        config_values = schema.flatten(_convert_paths(config)) if isinstance(config, Mapping) else {}
+        self.values = config_values | schema.flatten(_convert_paths(keywords))
         """The overriding values, by dotted key."""
 
     def resolve_alone(self) -> ConfigT:
-        """Check the settings, and return them without those of an existing output folder."""
+        """Validate and return the settings, ignoring any that are stored in an existing output folder."""
         layers = [schema.read_layer(schema.find_config(self._file))] if self._file else []
         return schema.resolve(self._kind, [*layers, ConfigLayer(SOURCE, self.values)]).config
 
     def resolve_with_folder(self, fresh: bool) -> ResolvedConfig[ConfigT]:
+        """Validate and return the settings, taking an existing output folder into account unless `fresh` is set."""
         return resolve_config(self._kind, self._file, self.values, fresh, SOURCE)
 
     def add_tasks(self, key: str, tasks: Tasks | None, output: Path) -> None:
-        """Set `key` to the file of these tasks, which is written first if they are rows. Call `add_verifier` first."""
+        """Set `key` to the tasks' file, writing the file first if `tasks` are rows.
+
+        Call `add_verifier` first: null fields are kept in the rows only if the verifier is a reward function.
+        """
         if isinstance(tasks, str | os.PathLike):
             self.values[key] = os.fspath(tasks)
         elif tasks is not None:
@@ -95,24 +100,28 @@ class Settings(Generic[ConfigT]):
         if isinstance(verifier, str | Mapping):
             self.values |= schema.flatten({"verifier": _convert_paths(verifier)})
             return
+
         if isinstance(verifier, Verifier):
             if arguments := _read_constructor_arguments(verifier):
                 self.values["verifier.args"] = arguments
             verifier = type(verifier)
+
         name = next((name for name, kind in VERIFIERS.items() if kind is verifier), None)
         if name is None:
             stem = re.sub(r"\W", "", getattr(verifier, "__name__", type(verifier).__name__))
             source = format_verifier_module(verifier)
             file = f"verifier_{stem}_{digest_behaviour(verifier, plain_only=True)}.py"
-            if not (_make_inputs_folder(output) / file).exists():  # else version 0.3.0 began the output, by that name
+            # An output that version 0.3.0 started has the file under the older digest, and must keep that name.
+            if not (_make_inputs_folder(output) / file).exists():
                 file = f"verifier_{stem}_{digest_behaviour(verifier)}.py"
             name = f"{_write_input(output, file, source)}:{CLASS_NAME}"
+
         self.values.pop("verifier.class", None)
         self.values["verifier.type"] = name
 
 
 def name_model(model: str | os.PathLike[str]) -> str:
-    """A name for result files. Every run has a `final_model`, so that is named for its run."""
+    """Return the model's name for result files. A `final_model` folder gets the name of its run."""
     if not isinstance(model, str | os.PathLike):
         raise BadInput(f"model is {model!r}; expected a folder or a hub id")
     path = Path(model)
@@ -120,7 +129,7 @@ def name_model(model: str | os.PathLike[str]) -> str:
 
 
 def name_tasks(tasks: Tasks) -> str:
-    """A name for result files: that of the tasks' file, or one that differs for different rows."""
+    """Return the tasks' name for result files: the file's stem, or a digest of the rows."""
     return Path(tasks).stem if isinstance(tasks, str | os.PathLike) else _name_rows(repr(_list_rows(tasks)))
 
 
@@ -133,18 +142,19 @@ def _list_rows(tasks: Any, keeps_nulls: bool = False) -> list[dict[str, Any]]:
         raise BadInput(f"tasks is a mapping with the keys {list(tasks)[:5]}; expected a list of rows, or one split")
     if hasattr(tasks, "iterrows"):  # a pandas DataFrame iterates over its column names
         tasks = tasks.to_dict("records")
-    elif hasattr(tasks, "cast_column"):  # a Dataset decodes its images, unless it is asked for their files
+    elif hasattr(tasks, "cast_column"):  # a `datasets.Dataset`: ask for image files, not decoded images
         for name, feature in (tasks.features or {}).items():
             if type(feature).__name__ == "Image":
                 tasks = tasks.cast_column(name, type(feature)(decode=False))
     if not isinstance(tasks, Iterable):
         raise BadInput(f"tasks is {tasks!r}; expected a file, a list of rows, or a datasets.Dataset")
+
     rows = []
     for number, row in enumerate(tasks, 1):
         if not isinstance(row, Mapping | str):
             raise BadInput(f"task {number} is a {type(row).__name__}; expected a dict, or the text of a prompt")
-        plain = {"prompt": row} if isinstance(row, str) else convert_types(_convert_paths(row))
-        rows.append(plain if keeps_nulls else drop_table_nulls(plain))
+        plain_row = {"prompt": row} if isinstance(row, str) else convert_types(_convert_paths(row))
+        rows.append(plain_row if keeps_nulls else drop_table_nulls(plain_row))
     if not rows:
         raise BadInput("the list of tasks is empty")
     return rows
@@ -154,7 +164,7 @@ def _write_tasks(tasks: Any, output: Path, keeps_nulls: bool) -> Path:
     lines = []
     for number, row in enumerate(_list_rows(tasks, keeps_nulls), 1):
         if is_sql_row(row):
-            refuse_address(str(row.get("database")))  # before its password is written
+            refuse_address(str(row.get("database")))  # a database URL may hold a password, which must not be written
         files = {name: _locate_files(row[name], output) for name in PATH_FIELDS if name in row}
         try:
             lines.append(format_json_line(row | files))
@@ -196,9 +206,9 @@ def _make_inputs_folder(output: Path) -> Path:
 
 def _read_constructor_arguments(verifier: Verifier) -> dict[str, Any]:
     """Return, by name, the arguments that an instance was created with. Each verifier actor creates its own."""
-    positional, named = verifier.created_with
+    positional, keywords = verifier.created_with
     bound = inspect.signature(type(verifier).__init__).bind_partial(verifier, *positional)
-    arguments = _convert_paths(dict(list(bound.arguments.items())[1:]) | named)
+    arguments = _convert_paths(dict(list(bound.arguments.items())[1:]) | keywords)
     try:
         format_json_line(arguments)
     except (TypeError, ValueError) as e:
@@ -218,7 +228,7 @@ def _convert_paths(value: Any) -> Any:
 
 
 def name_arguments(function: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result]:
-    """Make the function's errors name its arguments in the place of the command's flags."""
+    """Decorate a function so that its error messages name Python arguments instead of command-line flags."""
     spellings = OTHER_SPELLINGS | {
         f"--{name.replace('_', '-')}": f"{name}=True" if parameter.default is False else name
         for name, parameter in inspect.signature(function).parameters.items()

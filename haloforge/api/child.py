@@ -36,10 +36,10 @@ def call_in_child(function: Callable[..., _Result], *arguments: Any, quiet: bool
     """Return `function(*arguments)`. The child prints to this process's sys.stdout and sys.stderr."""
     with TemporaryDirectory(prefix="haloforge-call-") as folder:
         Path(folder, CALL_FILE).write_bytes(pickle.dumps((partial(function, *arguments), quiet)))
-        code = _run([sys.executable, "-P", "-c", f"from {__name__} import serve_call; serve_call({folder!r})"])
+        exit_code = _run([sys.executable, "-P", "-c", f"from {__name__} import serve_call; serve_call({folder!r})"])
         if not Path(folder, OUTCOME_FILE).exists():
-            how = f"was killed by signal {-code}" if code < 0 else f"ended with exit code {code}"
-            raise RunStopped(f"haloforge's process {how}; its output has the cause, and what it had done is saved")
+            cause = f"was killed by signal {-exit_code}" if exit_code < 0 else f"ended with exit code {exit_code}"
+            raise RunStopped(f"haloforge's process {cause}; its output has the cause, and what it had done is saved")
         outcome = pickle.loads(Path(folder, OUTCOME_FILE).read_bytes())
     if isinstance(outcome, HaloforgeError):
         raise outcome
@@ -53,6 +53,7 @@ def _run(command: list[str]) -> int:
     child = start_child(command, _find_callers_ray(), stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr)
     streams = [(pipe, target) for pipe, target in ((child.stdout, sys.stdout), (child.stderr, sys.stderr)) if pipe]
     relays = [threading.Thread(target=_relay, args=pair, daemon=True) for pair in streams]
+
     try:
         for relay in relays:
             relay.start()
@@ -74,13 +75,13 @@ def _relay(pipe: IO[bytes], target: TextIO) -> None:
 
 
 def _find_callers_ray() -> dict[str, str]:
-    """Return the environment that makes the child join the Ray that this process is connected to, if there is one."""
+    """If this process is connected to Ray, return the environment that makes the child join the same cluster."""
     ray = sys.modules.get("ray")
     return {"RAY_ADDRESS": ray.get_runtime_context().gcs_address} if ray and ray.is_initialized() else {}
 
 
 def serve_call(folder: str) -> None:
-    """The child's side. An error that is not haloforge's own is a bug, and ends the child with its traceback."""
+    """Run the pickled call in the child, and pickle its outcome. Any error but a HaloforgeError ends in a traceback."""
     call, quiet = pickle.loads(Path(folder, CALL_FILE).read_bytes())
     with exit_on_error(quiet=quiet):
         try:

@@ -78,8 +78,11 @@ def call_export_job(
 
     if Path(model).name == "final_model" and Path(model).with_name(STATISTICS_FILE).exists():
         model = str(Path(model).absolute().parent)  # the run knows its system prompt, held-out tasks and verifier
-    written, lost = job.export_model(model, format, output, prompts=tasks, config=config, **options)
-    show(f"written: {paths.format_path(written)}", lost)
-    folder = written if written.is_dir() else written.parent
-    measured = folder / job.RESULT_FILE
-    return Result(written, json.loads(measured.read_text(encoding="utf-8")) if measured.exists() else {}, folder)
+
+    exported_path, quality_summary = job.export_model(model, format, output, prompts=tasks, config=config, **options)
+    show(f"written: {paths.format_path(exported_path)}", quality_summary)
+    folder = exported_path if exported_path.is_dir() else exported_path.parent
+    result_file = folder / job.RESULT_FILE
+    return Result(
+        exported_path, json.loads(result_file.read_text(encoding="utf-8")) if result_file.exists() else {}, folder
+    )

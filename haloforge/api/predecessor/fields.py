@@ -13,5 +13,5 @@ def setting(key: str, default: Any = None) -> Any:
 
 def collect_settings(config: Any) -> dict[str, Any]:
     """Return the fields that are not None, by their keys in haloforge's config."""
-    values = {declared.metadata["key"]: getattr(config, declared.name) for declared in fields(config)}
+    values = {config_field.metadata["key"]: getattr(config, config_field.name) for config_field in fields(config)}
     return {key: value for key, value in values.items() if value is not None}

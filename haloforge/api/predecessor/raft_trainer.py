@@ -1,4 +1,4 @@
-"""`halo_forge.rlvr.raft_trainer`."""
+"""The predecessor's `halo_forge.rlvr.raft_trainer`, as a wrapper around `train_raft`."""
 
 from __future__ import annotations
 
@@ -57,6 +57,7 @@ class RAFTTrainer:
             settings["sft_checkpoint"] = self.sft_checkpoint
         if not settings.keys() & {"sft_checkpoint", "model.name"}:
             settings["model.name"] = DEFAULT_CHECKPOINT if os.path.isdir(DEFAULT_CHECKPOINT) else DEFAULT_BASE
+
         result = api.train_raft(settings, tasks=prompts, verifier=self.verifier)
         self.statistics = result.statistics
         return str(result.model_path) if result.model_path else None

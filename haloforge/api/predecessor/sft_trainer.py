@@ -1,4 +1,4 @@
-"""`halo_forge.sft.trainer`."""
+"""The predecessor's `halo_forge.sft.trainer`, as a wrapper around `train_sft`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from haloforge.api.predecessor.fields import collect_settings, setting
 
 @dataclass
 class SFTConfig:
-    """A field that is None has haloforge's default."""
+    """halo-forge's SFT settings. A field that is None takes haloforge's default."""
 
     model_name: str | None = setting("model.name", "Qwen/Qwen2.5-Coder-7B")
     trust_remote_code: bool | None = setting("model.trust_remote_code")
@@ -48,15 +48,15 @@ class SFTConfig:
 
     @classmethod
     def from_yaml(cls, path: str | os.PathLike[str]) -> SFTConfig:
-        """Read a config file. Its keys for which this class has no field are kept, and count too."""
+        """Read a config file. Keys without a field in this class go to `other_settings`, and still apply."""
         loaded = schema.load(schema.SftConfig, Path(path)).model_dump(mode="json", exclude_unset=True)
         values = schema.flatten(loaded)
 
         arguments = {}
-        for declared in fields(cls):
-            key = declared.metadata["key"]
+        for config_field in fields(cls):
+            key = config_field.metadata["key"]
             if key in values:
-                arguments[declared.name] = values.pop(key)
+                arguments[config_field.name] = values.pop(key)
 
         config = cls(**arguments)
         config.other_settings = values

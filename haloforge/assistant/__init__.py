@@ -1,1 +1,1 @@
-"""The judge and the runs as tools of a coding assistant: what is behind `haloforge mcp`."""
+"""The server of `haloforge mcp`, which offers verification and training runs as tools to a coding assistant."""

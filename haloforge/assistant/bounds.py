@@ -1,4 +1,4 @@
-"""What an assistant may name and set: files below the working directory, and nothing that runs outside the sandbox."""
+"""Limits on a coding assistant: only paths inside the working directory, and no code outside the sandbox."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ INPUT_KEYS = (
     "raft.teacher_answers",
     "replay.file",
 )
+"""Settings that name input files or folders, which must be inside the working directory."""
 USER_KEYS = (
     "allow_weak",
     "cluster.address",
@@ -32,18 +33,18 @@ USER_KEYS = (
     "verifier.stages",
     "model.trust_remote_code",
 )
-"""Settings that run code outside the sandbox, open it, or reach other machines."""
-_ATTENTIONS = ("sdpa", "eager", "flash_attention_2")  # other names may be code from the hub
+"""Settings that only the user may change: they run code outside the sandbox, weaken it, or reach other machines."""
+_ATTENTIONS = ("sdpa", "eager", "flash_attention_2")  # any other name may load a kernel from the hub
 ALLOWED_VALUES = {
     "verifier.type": tuple(name for name in VERIFIERS if name not in ("msvc", "subprocess", "chain")),
     "model.attn_implementation": _ATTENTIONS,
     "hardware.attn_implementation": _ATTENTIONS,
 }
-"""The safe values of settings that reach outside the sandbox with any other."""
+"""The safe values of some settings. Any other value could reach outside the sandbox."""
 
 
 def resolve_inside(name: str | Path) -> Path:
-    """The path with its links followed. Raises BadInput if it is not below the working directory."""
+    """Return the path with symlinks resolved. Raises BadInput if it is outside the working directory."""
     path = Path(os.path.realpath(os.path.expanduser(name)))
     if not path.is_relative_to(Path.cwd()):
         raise BadInput(f"{name} leads out of {Path.cwd()}, the folder that this server works in; name a path below it")
@@ -51,7 +52,7 @@ def resolve_inside(name: str | Path) -> Path:
 
 
 def find_text_file(name: str) -> Path:
-    """Raises BadInput unless it is a regular file of at most MAX_TEXT_BYTES below the working directory."""
+    """Resolve the path of a regular file in the working directory. Raises BadInput, also above MAX_TEXT_BYTES."""
     path = resolve_inside(name)
     if not path.is_file():
         raise BadInput(f"{name} is no file in {Path.cwd()}")
@@ -65,7 +66,7 @@ def require_size(what: str, size: int) -> None:
 
 
 def resolve_run_folder(name: str) -> Path:
-    """Apply `resolve_inside` to a folder and its entries, but for `final_model`, which may link to the start point."""
+    """Check a folder and its symlinks with `resolve_inside`. `final_model` is exempt: it may link to the base model."""
     folder = resolve_inside(name)
     for entry in folder.glob("*"):
         if entry.is_symlink() and entry.name != "final_model":
@@ -74,14 +75,14 @@ def resolve_run_folder(name: str) -> Path:
 
 
 def find_config_inside(name: str) -> Path:
-    """A config below the working directory, or one that comes with haloforge."""
+    """Find a config file inside the working directory, or among those shipped with haloforge."""
     resolve_inside(name)
     file = schema.find_config(name)
     return file if file.parent == schema.shipped_configs() else resolve_inside(file)
 
 
 def require_bounded_run(resolved: ResolvedConfig[RaftConfig], allow_weak: bool) -> None:
-    """Raises BadInput if a setting leaves the bounds. Config files count too: the assistant may have written them."""
+    """Raise BadInput if a setting breaks these limits. Config files count too: the assistant may have written them."""
     resolve_run_folder(resolved.config.output_dir)
     for key, value in schema.find_changed_values(RaftConfig, resolved.config.model_dump(mode="json")).items():
         if key in INPUT_KEYS:
@@ -98,12 +99,15 @@ def require_bounded_run(resolved: ResolvedConfig[RaftConfig], allow_weak: bool) 
 
 
 def _is_shipped(resolved: ResolvedConfig[RaftConfig], key: str) -> bool:
-    """Whether all of the key's value is from a config that comes with haloforge."""
+    """Whether the key's value, including nested keys, comes entirely from configs shipped with haloforge."""
     sources = [source for name, source in resolved.sources.items() if f"{name}.".startswith(f"{key}.")]
     return {Path(source).parent for source in sources} == {schema.shipped_configs()}
 
 
 def _require_input_inside(name: str) -> None:
-    """A name that is nowhere passes: it is an id on the hub, or the run refuses it."""
+    """Raise BadInput if the input resolves outside the working directory, also by way of HALOFORGE_HOME.
+
+    A name that exists in neither place is allowed: it is a hub id, or the run will reject it.
+    """
     if not resolve_inside(name.removeprefix(paths.BUILTIN_PREFIX)).exists() and (paths.home() / name).exists():
         resolve_inside(paths.home() / name)

@@ -17,7 +17,7 @@ from haloforge.judge.tasks.prompts import compute_content_digest, format_prompt_
 from haloforge.judge.verdicts.rows import format_ascii_line
 
 MAX_FILE_BYTES = 64 * 2**20
-"""The file is rewritten for each task."""
+"""The size limit of the collection, which is rewritten whole for each new task."""
 
 
 def require_collection(file: Path) -> None:
@@ -28,29 +28,30 @@ def require_collection(file: Path) -> None:
 
 
 def collect_task(file: Path, task: Task, result: VerifyResult) -> str:
-    """Keep the task, in place of an earlier one with its words and language. Returns what happened, in words."""
+    """Add the task to the file, replacing any with the same prompt and language. Return "yes…" or "no: REASON"."""
     if result.status != PASSED:
         return "no: a task is kept once an answer has passed its tests"
     if not task.text.strip():
         return "no: give `prompt`, what was asked, in words that stand alone"
-    program = "".join(result.code.split())
-    if any(program in "".join(text.split()) for text in (task.text, task.tests, *task.files.values())):
+    compact_code = "".join(result.code.split())
+    if any(compact_code in "".join(text.split()) for text in (task.text, task.tests, *task.files.values())):
         return "no: the prompt or the tests contain the answer"
+
     language = task.language or result.metadata.get("language")
     id = f"collected-{compute_content_digest(Task('', task.text, language))}"
     task = replace(task, id=id, language=language, reference=None, few_shot=(), before=(), metadata={})
     try:
         with _lock_folder(file.parent):
             lines = _read_lines(file)
-            others = [line for its_id, line in lines if its_id != id]
-            write_text(file, "".join([*others, format_ascii_line(format_prompt_row(task))]))
-    except (OSError, BadInput) as e:  # the verdict stands
+            other_lines = [line for row_id, line in lines if row_id != id]
+            write_text(file, "".join([*other_lines, format_ascii_line(format_prompt_row(task))]))
+    except (OSError, BadInput) as e:  # a failure to collect must not lose the verdict
         return f"no: {e}"
-    return "yes" if len(others) == len(lines) else "yes, in place of the earlier task with this prompt"
+    return "yes" if len(other_lines) == len(lines) else "yes, in place of the earlier task with this prompt"
 
 
 def _read_lines(file: Path) -> list[tuple[object, str]]:
-    """Each row's id, and its line as it stands."""
+    """Return the id and the unchanged line of each row."""
     if not file.exists():
         return []
     if file.stat().st_size > MAX_FILE_BYTES:
@@ -64,7 +65,10 @@ def _read_lines(file: Path) -> list[tuple[object, str]]:
 
 @contextmanager
 def _lock_folder(folder: Path) -> Iterator[None]:
-    """Several servers may collect into one file. A lock on the file itself would be lost when it is replaced."""
+    """Lock the collection's folder, because several servers may share the file.
+
+    A lock on the file itself would be lost when the file is replaced.
+    """
     handle = os.open(folder, os.O_RDONLY)
     try:
         fcntl.flock(handle, fcntl.LOCK_EX)

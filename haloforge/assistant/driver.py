@@ -1,7 +1,7 @@
-"""The tool `start_run`: a dry run, or `raft train` in a session of its own, which outlives the client.
+"""The tool `start_run`: a dry run, or `raft train` in a detached process that outlives the MCP client.
 
-A run locks its folder only after its checks and downloads. Its process holds DRIVER_LOCK from the first moment on, so
-that it can be seen and stopped meanwhile, and DRIVER_LOG has the words of a run that ends before it has a log.
+A run locks its folder only after its checks and downloads. So that it can be seen and stopped before then, the driver
+process holds DRIVER_LOCK from its start. DRIVER_LOG keeps the output of a run that ends before it opens its own log.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from haloforge.run.reports.status import is_run_folder
 DRIVER_LOCK = ".driver.lock"
 DRIVER_LOG = "driver.log"
 ONE_RUN_LOCK = "assistant-run.lock"
-"""Under HALOFORGE_HOME: a run plans with all of the machine's memory."""
+"""A lock in HALOFORGE_HOME that allows one run at a time, because a run plans to use all of the machine's memory."""
 _STARTED = "started"
 log = logging.getLogger("haloforge")
 
@@ -42,12 +42,13 @@ MAX_PLAN_CHARACTERS = 3000
 
 
 def launch_driver(resolved: ResolvedConfig[RaftConfig]) -> None:
-    """Returns as soon as the process holds its locks. Raises RunStopped."""
+    """Start the driver process, and return as soon as it holds its locks. Raises RunStopped if it cannot start."""
     pipe = subprocess.PIPE
     command = build_module_command(__name__)
     driver = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, start_new_session=True)
     assert driver.stdin is not None
     assert driver.stdout is not None
+
     with driver.stdin:
         pickle.dump(resolved, driver.stdin)
     with driver.stdout:
@@ -57,15 +58,18 @@ def launch_driver(resolved: ResolvedConfig[RaftConfig]) -> None:
 
 
 def _drive(resolved: ResolvedConfig[RaftConfig]) -> None:
+    """The driver process: take the locks, report the start to `launch_driver`, and run the job."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     folder = paths.resolve_output(resolved.config.output_dir)
-    with exit_on_error(quiet=True), ExitStack() as until_end:
+    with exit_on_error(quiet=True), ExitStack() as exit_stack:
         for lock, text in ((paths.home() / ONE_RUN_LOCK, str(folder)), (folder / DRIVER_LOCK, name_this_process())):
             lock.parent.mkdir(parents=True, exist_ok=True)
             try:
-                until_end.enter_context(closing(FileLock(lock))).write(text)
+                exit_stack.enter_context(closing(FileLock(lock))).write(text)
             except LockHeld as other:
                 sys.exit(f"another one is going on ({other}); wait for its end, or stop it")
+
+        # Redirecting the output closes the pipe, which ends the read in `launch_driver`.
         with (folder / DRIVER_LOG).open("w") as file:
             print(_STARTED, flush=True)
             for stream in (sys.stdout, sys.stderr):
@@ -74,14 +78,18 @@ def _drive(resolved: ResolvedConfig[RaftConfig]) -> None:
 
 
 def start_run(run: str, config: str, settings: dict[str, Any], dry_run: bool, allow_weak: bool) -> Reply:
-    """Raises HaloforgeError. What a real run refuses once it has read model and prompts comes with its status."""
+    """Check the settings, then start the run or do a dry run. Raises HaloforgeError.
+
+    A real run reads the model and the prompts only after this returns, so errors in those appear in its status.
+    """
     folder = resolve_run_folder(run)
     _require_free(folder)
     name = paths.format_path(folder)
-    typed = schema.flatten(settings) | {"output_dir": str(folder)} | ({"allow_weak": True} if allow_weak else {})
-    resolved = raft.resolve_config(str(find_config_inside(config)) if config else None, typed)
+    overrides = schema.flatten(settings) | {"output_dir": str(folder)} | ({"allow_weak": True} if allow_weak else {})
+    resolved = raft.resolve_config(str(find_config_inside(config)) if config else None, overrides)
     require_bounded_run(resolved, allow_weak)
     require_packages(*RUN_PACKAGES)
+
     if dry_run:
         return {"folder": name, "started": False, **_run_dry(resolved), "next": "to start: the same with dry_run false"}
     launch_driver(resolved)
@@ -89,7 +97,7 @@ def start_run(run: str, config: str, settings: dict[str, Any], dry_run: bool, al
 
 
 def _require_free(folder: Path) -> None:
-    """A run replaces files in its folder, so it gets none that has other things in it."""
+    """Raise BadInput if the folder is in use, or holds unrelated files that the run could overwrite."""
     is_ours = is_run_folder(folder) or (folder / DRIVER_LOCK).exists()
     if folder.is_file() or (not is_ours and any(folder.glob("*"))):
         raise BadInput(f"{folder} holds something else than a run; name a new folder, such as runs/first")
@@ -107,6 +115,7 @@ def _run_dry(resolved: ResolvedConfig[RaftConfig]) -> Reply:
             raft.dry_run(resolved)
     finally:
         log.removeHandler(handler)
+
     texts = {"plan": plan.getvalue().replace(f"{Path.cwd()}/", ""), "warnings": warnings.getvalue()}
     return {name: make_printable(text, MAX_PLAN_CHARACTERS).splitlines() for name, text in texts.items()}
 

@@ -27,7 +27,7 @@ MAX_SHOWN_PROGRAMS = 10
 
 @dataclass(frozen=True)
 class Submission:
-    """Code and its tests, as an assistant names them."""
+    """The code and the tests that an assistant has submitted, each as text or as a file name."""
 
     code: str
     code_file: str
@@ -35,14 +35,15 @@ class Submission:
     tests_file: str
     language: str
     fixed: Task | None
-    """A task of the user's, in place of tests."""
+    """A task from the user's `--tasks` file, whose tests are used instead of the assistant's."""
 
     def read_answer(self) -> Answer:
-        """Raises BadInput."""
+        """Read the code and combine it with its tests. Raises BadInput."""
         if bool(self.code) == bool(self.code_file):
             raise BadInput("give one of code and code_file")
         if sum(map(bool, (self.tests, self.tests_file, self.fixed))) != 1:
             raise BadInput("give one of tests, tests_file and task; the tests of a task are fixed")
+
         code = open_notebook(self.code or read_text(find_text_file(self.code_file), "code"))
         require_size("code", len(code.encode(errors="replace")))
         return Answer(code, self.fixed, not has_fences(code)) if self.fixed else make_answer(code, self._read_row())
@@ -62,7 +63,11 @@ class Submission:
 
 
 def verify_code(submission: Submission, prompt: str, collection: Path | None, allow_weak: bool) -> Reply:
-    """Args: prompt: what was asked, for the `collection`."""
+    """Verify the code, and add its task to the `collection` file if there is one.
+
+    Args:
+        prompt: the task statement to store in the collection.
+    """
     require_size("prompt", len(prompt.encode(errors="replace")))
     answer = submission.read_answer()
     result = _prepare_judge(answer.task, allow_weak).verify(answer)
@@ -73,19 +78,22 @@ def verify_code(submission: Submission, prompt: str, collection: Path | None, al
 
 
 def audit_tests(submission: Submission, allow_weak: bool) -> Reply:
-    """Which small changes of the code, and which stock cheats, pass the tests although they are wrong."""
+    """Report the mutants of the code, and the stock cheats, that pass the tests although they are wrong."""
     answer = submission.read_answer()
     if answer.task.tests_kind not in ("stdio", "python"):
         raise BadInput(f"these tests are of kind {answer.task.tests_kind}; only cases and Python tests can be audited")
+
     (finding,) = audit([replace(answer.task, reference=answer.text)], _prepare_judge(answer.task, allow_weak))
     if finding.reference is None or finding.reference.status != PASSED:
         raise BadInput("the code does not pass these tests, and `verify` says why; an audit needs a right program")
+
+    # List stubs and stock cheats before mutants.
     weaknesses = sorted(finding.weaknesses, key=lambda weakness: not weakness.solves_nothing)
-    shown = [
+    examples = [
         {"program": weakness.description, "wrong_for": make_printable(weakness.input or "", MAX_LINE_CHARACTERS)}
         for weakness in weaknesses[:MAX_SHOWN_PROGRAMS]
     ]
-    return {"tried": finding.tried, "accepted": len(weaknesses), "examples": shown} | submission.describe_origin()
+    return {"tried": finding.tried, "accepted": len(weaknesses), "examples": examples} | submission.describe_origin()
 
 
 def _prepare_judge(task: Task, allow_weak: bool) -> Judge:

@@ -1,4 +1,4 @@
-"""The tools `status`, `verdicts` and `stop`. They need the run folder alone, whoever started the run."""
+"""The tools `status`, `verdicts` and `stop`. They need only the run folder, so they work for any run."""
 
 from __future__ import annotations
 
@@ -22,48 +22,59 @@ from haloforge.run.folders.run import RunFolder, parse_verdict_row
 from haloforge.run.reports.status import RUN_FOLDER_PATTERNS, is_run_folder, read_status
 
 LAST_ENTRIES = 3
-"""Cycles and warnings in a status, besides the start point and the best cycle."""
+"""A status lists this many recent cycles and warnings, plus the base model's result and the best cycle."""
 MAX_LOG_BYTES = 1500
 MAX_LISTED_CHARACTERS = 300
 MAX_SINGLE_CHARACTERS = 3000
-"""Each text of a sample is cut to the first length on a page, and to the second where it is asked for alone."""
+"""Where a sample's texts are truncated: in a list of samples, and when one sample is requested by id."""
 PAGE_ROWS = 5
 RowT = TypeVar("RowT")
 
 
 def describe_run(run: str) -> Reply:
-    """`haloforge status --json`, shortened; before the driver's first report, what its process does."""
+    """Return a shortened `haloforge status --json`, or the driver's state if it has not reported progress yet."""
     folder = _find_run(run)
-    early = {"folder": paths.format_path(folder), "state": "starting", "headline": "checking and fetching its inputs"}
-    unreported = _find_write_time(folder / DRIVER_LOCK) > _find_write_time(folder / PROGRESS_FILE)
-    if unreported and find_lock_holder(folder / DRIVER_LOCK):
-        return early
+    starting_status = {
+        "folder": paths.format_path(folder),
+        "state": "starting",
+        "headline": "checking and fetching its inputs",
+    }
+    is_unreported = _find_write_time(folder / DRIVER_LOCK) > _find_write_time(folder / PROGRESS_FILE)
+    if is_unreported and find_lock_holder(folder / DRIVER_LOCK):
+        return starting_status
+
     if is_run_folder(folder):
         status = read_status(folder).describe()
-        shown = {0, status["best_cycle"], *(entry["cycle"] for entry in status["results"][-LAST_ENTRIES:])}
-        status["results"] = [entry for entry in status["results"] if entry["cycle"] in shown]
+        shown_cycles = {0, status["best_cycle"], *(entry["cycle"] for entry in status["results"][-LAST_ENTRIES:])}
+        status["results"] = [entry for entry in status["results"] if entry["cycle"] in shown_cycles]
         status["warnings"] = status["warnings"][-LAST_ENTRIES:]
     else:
-        status = early | {"state": "stopped", "headline": "ended before it began"}
-    if unreported and (folder / DRIVER_LOG).exists():
+        status = starting_status | {"state": "stopped", "headline": "ended before it began"}
+    if is_unreported and (folder / DRIVER_LOG).exists():
         status["last_start"] = (folder / DRIVER_LOG).read_bytes()[-MAX_LOG_BYTES:].decode(errors="replace").strip()
     return status
 
 
 def list_verdicts(run: str, cycle: int | None, verdict: str, held_out: bool, page: int, id: str) -> Reply:
-    """A page of a cycle's samples in the order of their verdicts, so that pages stay as they are while it goes on."""
+    """Return a page of a cycle's samples. They are in verification order, so pages stay stable while the cycle runs."""
     if verdict and verdict not in STATUSES:
         raise BadInput(f"verdict is {verdict!r}; expected one of {', '.join(STATUSES)}")
+
     folder = RunFolder(_find_run(run))
-    name = "eval_verified" if held_out else "verified"
-    numbers = (file.name.removeprefix("cycle_").removesuffix(f"_{name}.jsonl") for file in folder.path.glob("cycle_*"))
+    file_kind = "eval_verified" if held_out else "verified"
+    numbers = (
+        file.name.removeprefix("cycle_").removesuffix(f"_{file_kind}.jsonl") for file in folder.path.glob("cycle_*")
+    )
     cycles = sorted(int(number) for number in numbers if number.isdecimal())
     if not cycles:
         raise BadInput(f"{run} has no verdicts on {'held-out' if held_out else 'training'} samples yet; ask `status`")
     cycle = cycles[-1] if cycle is None else cycle
     if cycle not in cycles:
         raise BadInput(f"cycle {cycle} has no such verdicts; the first that has is {cycles[0]}, the last {cycles[-1]}")
-    rows = (row for row in folder.rows(cycle, name).read() if verdict in ("", row["status"]) and id in ("", row["id"]))
+
+    rows = (
+        row for row in folder.rows(cycle, file_kind).read() if verdict in ("", row["status"]) and id in ("", row["id"])
+    )
     describe = partial(_describe_sample, most=MAX_SINGLE_CHARACTERS if id else MAX_LISTED_CHARACTERS)
     return {"cycle": cycle, **select_page(rows, page, describe)}
 
@@ -84,8 +95,10 @@ def _find_run(run: str) -> Path:
     folder = resolve_run_folder(run)
     if is_run_folder(folder) or (folder / DRIVER_LOCK).exists():
         return folder
-    known = sorted({str(path) for place in RUN_FOLDER_PATTERNS for path in Path().glob(place) if is_run_folder(path)})
-    raise BadInput(f"{run} is not the folder of a RAFT run; found here: {', '.join(known) or 'none'}")
+    run_folders = sorted(
+        {str(path) for pattern in RUN_FOLDER_PATTERNS for path in Path().glob(pattern) if is_run_folder(path)}
+    )
+    raise BadInput(f"{run} is not the folder of a RAFT run; found here: {', '.join(run_folders) or 'none'}")
 
 
 def _find_write_time(file: Path) -> float:
@@ -93,16 +106,17 @@ def _find_write_time(file: Path) -> float:
 
 
 def select_page(rows: Iterable[RowT], page: int, describe: Callable[[RowT], Reply]) -> Reply:
-    """One page of the rows, from 1; the others are only counted. Raises BadInput behind the last."""
-    shown = []
+    """Describe the rows of one page, numbered from 1, and count the rest. Raises BadInput after the last page."""
+    page_rows = []
     total = 0
     for total, row in enumerate(rows, start=1):
         if (total - 1) // PAGE_ROWS + 1 == page:
-            shown.append(describe(row))
+            page_rows.append(describe(row))
+
     pages = max(1, -(-total // PAGE_ROWS))
     if page > pages:
         raise BadInput(f"page is {page}, and the last one is {pages}")
-    return {"total": total, "page": page, "pages": pages, "rows": shown}
+    return {"total": total, "page": page, "pages": pages, "rows": page_rows}
 
 
 def cut_text(text: str, most: int) -> str:

@@ -1,6 +1,6 @@
-"""The tools as an assistant sees them; the only module that knows the SDK.
+"""The MCP tools and their descriptions. This is the only module that imports the MCP SDK.
 
-A tool's docstring and parameters are read by a model in every conversation, so they are short.
+A model reads each tool's docstring and parameters in every conversation, so keep them short.
 """
 
 from __future__ import annotations
@@ -52,8 +52,9 @@ class Tools:
         self._collection = collection
         self._allow_weak = allow_weak
         self._judges = Workers(min(MAX_JUDGES, count_cpus()), timeout_s)
-        self._readers = Workers(2, timeout_s)  # their own, so that `stop` waits for no verdict
-        # Once its starter has ended, a run is no descendant of the server, all of which some clients kill.
+        self._readers = Workers(2, timeout_s)  # a separate pool, so that `stop` never waits for a verification
+        # Some clients kill all descendants of the server. A starter exits after one call, so the run that it launched
+        # is no longer a descendant.
         self._starters = Workers(1, timeout_s, reuse=False)
 
     async def verify(
@@ -87,8 +88,8 @@ class Tools:
 
     async def list_tasks(self, page: Page = 1, task: TaskId = "") -> Reply:
         """List the user's tasks, or read one whole. Verify answers to them by `task`."""
-        if found := self._find_task(task):
-            return _describe_task(found, MAX_TASK_CHARACTERS)
+        if fixed_task := self._find_task(task):
+            return _describe_task(fixed_task, MAX_TASK_CHARACTERS)
         return select_page(self._fixed.values(), page, partial(_describe_task, most=runs.MAX_LISTED_CHARACTERS))
 
     async def start_run(
@@ -139,18 +140,18 @@ class Tools:
 
 
 class _StrictServer(MCPServer):
-    """Refuses unknown arguments. The SDK drops them, and a run would start with other settings than were meant."""
+    """Rejects unknown arguments. The SDK would silently drop them, and a run could start with unintended settings."""
 
     async def call_tool(self, name: str, arguments: dict[str, Any], context: Any = None) -> Any:
         for tool in await self.list_tools():
-            known = tool.input_schema["properties"]
-            if tool.name == name and (unknown := sorted(arguments.keys() - known)):
-                raise ToolError(f"{name} does not take {', '.join(unknown)}; it takes {', '.join(known)}")
+            parameters = tool.input_schema["properties"]
+            if tool.name == name and (unknown := sorted(arguments.keys() - parameters)):
+                raise ToolError(f"{name} does not take {', '.join(unknown)}; it takes {', '.join(parameters)}")
         return await super().call_tool(name, arguments, context)
 
 
 def build_server(fixed: Mapping[str, Task], collection: Path | None, timeout_s: float, allow_weak: bool) -> MCPServer:
-    """A server for the working directory. The arguments are the flags of `haloforge mcp`."""
+    """Build a server for the working directory. The arguments correspond to the flags of `haloforge mcp`."""
     tools = Tools(fixed, collection, timeout_s, allow_weak)
     instructions = INSTRUCTIONS.format(folder=Path.cwd())
     if collection:
@@ -158,6 +159,7 @@ def build_server(fixed: Mapping[str, Task], collection: Path | None, timeout_s: 
     server = _StrictServer(
         "haloforge", instructions=instructions, version=__version__, log_level="WARNING", lifespan=tools.keep_workers
     )
+
     _add_tool(server, "verify", tools.verify, read_only=collection is None)
     _add_tool(server, "audit_tests", tools.audit_tests)
     _add_tool(server, "start_run", tools.start_run, read_only=False)

@@ -1,6 +1,7 @@
-"""Calls are worked on in other processes, because only a process can be ended whatever it is doing.
+"""Runs tool calls in worker processes, because only a process can be killed reliably when a call times out.
 
-A worker stays for the next call, with its sandbox started. Its sandboxes end with it, and it ends with the server.
+A worker is reused, so its sandbox is already running for the next call. A worker's sandboxes exit with the worker, and
+workers exit with the server.
 """
 
 from __future__ import annotations
@@ -34,13 +35,13 @@ def build_module_command(module: str) -> list[str]:
 
 class _Worker:
     def __init__(self) -> None:
-        self._wire, theirs = Pipe()
-        with theirs:
+        self._wire, worker_end = Pipe()
+        with worker_end:
             self.process = subprocess.Popen(
-                [*build_module_command(__name__), str(theirs.fileno())],
+                [*build_module_command(__name__), str(worker_end.fileno())],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[worker_end.fileno()],
                 start_new_session=True,
             )
 
@@ -57,7 +58,7 @@ class _Worker:
 
 
 class Workers:
-    """Works on up to `count` calls at once, and answers each within `timeout_s`, its waiting included."""
+    """A pool that runs up to `count` calls at once. `timeout_s` limits each call, including its time in the queue."""
 
     def __init__(self, count: int, timeout_s: float, reuse: bool = True) -> None:
         self._turns = asyncio.Semaphore(count)
@@ -66,7 +67,7 @@ class Workers:
         self._idle: list[_Worker] = []
 
     async def run(self, function: Callable[..., Reply], *arguments: Any) -> Reply:
-        """Call the function in a worker; it and its arguments must pickle. Raises HaloforgeError."""
+        """Call the function in a worker. The function and its arguments must be picklable. Raises HaloforgeError."""
         try:
             async with asyncio.timeout(self._timeout_s), self._turns:
                 reply = await self._ask_worker(partial(function, *arguments))
@@ -101,17 +102,17 @@ def _work_on(message: bytes) -> Reply | HaloforgeError:
         return pickle.loads(message)()
     except HaloforgeError as e:
         return e
-    except Exception as e:  # a damaged run folder, for instance: it ends this call, and no other
+    except Exception as e:  # a damaged run folder, for example: fail this call and keep the worker
         log.exception("a call failed")
         return RunStopped(summarise_error(e))
 
 
-def _serve(wire: Connection) -> None:
+def _serve(connection: Connection) -> None:
     kernel.prctl(kernel.PR_SET_PDEATHSIG, signal.SIGKILL)
-    os.set_inheritable(wire.fileno(), False)
+    os.set_inheritable(connection.fileno(), False)
     with suppress(EOFError, ConnectionError):
         while True:
-            wire.send(_work_on(wire.recv_bytes()))
+            connection.send(_work_on(connection.recv_bytes()))
 
 
 if __name__ == "__main__":

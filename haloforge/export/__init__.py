@@ -1,1 +1,1 @@
-"""Takes a trained model out of haloforge: as a full model, GGUF or ONNX, and measures what the format has lost."""
+"""Exports a trained model as merged weights, GGUF or ONNX, and measures how much accuracy the export loses."""

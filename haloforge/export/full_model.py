@@ -1,4 +1,4 @@
-"""A trained model as one folder that transformers, vLLM and others load: weights, tokenizer, template and a card."""
+"""Writes a trained model as a standalone folder for transformers or vLLM: weights, tokenizer, template and card."""
 
 from __future__ import annotations
 
@@ -24,45 +24,50 @@ log = logging.getLogger("haloforge")
 
 DISK_MARGIN = 1.05
 MAX_ROUNDING_LOSS = 0.05
-"""Rounding may take this share of the update unremarked (docs/results/serving.md#exported-models)."""
+"""The share of the adapter's update that rounding may erase unreported (docs/results/serving.md#exported-models)."""
 
 
 def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) -> Path:
-    """Write the full model; an adapter is merged into its base in float32 first.
+    """Write the full model. An adapter is first merged into its base model in float32.
 
-    Args: dtype: number format of the weights; unset: the base's, or float32 if that would lose much of the update.
+    Args:
+        dtype: the dtype of the weights. None: the base model's, or float32 if that would lose much of the update.
 
-    Raises RunStopped where there is no room for it.
+    Raises:
+        RunStopped: the disk has too little free space.
     """
     base = Path(source.start.base_dir)
-    chosen = dtype or read_dtype(base)
-    if chosen not in BYTES_PER_WEIGHT:
-        raise BadInput(f"the weights cannot be written as {chosen}: use --dtype {', '.join(BYTES_PER_WEIGHT)}")
-    weights = count_parameters(base)
-    free = measure_free_disk(out)
-    size = weights * BYTES_PER_WEIGHT[chosen]
-    if free < DISK_MARGIN * size:
-        raise RunStopped(f"the export needs {size / 1e9:.1f} GB, and {out} has {free / 1e9:.1f} GB left: make room")
+    output_dtype = dtype or read_dtype(base)
+    if output_dtype not in BYTES_PER_WEIGHT:
+        raise BadInput(f"the weights cannot be written as {output_dtype}: use --dtype {', '.join(BYTES_PER_WEIGHT)}")
+    parameter_count = count_parameters(base)
+    free_bytes = measure_free_disk(out)
+    size_bytes = parameter_count * BYTES_PER_WEIGHT[output_dtype]
+    if free_bytes < DISK_MARGIN * size_bytes:
+        raise RunStopped(
+            f"the export needs {size_bytes / 1e9:.1f} GB, and {out} has {free_bytes / 1e9:.1f} GB left: make room"
+        )
 
     if adapter := source.start.adapter_dir:
-        lost = merge_adapter(str(base), Path(adapter), out, chosen, source.config.model.trust_remote_code)
-        if lost > MAX_ROUNDING_LOSS:
-            rounding = f"the update is so small that rounding to {chosen} loses {lost:.0%} of it"
-            if dtype is None and measure_free_disk(out) > DISK_MARGIN * weights * BYTES_PER_WEIGHT["float32"]:
-                log.info("%s: writing float32 instead, which vLLM keeps with `--dtype float32`", rounding)
+        lost_share = merge_adapter(str(base), Path(adapter), out, output_dtype, source.config.model.trust_remote_code)
+        if lost_share > MAX_ROUNDING_LOSS:
+            rounding_note = f"the update is so small that rounding to {output_dtype} loses {lost_share:.0%} of it"
+            if dtype is None and measure_free_disk(out) > DISK_MARGIN * parameter_count * BYTES_PER_WEIGHT["float32"]:
+                log.info("%s: writing float32 instead, which vLLM keeps with `--dtype float32`", rounding_note)
                 return write_full_model(source, out, "float32")
-            log.warning("%s; the adapter keeps all of it, and so does --format merged --dtype float32", rounding)
+            log.warning("%s; the adapter keeps all of it, and so does --format merged --dtype float32", rounding_note)
     else:
         shutil.copytree(base, out, ignore=shutil.ignore_patterns(".*", "update_report.json"), dirs_exist_ok=True)
 
-    model = source.config.model
+    model_config = source.config.model
     system_prompt = source.config.generation.system_prompt
     record_prompt_format(out, source.config)
-    write_stop_tokens(out, model.trust_remote_code)
-    fix_prompt(out, model.chat_template_kwargs, system_prompt, model.trust_remote_code)
+    write_stop_tokens(out, model_config.trust_remote_code)
+    fix_prompt(out, model_config.chat_template_kwargs, system_prompt, model_config.trust_remote_code)
 
     statistics = source.run.statistics if source.run else None
-    if adapter or statistics or not (out / "README.md").exists():  # a full model's own card knows its base
+    # Else keep the model's own card, which names its base.
+    if adapter or statistics or not (out / "README.md").exists():
         write_card(out, Path(statistics["run"].get("base", base)) if statistics else base, source.name, statistics)
     return out
 
@@ -75,9 +80,10 @@ def read_dtype(model: Path) -> str:
 def fix_prompt(
     model: Path, variables: Mapping[str, Any], system_prompt: str | None, trust_remote_code: bool = False
 ) -> None:
-    """Write a run's way of prompting into the chat template, which vLLM, llama.cpp and Ollama from 0.30 on all read.
+    """Build a run's prompt settings into the chat template, which vLLM, llama.cpp and Ollama 0.30+ all read.
 
-    Variables are fixed, because runtimes set `enable_thinking` by themselves. The system prompt is a default.
+    Template variables are hard-coded, because runtimes would otherwise set `enable_thinking` themselves. The system
+    prompt is only a default, for conversations that have none.
     """
     tokenizer = load_tokenizer(model, trust_remote_code)
     variables = {"enable_thinking": False, **variables} if _reasons_only_if_asked(tokenizer) else variables
@@ -99,7 +105,7 @@ def fix_prompt(
 
 
 def _reasons_only_if_asked(tokenizer: Any) -> bool:
-    """Tell whether the template has reasoning off by default, as Gemma 4's has. llama.cpp would turn it on."""
+    """Whether the template has reasoning off by default, as in Gemma 4. llama.cpp would turn it on."""
     if "enable_thinking" not in str(tokenizer.chat_template):
         return False
     question = [{"role": "user", "content": "x"}]
@@ -133,13 +139,14 @@ def load_full_model(folder: Path, trust_remote_code: bool) -> None:
         load_tokenizer(folder, trust_remote_code)
         config = transformers.AutoConfig.from_pretrained(folder, **options)
         has_images = type(config) in transformers.MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING
-        kind = transformers.AutoModelForImageTextToText if has_images else transformers.AutoModelForCausalLM
-        _, found = kind.from_pretrained(
+        model_class = transformers.AutoModelForImageTextToText if has_images else transformers.AutoModelForCausalLM
+        _, loading_info = model_class.from_pretrained(
             folder, device_map="meta", output_loading_info=True, ignore_mismatched_sizes=True, **options
         )
     except Exception as e:  # a model's own code may raise anything
         raise RunStopped(f"{folder} is written, but transformers cannot load it: {e}") from e
-    if faulty := sorted({*found["missing_keys"], *(name for name, *_ in found["mismatched_keys"])}):
+
+    if faulty := sorted({*loading_info["missing_keys"], *(name for name, *_ in loading_info["mismatched_keys"])}):
         raise RunStopped(
             f"{folder} is written, but {len(faulty)} of the tensors that its config.json asks for are missing or have "
             f"another shape, such as {faulty[0]}"

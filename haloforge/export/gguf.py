@@ -1,4 +1,4 @@
-"""GGUF files for llama.cpp and Ollama, by llama.cpp's own converter and quantiser."""
+"""Writes GGUF files for llama.cpp and Ollama, using llama.cpp's own converter and quantiser."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from haloforge.model.checkpoint import read_config
 log = logging.getLogger("haloforge")
 
 QUANTISATION_TYPES = {"q4_0": 2, "q4_k_m": 15, "q5_k_m": 17, "q6_k": 18, "q8_0": 7}
-"""llama.cpp's numbers of its file types, the smallest file first."""
+"""Quantisation type → its number in llama.cpp (`llama_ftype`), ordered from the smallest file to the largest."""
 SMALLEST = "smallest"
-"""In place of a type: the first of them that answers nearly as well as f16."""
+"""The value of `--quantize` that asks for the smallest type that solves nearly as many tasks as the trained model."""
 _LOAD_GGUF = """
 import sys, xllamacpp
 settings = xllamacpp.CommonParams()
@@ -42,21 +42,22 @@ def find_tools(quantize: str | None, checkout: str | None = None) -> Tools:
     """Return the converter, and the quantiser if `quantize` needs it. They are fetched if they are not installed.
 
     Args:
-        checkout: a folder with llama.cpp's source. Its converter is used instead, and its quantiser if that is built.
+        checkout: a llama.cpp source folder to use instead. Its quantiser is used only if it has been built.
 
     Raises:
-        MissingTool: a tool cannot be had.
+        MissingTool: a tool is neither installed nor available to fetch.
         BadInput: `quantize` is unknown, or `checkout` has no converter.
     """
-    if quantize and quantize not in (known := (*QUANTISATION_TYPES, "f16", SMALLEST)):
-        raise BadInput(f"--quantize {quantize} is not known: use {', '.join(known)}")
+    if quantize and quantize not in (known_types := (*QUANTISATION_TYPES, "f16", SMALLEST)):
+        raise BadInput(f"--quantize {quantize} is not known: use {', '.join(known_types)}")
+
     converter = Path(checkout) if checkout else llama_cpp.find_source()
     if not (converter / llama_cpp.CONVERTER).is_file():
         raise BadInput(f"{converter} has no {llama_cpp.CONVERTER}: give the folder of llama.cpp's source")
     if quantize in (None, "f16"):
         return Tools(converter, ())
-    built = converter.absolute() / "build/bin/llama-quantize"
-    return Tools(converter, [str(built)] if built.is_file() else llama_cpp.find_quantiser())
+    built_quantiser = converter.absolute() / "build/bin/llama-quantize"
+    return Tools(converter, [str(built_quantiser)] if built_quantiser.is_file() else llama_cpp.find_quantiser())
 
 
 def has_4_bit_experts(model: Path) -> bool:
@@ -67,20 +68,20 @@ def has_4_bit_experts(model: Path) -> bool:
 def convert_model(model: Path, whole: Path, converter: Path) -> None:
     """Write a full model as the f16 file `whole`."""
     command = (sys.executable, converter / llama_cpp.CONVERTER, model, "--outfile", whole, "--outtype", "f16")
-    done = run_program(*command, env={**os.environ, "PYTHONPATH": str(converter / "gguf-py")})
-    if done.returncode or not whole.is_file():
-        last = explain_failure(done)
-        if "pre-tokenizer was not recognized" in last:
+    process = run_program(*command, env={**os.environ, "PYTHONPATH": str(converter / "gguf-py")})
+    if process.returncode or not whole.is_file():
+        cause = explain_failure(process)
+        if "pre-tokenizer was not recognized" in cause:
             raise RunStopped("llama.cpp does not know this model's tokenizer, so there is no GGUF of it")
-        raise RunStopped(f"llama.cpp's converter cannot read this model: {last}")
+        raise RunStopped(f"llama.cpp's converter cannot read this model: {cause}")
 
 
 def quantise(source: Path, target: Path, kind: str, quantiser: Sequence[str]) -> None:
-    """Write the f16 file `source` again in the type `kind`."""
-    done = run_program(*quantiser, source, target, str(QUANTISATION_TYPES[kind]))
-    if done.returncode or not target.is_file():
-        raise RunStopped(f"llama.cpp cannot quantise this model: {explain_failure(done)}")
-    if fallback := next((line for line in done.stderr.splitlines() if "fallback" in line), None):
+    """Quantise the f16 file `source` to the type `kind`, and write it to `target`."""
+    process = run_program(*quantiser, source, target, str(QUANTISATION_TYPES[kind]))
+    if process.returncode or not target.is_file():
+        raise RunStopped(f"llama.cpp cannot quantise this model: {explain_failure(process)}")
+    if fallback := next((line for line in process.stderr.splitlines() if "fallback" in line), None):
         log.info("%s", fallback.strip())
 
 
@@ -89,6 +90,6 @@ def load_gguf(file: Path) -> None:
     if importlib.util.find_spec("xllamacpp") is None:
         log.warning("%s was not test-loaded, because this Python lacks %s", file.name, llama_cpp.PACKAGE)
         return
-    done = run_program(sys.executable, "-c", _LOAD_GGUF, file)
-    if done.returncode:
-        raise RunStopped(f"llama.cpp cannot load {file.name}: {explain_failure(done)}")
+    process = run_program(sys.executable, "-c", _LOAD_GGUF, file)
+    if process.returncode:
+        raise RunStopped(f"llama.cpp cannot load {file.name}: {explain_failure(process)}")

@@ -1,4 +1,4 @@
-"""`haloforge export`: checks everything, writes the format, measures it, and says what was lost."""
+"""`haloforge export`: validate the request, write the format, and evaluate the exported model."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ Rates = dict[str, float | None]
 EXPORT_FORMATS = ("merged", "gguf", "onnx")
 RESULT_FILE = "export.json"
 KEPT_SHARE = 0.9
-"""A quantised file must keep this share of what the unquantised model solves beyond the baseline."""
+"""A quantised file must keep this share of the unquantised model's gain over the baseline."""
 TIME_MARGIN = 1.25
-"""The next file may take so many times as long to measure as the slowest so far."""
+"""Another quantisation is tried only if the time left exceeds the slowest one so far by this factor."""
 _LICENCE_FILE = re.compile(r"(licen[cs]e|notice|use_policy)[^/]*", re.IGNORECASE)
 
 
@@ -50,15 +50,15 @@ def export_model(
     deadline: Deadline | None = None,
     reference: float | None = None,
 ) -> tuple[Path, str]:
-    """Write a model in another format; returns what was written, and what was lost, in words.
+    """Export a model. Return the path written, and a sentence that compares its solve rate with the trained model's.
 
     Args:
         model: a run folder, a model or adapter folder, or a hub id.
-        check: let it answer tasks again, at most `tasks`: the run's held-out ones, or those in `prompts`.
-        config: how a model that is no run is asked.
-        baseline: for the smallest quantisation, the share of these tasks that was solved before the training.
-        deadline: no further quantisation is tried that would end after it.
-        reference: the share of these tasks that the trained model solves in vLLM; a run knows it for its held-out ones.
+        check: evaluate the export on at most `tasks` tasks: those in `prompts`, or else the run's held-out ones.
+        config: the prompt and verifier settings, if `model` is not a run folder.
+        baseline: the solve rate on these tasks before training, for choosing the smallest quantisation.
+        deadline: do not try a further quantisation that would finish after this.
+        reference: the trained model's solve rate on these tasks in vLLM. A run has it for its held-out tasks.
 
     Raises:
         BadInput, MissingTool: before anything is written.
@@ -68,6 +68,7 @@ def export_model(
         raise BadInput(f"--format {form} is not known: use {', '.join(EXPORT_FORMATS)}")
     if quantize and form != "gguf":
         raise BadInput("--quantize works only with --format gguf")
+
     source = find_source(model, prompts, tasks if check else 0, config)
     source = source if reference is None else replace(source, greedy=reference)
     quantize = quantize.lower() if quantize else source.trained_for
@@ -84,6 +85,8 @@ def export_model(
             f"--format {form} has only the language part of a model, so it cannot answer tasks with images: use "
             "--format merged, or --no-check"
         )
+
+    # Check the output folder and the tools before any weights are downloaded.
     out = choose_output_folder(output, source.name, form)
     if form == "gguf" and source.tasks:
         judging.require_llama_cpp()
@@ -91,12 +94,15 @@ def export_model(
     if form == "onnx":
         onnx.require_tools()
     source.start.fetch_weights()
+
     if form == "merged":
         full_model.write_full_model(source, out, dtype)
         copy_licences(Path(source.start.base_dir), out)
         full_model.load_full_model(out, source.config.model.trust_remote_code)
         rate = _measure(source, out, lambda: judging.answer_by_vllm(source, out))
         return out, _report_loss(source, out, form, {form: rate}, check)
+
+    # ONNX and GGUF are both converted from a temporary merged model.
     out.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix=".merged-", dir=out.parent) as scratch:
         if form == "onnx":
@@ -105,9 +111,10 @@ def export_model(
             onnx.load_onnx(out)
             rate = _measure(source, out, lambda: judging.answer_by_onnxruntime(source, out))
             return out, _report_loss(source, out, form, {form: rate}, check)
-        whole = full_model.write_full_model(source, Path(scratch) / "model", dtype or "float16")
-        gguf.convert_model(whole, Path(scratch) / "f16.gguf", tools.converter)
-        files = _GgufFiles(source, whole, Path(scratch) / "f16.gguf", out, tools.quantiser)
+
+        merged_model = full_model.write_full_model(source, Path(scratch) / "model", dtype or "float16")
+        gguf.convert_model(merged_model, Path(scratch) / "f16.gguf", tools.converter)
+        files = _GgufFiles(source, merged_model, Path(scratch) / "f16.gguf", out, tools.quantiser)
         kind = _choose_smallest(files, baseline, deadline) if quantize == gguf.SMALLEST else quantize or "f16"
         file = files.keep(kind)
         if quantize != gguf.SMALLEST:
@@ -116,7 +123,7 @@ def export_model(
 
 
 class _GgufFiles:
-    """Makes, loads and measures the quantisations of one model. They lie beside the f16 file until one is kept."""
+    """Creates, test-loads and evaluates quantisations of one model. They stay beside the f16 file until one is kept."""
 
     def __init__(self, source: ExportSource, model: Path, f16: Path, out: Path, quantiser: Sequence[str]) -> None:
         self.source = source
@@ -130,11 +137,11 @@ class _GgufFiles:
         self._loaded = set[str]()
 
     def measure(self, kind: str) -> float:
-        began = time.monotonic()
+        start_time = time.monotonic()
         file = self._load(kind)
         rate = _measure(self.source, file, lambda: judging.answer_by_llama_cpp(self.source, file, self._model))
         self.rates[kind.upper()] = rate
-        self.slowest_s = max(self.slowest_s, time.monotonic() - began)
+        self.slowest_s = max(self.slowest_s, time.monotonic() - start_time)
         return rate or 0.0
 
     def discard(self, kind: str) -> None:
@@ -163,26 +170,30 @@ class _GgufFiles:
 
 
 def _choose_smallest(files: _GgufFiles, baseline: float, deadline: Deadline | None) -> str:
-    """Return the smallest type that keeps the gain, as far as the time allows to find it.
+    """Return the smallest quantisation type that keeps the gain, searching for as long as the deadline allows.
 
-    The gain is that of the trained model in vLLM. Only where that is unknown is the slow f16 file measured for it.
+    The gain is taken from the trained model's rate in vLLM. The slow f16 file is evaluated for it only if that rate is
+    unknown.
     """
 
     def has_time() -> bool:
         return not deadline or not files.rates or deadline.seconds_left > TIME_MARGIN * files.slowest_s
 
     def keeps_gain(kind: str) -> bool:
-        if not (is_kept := files.measure(kind) >= min(exact, baseline + KEPT_SHARE * (exact - baseline)) - 1e-9):
+        if not (is_kept := files.measure(kind) >= min(ref_rate, baseline + KEPT_SHARE * (ref_rate - baseline)) - 1e-9):
             files.discard(kind)
         return is_kept
 
-    exact = files.measure("f16") if files.source.greedy is None else files.source.greedy
-    smallest, *others = gguf.QUANTISATION_TYPES
-    for kind in others:
-        if not exact or not has_time():
-            return "f16" if "F16" in files.rates else others[-1]
+    ref_rate = files.measure("f16") if files.source.greedy is None else files.source.greedy
+
+    # Search upwards from the second smallest type. The smallest is tried only if the second smallest passes.
+    smallest, *larger_types = gguf.QUANTISATION_TYPES
+    for kind in larger_types:
+        if not ref_rate or not has_time():
+            return "f16" if "F16" in files.rates else larger_types[-1]
         if keeps_gain(kind):
-            return smallest if kind == others[0] and has_time() and keeps_gain(smallest) else kind
+            return smallest if kind == larger_types[0] and has_time() and keeps_gain(smallest) else kind
+
     if "F16" not in files.rates and has_time():
         files.measure("f16")
     return "f16"
@@ -198,34 +209,36 @@ def _measure(source: ExportSource, written: Path, answer: Callable[[], judging.A
 def _report_loss(
     source: ExportSource, out: Path, name: str, rates: Rates, check: bool, quantize: str | None = None
 ) -> str:
-    """Return what was lost, in words, and write it to export.json.
+    """Write the solve rates to export.json, and return them as a sentence.
 
     Args:
-        name: the format that is kept.
-        quantize: the quantisation that was asked for.
+        name: the format or quantisation type of the exported file.
+        quantize: the quantisation that the user asked for.
     """
     if not check:
         return "not measured: without --no-check, the exported model answers the held-out tasks"
     if not source.tasks:
         return "not measured: a run's held-out tasks, or --prompts, would show what was lost"
-    figures = {
+
+    result = {
         "format": name,
         "quantize": quantize,
         "tasks": len(source.tasks),
         "greedy": rates.get(name),
         "greedy_as_trained": source.greedy,
     }
-    (out / RESULT_FILE).write_text(json.dumps({**figures, "tried": rates}, indent=1) + "\n", encoding="utf-8")
+    (out / RESULT_FILE).write_text(json.dumps({**result, "tried": rates}, indent=1) + "\n", encoding="utf-8")
+
     if name in rates and rates[name] is None:
         return "not measured: no answer could be judged"
-    words = [f"{source.greedy:.3f} as trained"] if source.greedy is not None else []
-    words += [f"{rate:.3f} in {kind}" for kind, rate in rates.items() if rate is not None]
-    unmeasured = "" if name in rates else f"; {name} is kept, and was not measured"
-    return f"greedy on {len(source.tasks)} tasks: {', '.join(words)}{unmeasured}"
+    rate_phrases = [f"{source.greedy:.3f} as trained"] if source.greedy is not None else []
+    rate_phrases += [f"{rate:.3f} in {kind}" for kind, rate in rates.items() if rate is not None]
+    unmeasured_note = "" if name in rates else f"; {name} is kept, and was not measured"
+    return f"greedy on {len(source.tasks)} tasks: {', '.join(rate_phrases)}{unmeasured_note}"
 
 
 def copy_licences(base: Path, out: Path) -> None:
-    """Copy the base's licence files, which must be passed on with it. Those of a hub's model are fetched if need be."""
+    """Copy the base model's licence files, which must accompany the export. Fetch them from the hub if necessary."""
     files = [file for file in base.iterdir() if file.is_file() and _LICENCE_FILE.fullmatch(file.name)]
     for file in files:
         shutil.copyfile(file, out / file.name)
@@ -238,11 +251,11 @@ def copy_licences(base: Path, out: Path) -> None:
 
 
 def _fetch_licences(name: str, revision: str, out: Path) -> None:
-    """Fetch past the hub's cache: a further file in the base's folder would change the fingerprint that runs record."""
+    """Download the licence files outside the hub cache: a new file there would change the base model's fingerprint."""
     from huggingface_hub import HfApi, hf_hub_download
 
-    about = HfApi().model_info(name, revision=revision, timeout=hub.HUB_TIMEOUT_S)
+    model_info = HfApi().model_info(name, revision=revision, timeout=hub.HUB_TIMEOUT_S)
     with TemporaryDirectory(prefix="haloforge-licence-") as scratch:
-        files = (sibling.rfilename for sibling in about.siblings or ())
+        files = (sibling.rfilename for sibling in model_info.siblings or ())
         for file in filter(_LICENCE_FILE.fullmatch, files):
             shutil.copyfile(hf_hub_download(name, file, revision=revision, cache_dir=scratch), out / file)

@@ -1,4 +1,4 @@
-"""The exported model answers tasks again, in the program that will run it, and its answers are judged as in a run."""
+"""Evaluates an exported model in its target runtime (vLLM, llama.cpp or onnxruntime), with the run's verifier."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ PARALLEL_REQUESTS = 8
 
 
 def measure_greedy_rate(source: ExportSource, answers: Answers) -> float | None:
-    """The share of the source's tasks that these answers solve; None where nothing could be judged."""
+    """Return the share of the source's tasks that these answers solve, or None if none could be verified."""
     rows = [RowAnswer(text, source.tasks[id_], id=id_) for id_, text in answers.items()]
     results = judge_texts(source.config, rows)
-    judged = [
+    verified = [
         VerifiedSample(Sample(row.id, row.task.id, 0, 0, row.text, (), (), "stop", temperature=0.0), result)
         for row, result in zip(rows, results, strict=True)
     ]
-    return metrics.summarise_evaluation(judged, source.tasks).get("greedy")
+    return metrics.summarise_evaluation(verified, source.tasks).get("greedy")
 
 
 def require_llama_cpp() -> None:
@@ -72,12 +72,16 @@ def start_llama_server(file: Path, max_tokens: int) -> Any:
 
 
 def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answers:
-    """Args: model: the folder that the file was made of, for prompts that its chat template does not make."""
+    """Generate greedy answers from a GGUF file with llama.cpp.
+
+    Args:
+        model: the folder that the file was converted from. Its tokenizer renders the prompts that bypass the chat API.
+    """
     tokenizer = load_tokenizer(model, template=source.config.model.template)
     generation = source.config.generation
     prompts = {id_: _render(tokenizer, source, task) for id_, task in source.tasks.items()}
     server = start_llama_server(file, max(map(len, prompts.values())) + generation.max_new_tokens + 8)
-    common = {
+    request_fields = {
         "temperature": 0,
         "max_tokens": generation.max_new_tokens,
         "chat_template_kwargs": source.config.model.chat_template_kwargs,
@@ -86,11 +90,14 @@ def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answer
     def answer(task: Task) -> str:
         if tokenizer.chat_template and not task.place and not task.form.prefill:
             messages = format_messages(build_conversation(task.text, generation.system_prompt, task.before))
-            reply = server.handle_chat_completions({"messages": messages, **common})
+            reply = server.handle_chat_completions({"messages": messages, **request_fields})
             return str(_take_choice(reply, file)["message"]["content"] or "")
+
         stop = [*find_stop_strings(tokenizer), *task.form.stop]
         limit = task.form.limit_tokens(generation.max_new_tokens)
-        reply = server.handle_completions({"prompt": prompts[task.id], "stop": stop, **common, "max_tokens": limit})
+        reply = server.handle_completions(
+            {"prompt": prompts[task.id], "stop": stop, **request_fields, "max_tokens": limit}
+        )
         return str(_take_choice(reply, file)["text"])
 
     return _answer_each(source, answer, PARALLEL_REQUESTS)
@@ -109,13 +116,15 @@ def _render(tokenizer: Any, source: ExportSource, task: Task) -> list[int]:
 def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
     import onnxruntime_genai as genai
 
-    ours = load_tokenizer(folder, template=source.config.model.template)
-    ends = {*find_stop_token_ids(ours, folder)}
+    hf_tokenizer = load_tokenizer(folder, template=source.config.model.template)
+    stop_token_ids = {*find_stop_token_ids(hf_tokenizer, folder)}
     model = genai.Model(str(folder))
     tokenizer = genai.Tokenizer(model)
 
     def answer(task: Task) -> str:
-        ids = tokenizer.encode(ours.decode(_render(ours, source, task), clean_up_tokenization_spaces=False))
+        ids = tokenizer.encode(
+            hf_tokenizer.decode(_render(hf_tokenizer, source, task), clean_up_tokenization_spaces=False)
+        )
         settings = genai.GeneratorParams(model)
         limit = task.form.limit_tokens(source.config.generation.max_new_tokens)
         settings.set_search_options(max_length=len(ids) + limit, do_sample=False)
@@ -123,8 +132,9 @@ def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
         generator.append_tokens(ids)
         while not generator.is_done():
             generator.generate_next_token()
+
         generated = [int(token) for token in generator.get_sequence(0)[len(ids) :]]
-        return str(tokenizer.decode(generated[:-1] if generated and generated[-1] in ends else generated))
+        return str(tokenizer.decode(generated[:-1] if generated and generated[-1] in stop_token_ids else generated))
 
     return _answer_each(source, answer, 1)
 
@@ -134,10 +144,10 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
 
     config = source.config
     tasks = list(source.tasks.values())
-    longest = check_lengths(config, str(folder), tasks, [task.form for task in tasks]).longest_tokens
+    longest_prompt = check_lengths(config, str(folder), tasks, [task.form for task in tasks]).longest_tokens
     settings = EngineSettings(
         model_dir=str(folder),
-        max_model_len=longest + config.generation.max_new_tokens + 1,
+        max_model_len=longest_prompt + config.generation.max_new_tokens + 1,
         max_num_seqs=4 * PARALLEL_REQUESTS,
         trust_remote_code=config.model.trust_remote_code,
         system_prompt=config.generation.system_prompt,
@@ -146,11 +156,15 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
         images=count_most_images(source.tasks.values()),
         max_pixels=config.model.max_pixels,
     )
-    length = config.generation.max_new_tokens
-    requests = [SampleRequest(id_, task, 0, 0, 0, 0.0, length, form=task.form) for id_, task in source.tasks.items()]
+
+    max_new_tokens = config.generation.max_new_tokens
+    requests = [
+        SampleRequest(id_, task, 0, 0, 0, 0.0, max_new_tokens, form=task.form) for id_, task in source.tasks.items()
+    ]
+    # If the export was widened to float32 to preserve a small update, the engine must not round it back.
     is_widened = read_dtype(folder) == "float32" != read_dtype(Path(source.start.base_dir))
 
-    async def draw() -> Answers:
+    async def generate() -> Answers:
         engine = make_local_engine(settings, is_widened)
         await engine.start()
         try:
@@ -159,7 +173,7 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
             await engine.close()
         return {sample.prompt_id: sample.text for sample in samples}
 
-    return asyncio.run(draw())
+    return asyncio.run(generate())
 
 
 def _answer_each(source: ExportSource, answer: Callable[[Task], str], at_once: int) -> Answers:
@@ -177,6 +191,6 @@ def _finish_answer(task: Task, text: str, stop: Sequence[str]) -> str:
 
 
 def cut_at_stop(text: str, stop: Sequence[str]) -> str:
-    """An answer up to the first of the texts that end one, as the run's engine gives it."""
-    ends = [at + len(end) for end in stop if (at := text.find(end)) >= 0]
-    return text[: min(ends, default=None)]
+    """Truncate the text after the first stop string. The stop string is kept, as in the run's engine."""
+    cut_positions = [start + len(stop_string) for stop_string in stop if (start := text.find(stop_string)) >= 0]
+    return text[: min(cut_positions, default=None)]

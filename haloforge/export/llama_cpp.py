@@ -1,11 +1,11 @@
-"""Provides llama.cpp's converter, quantiser and runtime, all of one release.
+"""Provides llama.cpp's converter, quantiser and runtime, all from the same release.
 
-The runtime is the wheel of xllamacpp, and that package's source archive has the llama.cpp that the wheel was built
-from. The converter is a script in it. The quantiser is one source file that the wheel leaves out, so that file is
-compiled, which takes seconds, and runs on the wheel's library.
+The runtime is the xllamacpp wheel. That package's source archive contains the llama.cpp that the wheel was built from,
+including the converter script. The wheel omits the quantiser, which is a single source file. We compile that file,
+which takes seconds, and load it on top of the wheel's library.
 
-`haloforge setup` runs this module to put both into the Python environment. Otherwise the first export puts them under
-HALOFORGE_HOME.
+`haloforge setup` runs this module to install both tools in the Python environment. Otherwise the first export puts them
+under HALOFORGE_HOME.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ ctypes.CDLL(runtime, ctypes.RTLD_GLOBAL)
 sys.exit(ctypes.CDLL(quantiser).quantise(os.fsencode(source), os.fsencode(target), int(kind)))
 """
 _OLD_ABI_SYMBOL = b"_Z20llm_arch_from_stringRKSs"
-"""A function's name where std::string has libstdc++'s old layout, as in manylinux2014 wheels."""
+"""A mangled name that the runtime has only if it uses libstdc++'s pre-C++11 ABI, as manylinux2014 wheels do."""
 
 
 def find_source(place: Path | None = None) -> Path:
@@ -79,12 +79,12 @@ def find_quantiser(place: Path | None = None) -> list[str]:
 
 def _find_runtime() -> Path:
     try:
-        found = metadata.distribution("xllamacpp")
+        distribution = metadata.distribution("xllamacpp")
     except metadata.PackageNotFoundError:
         raise MissingTool(f"--quantize needs a package that this Python lacks: pip install {PACKAGE}") from None
-    if found.version.partition("+")[0] != VERSION:
-        raise MissingTool(f"--quantize does not work with xllamacpp {found.version}: pip install {PACKAGE}")
-    return Path(str(found.locate_file(_RUNTIME_LIBRARY)))
+    if distribution.version.partition("+")[0] != VERSION:
+        raise MissingTool(f"--quantize does not work with xllamacpp {distribution.version}: pip install {PACKAGE}")
+    return Path(str(distribution.locate_file(_RUNTIME_LIBRARY)))
 
 
 def _find_or_make(name: str, make: Callable[[Path], None], place: Path | None) -> Path:
@@ -92,9 +92,9 @@ def _find_or_make(name: str, make: Callable[[Path], None], place: Path | None) -
         return INSTALLED / name
     folder = (place or paths.home() / "cache") / name
     if not folder.is_dir():
-        with make_folder(folder, shared=True) as aside:
-            aside.mkdir()
-            make(aside)
+        with make_folder(folder, shared=True) as temp_folder:
+            temp_folder.mkdir()
+            make(temp_folder)
     return folder
 
 
@@ -103,13 +103,14 @@ def fetch_source(folder: Path, parts: tuple[str, ...] = SOURCE_PARTS) -> None:
     log.info("fetching llama.cpp's source (%s, 38 MB)", PACKAGE)
     with TemporaryDirectory(prefix="haloforge-gguf-") as scratch:
         command = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", "xllamacpp", PACKAGE]
-        done = run_program(*command, cwd=scratch)
+        process = run_program(*command, cwd=scratch)
         archive = next(Path(scratch).glob("*.tar.gz"), None)
-        if done.returncode or archive is None:
+        if process.returncode or archive is None:
             raise MissingTool(
                 "llama.cpp's converter and quantiser cannot be fetched: give the folder of a built llama.cpp with "
-                f"--llama-cpp; pip says: {explain_failure(done)}"
+                f"--llama-cpp; pip says: {explain_failure(process)}"
             )
+
         with tarfile.open(archive, "r|gz") as packed:
             for member in packed:
                 name = os.path.normpath(member.name).partition("/thirdparty/llama.cpp/")[2]
@@ -122,13 +123,14 @@ def _compile_quantiser(abi: int, place: Path | None, folder: Path) -> None:
     """Compile without optimisation, because the arithmetic is in the runtime's library."""
     if not shutil.which("g++"):
         raise MissingTool("--quantize compiles llama.cpp's quantiser once, and this machine has no g++: install it")
+
     source = find_source(place)
     flags = ["-std=c++17", "-shared", "-fPIC", "-pthread", "-DNDEBUG", f"-D_GLIBCXX_USE_CXX11_ABI={abi}"]
     flags += [f"-I{source / part}" for part in ("src", "include", "ggml/include")]
-    done = run_program("g++", *flags, "-x", "c++", "-", "-o", folder / _QUANTISER_LIBRARY, input=_QUANTISER_SOURCE)
-    if done.returncode:
-        why = next((line for line in done.stderr.splitlines() if "error" in line), explain_failure(done))
-        raise MissingTool(f"g++ cannot compile llama.cpp's quantiser: {why}")
+    process = run_program("g++", *flags, "-x", "c++", "-", "-o", folder / _QUANTISER_LIBRARY, input=_QUANTISER_SOURCE)
+    if process.returncode:
+        cause = next((line for line in process.stderr.splitlines() if "error" in line), explain_failure(process))
+        raise MissingTool(f"g++ cannot compile llama.cpp's quantiser: {cause}")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
-"""The Modelfile with which Ollama runs an exported GGUF file.
+"""Builds the Modelfile that Ollama needs to run an exported GGUF file.
 
-Ollama's templates are Go templates. They are derived by filling in the model's own Jinja template with markers.
+Ollama uses Go templates. We derive one by rendering the model's Jinja template with marker strings, and replacing the
+markers with Go placeholders.
 """
 
 from __future__ import annotations
@@ -18,32 +19,36 @@ from haloforge.model.infill import InfillFormat, find_infill_format, find_infill
 from haloforge.model.rendering import find_stop_token_ids, load_tokenizer
 
 OLLAMA_CONTEXT = 16_384
-"""Tokens of a conversation, where the model can hold so many. Ollama's default is 4096."""
+"""The context length to set, if the model supports it. Ollama's default is only 4096 tokens."""
 _DATE = "haloforge-date"
-"""Marks where a template has today's date, which Ollama fills in on the day of the question."""
+"""A marker for today's date in a rendered template. It becomes Ollama's `{{ currentDate }}`."""
 
 
 def build_modelfile(model: Path, file: str, template: Mapping[str, Any]) -> str:
     """Return a Modelfile with the model's template, default system prompt and stop words, and a long context."""
     tokenizer = load_tokenizer(model, template=template)
     lines = [f"FROM ./{file}"]
-    asked, system = convert_template(tokenizer) if tokenizer.chat_template else ("", "")
-    if '"""' in system or system.endswith('"'):  # a Modelfile has no way to escape them
-        asked = _put_default_into_template(asked, "{{ " + quote_for_go(system) + " }}")
+    go_template, system = convert_template(tokenizer) if tokenizer.chat_template else ("", "")
+    if '"""' in system or system.endswith('"'):  # these quotes cannot be escaped in a Modelfile
+        go_template = _put_default_into_template(go_template, "{{ " + quote_for_go(system) + " }}")
         system = ""
+
     if infill := _find_suffix_format(tokenizer):
         # Ollama prefers a template with `.Suffix` to the one in the GGUF file, so this one must keep the tool calls.
         has_tools = "tools" in str(tokenizer.chat_template)
-        if has_tools and (conversation := convert_tool_template(partial(_render, tokenizer))):
-            asked = conversation.replace(_DATE, "{{ currentDate }}")
+        if has_tools and (tool_template := convert_tool_template(partial(_render, tokenizer))):
+            go_template = tool_template.replace(_DATE, "{{ currentDate }}")
             system = ""
         elif has_tools and not find_infill_format(tokenizer):
             infill = None
     if infill:
-        middle = infill.join("{{ .Prompt }}", "{{ .Suffix }}")
-        asked = "{{ if .Suffix }}" + middle + "{{ else }}" + (asked or "{{ .Prompt }}") + "{{ end }}"
-    if asked:
-        lines.append(f'TEMPLATE """{asked}"""')
+        infill_template = infill.join("{{ .Prompt }}", "{{ .Suffix }}")
+        go_template = (
+            "{{ if .Suffix }}" + infill_template + "{{ else }}" + (go_template or "{{ .Prompt }}") + "{{ end }}"
+        )
+
+    if go_template:
+        lines.append(f'TEMPLATE """{go_template}"""')
     if system:
         lines.append(f'SYSTEM """{system}"""')
     stops = [tokenizer.decode([token]) for token in find_stop_token_ids(tokenizer, model)]
@@ -53,7 +58,7 @@ def build_modelfile(model: Path, file: str, template: Mapping[str, Any]) -> str:
 
 
 def _find_suffix_format(tokenizer: Any) -> InfillFormat | None:
-    """Return the format for an editor's requests with a `suffix`, also for a chat model that has the tokens for it.
+    """Return the fill-in-the-middle format for requests with a `suffix`, even for a chat model with the FIM tokens.
 
     A reasoning model gets none, because Ollama would then no longer separate its reasoning from its answer.
     """
@@ -61,10 +66,10 @@ def _find_suffix_format(tokenizer: Any) -> InfillFormat | None:
 
 
 def _render(tokenizer: Any, messages: list[dict[str, Any]], ask: bool = True, tools: Any = None) -> str:
-    """Fill in the model's chat template, without the first token where llama.cpp adds that by itself."""
+    """Render the model's chat template, without the BOS token if llama.cpp will add that itself."""
     options = {"tokenize": False, "add_generation_prompt": ask, "tools": tools, "strftime_now": lambda _: _DATE}
-    first = tokenizer.bos_token if tokenizer.encode("a")[0] == tokenizer.bos_token_id else ""
-    return str(tokenizer.apply_chat_template(messages, **options)).removeprefix(first)
+    bos_token = tokenizer.bos_token if tokenizer.encode("a")[0] == tokenizer.bos_token_id else ""
+    return str(tokenizer.apply_chat_template(messages, **options)).removeprefix(bos_token)
 
 
 def convert_template(tokenizer: Any) -> tuple[str, str]:
@@ -77,26 +82,35 @@ def convert_template(tokenizer: Any) -> tuple[str, str]:
         messages = [{"role": role, "content": content} for role, content in turns]
         return _render(tokenizer, messages, ask).replace(_DATE, "{{ currentDate }}")
 
-    plain = render(("user", user))
-    asked = plain.replace(user, "{{ .Prompt }}")
-    default = ""
+    without_system = render(("user", user))
+    go_template = without_system.replace(user, "{{ .Prompt }}")
+    default_system = ""
     try:
-        told = render(("system", system), ("user", user))
+        with_system = render(("system", system), ("user", user))
     except TemplateError:  # some templates refuse a system prompt
-        told = ""
-    before, found, behind = told.partition(system)
-    if found and plain.startswith(before) and plain.endswith(behind) and len(plain) >= len(before + behind):
-        default = plain[len(before) : len(plain) - len(behind)]
-        asked = f"{before}{{{{ .System }}}}{behind}".replace(user, "{{ .Prompt }}")
-    elif found and behind.endswith(plain):
-        between = behind.removesuffix(plain)
-        asked = f"{{{{ if .System }}}}{before}{{{{ .System }}}}{between}{{{{ end }}}}{asked}"
-    if "{{ currentDate }}" in default:  # Ollama fills in nothing in a system prompt
-        asked = _put_default_into_template(asked, default)
-        default = ""
-    end = render(("user", user), ("assistant", answer), ask=False).partition(answer)[2]
-    return f"{asked}{{{{ .Response }}}}{end}", default
+        with_system = ""
+
+    # Compare the two renderings. Either the template puts a default in the system prompt's place (first case), or it
+    # omits the whole system turn (second case).
+    before, marker, after = with_system.partition(system)
+    if (
+        marker
+        and without_system.startswith(before)
+        and without_system.endswith(after)
+        and len(without_system) >= len(before + after)
+    ):
+        default_system = without_system[len(before) : len(without_system) - len(after)]
+        go_template = f"{before}{{{{ .System }}}}{after}".replace(user, "{{ .Prompt }}")
+    elif marker and after.endswith(without_system):
+        between = after.removesuffix(without_system)
+        go_template = f"{{{{ if .System }}}}{before}{{{{ .System }}}}{between}{{{{ end }}}}{go_template}"
+    if "{{ currentDate }}" in default_system:  # Ollama does not expand placeholders in a SYSTEM line
+        go_template = _put_default_into_template(go_template, default_system)
+        default_system = ""
+
+    answer_end = render(("user", user), ("assistant", answer), ask=False).partition(answer)[2]
+    return f"{go_template}{{{{ .Response }}}}{answer_end}", default_system
 
 
-def _put_default_into_template(asked: str, default: str) -> str:
-    return asked.replace("{{ .System }}", "{{ if .System }}{{ .System }}{{ else }}" + default + "{{ end }}")
+def _put_default_into_template(go_template: str, default: str) -> str:
+    return go_template.replace("{{ .System }}", "{{ if .System }}{{ .System }}{{ else }}" + default + "{{ end }}")

@@ -1,4 +1,4 @@
-"""ONNX folders for onnxruntime-genai, by its own builder."""
+"""Exports a model to ONNX with onnxruntime-genai's model builder."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ def write_onnx(model: Path, out: Path) -> None:
     """Convert a full model. Raises RunStopped where the builder does not know the architecture."""
     with TemporaryDirectory(prefix="haloforge-onnx-") as scratch:
         builder = [sys.executable, "-m", "onnxruntime_genai.models.builder"]
-        done = run_program(*builder, "-i", model, "-o", out, "-p", "fp32", "-e", "cpu", "-c", scratch)
-    if done.returncode or not (out / "model.onnx").is_file():
-        raise RunStopped(f"onnxruntime-genai's builder cannot convert this model: {explain_failure(done)}")
+        process = run_program(*builder, "-i", model, "-o", out, "-p", "fp32", "-e", "cpu", "-c", scratch)
+    if process.returncode or not (out / "model.onnx").is_file():
+        raise RunStopped(f"onnxruntime-genai's builder cannot convert this model: {explain_failure(process)}")
 
 
 def load_onnx(folder: Path) -> None:

@@ -13,9 +13,9 @@ from haloforge.hardware.sizing import measure_hardware
 from haloforge.model.shape import ModelShape, UnknownModelSize, read_model_shape
 
 DISK_BYTES_PER_WEIGHT = 6
-"""The merged model and the f16 file take 2 each, and two quantised files beside them less than 2 together."""
+"""2 bytes for the merged model, 2 for the f16 file, and under 2 for the two quantised files that may coexist."""
 Q8_0_BYTES_PER_WEIGHT = 34 / 32
-"""Q8_0 is the largest quantised file, and llama.cpp reads a file once for each token."""
+"""The size of Q8_0, the largest quantisation. llama.cpp reads all active weights for each token, so they need RAM."""
 RAM_BYTES_PER_EMBEDDING_WEIGHT = 8
 """Converter and quantiser hold the largest tensor in float32, and copies of it in 16 bits."""
 
@@ -45,8 +45,9 @@ def _require_resources(shape: ModelShape, folder: Path) -> None:
             f"the export needs up to {needed / 1e9:.1f} GB, and {folder} has {free / 1e9:.1f} GB left: make room, or "
             "choose an --output on another disk"
         )
-    active = shape.weights * shape.active_experts / shape.experts
-    ram = max(Q8_0_BYTES_PER_WEIGHT * active, RAM_BYTES_PER_EMBEDDING_WEIGHT * shape.vocabulary * shape.hidden)
+
+    active_weights = shape.weights * shape.active_experts / shape.experts
+    ram = max(Q8_0_BYTES_PER_WEIGHT * active_weights, RAM_BYTES_PER_EMBEDDING_WEIGHT * shape.vocabulary * shape.hidden)
     if ram > (total := measure_hardware().total_ram or ram):
         raise BadInput(
             f"the export needs {ram / GIB:.1f} GiB of RAM, and this machine has {total / GIB:.1f} GiB: choose a "

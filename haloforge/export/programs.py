@@ -11,7 +11,7 @@ from haloforge.core.tools import run_tool
 
 LIMIT_S = 4 * 3600
 _LLAMA_CPP_CAUSE = re.compile(r"(?:error loading model|failed to quantize): (.+)|(GGML_ASSERT.+)")
-"""llama.cpp names the cause first, and then what failed because of it."""
+"""Matches llama.cpp's error lines. The first match is the root cause; later ones are its consequences."""
 
 
 def run_program(*command: str | Path, **options: Any) -> CompletedProcess[str]:
@@ -19,8 +19,8 @@ def run_program(*command: str | Path, **options: Any) -> CompletedProcess[str]:
 
 
 def explain_failure(done: CompletedProcess[str]) -> str:
-    """Return the line that names why a program failed; of a Python program that is the last one."""
-    if found := _LLAMA_CPP_CAUSE.search(done.stderr):
-        return (found[1] or found[2]).strip()
-    last = next((line.strip() for line in reversed(done.stderr.splitlines()) if line.strip()), "no message")
-    return f"it was killed by signal {-done.returncode} after: {last}" if done.returncode < 0 else last
+    """Return the line of stderr that explains a failure: llama.cpp's first error, or else the last line."""
+    if match := _LLAMA_CPP_CAUSE.search(done.stderr):
+        return (match[1] or match[2]).strip()
+    last_line = next((line.strip() for line in reversed(done.stderr.splitlines()) if line.strip()), "no message")
+    return f"it was killed by signal {-done.returncode} after: {last_line}" if done.returncode < 0 else last_line

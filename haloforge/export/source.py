@@ -1,4 +1,4 @@
-"""What is exported: the model behind a path or a hub id and, where that is a run, its tasks and its figures."""
+"""Resolves the model to export from a path or a hub id. For a run, also finds its held-out tasks and solve rate."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ log = logging.getLogger("haloforge")
 class ExportSource:
     start: StartPoint
     name: str
-    """For files and the model card."""
+    """The name used in file names and in the model card."""
     config: RaftConfig = field(default_factory=RaftConfig)
-    """Only its blocks model, generation, verifier and limits count."""
+    """Only the blocks `model`, `generation`, `verifier` and `limits` are used."""
     tasks: Mapping[str, Task] = field(default_factory=dict)
     """The exported model is measured with these tasks, if there are any."""
     greedy: float | None = None
-    """Share of them that the model solved as it was trained, by greedy decoding."""
+    """The trained model's greedy solve rate on `tasks` before the export, if it is known."""
     run: RunFolder | None = None
 
     @property
     def trained_for(self) -> str | None:
-        """The quantisation that a fine-tuning has prepared its adapter for."""
+        """The quantisation type that SFT trained this adapter for (`training.quantize`), if any."""
         file = Path(self.start.adapter_dir).resolve().with_name(STATISTICS) if self.start.adapter_dir else None
         identity = read_json_object(file).get("run", {}).get("identity", {}) if file else {}
         kind: str | None = identity.get("training", {}).get("quantize")
@@ -54,20 +54,22 @@ class ExportSource:
 
 
 def find_source(name: str, prompts: str | None, most: int, config: RaftConfig | None = None) -> ExportSource:
-    """The model behind a run folder, a model or adapter folder, or a hub id.
+    """Resolve a run folder, a model or adapter folder, or a hub id to the model to export.
 
     Args:
-        prompts: tasks to measure it with; unset: the held-out ones of the run.
-        most: of these tasks, at most.
-        config: how a model that is no run is asked, and how its answers are verified.
+        prompts: a file of tasks to evaluate the export on. None: the run's held-out tasks.
+        most: the maximum number of tasks to use.
+        config: the prompt and verifier settings, if `name` is not a run folder.
 
-    Raises BadInput where there is no such model or file.
+    Raises:
+        BadInput: the model or the task file does not exist.
     """
     folder = Path(name)
     with suppress(BadInput):  # it may be a hub id
         folder = paths.find_input(name, "model")
     if (folder / STATISTICS_FILE).is_file():
         return _decide_form(_read_run(folder, prompts, most))
+
     start = resolve_start_point(find_model(name))
     config = inherit_prompt_format(config or RaftConfig(), start)
     tasks = _take_first(read_tasks_for(config, prompts), most) if prompts else {}
@@ -80,28 +82,29 @@ def _decide_form(source: ExportSource) -> ExportSource:
     return replace(source, config=config, tasks=apply_form(source.tasks, config))
 
 
-def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
+def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource:
     run = RunFolder.read(folder)
     if run.statistics.get("best_cycle") is None:
         raise BadInput(f"{folder} has no trained model yet: no cycle has come to its end")
 
-    written = run.read_config()
+    stored_config = run.read_config()
     try:
-        written = unseal_secrets(written)
+        stored_config = unseal_secrets(stored_config)
     except BadInput as e:
         log.warning("%s in %s, if the verifier needs it to measure the export", e, CONFIG_FILE)
-    config = RaftConfig.model_validate(written) if written else RaftConfig()
+    config = RaftConfig.model_validate(stored_config) if stored_config else RaftConfig()
     start = resolve_start_point(folder / "final_model")
     source = ExportSource(start, folder.name, config, run=run)
 
     if prompts:
-        return replace(source, tasks=_take_first(read_tasks_for(config, prompts), most))
-    if not most:
+        return replace(source, tasks=_take_first(read_tasks_for(config, prompts), max_tasks))
+    if not max_tasks:
         return source
 
-    started_in = Path(read_status(folder, count_rows=False).launch.folder)
+    # The config's relative paths refer to the folder in which the run was started.
+    launch_folder = Path(read_status(folder, count_rows=False).launch.folder)
     try:
-        with chdir(started_in if started_in.is_dir() else "."):
+        with chdir(launch_folder if launch_folder.is_dir() else "."):
             _, own_tasks, named_sets = read_all_tasks(config, run.statistics["run"].get("identity") or {})
     except BadInput as e:
         raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
@@ -109,11 +112,12 @@ def _read_run(folder: Path, prompts: str | None, most: int) -> ExportSource:
     if not held_out:
         return source
 
-    tasks = _take_first(next(iter(held_out.values())), most)
-    judged = [answer for answer in _greedy_answers(run) if answer.sample.prompt_id in tasks]
-    known = {answer.sample.prompt_id for answer in judged}
-    tasks = {id_: task for id_, task in tasks.items() if id_ in known}
-    greedy = metrics.summarise_evaluation(judged, tasks).get("greedy") if judged else None
+    # Keep only the tasks that the selected checkpoint answered, so that both rates cover the same tasks.
+    tasks = _take_first(next(iter(held_out.values())), max_tasks)
+    verified = [answer for answer in _greedy_answers(run) if answer.sample.prompt_id in tasks]
+    answered_ids = {answer.sample.prompt_id for answer in verified}
+    tasks = {id_: task for id_, task in tasks.items() if id_ in answered_ids}
+    greedy = metrics.summarise_evaluation(verified, tasks).get("greedy") if verified else None
     return ExportSource(start, folder.name, config, tasks, greedy, run)
 
 
@@ -122,12 +126,12 @@ def _greedy_answers(run: RunFolder) -> list[VerifiedSample]:
     return [answer for answer in answers if answer.sample.temperature == 0]
 
 
-def _take_first(tasks: Mapping[str, Task], most: int) -> dict[str, Task]:
-    return {id_: name_function(task) for id_, task in list(tasks.items())[:most]}
+def _take_first(tasks: Mapping[str, Task], max_tasks: int) -> dict[str, Task]:
+    return {id_: name_function(task) for id_, task in list(tasks.items())[:max_tasks]}
 
 
 def choose_output_folder(typed: str | None, name: str, form: str) -> Path:
-    """Where the export goes. Raises BadInput where something is there already."""
+    """Return the output folder. Raises BadInput if it is a file or is not empty."""
     folder = paths.resolve_output(typed or f"exports/{name}-{form}")
     if folder.is_file():
         raise BadInput(f"{folder} is a file: name a folder with --output")

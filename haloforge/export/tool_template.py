@@ -15,7 +15,7 @@ from jinja2 import TemplateError
 
 Message = dict[str, Any]
 Render = Callable[[list[Message], bool, Any], str]
-"""Fills in the model's template with messages, whether an answer is asked for, and tools."""
+"""Renders the model's chat template. Its arguments are the messages, `add_generation_prompt`, and the tools."""
 
 _TEXT = "haloforge-text"
 _SYSTEM_TEXT = "haloforge-system"
@@ -28,7 +28,7 @@ _USER, _ANSWER, _RESULT = ({"role": role, "content": _TEXT} for role in ("user",
 
 
 def convert_tool_template(render: Render) -> str | None:
-    """Return the Go template; None if the model's template is of another kind."""
+    """Return the Go template, or None if the model's template does not have the structure described above."""
     try:
         return _convert(render)
     except (ValueError, TypeError, TemplateError):
@@ -36,10 +36,10 @@ def convert_tool_template(render: Render) -> str | None:
 
 
 def _convert(render: Render) -> str:
-    def append(earlier: list[Message], *more: Message, ask: bool = False) -> str:
+    def append(earlier: list[Message], *added: Message, ask: bool = False) -> str:
         """Return the text that further messages add."""
         before = [_SYSTEM, _USER, *earlier]
-        return _cut(render([*before, *more], ask, None), render(before, False, None), "")
+        return _cut(render([*before, *added], ask, None), render(before, False, None), "")
 
     def call(content: str, count: int) -> Message:
         return {"role": "assistant", "content": content, "tool_calls": [_CALL] * count}
@@ -50,6 +50,7 @@ def _convert(render: Render) -> str:
     def render_calls(content: str, count: int) -> str:
         return _cut(append([], call(content, count)), answer_start, answer_end)
 
+    # Rendering one call and two calls reveals the text before, between and after tool calls.
     one_call = render_calls("", count=1)
     two_calls = render_calls("", count=2)
     with_text = render_calls(_TEXT, count=1)
@@ -68,8 +69,8 @@ def _convert(render: Render) -> str:
         for system in (True, False)
     ]
 
-    # A message's end is written when the next one begins, so that a last answer stays open as a prefill. Ollama takes
-    # the first text inside `if .ToolCalls` for the tag by which it recognises a call.
+    # A message's closing text is emitted only when the next message begins, so that a final assistant message stays
+    # open as a prefill. Ollama uses the first text inside `if .ToolCalls` as the tag that marks a tool call.
     return "".join(
         (
             _choose(".Tools", _choose(".System", *heads[:2]), _choose(".System", *heads[2:])),
@@ -88,10 +89,10 @@ def _convert(render: Render) -> str:
 
 
 def _convert_head(render: Render, system: bool, tools: bool, first_turn: str) -> str:
-    """Return what stands before the first question, with or without a system prompt and tools."""
+    """Return the template for the text before the first user message, with or without a system prompt and tools."""
     messages = [_SYSTEM, _USER] if system else [_USER]
-    offered = [_TOOL, _TOOL] if tools else None  # two show what stands between tools
-    text = _cut(render(messages, False, offered), "", first_turn)
+    tool_list = [_TOOL, _TOOL] if tools else None  # two tools reveal the separator between them
+    text = _cut(render(messages, False, tool_list), "", first_turn)
     head = _loop(".Tools", "{{ json $one }}", text.split(json.dumps(_TOOL))) if tools else _escape(text)
     return head.replace(_SYSTEM_TEXT, "{{ .System }}")
 
@@ -120,10 +121,10 @@ def _end_with(text: str) -> str:
 
 
 def _escape(text: str) -> str:
-    """Protect a brace that would open an action, and a quote that would end the Modelfile's string."""
-    return re.sub(r'\{(?=\{|haloforge-|\Z)|"(?="")', lambda found: "{{ " + quote_for_go(found[0]) + " }}", text)
+    """Escape any brace that would open a Go action, and any quote that would end the Modelfile's string."""
+    return re.sub(r'\{(?=\{|haloforge-|\Z)|"(?="")', lambda match: "{{ " + quote_for_go(match[0]) + " }}", text)
 
 
 def quote_for_go(text: str) -> str:
-    """Return the text as a string literal of Go without a quote inside."""
+    """Return a Go string literal of the text, with quotes, backslashes and control characters as hex escapes."""
     return '"' + "".join(f"\\x{ord(char):02x}" if char in '"\\' or char < " " else char for char in text) + '"'

@@ -22,9 +22,9 @@ CPU_MINING = (1000, 400)
 """The maximum number of tasks to mine, and the token budget of each prompt."""
 TASKS_PER_HOUR = 900
 MIN_MINED_TASKS = 200
-"""A near deadline lowers the number of tasks, so that mining takes a small part of the time."""
+"""With a near deadline, fewer tasks are mined, down to this minimum, so that mining takes a small part of the time."""
 EDITOR_KINDS = ("function", "gap")
-"""An editor asks for these by fill-in-the-middle. None asks for the repair of a marked statement."""
+"""The task kinds that match an editor's fill-in-the-middle requests. No editor asks to repair a marked statement."""
 
 
 def choose_settings(overrides: Mapping[str, Any]) -> dict[str, Any]:
@@ -32,24 +32,28 @@ def choose_settings(overrides: Mapping[str, Any]) -> dict[str, Any]:
     machine = measure_hardware()
     if machine.gpus:
         require_kernel_compiler()
-    chosen: dict[str, Any] = {"generation.project_form": "auto"}  # folders without it are of an earlier release
-    if overrides.get("method", "lora") not in ("lora", "qlora"):  # a cycle is then one update, and cannot stop early
-        chosen["raft.prompts_per_cycle"] = 512 if machine.gpus else 64
+    # Always store `project_form`: its absence marks an output folder of an earlier release.
+    default_settings: dict[str, Any] = {"generation.project_form": "auto"}
+    # Without an adapter, a cycle is a single update that cannot stop early, so keep cycles short.
+    if overrides.get("method", "lora") not in ("lora", "qlora"):
+        default_settings["raft.prompts_per_cycle"] = 512 if machine.gpus else 64
+
     if not {"model", "model.name", "sft_checkpoint"} & set(overrides):
-        fitting = recommend_models(list_models(), machine, "raft")
-        if not fitting:
+        recommended = recommend_models(list_models(), machine, "raft")
+        if not recommended:
             raise BadInput("no known model fits this machine's free memory: close other programs, or name a --model")
-        chosen["model.name"] = fitting[0].id
+        default_settings["model.name"] = recommended[0].id
+
     start = overrides.get("sft_checkpoint") or overrides.get("model.name") or overrides.get("model")
     if isinstance(start, str) and resolve_start_point(find_model(start)).adapter_dir:
-        chosen["raft.references"] = True  # the adapter has not seen these tasks
-    return {**chosen, **overrides}
+        default_settings["raft.references"] = True  # the adapter has not seen these tasks
+    return {**default_settings, **overrides}
 
 
 def turn_off_reasoning(config: RaftConfig) -> RaftConfig:
-    """Set `enable_thinking: false` if the chat template knows it and the user has not set it.
+    """Set `enable_thinking: false` if the chat template supports it and the user has not set it.
 
-    Reference answers have no reasoning, so the model is measured and exported as it is trained.
+    Reference answers contain no reasoning, so this keeps evaluation and export consistent with training.
     """
     start = resolve_start_point(find_model(str(config.start_point)))
     config = inherit_prompt_format(config, start)
@@ -61,14 +65,14 @@ def turn_off_reasoning(config: RaftConfig) -> RaftConfig:
 
 
 def choose_kinds(config: RaftConfig) -> tuple[str, ...]:
-    """Return the kinds of tasks to make: what an editor asks for, if the model can be asked as an editor asks."""
+    """Return the task kinds to mine: EDITOR_KINDS if the model is prompted by fill-in-the-middle, otherwise all."""
     start = resolve_start_point(find_model(str(config.start_point)))
     form = decide_form(config, start, has_project_tasks=True).generation.project_form
     return EDITOR_KINDS if form == "infill" else KIND_NAMES
 
 
 def choose_mining_size(seconds: float) -> tuple[int, int]:
-    """Return the number of tasks and the tokens of a prompt that suit this machine and the time."""
+    """Return how many tasks to mine on this machine in a job of this duration, and the token budget of a prompt."""
     max_tasks, tokens = GPU_MINING if measure_hardware().gpus else CPU_MINING
     limit = min(max_tasks, max(MIN_MINED_TASKS, round(TASKS_PER_HOUR * seconds / 3600, -2)))
     return int(limit), tokens

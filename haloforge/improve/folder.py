@@ -61,21 +61,21 @@ class ImproveFolder:
         self.train = path / "train.jsonl"
         self.held_out = path / "heldout.jsonl"
         self.validation = path / "validation.jsonl"
-        """The tasks that choose the model and its quantisation. Older folders lack the file."""
+        """The tasks used to select the checkpoint and its quantisation. Older folders lack this file."""
         self.run = path / "run"
         self.export = path / "export"
         self.teacher_answers = path / "teacher.jsonl"
         self.sft = path / "sft"
         self.sft_settings = path / "sft.yaml"
         self.raft_settings = path / "raft.yaml"
-        """Only folders of 0.3.0 have these: fine-tuning was a step of its own, from whose model RAFT may start."""
+        """The three paths above exist only in folders of 0.3.0, where SFT was a separate step before RAFT."""
         self.provisional = path / "provisional.json"
         """Marks that training has failed, so that the same command tries it again."""
         self.plan = path / "plan.json"
         self.choice = path / "choice.json"
         self.report = path / "report.html"
         self.speed = path / "speed"
-        """The first, short measurements. They do not tie the folder to its request."""
+        """The folder of the initial timing runs. Their samples do not prevent restarting with a different request."""
         self.replay_tasks = path / "replay-tasks.jsonl"
         self.replay = path / "replay.jsonl"
         self.ordinary_validation = path / "ordinary-validation.jsonl"
@@ -104,17 +104,20 @@ class ImproveFolder:
         has_samples = any(self.run.glob("cycle_*")) or any(self.path.glob("*.samples/*.jsonl"))
         if not has_samples:
             return None
+
         stored = seal_secrets(read_json_object(file))
         if changed := [key for key, value in seal_secrets(request).items() if stored.get(key) != value]:
             raise BadInput(f"{self.path} was begun with another {changed[0]}: choose another --output")
+
         config = schema.resolve(RaftConfig, [schema.read_layer(self.settings)]).config
-        if "project_form" not in config.generation.model_fields_set:  # an earlier release measured the start
+        # An earlier release evaluated the base model here, with quoted prompts. Keep that form.
+        if "project_form" not in config.generation.model_fields_set:
             config = set_form(config, "quoted")
             write_settings(self.settings, config)
         return config
 
     def _is_ours(self) -> bool:
-        """Whether `create` has begun here. It writes the request and then the settings, into an empty folder."""
+        """Whether `create` made this folder, even if it was interrupted between writing request and settings."""
         request = self.path / REQUEST_FILE
         if request.exists() and find_samples_folder(self.locate_result(Measurement.START)).is_dir():
             return True
@@ -125,15 +128,16 @@ class ImproveFolder:
     def create(self, request: Mapping[str, Any], overrides: Mapping[str, Any]) -> RaftConfig:
         """Store the request and its settings. `overrides` are the user's settings for `raft train`, by dotted key."""
         has_own_sets = any(key.startswith(("evaluation.holdout", "evaluation.prompts")) for key in overrides)
-        # The test tasks are measured by later steps, so the run draws none.
-        own_split = {"evaluation.prompts": self.validation_set, "evaluation.holdout": 0.0}
-        settings: dict[str, Any] = {} if has_own_sets else own_split
+        # Later steps evaluate the test tasks, so the run itself holds out nothing.
+        default_split = {"evaluation.prompts": self.validation_set, "evaluation.holdout": 0.0}
+        settings: dict[str, Any] = {} if has_own_sets else default_split
         settings |= defaults.choose_settings(overrides)
         settings |= {"prompts": str(self.train), "output_dir": str(self.run)}
         config = schema.resolve(RaftConfig, [schema.ConfigLayer("command line", settings)]).config
         config = defaults.turn_off_reasoning(config)
 
-        if SPLIT_STEP in read_json_object(self.path / STEPS_FILE):  # an earlier release kept no note of these files
+        # An earlier release did not record that it wrote the split files. Record them, so that they may be overwritten.
+        if SPLIT_STEP in read_json_object(self.path / STEPS_FILE):
             for part in filter(Path.exists, (self.train, self.held_out, self.validation)):
                 remember_written(part, SPLIT_COMMAND)
 
@@ -148,7 +152,10 @@ class ImproveFolder:
 def describe_options(
     mining: Sequence[str], teacher: Sequence[str], database: ShownDatabase | None, kinds: Sequence[str]
 ) -> dict[str, Any]:
-    """Return the options that a folder is tied to, as far as they were given. Each key can follow "another"."""
+    """Return the given options that must not change when a folder is resumed.
+
+    The keys are phrases, because they complete the error message "was begun with another …".
+    """
     options: dict[str, Any] = {
         "way to run the tests": list(mining) or None,
         "teacher": teacher[teacher.index("--model") + 1] if teacher else None,

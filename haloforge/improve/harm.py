@@ -1,4 +1,4 @@
-"""Checks that the trained model is no worse on ordinary code, and otherwise looks for a weaker adapter that is not."""
+"""Checks the trained model for a regression ("harm") on general coding tasks, and scales its adapter down if needed."""
 
 from __future__ import annotations
 
@@ -16,26 +16,28 @@ from haloforge.model.checkpoint import find_model
 from haloforge.trainer.scaling import is_scalable, scale_adapter
 
 SCALES = (75, 50)
-"""An adapter that does harm is tried again at these percentages of its strength."""
+"""An adapter that causes a regression is tried again at these percentages of its strength."""
 TOLERATED_LOSS = 0.05
-"""Losing this share of the ordinary validation tasks, or a single one, is no harm: any update changes a few answers."""
+"""Losing this share of the ordinary validation tasks, or one task, is tolerated: any update changes a few answers."""
 MIN_JUDGING_FAMILIES = 6
-"""Validation tasks from fewer functions or families can show a large loss, but not that a gain is missing."""
+"""With fewer independent task families than this, validation can detect a large regression, but not a lack of gain."""
 
 
 def passes_validation(before: Result, after: Result, min_gain: int) -> bool:
-    """Whether a model gained that many tasks. Where they are too few to judge, it may lose one."""
+    """Whether `after` solves at least `min_gain` more tasks than `before`. With too few families, it may lose one."""
     can_judge = len(set(get_families(before).values())) >= MIN_JUDGING_FAMILIES
     return count_solved(after) - count_solved(before) >= (min_gain if can_judge else -1)
 
 
 @dataclass(frozen=True)
 class Choice:
+    """The model selected for export: a training stage, and the strength of its adapter in percent."""
+
     stage: str | None = None
-    """The name of the trained model's folder, or None if the model is best as it was."""
+    """The name of the trained model's folder, or None if the base model is best."""
     percent: int = 100
     harms: dict[str, str] = field(default_factory=dict)
-    """Stage → the ordinary tasks solved before and after it, in words, if it does harm at full strength."""
+    """Stage → its regression on ordinary tasks at full strength, such as "30 → 24 of 40"."""
 
     @property
     def name(self) -> str:
@@ -54,7 +56,10 @@ class HarmCheck:
     """Whether one more scaled adapter can be measured."""
 
     def find_harmless(self, model: Path) -> Choice:
-        """Return the model, or else its strongest harmless scale. If harm cannot be measured, it is taken as it is."""
+        """Choose the model, or else its strongest scaled version without a regression.
+
+        If the regression check cannot be run, the model is accepted as it is.
+        """
         harm = self._find_harm(model)
         if not harm:
             return Choice(model.name)
@@ -71,7 +76,7 @@ class HarmCheck:
         return Choice(harms={model.name: harm})
 
     def discard(self, stage: Path) -> None:
-        """Delete what was made of a model that has been trained further."""
+        """Delete the scaled adapters and validation results of a stage that has since been trained further."""
         for name in (Choice(stage.name, percent).name for percent in (100, *SCALES)):
             self.experiment.discard(f"ordinary-validation-{name}")
             self.experiment.discard(f"validation-{name}")
@@ -79,12 +84,13 @@ class HarmCheck:
                 shutil.rmtree(self.folder.path / name, ignore_errors=True)
 
     def _find_harm(self, model: Path) -> str | None:
-        """Return the loss of ordinary tasks in words, "" if there is none, and None if it could not be measured."""
+        """Describe the regression on ordinary tasks: "" if there is none, None if it could not be measured."""
         if (before := self.experiment.read(Measurement.ORDINARY_VALIDATION_START)) is None:
             return None
         self.ordinary.validate(f"ordinary-validation-{model.name}", "--model", model)
         if (after := self.experiment.read(f"ordinary-validation-{model.name}")) is None:
             return None
+
         solved_before = count_solved(before)
         solved_after = count_solved(after)
         tasks = len(before["problems"])
@@ -92,6 +98,7 @@ class HarmCheck:
         return f"{solved_before} → {solved_after} of {tasks}" if is_harmed else ""
 
     def _is_good(self, model: Path) -> bool:
+        """Whether a scaled adapter has no regression on ordinary tasks, and still passes validation on the user's."""
         if self._find_harm(model) != "":
             return False
         name = f"validation-{model.name}"

@@ -1,4 +1,4 @@
-"""Ordinary code in `haloforge improve`: tasks whose answers are replayed, others that validate, others to report."""
+"""General coding ("ordinary") tasks in `haloforge improve`, used for replay, regression checks and the summary."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from haloforge.improve.planning import Plan
 from haloforge.judge.tasks.prompts import write_prompts
 
 HUMANEVAL = ("eval", "--benchmark", "humaneval")
-"""The benchmark that the last paragraph reports. It chooses nothing."""
+"""The benchmark that the closing summary reports. It plays no part in model selection."""
 BUILTIN = ("run", "--prompts", "builtin:functions/heldout.jsonl")
-"""Its fallback without a network."""
+"""The fallback if HumanEval cannot be downloaded."""
 VERIFIER = ("--set", "verifier.type=auto")
 
 
 def write_ordinary_tasks(folder: ImproveFolder, plan: Plan, own_texts: Collection[str]) -> None:
-    """Write built-in tasks for replay and for validation, without families that the user's tasks have."""
+    """Write built-in tasks for replay and validation, excluding each family that has a prompt in `own_texts`."""
     for file, count, tasks in (
         (folder.replay_tasks, plan.replay, functions.make_replay_tasks()),
         (folder.ordinary_validation, plan.ordinary_validation, functions.make_tasks(held_out=False)),
     ):
         random.Random(0).shuffle(tasks)
-        taken = {task.metadata["category"] for task in tasks if task.text in own_texts}
-        write_prompts(file, [task for task in tasks if task.metadata["category"] not in taken][:count])
+        excluded_families = {task.metadata["category"] for task in tasks if task.text in own_texts}
+        write_prompts(file, [task for task in tasks if task.metadata["category"] not in excluded_families][:count])
 
 
 class OrdinaryCode:
@@ -52,14 +52,17 @@ class OrdinaryCode:
             self._measure(Measurement.REPLAY, "run", "--prompts", folder.replay_tasks)
         if result := self._experiment.read(Measurement.REPLAY):
             outcomes = result["problems"].items()
-            good = {f"{id_}/0" for id_, outcome in outcomes if outcome["greedy"] and not outcome["greedy_cut_off"]}
+            # Sample 0 of each task is its greedy answer.
+            passing_ids = {
+                f"{id_}/0" for id_, outcome in outcomes if outcome["greedy"] and not outcome["greedy_cut_off"]
+            }
             verified = RowFile(find_samples_folder(folder.locate_result(Measurement.REPLAY)) / "verified.jsonl")
-            answers = sorted((row["prompt"], row["completion"]) for row in verified.read() if row["id"] in good)
-            write_rows(folder.replay, [{"prompt": asked, "completion": reply} for asked, reply in answers], folder.path)
+            answers = sorted((row["prompt"], row["completion"]) for row in verified.read() if row["id"] in passing_ids)
+            write_rows(folder.replay, [{"prompt": prompt, "completion": text} for prompt, text in answers], folder.path)
 
     def measure_start(self) -> None:
         self.validate(Measurement.ORDINARY_VALIDATION_START)
-        for benchmark in (HUMANEVAL, BUILTIN):  # once one has been measured, the step is done
+        for benchmark in (HUMANEVAL, BUILTIN):  # if HumanEval succeeds, the step is done and the fallback is skipped
             self._measure(Measurement.ORDINARY_START, *benchmark, *self._limit)
 
     def measure_end(self, model: Path) -> None:

@@ -54,11 +54,11 @@ MIN_DURATION_S = 300.0
 MAX_FORECAST_S = 600.0
 FORECAST_SHARE = 0.05
 RESERVED_SHARE = 0.08
-"""The last measurements and the export get at least this share of the whole time, because llama.cpp uses the CPU."""
+"""The final evaluations and the export get at least this share of the total time, because llama.cpp uses the CPU."""
 LATE_SHARE = 0.02
-"""A step is stopped once it is late by this share of the whole time. Only an unmeasured export may still follow."""
+"""A step that overruns by this share of the total time is stopped. Only an export without evaluation may follow."""
 MIN_RAFT_SAMPLES = 256
-"""Without references, RAFT is not begun for fewer samples than this."""
+"""Without reference answers, RAFT starts only if there is time for this many samples, or for a whole cycle."""
 MIN_QUANTISATION_TASKS = 30
 """With fewer validation tasks, a file that quantisation has damaged would often pass by chance."""
 
@@ -112,8 +112,8 @@ class Pipeline:
         Raises:
             RunStopped: the time is too short, or no model was exported after a failure. The message says which.
         """
-        latest = self._add_slack(self._deadline)
-        with serve_page(self._folder.run), offer_engine_server(), self._steps.limit_time(latest):
+        hard_deadline = self._add_slack(self._deadline)
+        with serve_page(self._folder.run), offer_engine_server(), self._steps.limit_time(hard_deadline):
             if not self._is_trained:
                 self._check_start_point()
                 self._task_maker.make_tasks()
@@ -132,7 +132,8 @@ class Pipeline:
         """When training must stop, so that evaluation and export still fit."""
         seconds = self._experiment.get_seconds
         model_s = seconds(Measurement.START) + seconds(Measurement.ORDINARY_VALIDATION_START)
-        # The model and one scaled adapter are measured; that adapter and about two exported files are validated.
+        # Reserve time to evaluate the model and one scaled adapter, and to validate that adapter and about two exported
+        # files.
         reserved_s = 2 * model_s + 3 * seconds(Measurement.VALIDATION_START) + seconds(Measurement.ORDINARY_START)
         return Deadline(self._deadline.at - max(reserved_s, RESERVED_SHARE * self._duration_s))
 
@@ -142,20 +143,21 @@ class Pipeline:
     # ── before training ─────────────────────────────────────────────────────────────────────────────────────────
 
     def _check_start_point(self) -> None:
-        """Raise BadInput if another model was measured here, or the export would lack disk or memory hours later."""
+        """Raise BadInput if the base model changed since its evaluation, or the export would lack disk or memory."""
         start = resolve_start_point(find_model(str(self._config.start_point)))
-        stored = read_json_object(find_samples_folder(self._folder.locate_result(Measurement.START)) / IDENTITY_FILE)
-        if "start" in stored and start.has_weights:
-            start.renew_digest(stored, "start")
-            if stored["start"] != start.digest:
+        identity = read_json_object(find_samples_folder(self._folder.locate_result(Measurement.START)) / IDENTITY_FILE)
+        if "start" in identity and start.has_weights:
+            start.renew_digest(identity, "start")
+            if identity["start"] != start.digest:
                 raise BadInput(f"{self._folder.path} was begun with other weights: choose another --output")
+
         try:
             check_export_needs(start.base_dir, self._folder.path)
         except MissingTool as e:
             log.warning("the export will be a merged model and no GGUF file, unless this is fixed by then: %s", e)
 
     def _collect_replay(self) -> None:
-        """Have the run replay the model's own answers to ordinary tasks, unless it has begun without."""
+        """Set up replay of the base model's own answers to ordinary tasks, unless training has already started."""
         if not (self._config.replay.file or self._has_begun):
             self._ordinary.collect_replay()
             self._use_file("replay", "file", self._folder.replay)
@@ -165,18 +167,19 @@ class Pipeline:
         return self._folder.run.exists() or self._folder.sft.exists()
 
     def _use_file(self, block: str, key: str, file: Path) -> None:
-        """Name a file in the stored settings, unless it has no rows."""
+        """Set `block.key` to the file in the stored settings, unless the file has no rows."""
         if count_rows(file):
             self._config = self._config.with_values({f"{block}.{key}": str(file)})
             write_settings(self._folder.settings, self._config)
 
     def _prepare_training(self) -> None:
-        """Measure the start point, and ask the teacher. Without right answers, a forecast comes first."""
+        """Evaluate the base model and query the teacher. With no references and no teacher, run a forecast first."""
         folder = self._folder
         experiment = self._experiment
         tasks = read_prompts(folder.train, "allow")
         if not (any(add_solution(task).reference for task in tasks) or self._teacher or folder.list_cycles()):
             self._forecast()
+
         experiment.measure_held_out(Measurement.START)
         if folder.validation.exists():
             self._measure_validation(Measurement.VALIDATION_START)
@@ -184,6 +187,7 @@ class Pipeline:
         if any(task.reference for task in tasks) and folder.read_plan().has_few_shot and not self._has_begun:
             with allow_failure():  # the examples may not fit into the model's context
                 experiment.measure_held_out(Measurement.FEW_SHOT, "--few-shot", folder.train)
+
         if self._teacher and not self._has_begun:
             with allow_failure():
                 ask_teacher(self._teacher, folder, self._config, self._steps, self._training_deadline)
@@ -202,9 +206,9 @@ class Pipeline:
                 "this will not work: no task's answers could all be verified; `haloforge doctor` may say why"
             )
         if forecast.tried in (forecast.never, forecast.always):
-            how = "no answer passed" if forecast.never else "every answer passed"
+            reason = "no answer passed" if forecast.never else "every answer passed"
             raise RunStopped(
-                f"this will not work with this model, because {how} on the {forecast.tried} tasks that were tried. "
+                f"this will not work with this model, because {reason} on the {forecast.tried} tasks that were tried. "
                 f"What would: {'; '.join(forecast.advice())}"
             )
 
@@ -225,11 +229,11 @@ class Pipeline:
 
     @property
     def _least_share(self) -> float:
-        """The share of a cycle that must fit into the time. A run can stop between updates, if it has several."""
+        """The share of a cycle that must fit in the time left: all of it, unless the run can stop between updates."""
         raft = self._config.raft
-        is_whole = raft.prompts_per_update == "all" or raft.whole_cycle_setting
-        has_updates = self._config.method in ("lora", "qlora") and not is_whole
-        return MIN_RAFT_SAMPLES / max(MIN_RAFT_SAMPLES, self._cycle_samples) if has_updates else 1.0
+        is_single_update = raft.prompts_per_update == "all" or raft.whole_cycle_setting
+        has_several_updates = self._config.method in ("lora", "qlora") and not is_single_update
+        return MIN_RAFT_SAMPLES / max(MIN_RAFT_SAMPLES, self._cycle_samples) if has_several_updates else 1.0
 
     # ── training ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -249,11 +253,11 @@ class Pipeline:
             log.warning("%s; going on with the best model so far", e)
 
     def _choose_cycles(self) -> Sequence[str]:
-        """Unless the user has set a number, train until the deadline, also where an earlier release stored one."""
+        """Unless the user set `num_cycles`, train until the deadline, even if an earlier release stored a number."""
         return () if "num_cycles" in self._config.raft.model_fields_set else ("--set", "raft.num_cycles=null")
 
     def _finish_fine_tuning(self, deadline: Deadline) -> Path:
-        """Finish the step that a folder of 0.3.0 has begun, and return the settings with which RAFT goes on."""
+        """Finish the separate SFT step of a folder from 0.3.0, and return the settings file for RAFT."""
         folder = self._folder
         if not folder.run.exists():
             self._steps.run(FINE_TUNE_STEP, "sft", "train", "--config", folder.sft_settings, *deadline.format_option())
@@ -274,42 +278,42 @@ class Pipeline:
     # ── after training ──────────────────────────────────────────────────────────────────────────────────────────
 
     def _finish(self) -> str:
-        """Check the run's model for harm, measure and export it, and return the summary."""
+        """Check the trained model for regressions, evaluate and export it, and return the summary."""
         folder = self._folder
         experiment = self._experiment
         cycles = self._folder.list_cycles()
         raft_gained = bool(cycles) and RunFolder.read(folder.run).best.cycle > 0
         has_gained = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(1)}
         choice = self._choose([stage for stage, gained in has_gained.items() if gained])
-        best = choice.locate_model(folder)
+        best_model = choice.locate_model(folder)
 
         reported = summary.choose_reported(folder, choice)
-        if best and best != folder.run:
+        if best_model and best_model != folder.run:
             with allow_failure():
-                experiment.measure_held_out(reported, "--model", best)
+                experiment.measure_held_out(reported, "--model", best_model)
         if cycles:
             with allow_failure():
                 experiment.measure_held_out(Measurement.RAFT, "--model", folder.run if raft_gained else cycles[-1])
-        if best:
-            self._ordinary.measure_end(best)
+        if best_model:
+            self._ordinary.measure_end(best_model)
         stop_engine_server()  # the export needs the memory, and no Ray
 
         results = {name: result for name in Measurement if (result := experiment.read(name))}
         if reported in results:
-            compared = map(folder.locate_result, (Measurement.START, reported))
+            result_files = map(folder.locate_result, (Measurement.START, reported))
             with allow_failure(), self._steps.limit_time(None):
-                self._steps.run(REPORT_STEP, "benchmark", "compare", *compared, "--output", folder.report)
-        if best:
-            self._export(best)
+                self._steps.run(REPORT_STEP, "benchmark", "compare", *result_files, "--output", folder.report)
+        if best_model:
+            self._export(best_model)
 
         trained_kinds = {str(task.metadata.get("category")) for task in read_prompts(folder.train, "allow")}
         text = summary.summarise(folder, results, choice, trained_kinds, self._steps.failures)
-        if (best or self._training_failed) and not self._steps.is_done(EXPORT_STEP):
+        if (best_model or self._training_failed) and not self._steps.is_done(EXPORT_STEP):
             raise RunStopped(text)
         return text
 
     def _choose(self, stages: Sequence[Path]) -> Choice:
-        """Check the first of the models that gained. The result stands unless training has moved on since."""
+        """Check the first of `stages` for regressions. A stored choice is reused unless training has continued."""
         folder = self._folder
         experiment = self._experiment
         if self._training_failed:
@@ -318,25 +322,26 @@ class Pipeline:
             folder.provisional.unlink(missing_ok=True)
 
         last_cycle = max((int(model.name.split("_")[1]) for model in folder.list_cycles()), default=0)
-        trained = {"cycles": last_cycle, "stages": [stage.name for stage in stages]}
+        training_state = {"cycles": last_cycle, "stages": [stage.name for stage in stages]}
         if checkpoints := sorted(model.name for model in folder.run.glob("cycle_*_at_*/")):
-            trained["checkpoints"] = checkpoints
+            training_state["checkpoints"] = checkpoints
         stored = read_json_object(folder.choice)
-        has_moved_on = stored.get("trained", trained) != trained
-        if "choice" in stored and not has_moved_on:
+        has_trained_further = stored.get("trained", training_state) != training_state
+        if "choice" in stored and not has_trained_further:
             return Choice(**stored["choice"])
 
+        # Further training invalidates everything that was derived from the earlier model.
         harm_check = HarmCheck(folder, experiment, self._ordinary, self._has_time_to_scale)
-        if has_moved_on:
+        if has_trained_further:
             harm_check.discard(folder.run)
             for name in (Measurement.RAFT, Measurement.SCALED, Measurement.ORDINARY_END):
                 experiment.discard(name)
             self._steps.forget(REPORT_STEP)
             self._steps.forget(EXPORT_STEP)
 
-        write_text(folder.choice, json.dumps({"trained": trained}) + "\n")
+        write_text(folder.choice, json.dumps({"trained": training_state}) + "\n")
         choice = harm_check.find_harmless(stages[0]) if stages else Choice()
-        write_text(folder.choice, json.dumps({"trained": trained, "choice": asdict(choice)}, indent=1) + "\n")
+        write_text(folder.choice, json.dumps({"trained": training_state, "choice": asdict(choice)}, indent=1) + "\n")
         return choice
 
     def _has_time_to_scale(self) -> bool:
@@ -356,7 +361,7 @@ class Pipeline:
         return entry.get("validation") if entry else None
 
     def _choose_quantisation(self, model: Path, before: Result) -> list[str]:
-        """Return the options for the smallest file that keeps the gain, or for Q8_0 if too few tasks could tell."""
+        """Return options for the smallest file that keeps the gain, or for Q8_0 if there are too few tasks to tell."""
         if len(before["problems"]) < MIN_QUANTISATION_TASKS:
             return ["--quantize", "q8_0"]
         smallest = ("--quantize", "smallest", "--baseline", f"{before['greedy'] or 0:.3f}")
@@ -365,17 +370,18 @@ class Pipeline:
         return [*smallest, *reference, *self._deadline.format_option()]
 
     def _export(self, model: Path) -> None:
-        """Try in turn: a quantised and measured GGUF file, an unmeasured f16 GGUF file, and a merged model."""
+        """Try these exports until one works: quantised and evaluated GGUF, unevaluated f16 GGUF, merged weights."""
         folder = self._folder
         attempts = [["--format", form, "--no-check"] for form in ("gguf", "merged")]
         if before := self._experiment.read(Measurement.VALIDATION_START):
-            tasks = ("--prompts", format_path(folder.validation))
-            attempts.insert(0, ["--format", "gguf", *self._choose_quantisation(model, before), *tasks])
-        files = ("--config", folder.settings, "--output", folder.export)
+            task_options = ("--prompts", format_path(folder.validation))
+            attempts.insert(0, ["--format", "gguf", *self._choose_quantisation(model, before), *task_options])
+        path_options = ("--config", folder.settings, "--output", folder.export)
+
         for options in attempts:
             if self._steps.is_done(EXPORT_STEP):
                 return
             shutil.rmtree(folder.export, ignore_errors=True)  # an unfinished export may have left files
             limit = None if "--no-check" in options else self._add_slack(self._deadline)
             with allow_failure(), self._steps.limit_time(limit):
-                self._steps.run(EXPORT_STEP, "export", model, *options, *files)
+                self._steps.run(EXPORT_STEP, "export", model, *options, *path_options)

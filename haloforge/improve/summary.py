@@ -20,7 +20,7 @@ from haloforge.run.reports.report import describe_references
 from haloforge.run.rollout.significance import CHANCE_LEVEL
 
 NOTICEABLE_LOSS = 3
-"""Losing this many ordinary tasks earns a warning. A significance test would miss most losses among a few dozen."""
+"""Warn if this many ordinary tasks are lost. On a few dozen tasks, a significance test would miss most regressions."""
 STAGE_TITLES = {
     Measurement.START: "before",
     Measurement.FEW_SHOT: "few-shot",
@@ -33,7 +33,7 @@ EDITOR_PORT = 8012
 
 
 def choose_reported(folder: ImproveFolder, choice: Choice) -> Measurement:
-    """Return the held-out measurement of the chosen model, or without one that of the last stage."""
+    """Return the held-out evaluation to report: the selected model's, or the last stage's if none was selected."""
     if choice.percent < 100:
         return Measurement.SCALED
     return Measurement.FINE_TUNED if choice.stage == folder.sft.name or not folder.list_cycles() else Measurement.RAFT
@@ -81,7 +81,7 @@ def summarise(
 
 
 def format_table(results: Mapping[Measurement, Result], trained: Collection[str]) -> list[str]:
-    """List the held-out tasks that each stage solves: in all, for SQL leniently, and for mined tasks by kind."""
+    """Tabulate how many held-out tasks each stage solves: overall, with lenient SQL matching, and per mined kind."""
     stages = {title: results[name] for name, title in STAGE_TITLES.items() if name in results}
     before = results[Measurement.START]
 
@@ -118,24 +118,26 @@ def describe_ordinary_code(before: Result, after: Result) -> str:
     solved_before = count_solved(before)
     solved_after = count_solved(after)
     name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was out of reach)"
-    figures = f"{solved_before} → {solved_after} of {len(before['problems'])} {name}."
+    counts = f"{solved_before} → {solved_after} of {len(before['problems'])} {name}."
     if solved_before - solved_after >= NOTICEABLE_LOSS:
-        return f"Warning: the model got worse at ordinary code, {figures}"
-    return f"Ordinary code: {figures} So few tasks can miss a loss of ten points."
+        return f"Warning: the model got worse at ordinary code, {counts}"
+    return f"Ordinary code: {counts} So few tasks can miss a loss of ten points."
 
 
 def describe_file(export: Path) -> str:
-    figures = read_json_object(export / RESULT_FILE)
-    if figures.get("greedy") is None:
+    export_result = read_json_object(export / RESULT_FILE)
+    if export_result.get("greedy") is None:
         return "The exported model was not measured."
-    name = figures["format"]
-    f16_rate = figures["tried"].get("F16")
-    solves = f"In llama.cpp the {name} file solves {figures['greedy']:.0%} of the validation tasks"
-    if name != "F16" and figures.get("quantize", SMALLEST) == SMALLEST:  # earlier releases always searched
-        beside = "" if f16_rate is None else f" (F16: {f16_rate:.0%})"
-        return f"{solves}{beside}, and is the smallest that keeps the gain."
-    smaller = [kind for kind in figures["tried"] if kind != name]
-    return f"{solves}; {', '.join(smaller)} lose too much of the gain." if smaller else f"{solves}."
+    name = export_result["format"]
+    f16_rate = export_result["tried"].get("F16")
+    sentence = f"In llama.cpp the {name} file solves {export_result['greedy']:.0%} of the validation tasks"
+
+    # Earlier releases did not record `quantize`, and always searched for the smallest file.
+    if name != "F16" and export_result.get("quantize", SMALLEST) == SMALLEST:
+        f16_note = "" if f16_rate is None else f" (F16: {f16_rate:.0%})"
+        return f"{sentence}{f16_note}, and is the smallest that keeps the gain."
+    rejected_types = [kind for kind in export_result["tried"] if kind != name]
+    return f"{sentence}; {', '.join(rejected_types)} lose too much of the gain." if rejected_types else f"{sentence}."
 
 
 def describe_gain(before: Result, after: Result) -> str:
@@ -143,20 +145,20 @@ def describe_gain(before: Result, after: Result) -> str:
     difference = compare_results(before, after)
     assert difference is not None, "both were measured with one file"
     pairs = [(problem["greedy"], after["problems"][id_]["greedy"]) for id_, problem in before["problems"].items()]
-    verified = [first for first, second in pairs if None not in (first, second)]
+    was_solved = [old for old, new in pairs if None not in (old, new)]
 
     won = len(difference.won)
     lost = len(difference.lost)
     significant = f"{'better' if won > lost else 'worse'}, and statistically significant"
     verdict = significant if difference.p_value < CHANCE_LEVEL else "not statistically significant"
     return (
-        f"{sum(verified)} of {len(verified)} held-out tasks before, {sum(verified) + won - lost} now "
+        f"{sum(was_solved)} of {len(was_solved)} held-out tasks before, {sum(was_solved) + won - lost} now "
         f"({won} won, {lost} lost): {verdict} (p = {difference.p_value:.2g})."
     )
 
 
 def describe_prompt(folder: ImproveFolder) -> str:
-    """Give the call that builds the prompt on which a model for a database was trained."""
+    """For a text-to-SQL model, show the Python call that builds the prompt it was trained on."""
     snapshot = folder.snapshot
     request = read_json_object(folder.path / REQUEST_FILE)
     if not snapshot.exists():
@@ -167,7 +169,7 @@ def describe_prompt(folder: ImproveFolder) -> str:
 
 
 def describe_doubt(before: Result, after: Result | None) -> str:
-    """Warn unless the held-out tasks confirm the gain: a few validation tasks may have chosen a model by chance."""
+    """Warn unless the held-out tasks confirm the gain, since a small validation set can select a model by chance."""
     difference = compare_results(before, after) if after else None
     if difference and difference.is_clear_gain():
         return ""
@@ -178,10 +180,11 @@ def describe_doubt(before: Result, after: Result | None) -> str:
 
 
 def describe_use(export: Path, measured: Result) -> str:
-    """Give the commands that serve the model, each on a line of its own."""
-    place = shlex.quote(format_path(export))
+    """Return the commands that serve the exported model."""
+    export_path = shlex.quote(format_path(export))
     if not (export / "Modelfile").exists():
-        return f"To use the model: vllm serve {place}"
+        return f"To use the model: vllm serve {export_path}"
+
     name = re.sub(r"[^a-z0-9]+", "-", export.parent.name.lower()).strip("-") or "improved"
     file = shlex.quote(format_path(next(export.glob("*.gguf"))))
     form = (measured.get("settings") or {}).get("project_form")
@@ -190,5 +193,5 @@ def describe_use(export: Path, measured: Result) -> str:
     return (
         f"To use the model{purpose}, serve it with llama.cpp or with Ollama:\n"
         f"  llama-server -m {file} --port {EDITOR_PORT}\n"
-        f"  ollama create {name} -f {place}/Modelfile && ollama run {name}"
+        f"  ollama create {name} -f {export_path}/Modelfile && ollama run {name}"
     )

@@ -1,4 +1,4 @@
-"""The first steps of `haloforge improve`: make tasks, time a few, and hold out as many as there is time for."""
+"""The first steps of `haloforge improve`: create tasks, time a few, and hold out as many as the time allows."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ from haloforge.progress.terminal import show
 MINING_STEP = "make tasks"
 ALL_KINDS_STEP = "add the other kinds"
 HELD_OUT_FUNCTIONS = 40
-"""A project's held-out tasks should come from this many functions, because a significance test counts each once."""
+"""Spread a project's held-out tasks over this many functions: the significance test counts each function once."""
 MIN_TASKS = 6
-"""Training and held-out tasks each need this many: winning five tasks of five may still be chance."""
+"""The minimum size of both the training and the held-out set. Even five wins out of five are not significant."""
 FIRST_TASKS = round(MIN_TASKS / HELD_OUT_SHARE)
 """The number of tasks that are mined before the speed is measured."""
 TIMED_TASKS = 8
@@ -51,7 +51,7 @@ class TaskMaker:
     mining: Sequence[str]
     """The user's options for `data mine`."""
     kinds: Sequence[str]
-    """The user's choice, or empty."""
+    """The task kinds that the user asked for; empty for the default."""
     folder: ImproveFolder
     config: RaftConfig
     steps: Steps
@@ -71,13 +71,14 @@ class TaskMaker:
         """
         if not self.steps.is_done(SPLIT_STEP):
             self._split(self._collect_and_plan())
+
         folder = self.folder
-        trained = count_rows(folder.train)
-        measured = count_rows(folder.held_out)
-        if min(trained, measured) < MIN_TASKS or (folder.validation.exists() and not count_rows(folder.validation)):
+        n_train = count_rows(folder.train)
+        n_held_out = count_rows(folder.held_out)
+        if min(n_train, n_held_out) < MIN_TASKS or (folder.validation.exists() and not count_rows(folder.validation)):
             offer = offer_sets(languages_of(read_prompts(self._tasks)))
             raise BadInput(
-                f"{self.source} gives {trained} tasks to train on and {measured} unlike ones to measure with; each "
+                f"{self.source} gives {n_train} tasks to train on and {n_held_out} unlike ones to measure with; each "
                 f"side needs {MIN_TASKS}, and validation some more. {offer}"
             )
 
@@ -88,23 +89,27 @@ class TaskMaker:
             self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
         if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them
             return planning.UNPLANNED
+
         self._check_run()
         speed = self._measure_speed()
         planning.require_time(speed, count, *self._divide_time())
         if self.source.is_dir():
             learnable = max(defaults.MIN_MINED_TASKS, planning.count_learnable_tasks(speed, self.duration_s))
             self._mine_for_a_while(max(count, min(learnable, defaults.choose_mining_size(self.duration_s)[0])))
+
         plan = planning.make_plan(speed, count_rows(self._tasks), *self._divide_time())
         sizes = f"{plan.held_out} held-out, {plan.validation} validation and {plan.ordinary_reported} ordinary tasks"
         show("", f"A task takes {speed.task_s:.1f} s here, so the measurements get about {sizes}.")
         return plan
 
     def _check_run(self) -> None:
-        """Raise now what the run would refuse after all measurements. It may get more tasks than there are yet."""
-        own_sets = {} if (sets := self.config.evaluation.prompts) == self.folder.validation_set else sets
+        """Run the training job's checks now, not after all evaluations. More tasks may still be mined afterwards."""
+        user_sets = (
+            {} if (configured_sets := self.config.evaluation.prompts) == self.folder.validation_set else configured_sets
+        )
         values = {
             "prompts": str(self._tasks),
-            "evaluation.prompts": own_sets,
+            "evaluation.prompts": user_sets,
             "raft.prompts_per_update": "auto",
             "evaluation.validation_share": 0.0,  # these tasks are not split yet
         }
@@ -120,7 +125,7 @@ class TaskMaker:
         return KIND_NAMES if self.steps.is_done(ALL_KINDS_STEP) else defaults.choose_kinds(self.config)
 
     def _mine_a_few(self, limit: int) -> None:
-        """Make the first tasks. A project with too few of the model's default kinds gets all kinds."""
+        """Mine the first tasks. If the model's default kinds yield too few, mine all kinds."""
         self._mine("make a few tasks", limit, kinds := self._choose_kinds())
         if count_rows(self._tasks) < FIRST_TASKS and not self.kinds and kinds != KIND_NAMES:
             self._mine(ALL_KINDS_STEP, limit, KIND_NAMES)
@@ -144,13 +149,14 @@ class TaskMaker:
                 raise
 
     def _measure_speed(self) -> Speed:
-        find_start(self.config).fetch_weights()  # a download says nothing about the speed
+        find_start(self.config).fetch_weights()  # download first, so that the download is not timed
         options = ("--config", self.folder.settings, "--samples", "0", "--limit", str(TIMED_TASKS), "--fresh")
         experiment = Experiment(self.folder.speed, self.steps, self._tasks, options)
         experiment.measure_held_out("speed")
         experiment.measure("ordinary-speed", "run", "--prompts", "builtin:functions/train.jsonl", *ordinary.VERIFIER)
 
         def divide_seconds(name: str) -> tuple[float, float]:
+            """Split a step's duration into its evaluation time and its start-up time."""
             result = experiment.read(name)
             assert result is not None
             work_s = result["timing"]["total_time"]
@@ -168,24 +174,26 @@ class TaskMaker:
         if not self.config.replay.share or self.config.replay.file:
             plan = replace(plan, replay=0)
         write_text(folder.plan, json.dumps(asdict(plan), indent=1) + "\n")
+
         rows = read_all_rows(tasks)
         ordinary.write_ordinary_tasks(folder, plan, {str(row.get("prompt")) for row in rows})
+
         count = max(1, len(rows))
-        held_out = min(HELD_OUT_SHARE, plan.held_out / count)
-        validation = min(VALIDATION_SHARE, plan.validation / count)
-        shares = ("--held-out", f"{held_out:.3g}", "--validation", f"{validation:.3g}")
-        spread = ("--functions", str(HELD_OUT_FUNCTIONS)) if any(map(is_mined, rows)) else ()
-        self.steps.run(SPLIT_STEP, "data", "split", tasks, *shares, *spread, "--output", folder.path)
+        held_out_share = min(HELD_OUT_SHARE, plan.held_out / count)
+        validation_share = min(VALIDATION_SHARE, plan.validation / count)
+        share_options = ("--held-out", f"{held_out_share:.3g}", "--validation", f"{validation_share:.3g}")
+        spread_options = ("--functions", str(HELD_OUT_FUNCTIONS)) if any(map(is_mined, rows)) else ()
+        self.steps.run(SPLIT_STEP, "data", "split", tasks, *share_options, *spread_options, "--output", folder.path)
 
 
 def write_sql_tasks(questions: Path, database: ShownDatabase | Path, output: Path, allow_weak: bool = False) -> None:
-    """Write the tasks, and beside them a snapshot, so that the owner may go on writing. Raises BadInput."""
-    shown = ShownDatabase(database) if isinstance(database, Path) else database
-    if shown.path.is_file():  # Spider and BIRD have a folder
-        snapshot = find_snapshot(str(shown.path), store_database(shown.path)[0])
-        kept = output.with_suffix(".sqlite")
-        with stop_on_write_error(kept):
-            kept.touch(0o600)
-            shutil.copyfile(snapshot, kept)
-        shown = replace(shown, path=kept)
-    write_prompts(output, read_questions(questions, shown, allow_weak))
+    """Write text-to-SQL tasks and a database snapshot, so that the original may keep changing. Raises BadInput."""
+    shown_database = ShownDatabase(database) if isinstance(database, Path) else database
+    if shown_database.path.is_file():  # Spider and BIRD are folders of databases, which are not copied
+        snapshot = find_snapshot(str(shown_database.path), store_database(shown_database.path)[0])
+        snapshot_copy = output.with_suffix(".sqlite")
+        with stop_on_write_error(snapshot_copy):
+            snapshot_copy.touch(0o600)
+            shutil.copyfile(snapshot, snapshot_copy)
+        shown_database = replace(shown_database, path=snapshot_copy)
+    write_prompts(output, read_questions(questions, shown_database, allow_weak))

@@ -25,23 +25,43 @@ def ask_teacher(
     tasks = [task for task in read_prompts(folder.train, "allow") if not task.images]
     tasks = [task for task in tasks if config.train_on_evaluation_data or not task.origin.is_measured]
 
-    tried = folder.path / "tried.jsonl"
-    result = folder.path / "tried.json"
-    unsolved = folder.path / "unsolved.jsonl"
+    tried_file = folder.path / "tried.jsonl"
+    result_file = folder.path / "tried.json"
+    unsolved_file = folder.path / "unsolved.jsonl"
     samples = config.raft.samples_per_prompt
-    if not tried.exists():
+    if not tried_file.exists():
+        # Try as many tasks as the time allows, starting with those that have no reference answer.
         measured_s = read_result(folder.locate_result(Measurement.START))["timing"]["total_time"]
         task_s = (1 + samples) * measured_s / count_rows(folder.held_out)
         count = max(1, int(SEARCH_SHARE * deadline.seconds_left / task_s))
-        write_prompts(tried, sorted(tasks, key=lambda task: bool(add_solution(task).reference))[:count])
-    search = ("--config", folder.settings, "--prompts", tried, "--samples", str(samples), "--output", result)
-    steps.run("find unsolved tasks", "benchmark", "run", *search)
+        write_prompts(tried_file, sorted(tasks, key=lambda task: bool(add_solution(task).reference))[:count])
+    search_options = (
+        "--config",
+        folder.settings,
+        "--prompts",
+        tried_file,
+        "--samples",
+        str(samples),
+        "--output",
+        result_file,
+    )
+    steps.run("find unsolved tasks", "benchmark", "run", *search_options)
 
-    problems = read_result(result)["problems"]
-    ids = {id_ for id_, problem in problems.items() if not (problem["greedy"] or problem["passed"])}
-    if ids:
-        write_prompts(unsolved, [task for task in tasks if task.id in ids])
+    problems = read_result(result_file)["problems"]
+    unsolved_ids = {id_ for id_, problem in problems.items() if not (problem["greedy"] or problem["passed"])}
+    if unsolved_ids:
+        write_prompts(unsolved_file, [task for task in tasks if task.id in unsolved_ids])
+        # A local teacher needs the memory that the running engine holds.
         if dict(pairwise(options)).get("--backend") == "local":
             release_engine()
-        hours = Deadline.after(TEACHER_SHARE * deadline.seconds_left).format_option()
-        steps.run("ask the teacher", "data", "answer", unsolved, *options, *hours, "--output", folder.teacher_answers)
+        deadline_options = Deadline.after(TEACHER_SHARE * deadline.seconds_left).format_option()
+        steps.run(
+            "ask the teacher",
+            "data",
+            "answer",
+            unsolved_file,
+            *options,
+            *deadline_options,
+            "--output",
+            folder.teacher_answers,
+        )

@@ -1,7 +1,7 @@
-"""Checks of a machine: what was found, whether that is good, and what to do if it is not.
+"""Checks of a machine. Each says what was found, whether that is acceptable, and how to fix it if not.
 
-`haloforge info` and `haloforge doctor` show them as one table. They read files and settings, without torch. What has to
-be measured is in on_device.py.
+`haloforge info` and `haloforge doctor` show them as one table. They read files and settings, and do not import torch.
+Checks that need to run code on the device are in on_device.py.
 """
 
 from __future__ import annotations

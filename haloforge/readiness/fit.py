@@ -1,4 +1,4 @@
-"""What a machine can do with a model: estimated as for a run, with the default settings and before any download."""
+"""Estimates what a machine can do with a model before any download, using a run's memory planner and defaults."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, HardwareBudget, Siz
 from haloforge.model.known import KnownModel
 
 LARGEST_GPU = Gpu("the largest GPU", "", 288 * GIB, 288 * GIB)
-"""haloforge's engine uses one GPU. None has more memory than AMD's MI355X."""
+"""An engine uses a single GPU, so the largest one (AMD's MI355X) bounds what haloforge can serve."""
 MODERN_GPU = Device(gpu=True, bf16=True)
 LARGEST_MACHINE = HardwareBudget([LARGEST_GPU], MODERN_GPU, ram=0)
 MAX_CPU_WEIGHTS = 0.65e9
-"""The most parameters with which a run on a CPU takes hours and not days."""
+"""The largest parameter count for which a run on a CPU takes hours rather than days."""
 MODEL_USES = {"raft": "improve it with RAFT", "sft": "fine-tune it with LoRA", "sample": "measure it and draw samples"}
 
 
@@ -31,7 +31,7 @@ class ModelFit:
     uses: frozenset[str]
     """The MODEL_USES for which the machine has enough memory."""
     quick_uses: frozenset[str]
-    """The uses that keep a GPU busy; RAFT must also allow small updates."""
+    """The uses whose KV cache can keep a GPU busy. RAFT also needs LoRA syncs without engine restarts."""
     passable_uses: frozenset[str]
     """The uses in which the KV cache holds at least half the samples that keep a GPU busy."""
 
@@ -41,20 +41,24 @@ def assess_model(model: KnownModel, machine: HardwareBudget) -> ModelFit | None:
     if not model.config:
         return None
     with model.folder() as folder:
-        least = _make_sizing(folder).least_gpu
-        here = _make_sizing(folder, machine)
+        least_gpu = _make_sizing(folder).least_gpu
+        sizing = _make_sizing(folder, machine)
         if machine.gpus:
-            alone = replace(here, trains=False)
-            largest = max(gpu.free_bytes for gpu in machine.gpus)
-            fits = {"raft": here.fits(), "sft": here.need.trainer <= largest, "sample": alone.fits()}
-            quick = fits | {"raft": _is_quick(here) and serves_adapters("lora", folder), "sample": _is_quick(alone)}
-            passable = fits | {"raft": _is_passable(here), "sample": _is_passable(alone)}
+            engine_only = replace(sizing, trains=False)
+            max_free_bytes = max(gpu.free_bytes for gpu in machine.gpus)
+            fits = {"raft": sizing.fits(), "sft": sizing.need.trainer <= max_free_bytes, "sample": engine_only.fits()}
+            quick = fits | {
+                "raft": _is_quick(sizing) and serves_adapters("lora", folder),
+                "sample": _is_quick(engine_only),
+            }
+            passable = fits | {"raft": _is_passable(sizing), "sample": _is_passable(engine_only)}
         else:
-            need = here.need
-            wanted = {"raft": need.engine + need.trainer, "sft": need.trainer, "sample": need.engine}
-            passable = quick = fits = {use: size <= machine.ram for use, size in wanted.items()}
-    uses = (frozenset(use for use, good in found.items() if good) for found in (fits, quick, passable))
-    return ModelFit(least, *uses)
+            need = sizing.need
+            needed_bytes = {"raft": need.engine + need.trainer, "sft": need.trainer, "sample": need.engine}
+            passable = quick = fits = {use: size <= machine.ram for use, size in needed_bytes.items()}
+
+    uses = (frozenset(use for use, is_possible in flags.items() if is_possible) for flags in (fits, quick, passable))
+    return ModelFit(least_gpu, *uses)
 
 
 def _is_quick(sizing: Sizing) -> bool:
@@ -72,13 +76,14 @@ def _make_sizing(folder: str, machine: HardwareBudget = LARGEST_MACHINE, method:
 
 def estimate_gpu_by_method(model: KnownModel) -> dict[Method, int | None]:
     """Return, per method, the bytes of the smallest GPU for RAFT, or None if the method cannot train the model."""
-    found: dict[Method, int | None] = {}
+    bytes_by_method: dict[Method, int | None] = {}
     with model.folder() as folder:
         for method in get_args(Method):
-            able = method != "sparse" or (model.shape is not None and model.shape.experts == 1)
-            able &= method in ADAPTER_METHODS or "quantization_config" not in model.config
-            found[method] = _make_sizing(folder, method=method).least_gpu if able else None
-    return found
+            # Sparse training does not support mixtures of experts, and quantised models can only train adapters.
+            is_supported = method != "sparse" or (model.shape is not None and model.shape.experts == 1)
+            is_supported &= method in ADAPTER_METHODS or "quantization_config" not in model.config
+            bytes_by_method[method] = _make_sizing(folder, method=method).least_gpu if is_supported else None
+    return bytes_by_method
 
 
 def explain_unusable(model: KnownModel) -> str | None:
@@ -87,10 +92,10 @@ def explain_unusable(model: KnownModel) -> str | None:
         return model.refused
     if model.config:
         with model.folder() as folder:
-            run = replace(_make_sizing(folder), trains=False)
-            if not run.fits():
+            sizing = replace(_make_sizing(folder), trains=False)
+            if not sizing.fits():
                 return (
-                    f"it needs several GPUs ({run.need.engine / GIB:.0f} GiB for the engine alone), and haloforge's "
+                    f"it needs several GPUs ({sizing.need.engine / GIB:.0f} GiB for the engine alone), and haloforge's "
                     "engine uses one"
                 )
     return None
@@ -99,37 +104,50 @@ def explain_unusable(model: KnownModel) -> str | None:
 def recommend_models(
     models: Iterable[KnownModel], machine: HardwareBudget, use: str, count: int = 3, any_licence: bool = False
 ) -> list[KnownModel]:
-    """Return the largest model of each family that the machine can use at full speed; if there is none, at all.
+    """Return each family's largest model that runs at full speed here. If no family has one, any that fits will do.
 
-    Families made for programs and tested ones come first, and without a GPU the registry's choice for it.
+    Without a GPU, the registry's CPU models are listed first. Then come code models, then tested architectures.
 
     Args:
         any_licence: also choose models that do not allow commercial use, or whose licence is not known.
     """
-    limit = float("inf") if machine.gpus else MAX_CPU_WEIGHTS
-    sized = [(model.shape.weights, model) for model in models if model.id and model.shape]
-    families: dict[str, list[tuple[KnownModel, ModelFit]]] = {model.family: [] for _, model in sized}
-    for size, model in sorted(sized, key=lambda pair: pair[0]):
-        if size <= limit and not explain_unusable(model) and (found := assess_model(model, machine)):
-            families[model.family] += [(model, found)] if use in found.uses else []
+    max_weights = float("inf") if machine.gpus else MAX_CPU_WEIGHTS
+    sized_models = [(model.shape.weights, model) for model in models if model.id and model.shape]
+    families: dict[str, list[tuple[KnownModel, ModelFit]]] = {model.family: [] for _, model in sized_models}
+    for size, model in sorted(sized_models, key=lambda pair: pair[0]):
+        if size <= max_weights and not explain_unusable(model) and (model_fit := assess_model(model, machine)):
+            families[model.family] += [(model, model_fit)] if use in model_fit.uses else []
 
     def is_allowed(model: KnownModel) -> bool:
         return any_licence or model.allows_commercial_use
 
-    chosen = [model for fits in families.values() for model in _list_quick(fits, use, is_allowed)[-1:]]
-    chosen = chosen or [model for fits in families.values() for model in [m for m, _ in fits if is_allowed(m)][-1:]]
-    chosen.sort(key=lambda m: (not m.for_cpu or bool(machine.gpus), not m.for_programs, m.support is None))
-    return chosen[:count]
+    recommended = [model for fits in families.values() for model in _list_quick(fits, use, is_allowed)[-1:]]
+    recommended = recommended or [
+        model
+        for fits in families.values()
+        for model in [candidate for candidate, _ in fits if is_allowed(candidate)][-1:]
+    ]
+    recommended.sort(
+        key=lambda candidate: (
+            not candidate.for_cpu or bool(machine.gpus),
+            not candidate.for_programs,
+            candidate.support is None,
+        )
+    )
+    return recommended[:count]
 
 
 def _list_quick(
     family: Sequence[tuple[KnownModel, ModelFit]], use: str, is_allowed: Callable[[KnownModel], bool]
 ) -> list[KnownModel]:
-    """Return a family's quick models. The next larger one stands in for one that its licence rules out, if passable."""
-    quick = []
-    replaces = False
-    for model, found in family:
-        if is_allowed(model) and use in (found.passable_uses if replaces else found.quick_uses):
-            quick.append(model)
-        replaces = use in found.quick_uses and not is_allowed(model)
-    return quick
+    """Return the models of a family (sorted by size) that run at full speed and have an allowed licence.
+
+    If a quick model's licence is not allowed, the next larger model replaces it, provided that it is at least passable.
+    """
+    quick_models = []
+    is_replacement = False
+    for model, model_fit in family:
+        if is_allowed(model) and use in (model_fit.passable_uses if is_replacement else model_fit.quick_uses):
+            quick_models.append(model)
+        is_replacement = use in model_fit.quick_uses and not is_allowed(model)
+    return quick_models

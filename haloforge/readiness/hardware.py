@@ -11,7 +11,7 @@ from haloforge.readiness import Check, make_check, strix_halo
 from haloforge.readiness.machine import Machine
 
 MIN_MEMORY_BYTES = 5 * 10**9
-"""Bytes that the smallest runs need (README.md)."""
+"""The free RAM that the smallest runs need (README.md)."""
 DRIVER_REMEDIES = {
     "nvidia": "install NVIDIA's driver, so that `nvidia-smi` lists the card; in a container, start it with --gpus all",
     "amd": "load the kernel's driver (modprobe amdgpu), so that /sys/class/kfd exists; in a container, start it with "
@@ -41,22 +41,22 @@ def check_processor(machine: Machine) -> Check:
 def check_memory(machine: Machine) -> Check:
     total = machine.memory("MemTotal")
     limit, free = (read_memory_bytes(machine.root, field) for field in ("MemTotal", "MemAvailable"))
-    found = f"{total / GIB:.1f} GiB, {free / GIB:.1f} free"
+    description = f"{total / GIB:.1f} GiB, {free / GIB:.1f} free"
     if limit < total:
-        found += f"; this container or job may use {limit / GIB:.1f}"
+        description += f"; this container or job may use {limit / GIB:.1f}"
     remedy = f"free {MIN_MEMORY_BYTES / 1e9:.0f} GB for a small run: end other programs"
-    return make_check("memory", found, free >= MIN_MEMORY_BYTES, remedy)
+    return make_check("memory", description, free >= MIN_MEMORY_BYTES, remedy)
 
 
 def check_gpus(machine: Machine) -> Iterator[Check]:
     for gpu in machine.gpus:
         yield Check("gpu", describe_gpu(gpu) if gpu in machine.usable_gpus else f"{gpu.name}, which runs leave alone")
-    for maker in machine.silent_gpus:
+    for vendor in machine.silent_gpus:
         yield Check(
             "gpu",
-            f"a card of {maker} is here, but its driver does not answer",
+            f"a card of {vendor} is here, but its driver does not answer",
             good=False,
-            remedy=DRIVER_REMEDIES[maker],
+            remedy=DRIVER_REMEDIES[vendor],
         )
     if not machine.gpus and not machine.silent_gpus:
         hidden = f" that {machine.hidden_by} lets programs use" if machine.hidden_by else ""
@@ -64,8 +64,8 @@ def check_gpus(machine: Machine) -> Iterator[Check]:
 
 
 def describe_gpu(gpu: Gpu) -> str:
-    where = "unified: a part of the machine's memory" if gpu.unified else "memory of its own"
-    return f"{gpu.name}, {gpu.total_bytes / GIB:.1f} GiB, {gpu.free_bytes / GIB:.1f} free for a run ({where})"
+    memory_kind = "unified: a part of the machine's memory" if gpu.unified else "memory of its own"
+    return f"{gpu.name}, {gpu.total_bytes / GIB:.1f} GiB, {gpu.free_bytes / GIB:.1f} free for a run ({memory_kind})"
 
 
 def recommend_settings(machine: Machine) -> list[str]:

@@ -1,4 +1,4 @@
-"""How strongly the sandbox separates programs from this node: what a stronger level needs, and what a level lacks."""
+"""Explains sandbox levels: what this node lacks for a stronger level, and what each level does not protect against."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ NOT_HELD = {
     ),
     sandbox.RLIMITS: ("all but CPU time, memory, output and the network: samples can read and write host files",),
 }
+"""Sandbox level → the threats that it does not stop, and its other limitations."""
 USER_NAMESPACE_SWITCHES = {
     "/proc/sys/user/max_user_namespaces": ("0", "sysctl user.max_user_namespaces=15000"),
     "/proc/sys/kernel/unprivileged_userns_clone": ("0", "sysctl kernel.unprivileged_userns_clone=1"),
@@ -39,13 +40,13 @@ USER_NAMESPACE_SWITCHES = {
         "or a profile with `userns,` for this Python",
     ),
 }
-"""The value with which each of these files refuses user namespaces, and the remedy."""
+"""Kernel setting → the value that disables user namespaces, and the remedy."""
 
 
 def list_missing_for_ns() -> list[str]:
     """Return the settings of this node that prevent level ns, each with what to change."""
-    rights = _needs_admin() if os.geteuid() == 0 else _needs_user_namespaces()
-    missing = [*rights, *_needs_everywhere()]
+    missing_privileges = _needs_admin() if os.geteuid() == 0 else _needs_user_namespaces()
+    missing = [*missing_privileges, *_needs_everywhere()]
     return missing or ["no known setting is wrong; the reason above names the call that was refused"]
 
 
@@ -56,6 +57,7 @@ def list_missing_for_landlock() -> list[str]:
 
 
 def _needs_admin() -> Iterator[str]:
+    # Bit 21 of the effective capabilities is CAP_SYS_ADMIN.
     if not int(_status("CapEff") or "0", 16) >> 21 & 1:
         yield (
             "CAP_SYS_ADMIN: this root user is a container's; start the container with --cap-add SYS_ADMIN "
@@ -64,14 +66,15 @@ def _needs_admin() -> Iterator[str]:
 
 
 def _needs_user_namespaces() -> Iterator[str]:
-    for path, (refusing, remedy) in USER_NAMESPACE_SWITCHES.items():
-        if read_kernel_file(path) == refusing:
-            yield f"user namespaces: {path} is {refusing}; {remedy}"
+    for path, (blocking_value, remedy) in USER_NAMESPACE_SWITCHES.items():
+        if read_kernel_file(path) == blocking_value:
+            yield f"user namespaces: {path} is {blocking_value}; {remedy}"
     if not os.path.exists("/proc/self/ns/user"):
         yield "user namespaces: this kernel was built without them (CONFIG_USER_NS)"
 
 
 def _needs_everywhere() -> Iterator[str]:
+    # Mode 2 means that a seccomp filter is installed.
     if _status("Seccomp") == "2":
         yield (
             "a seccomp profile is active (a container's?), and most profiles refuse namespaces and mounts: start the "
@@ -97,5 +100,6 @@ def list_masked_proc() -> list[str]:
 
 
 def _status(field: str) -> str | None:
+    """Return a field of /proc/self/status, or None if it is missing."""
     lines = read_kernel_file("/proc/self/status").splitlines()
     return next((line.split(":", 1)[1].strip() for line in lines if line.startswith(f"{field}:")), None)

@@ -1,6 +1,6 @@
-"""What a machine says of itself: the kernel's files, nvidia-smi and the installed packages, or recorded ones.
+"""Reads facts about a machine from the kernel's files, nvidia-smi and the installed packages.
 
-Tests give another root, other GPUs and another folder of packages.
+Tests substitute recorded machines by passing another root, GPU finder and package folder.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from haloforge.hardware.builds import read_torch_target
 from haloforge.hardware.devices import Gpu, detect_all_gpus, read_amd_targets, select_usable_gpus
 
 GPU_VENDORS = {"0x10de": "nvidia", "0x1002": "amd"}
-"""Makers of GPUs by their PCI number."""
+"""PCI vendor id → GPU vendor."""
 
 
 @dataclass(frozen=True)
 class Machine:
     root: Path = Path("/")
     find_gpus: Callable[[Path], Sequence[Gpu]] = detect_all_gpus
-    """The GPUs of the machine with that root: from nvidia-smi, and AMD's from the kernel."""
+    """Lists the GPUs, given `root`. By default it asks nvidia-smi, and reads AMD's from the kernel's files."""
     environ: Mapping[str, str] = field(default_factory=lambda: os.environ)
     packages: Sequence[str] = field(default_factory=lambda: sys.path)
-    """Folders in which Python packages are."""
+    """The folders to search for Python packages."""
 
     def text(self, path: str | Path) -> str:
         """Read a file below the root, or return "" if it is missing or unreadable."""
@@ -51,13 +51,14 @@ class Machine:
         """The vendors of GPUs that are plugged in but that no driver reports; empty if GPUs are hidden on purpose."""
         if self.hidden_by:
             return ()
+        # PCI class 0x03 is "display controller".
         displays = [d for d in self.root.glob("sys/bus/pci/devices/*") if self.text(d / "class").startswith("0x03")]
-        makers = {GPU_VENDORS.get(self.text(device / "vendor"), "") for device in displays}
-        return tuple(sorted(makers - {""} - {gpu.vendor for gpu in self.gpus}))
+        vendors = {GPU_VENDORS.get(self.text(device / "vendor"), "") for device in displays}
+        return tuple(sorted(vendors - {""} - {gpu.vendor for gpu in self.gpus}))
 
     @property
     def hidden_by(self) -> str:
-        """The variable that hides GPUs from programs; "" where none does."""
+        """The environment variable that restricts which GPUs are visible, or "" if none is set."""
         return next((name for name in ("CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES") if name in self.environ), "")
 
     @property
@@ -76,11 +77,11 @@ class Machine:
         return any((Path(folder) / name / "__init__.py").is_file() for folder in self.packages)
 
     def version(self, package: str) -> str | None:
-        """Return the installed version of a package, with the build behind a plus: 2.13.0+cpu."""
-        found = next(iter(metadata.distributions(name=package, path=list(self.packages))), None)
-        return found.version if found else None
+        """Return the installed version of a package, including any build suffix (2.13.0+cpu), or None."""
+        distribution = next(iter(metadata.distributions(name=package, path=list(self.packages))), None)
+        return distribution.version if distribution else None
 
     @cached_property
     def torch_build(self) -> str | None:
-        """What the installed torch computes on: cpu, cuda or rocm; None: there is no torch."""
+        """The installed torch's build (cpu, cuda or rocm), or None without torch."""
         return read_torch_target(self.packages)

@@ -1,6 +1,6 @@
-"""`haloforge test --report`: tries haloforge on this machine, part by part, and writes one page that can be sent in.
+"""`haloforge test --report`: test haloforge on this machine, part by part, and write a shareable Markdown report.
 
-Each part is a process of its own, so the others go on where one fails or hangs.
+Each part runs in its own process, so one that fails or hangs does not stop the others.
 """
 
 from __future__ import annotations
@@ -49,7 +49,9 @@ QUESTIONS = {
 }
 """The report's questions, by the name of their measurement in on_device.py."""
 _PATH = re.compile(r"(?<![\w>/.])(?:~|/(?!(?:usr|dev|sys|proc|opt/rocm)\b)(?=[\w.]))[^\s\"',:;)\\]*")
+"""Matches a path that starts with `~` or `/`, except system paths such as /usr and /dev, which are not private."""
 _ADDRESS = re.compile(r"(?<![\w.+-])(?!127\.)(?:\d{1,3}\.){3}\d{1,3}(?![\w.-])")
+"""Matches an IPv4 address, except loopback addresses and parts of longer version numbers."""
 
 
 @dataclass(frozen=True)
@@ -62,21 +64,27 @@ class PartOutcome:
 
 
 def write_report(model: str | None, output: Path, minutes: float) -> bool:
-    """Write the report in `minutes`; return whether nothing failed. `model` (folder or hub id) has a small default."""
+    """Run the parts for at most `minutes` and write the report. Return True if no part failed.
+
+    Args:
+        model: a folder or hub id. None: PUBLIC_MODEL.
+    """
     if output.is_dir() or not os.access(output.parent, os.W_OK):
         raise BadInput(f"the report cannot be written to {output}: name a file in a folder that you may write to")
+
     deadline = time.monotonic() + 60 * minutes
-    name, folder = find_model_folder(model)
+    model_label, model_folder = find_model_folder(model)
     outcomes = []
     with TemporaryDirectory(prefix="haloforge-report-") as scratch:
-        token = leash.make_token()  # no part outlives this process, however it ends
+        token = leash.make_token()  # marks child processes, so that they are killed when this one exits
         leash.kill_at_exit(token, folders=(scratch,))
-        for part, arguments in list_parts(folder, scratch):
-            end = min(deadline, time.monotonic() + 60 * minutes * PART_SHARE)
-            outcomes.append(run_part(part, arguments, end, token))
+        for part, arguments in list_parts(model_folder, scratch):
+            part_deadline = min(deadline, time.monotonic() + 60 * minutes * PART_SHARE)
+            outcomes.append(run_part(part, arguments, part_deadline, token))
             show(f"{part}\n  {format_figures(outcomes[-1].figures)}")
-            page = "\n".join(format_report(name, outcomes))  # after each part, because the next may freeze the machine
-            write_text(output, redact(page, {folder: "model", scratch: "scratch"}) + "\n")
+            # Rewrite the report after each part, because the next part may freeze the machine.
+            page = "\n".join(format_report(model_label, outcomes))
+            write_text(output, redact(page, {model_folder: "model", scratch: "scratch"}) + "\n")
     return not any("failed" in outcome.figures for outcome in outcomes)
 
 
@@ -107,24 +115,25 @@ def list_parts(model: str, scratch: str) -> Iterator[tuple[str, list[str]]]:
 def run_part(part: str, arguments: Sequence[str], deadline: float, token: str) -> PartOutcome:
     if time.monotonic() >= deadline:
         return PartOutcome(part, {"not tried": "the time was up"})
-    began = time.monotonic()
-    code, output, errors = run_command(["env", f"{token}=1", sys.executable, "-m", *arguments], deadline)
+    start_time = time.monotonic()
+    exit_code, output, errors = run_command(["env", f"{token}=1", sys.executable, "-m", *arguments], deadline)
     lines = output.strip().splitlines()
-    seconds = {"seconds": round(time.monotonic() - began)}
+    seconds = {"seconds": round(time.monotonic() - start_time)}
     log = "\n".join([*lines[-LOG_LINES:], *errors.strip().splitlines()[-LOG_LINES:]])
-    if code is None:
+
+    if exit_code is None:
         return PartOutcome(part, {"not finished": "the time was up", **seconds}, log)
-    if code:
-        steps = [line.strip() for line in lines if "[FAIL]" in line]
+    if exit_code:
+        failed_steps = [line.strip() for line in lines if "[FAIL]" in line]
         return PartOutcome(
-            part, {"failed": (steps or log.splitlines()[-1:] or [f"exit code {code}"])[0], **seconds}, log
+            part, {"failed": (failed_steps or log.splitlines()[-1:] or [f"exit code {exit_code}"])[0], **seconds}, log
         )
     figures = next((json.loads(line) for line in reversed(lines) if line.startswith('{"')), {"passed": ""})
     return PartOutcome(part, figures | seconds)
 
 
 def run_command(command: list[str], deadline: float) -> tuple[int | None, str, str]:
-    """Run a command and return its exit code, stdout and stderr. At the deadline, kill its group; the code is None."""
+    """Return a command's exit code, stdout and stderr. At the deadline its group is killed, and the code is None."""
     process = subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True
     )
@@ -174,12 +183,14 @@ def format_report(model: str, outcomes: Sequence[PartOutcome]) -> Iterator[str]:
 def redact(text: str, folders: Mapping[str, str]) -> str:
     """Replace private data with labels. `folders` maps further paths to their labels."""
     text = hide_secrets(text, wary=True)
-    known = {sys.base_prefix: "python", sys.prefix: "python", haloforge.__path__[0]: "haloforge", **folders}
-    for folder in sorted(known, key=len, reverse=True):
-        text = text.replace(folder, f"<{known[folder]}>") if folder.count("/") > 1 else text
+    labels = {sys.base_prefix: "python", sys.prefix: "python", haloforge.__path__[0]: "haloforge", **folders}
+    # Replace longer paths first, since they may contain shorter ones.
+    for folder in sorted(labels, key=len, reverse=True):
+        text = text.replace(folder, f"<{labels[folder]}>") if folder.count("/") > 1 else text
     for folder in sorted({str(Path.cwd()), str(Path.home())} - {"/"}, key=len, reverse=True):
-        text = text.replace(folder, "/private")  # it may have spaces, at which a path ends below
+        text = text.replace(folder, "/private")  # `_PATH` stops at spaces, so swap in a path without any
     text = _ADDRESS.sub("<address>", _PATH.sub("<path>", text))
+
     names = {socket.gethostname(): "<host>"}
     with suppress(KeyError, OSError):  # a user without a name
         names[getpass.getuser()] = "<user>"

@@ -1,7 +1,7 @@
-"""Measurements on the device that engine and trainer use, for `haloforge setup` and `haloforge test`.
+"""Measurements on the GPU or CPU that the engine and trainer use, for `haloforge setup` and `haloforge test`.
 
-Each runs in a process of its own, so that one that crashes or hangs spoils no other:
-`python -m haloforge.readiness.on_device NAME MODEL FOLDER` prints its figures as JSON. An empty MODEL is a tiny one.
+Each runs in its own process, so a crash or a hang does not affect the others. `python -m haloforge.readiness.on_device
+NAME MODEL FOLDER` prints one as JSON. An empty MODEL means a tiny untrained model.
 """
 
 from __future__ import annotations
@@ -60,14 +60,15 @@ def measure_memory(model: str, folder: Path) -> Figures:
         f"kernel: {file.name}": number for file in files if (number := machine.number(file)) is not None
     }
     figures |= {"kernel: MemTotal": machine.memory("MemTotal"), "kernel: MemAvailable": machine.memory("MemAvailable")}
+
     for gpu in machine.gpus:
         figures |= {f"haloforge: {gpu.name}, total": gpu.total_bytes, "haloforge: free": gpu.free_bytes}
     if has_gpu():
         free, total = torch.cuda.mem_get_info()
-        about = torch.cuda.get_device_properties(0)
-        figures |= {"torch: total": total, "torch: free": free, "torch: total_memory": about.total_memory}
-        figures |= {"torch: is_integrated": bool(about.is_integrated), "torch: name": about.name}
-        figures["torch: architecture"] = getattr(about, "gcnArchName", f"sm_{about.major}{about.minor}")
+        properties = torch.cuda.get_device_properties(0)
+        figures |= {"torch: total": total, "torch: free": free, "torch: total_memory": properties.total_memory}
+        figures |= {"torch: is_integrated": bool(properties.is_integrated), "torch: name": properties.name}
+        figures["torch: architecture"] = getattr(properties, "gcnArchName", f"sm_{properties.major}{properties.minor}")
     return figures
 
 
@@ -80,24 +81,24 @@ def measure_attention(model: str, folder: Path) -> Figures:
     device, dtype, length = ("cuda", torch.bfloat16, 4096) if has_gpu() else ("cpu", torch.float32, 256)
     q, k, v = (torch.randn(1, 12, length, 128, device=device, dtype=dtype, requires_grad=True) for _ in range(3))
 
-    def once() -> float:
-        began = time.monotonic()
+    def time_one_pass() -> float:
+        start_time = time.monotonic()
         scaled_dot_product_attention(q, k, v, is_causal=True).sum().backward()
         if device == "cuda":
             torch.cuda.synchronize()
-        return 1000 * (time.monotonic() - began)
+        return 1000 * (time.monotonic() - start_time)
 
     def time_quickest() -> float:
-        once()  # the first pass compiles
-        return round(min(once() for _ in range(3)), 2)
+        time_one_pass()  # the first pass compiles
+        return round(min(time_one_pass() for _ in range(3)), 2)
 
-    kinds = {
+    backends = {
         "flash": SDPBackend.FLASH_ATTENTION,
         "memory-efficient": SDPBackend.EFFICIENT_ATTENTION,
         "math": SDPBackend.MATH,
     }
     figures: Figures = {}
-    for name, backend in kinds.items():
+    for name, backend in backends.items():
         try:
             with sdpa_kernel(backend):
                 figures[f"{name}, ms"] = time_quickest()
@@ -111,30 +112,38 @@ def make_examples(model: str) -> list[TrainingExample]:
     from haloforge.model.rendering import load_tokenizer
 
     rng = random.Random(0)
-    known = len(load_tokenizer(model))
-    count, longest = (64, 200) if has_gpu() else (16, 60)
+    vocabulary_size = len(load_tokenizer(model))
+    count, max_answer_tokens = (64, 200) if has_gpu() else (16, 60)
     return [
         TrainingExample(
-            str(n), tuple(rng.choices(range(known), k=20)), tuple(rng.choices(range(known), k=rng.randint(8, longest)))
+            str(n),
+            tuple(rng.choices(range(vocabulary_size), k=20)),
+            tuple(rng.choices(range(vocabulary_size), k=rng.randint(8, max_answer_tokens))),
         )
         for n in range(count)
     ]
 
 
 def measure_training(model: str, folder: Path) -> Figures:
-    """Measure LoRA training in tokens/s, padded and packed. Leaves the adapter and its scores for the engine."""
+    """Measure LoRA training in tokens/s, padded and packed. Saves the adapter and its logprobs for the engine tests."""
     trainer = _load_trainer(model)
-    rows = make_examples(model)
-    tokens = sum(len(row.prompt_token_ids) + len(row.token_ids) for row in rows)
+    examples = make_examples(model)
+    tokens = sum(len(row.prompt_token_ids) + len(row.token_ids) for row in examples)
     figures: Figures = {"format": trainer.settings.dtype}
     adapter = folder / "adapter"
-    for name, packing, some in (("warm-up", False, rows[:8]), ("padded", False, rows), ("packed", True, rows)):
+
+    for name, packing, batch in (
+        ("warm-up", False, examples[:8]),
+        ("padded", False, examples),
+        ("packed", True, examples),
+    ):
         plan = UpdatePlan(learning_rate=1e-3, batch_size=8, min_steps=1, packing=packing)
-        report = trainer.update(some, plan, adapter)
+        report = trainer.update(batch, plan, adapter)
         if name != "warm-up":
             figures[f"{name}, tokens per second"] = round(tokens / report.seconds)
+
     figures |= {"loss before": report.loss_before, "loss after": report.loss_after}
-    (folder / "scores.json").write_text(json.dumps(trainer.score(rows, "current").logprobs))
+    (folder / "scores.json").write_text(json.dumps(trainer.score(examples, "current").logprobs))
     return figures
 
 
@@ -145,9 +154,9 @@ def take_step(model: str, folder: Path) -> Figures:
     report = _load_trainer(model).update(make_examples(model)[:4], plan, folder / "adapter", log.append)
     if not report.weight_change:
         raise RunStopped("an optimizer step changed no weight")
-    if not math.isclose(tiled := log[0]["train_loss"], report.loss_before, rel_tol=LOSS_TOLERANCE):
-        raise RunStopped(f"the tiled loss is {tiled:.4f}, but whole logits give {report.loss_before:.4f}")
-    return {"tiled loss": tiled, "loss before": report.loss_before, "loss after": report.loss_after}
+    if not math.isclose(tiled_loss := log[0]["train_loss"], report.loss_before, rel_tol=LOSS_TOLERANCE):
+        raise RunStopped(f"the tiled loss is {tiled_loss:.4f}, but whole logits give {report.loss_before:.4f}")
+    return {"tiled loss": tiled_loss, "loss before": report.loss_before, "loss after": report.loss_after}
 
 
 async def draw_sample(model: str, folder: Path) -> Figures:
@@ -197,28 +206,28 @@ def _make_engine(model: str, folder: Path, eagerly: bool | None) -> VllmEngine:
 
 
 async def _measure_engine(model: str, folder: Path, eagerly: bool) -> Figures:
-    """Measure tokens per second without and with a LoRA, and how far the engine's scores are from the trainer's."""
+    """Measure tokens/s without and with a LoRA adapter, and the gap between the engine's and the trainer's logprobs."""
     gpu = _find_gpu()
     engine = _make_engine(model, folder, eagerly)
-    began = time.monotonic()
+    start_time = time.monotonic()
     settings = engine.settings
     try:
         await engine.start()
-        figures: Figures = {"format": settings.dtype, "seconds to start": round(time.monotonic() - began, 1)}
+        figures: Figures = {"format": settings.dtype, "seconds to start": round(time.monotonic() - start_time, 1)}
         figures["tokens per second"] = await _speed(engine, settings.max_num_seqs)
 
         await engine.load_adapter(folder / "adapter", 1)
-        exact = await engine.inspect_adapter()
-        figures["LoRA"] = f"{exact.matched} tensors equal" if exact.ok else f"differs: {exact}"
+        tensor_check = await engine.inspect_adapter()
+        figures["LoRA"] = f"{tensor_check.matched} tensors equal" if tensor_check.ok else f"differs: {tensor_check}"
         figures["tokens per second with LoRA"] = await _speed(engine, settings.max_num_seqs)
-        trainer = json.loads((folder / "scores.json").read_text())
+        trainer_logprobs = json.loads((folder / "scores.json").read_text())
         figures["nats per token from the trainer, rms"] = rms_difference(
-            await engine.score(make_examples(model)), trainer
+            await engine.score(make_examples(model)), trainer_logprobs
         )
 
-        if gpu:  # with a KV cache of a given size, the rest is weights, graphs and activations
-            used = next(iter(devices.detect_gpus())).used_bytes - gpu.used_bytes
-            figures["GPU memory besides the KV cache, bytes"] = used - CACHE_BYTES
+        if gpu:  # the KV cache has a fixed size; the rest is weights, graphs and activations
+            used_bytes = next(iter(devices.detect_gpus())).used_bytes - gpu.used_bytes
+            figures["GPU memory besides the KV cache, bytes"] = used_bytes - CACHE_BYTES
         return figures
     finally:
         await engine.close()
@@ -228,14 +237,16 @@ async def _speed(engine: VllmEngine, at_once: int) -> int:
     """Return the tokens per second of the second of two rounds, because the first one compiles."""
     tokens = 0
     seconds = 1.0
-    for turn in range(2):
+    for round_index in range(2):
         requests = [
-            SampleRequest(f"{turn}/{n}", Task("speed", TEST_PROMPT), 0, n, seed=n, temperature=1.0, max_new_tokens=100)
+            SampleRequest(
+                f"{round_index}/{n}", Task("speed", TEST_PROMPT), 0, n, seed=n, temperature=1.0, max_new_tokens=100
+            )
             for n in range(at_once)
         ]
-        began = time.monotonic()
+        start_time = time.monotonic()
         tokens = sum(len(sample.token_ids) for sample in await asyncio.gather(*map(engine.sample, requests)))
-        seconds = time.monotonic() - began
+        seconds = time.monotonic() - start_time
     return round(tokens / seconds)
 
 
@@ -258,10 +269,11 @@ def show_one_gpu() -> None:
 
 
 def main(name: str, model: str, folder: str) -> None:
-    leashed = leash.make_token()  # vLLM's processes must not outlive this one
-    os.environ[leashed] = "1"
-    leash.kill_at_exit(leashed)
-    os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # as the trainer's actor has it; read when torch is loaded
+    leash_token = leash.make_token()  # vLLM's processes must not outlive this one
+    os.environ[leash_token] = "1"
+    leash.kill_at_exit(leash_token)
+
+    os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # as in the trainer actor; must be set before torch loads
     show_one_gpu()
     os.environ.update(formats.detect_device(bool(devices.detect_gpus())).variables)
     print(json.dumps(MEASUREMENTS[name](model or ensure_untrained_model(), Path(folder))), flush=True)

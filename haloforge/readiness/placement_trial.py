@@ -52,17 +52,17 @@ def measure_used_bytes() -> int:
 @contextmanager
 def watch_memory() -> Iterator[list[int]]:
     """Yield a list that fills with readings of the bytes used beyond those at the start."""
-    before = measure_used_bytes()
-    seen = [0]
+    baseline_bytes = measure_used_bytes()
+    readings = [0]
     done = threading.Event()
 
     def watch() -> None:
         while not done.wait(WATCH_INTERVAL_S):
-            seen.append(measure_used_bytes() - before)
+            readings.append(measure_used_bytes() - baseline_bytes)
 
     threading.Thread(target=watch, daemon=True).start()
     try:
-        yield seen
+        yield readings
     finally:
         done.set()
 
@@ -71,15 +71,20 @@ def count_planned_bytes(sizing: Sizing) -> int:
     """Return the peak memory that the plan allows engine and trainer together."""
     plan = sizing.plan()
     need = sizing.need
-    engine = need.engine_bytes_without_cache + int((sizing.config.generation.kv_cache_gib or 0) * GIB)
+    engine_bytes = need.engine_bytes_without_cache + int((sizing.config.generation.kv_cache_gib or 0) * GIB)
     if plan.engine_share:
-        engine = int(plan.engine_share * sizing.engine_gpus[0].total_bytes)
-    if plan.mode == "cpu":  # a resting trainer keeps its RAM
-        return engine + need.trainer
-    trainer = min(filter(None, (plan.trainer_bytes, need.trainer + need.welcome)))
+        engine_bytes = int(plan.engine_share * sizing.engine_gpus[0].total_bytes)
+    if plan.mode == "cpu":  # an idle trainer keeps its RAM
+        return engine_bytes + need.trainer
+
+    trainer_bytes = min(filter(None, (plan.trainer_bytes, need.trainer + need.welcome)))
     if plan.sleep_mode == "no":
-        return engine + trainer
-    return max(engine + TRAINER_RUNTIME_BYTES, trainer + ENGINE_RUNTIME_BYTES * (plan.sleep_mode == "sleep"))
+        return engine_bytes + trainer_bytes
+
+    # Engine and trainer take turns. The idle trainer, and an engine that only sleeps, keep their runtime overhead.
+    return max(
+        engine_bytes + TRAINER_RUNTIME_BYTES, trainer_bytes + ENGINE_RUNTIME_BYTES * (plan.sleep_mode == "sleep")
+    )
 
 
 async def try_placement(config: RaftConfig, steps: Steps) -> dict[str, Any]:
@@ -91,33 +96,33 @@ async def try_placement(config: RaftConfig, steps: Steps) -> dict[str, Any]:
     assert prepared.first_prompt is not None
     sizing = machine.size_run(config, prepared.start.base_dir, prepared.first_prompt.longest_tokens)
     try:
-        planned = count_planned_bytes(sizing)
+        planned_bytes = count_planned_bytes(sizing)
     except BadInput as e:
         return {"not tried": str(e)}
 
-    async with AsyncExitStack() as until_end:
-        cluster = until_end.enter_context(connect("self-test"))
-        used = until_end.enter_context(watch_memory())
-        folder, speed = await selftest_steps.run_with_model(steps, config, prepared, cluster, until_end)
+    async with AsyncExitStack() as exit_stack:
+        cluster = exit_stack.enter_context(connect("self-test"))
+        memory_readings = exit_stack.enter_context(watch_memory())
+        folder, speed = await selftest_steps.run_with_model(steps, config, prepared, cluster, exit_stack)
 
         cycle = folder.cycle(1)
-        kept = {row["id"] for row in folder.rows(1, "kept").read()}
-        tokens = sum(len(row["token_ids"]) for row in folder.rows(1, "samples").read() if row["id"] in kept)
-        proof = cycle["swap"]["proof"]
-        assert proof is not None
+        kept_ids = {row["id"] for row in folder.rows(1, "kept").read()}
+        trained_tokens = sum(len(row["token_ids"]) for row in folder.rows(1, "samples").read() if row["id"] in kept_ids)
+        sync_check = cycle["swap"]["proof"]
+        assert sync_check is not None
         return {
             "sampled tokens per second": round(speed),
-            "trained answer tokens per second": round(tokens / cycle["seconds"]["train"]),
-            "weight sync proved by": proof["decided_by"],
-            "GiB planned": round(planned / GIB, 1),
-            "GiB used": round(max(used) / GIB, 1),
+            "trained answer tokens per second": round(trained_tokens / cycle["seconds"]["train"]),
+            "weight sync proved by": sync_check["decided_by"],
+            "GiB planned": round(planned_bytes / GIB, 1),
+            "GiB used": round(max(memory_readings) / GIB, 1),
         }
 
 
 def main(placement: str, model: str, folder: str) -> int:
     config = selftest_steps.read_config(Path(folder, placement, "run"), model or None, placement)
-    config = config.with_values({"training.min_steps": 4})  # so that the optimizer's state is used too
-    if measure_hardware().gpus:  # as full as a run makes it
+    config = config.with_values({"training.min_steps": 4})  # several steps, so that the optimizer state counts too
+    if measure_hardware().gpus:  # fill the GPU as a real run would
         samples = REQUESTS_ON_GPU // selftest_steps.PROMPT_COUNT
         config = config.with_values({"generation.kv_cache_gib": None, "raft.samples_per_prompt": samples})
     try:

@@ -18,7 +18,7 @@ from haloforge.readiness.machine import Machine
 
 MIN_DISK_BYTES = 2 * GIB
 MIN_SHARED_MEMORY_BYTES = 1 * GIB
-"""Docker gives 64 MB unless it is told otherwise."""
+"""Docker's default /dev/shm has only 64 MB."""
 
 
 def check_places(machine: Machine, ask_hub: bool = False) -> Iterator[Check]:
@@ -32,18 +32,18 @@ def check_places(machine: Machine, ask_hub: bool = False) -> Iterator[Check]:
 
 def check_disks(places: dict[str, Path]) -> Iterator[Check]:
     """Yield one check for each disk that these folders are on."""
-    seen: dict[int, tuple[Path, list[str]]] = {}
+    by_device: dict[int, tuple[Path, list[str]]] = {}
     for name, place in places.items():
-        there = next(folder for folder in (place, *place.parents) if folder.exists())
-        _, names = seen.setdefault(there.stat().st_dev, (there, []))
+        existing_folder = next(folder for folder in (place, *place.parents) if folder.exists())
+        _, names = by_device.setdefault(existing_folder.stat().st_dev, (existing_folder, []))
         names.append(name)
 
-    for folder, names in seen.values():
+    for folder, names in by_device.values():
         free = shutil.disk_usage(folder).free
         if os.access(folder, os.W_OK):
             remedy = f"make room on the disk of {folder}, or set HALOFORGE_HOME and HF_HOME"
-            found = f"{free / GIB:.1f} GiB free for {', '.join(names)}"
-            yield make_check("disk", found, free >= MIN_DISK_BYTES, remedy)
+            description = f"{free / GIB:.1f} GiB free for {', '.join(names)}"
+            yield make_check("disk", description, free >= MIN_DISK_BYTES, remedy)
         else:
             remedy = "work in another folder, or set that variable"
             yield Check("disk", f"{folder} is closed to this user", good=False, remedy=remedy)
@@ -53,19 +53,19 @@ def check_shared_memory(folder: Path) -> Check:
     if not folder.is_dir():
         return Check("/dev/shm", "absent, so Ray keeps its objects on the disk", False, "mount a tmpfs there")
     usage = shutil.disk_usage(folder)
-    found = f"{usage.free / GIB:.1f} of {usage.total / GIB:.1f} GiB free"
+    description = f"{usage.free / GIB:.1f} of {usage.total / GIB:.1f} GiB free"
     remedy = "start the container with --shm-size=8g or --ipc=host; outside of one, remove old files there"
-    return make_check("/dev/shm", found, usage.free >= MIN_SHARED_MEMORY_BYTES, remedy)
+    return make_check("/dev/shm", description, usage.free >= MIN_SHARED_MEMORY_BYTES, remedy)
 
 
 def check_temporary_folder(folder: Path) -> Check:
     """Check that Ray's sockets can go in the folder, or in /tmp if its path is too long for them."""
-    found = f"{folder}, {shutil.disk_usage(folder).free / GIB:.1f} GiB free"
+    description = f"{folder}, {shutil.disk_usage(folder).free / GIB:.1f} GiB free"
     if len(os.fsencode(folder)) <= sockets.count_free_characters(*sockets.RAY_SOCKET_FOLDER):
-        return Check("TMPDIR", found)
-    found += "; too long for sockets, which are made in /tmp"
+        return Check("TMPDIR", description)
+    description += "; too long for sockets, which are made in /tmp"
     remedy = "export TMPDIR=<a shorter path>, because /tmp cannot be written"
-    return make_check("TMPDIR", found, os.access("/tmp", os.W_OK), remedy)
+    return make_check("TMPDIR", description, os.access("/tmp", os.W_OK), remedy)
 
 
 def check_ports(machine: Machine, dashboard: int) -> Check:
@@ -86,7 +86,7 @@ def check_hub(machine: Machine, ask: bool) -> Check:
     try:
         import huggingface_hub
         from huggingface_hub import constants
-    except ImportError:  # who only judges needs no models
+    except ImportError:  # an installation that only verifies answers lacks this package
         return Check("hub", "no models can be fetched yet: `haloforge setup` installs huggingface_hub")
 
     if constants.HF_HUB_OFFLINE:
@@ -95,7 +95,7 @@ def check_hub(machine: Machine, ask: bool) -> Check:
         return Check("hub", f"{constants.ENDPOINT}; `haloforge doctor --hub` tries to reach it")
     try:
         huggingface_hub.get_session().head(constants.ENDPOINT, timeout=10)
-    except Exception as e:  # the client's library may be any of several, each with errors of its own
+    except Exception as e:  # the exception types depend on which HTTP library the hub client uses
         remedy = "set HTTPS_PROXY for a proxy or HF_ENDPOINT for a mirror, or copy model folders here and name them"
         return Check("hub", f"{constants.ENDPOINT} cannot be reached: {summarise_error(e)}", False, remedy)
     return Check("hub", f"{constants.ENDPOINT} answers")

@@ -1,4 +1,4 @@
-"""The steps of `haloforge test` by level, and how each is told: passed, failed with its reason, or not tried."""
+"""The steps of `haloforge test` at each level, and their reporting as passed, failed or not tried."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ FALLBACK_ADVICE = "`haloforge doctor` checks the machine; --verbose shows the tr
 
 
 class StepFailed(Exception):
-    """A step failed, and what needs it cannot be tried."""
+    """A step failed, so the steps that depend on it are skipped."""
 
 
 class Steps:
-    """Prints each step as it ends, and counts."""
+    """Prints each step's outcome as it ends, and keeps the tally."""
 
     def __init__(self, names: Sequence[str], verbose: bool = False) -> None:
         self.names = names
@@ -35,37 +35,38 @@ class Steps:
 
     @contextmanager
     def step(self, name: str) -> Iterator[list[str]]:
-        """Run a step, whose block adds its findings to the yielded list. Raises StepFailed if the block fails."""
+        """Run the block as a step, which may add detail lines to the yielded list. Raises StepFailed if it fails."""
         assert name in self.names
-        found: list[str] = []
-        began = time.monotonic()
+        details: list[str] = []
+        start_time = time.monotonic()
         try:
-            yield found
+            yield details
         except Exception as error:
             if isinstance(cause := find_first_error(error), Terminated):
                 raise
             self.ended[name] = False
             show(
-                f"  [FAIL] {name} ({time.monotonic() - began:.1f}s)",
+                f"  [FAIL] {name} ({time.monotonic() - start_time:.1f}s)",
                 *(f"         {line}" for line in explain_failure(cause)),
             )
             if self.verbose:
                 traceback.print_exception(cause)
             raise StepFailed from error
+
         self.ended[name] = True
-        show(f"  [OK] {name} ({time.monotonic() - began:.1f}s)")
+        show(f"  [OK] {name} ({time.monotonic() - start_time:.1f}s)")
         if self.verbose:
-            show(*(f"       {line}" for line in found))
+            show(*(f"       {line}" for line in details))
 
     @asynccontextmanager
     async def timed_step(self, name: str) -> AsyncIterator[list[str]]:
         """Run a step that waits for actors. It fails if it takes longer than a run may take to start."""
-        with self.step(name) as found:
+        with self.step(name) as details:
             async with asyncio.timeout(START_PAUSE_S):
-                yield found
+                yield details
 
     def finish(self) -> int:
-        """Print the last lines; returns the exit code."""
+        """Print the skipped steps and the summary, and return the exit code."""
         for name in self.names:
             if name not in self.ended:
                 show(f"  [--] {name}: not tried, because it needs what failed")

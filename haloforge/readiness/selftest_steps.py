@@ -1,4 +1,4 @@
-"""The steps of `haloforge test`. They call what a run calls; only the samples that are trained on need not be right."""
+"""The steps of `haloforge test`. They use a real run's code, but train on samples regardless of their reward."""
 
 from __future__ import annotations
 
@@ -42,61 +42,63 @@ SMALL_RUN_SETTINGS: dict[str, Any] = {
 
 def run_steps(steps: Steps, model: str | None) -> None:
     """Run all steps. A failure skips only the steps that depend on it."""
-    with suppress(StepFailed), steps.step("Import modules") as found:
-        found.append(import_packages())
-    with suppress(StepFailed), steps.step("Sandbox") as found:
-        found.append(f"level {sandbox.level()}")
-    with suppress(StepFailed), steps.step("Verify programs") as found:
-        found += judge_programs()
+    with suppress(StepFailed), steps.step("Import modules") as details:
+        details.append(import_packages())
+    with suppress(StepFailed), steps.step("Sandbox") as details:
+        details.append(f"level {sandbox.level()}")
+    with suppress(StepFailed), steps.step("Verify programs") as details:
+        details += judge_programs()
+
     with TemporaryDirectory(prefix="haloforge-test-") as folder, suppress(StepFailed):
         prepared = None
-        with suppress(StepFailed), steps.step("Read a config") as found:
+        with suppress(StepFailed), steps.step("Read a config") as details:
             config = read_config(Path(folder) / "run", model)
             if steps.names != SMOKE_STEPS:
                 prepared = config, prepare_small_run(config)
-            found.append(f"{DEMO_CONFIG}, verifier {config.verifier.type}")
+            details.append(f"{DEMO_CONFIG}, verifier {config.verifier.type}")
         asyncio.run(run_on_ray(steps, prepared))
-    if steps.names == FULL_STEPS:  # by now the actors have left the GPU
-        with suppress(StepFailed), steps.step("Train with the tiled loss") as found:
-            found.append(take_tiled_step())
+
+    if steps.names == FULL_STEPS:  # the actors have released the GPU by now
+        with suppress(StepFailed), steps.step("Train with the tiled loss") as details:
+            details.append(take_tiled_step())
 
 
 def take_tiled_step() -> str:
-    """Train the tiny model in a process of its own, with the loss that only long answers reach in a run."""
+    """Train the tiny model in a subprocess with the tiled loss, which a real run uses only for long answers."""
     with TemporaryDirectory(prefix="haloforge-test-") as folder:
-        done = run_python("-m", "haloforge.readiness.on_device", "step", "", folder)
-    if why := explain_exit(done):
-        raise RunStopped(why)
-    figures = json.loads(done.stdout.splitlines()[-1])
-    return f"loss {figures['tiled loss']:.4f} in tiles, {figures['loss before']:.4f} from whole logits"
+        process = run_python("-m", "haloforge.readiness.on_device", "step", "", folder)
+    if reason := explain_exit(process):
+        raise RunStopped(reason)
+    losses = json.loads(process.stdout.splitlines()[-1])
+    return f"loss {losses['tiled loss']:.4f} in tiles, {losses['loss before']:.4f} from whole logits"
 
 
 def import_packages() -> str:
-    """Import all packages, in a process of its own: some change the one that they are imported in."""
-    if why := explain_exit(run_python("-c", f"import {', '.join(IMPORTED_PACKAGES)}")):
+    """Import the required packages in a subprocess, because some of the imports have side effects."""
+    if reason := explain_exit(run_python("-c", f"import {', '.join(IMPORTED_PACKAGES)}")):
         remedies = [check.remedy for check in software.check_software(Machine()) if not check.good]
-        raise MissingTool(f"{why}\n→ {remedies[0] if remedies else software.BUILD_REMEDIES['cpu']}")
+        raise MissingTool(f"{reason}\n→ {remedies[0] if remedies else software.BUILD_REMEDIES['cpu']}")
     return ", ".join(IMPORTED_PACKAGES)
 
 
 def judge_programs() -> list[str]:
-    """Judge a right and a wrong program in each language that has its compiler here."""
+    """Verify a correct and an incorrect program in each language whose compiler is installed."""
     from haloforge.judge.verifiers.self_test import run_self_test
 
-    _, found = run_self_test(["execution"])
-    broken = [test for test in found if test.works is False]
-    if broken:
-        words = "\n".join(f"{test.language}: {test.details}" for test in broken)
-        raise RunStopped(f"{words}\n→ reinstall the compilers of these languages (docs/reference/languages.md)")
-    return [f"{test.language}: {test.details}" for test in found if test.works]
+    _, results = run_self_test(["execution"])
+    failed = [test for test in results if test.works is False]
+    if failed:
+        message = "\n".join(f"{test.language}: {test.details}" for test in failed)
+        raise RunStopped(f"{message}\n→ reinstall the compilers of these languages (docs/reference/languages.md)")
+    return [f"{test.language}: {test.details}" for test in results if test.works]
 
 
 def read_config(output: Path, model: str | None, placement: str = "auto") -> RaftConfig:
     """Return the settings of a small run."""
-    typed = {**SMALL_RUN_SETTINGS, "output_dir": str(output)}
+    overrides = {**SMALL_RUN_SETTINGS, "output_dir": str(output)}
     if model:
-        typed["model"] = {"name": model}
-    return raft.resolve_config(DEMO_CONFIG, {**typed, "placement": {"mode": placement}}).config
+        overrides["model"] = {"name": model}
+    return raft.resolve_config(DEMO_CONFIG, {**overrides, "placement": {"mode": placement}}).config
 
 
 def prepare_small_run(config: RaftConfig) -> PreparedRun:
@@ -123,13 +125,13 @@ def ensure_untrained_model() -> str:
 async def run_on_ray(steps: Steps, prepared: tuple[RaftConfig, PreparedRun] | None) -> None:
     from haloforge.actors.cluster import connect
 
-    async with AsyncExitStack() as until_end:
-        with steps.step("Start Ray") as found:
-            cluster = until_end.enter_context(connect("self-test"))
-            found += [f"a node with {node.cpus} CPUs, {node.gpus} GPUs" for node in cluster.nodes]
+    async with AsyncExitStack() as exit_stack:
+        with steps.step("Start Ray") as details:
+            cluster = exit_stack.enter_context(connect("self-test"))
+            details += [f"a node with {node.cpus} CPUs, {node.gpus} GPUs" for node in cluster.nodes]
         if prepared:
-            until_end.enter_context(cancel_on_sigterm())
-            await run_with_model(steps, *prepared, cluster, until_end)
+            exit_stack.enter_context(cancel_on_sigterm())
+            await run_with_model(steps, *prepared, cluster, exit_stack)
 
 
 async def run_with_model(
@@ -143,68 +145,78 @@ async def run_with_model(
 
     start = prepared.start
     assert prepared.first_prompt is not None
-    longest = prepared.first_prompt.longest_tokens
+    longest_prompt = prepared.first_prompt.longest_tokens
     sizes = PromptSizes(PROMPT_COUNT)
-    async with steps.timed_step("Load the model") as found:
-        share = await plan_cluster(cluster, config, prepared.start.base_dir, prepared.every_prompt, longest, sizes)
-        members = await until_end.enter_async_context(start_actors(cluster, start, share))
-        trainer = "bfloat16" if share.config.hardware.bf16 else "float32"
-        found.append(f"placement {share.gpus.describe()}; engine {share.config.generation.dtype}, trainer {trainer}")
+    async with steps.timed_step("Load the model") as details:
+        plan = await plan_cluster(
+            cluster, config, prepared.start.base_dir, prepared.every_prompt, longest_prompt, sizes
+        )
+        actors = await until_end.enter_async_context(start_actors(cluster, start, plan))
+        trainer_dtype = "bfloat16" if plan.config.hardware.bf16 else "float32"
+        details.append(
+            f"placement {plan.gpus.describe()}; engine {plan.config.generation.dtype}, trainer {trainer_dtype}"
+        )
 
     folder = RunFolder(prepared.output)
     folder.open()
     until_end.enter_context(closing(folder))
     run = RaftRun(
-        share.config,
+        plan.config,
         folder,
         prepared.prompts,
         {},
-        members.generator,
-        members.verifier,
-        members.trainer,
+        actors.generator,
+        actors.verifier,
+        actors.trainer,
         start_adapter=Path(start.adapter_dir) if start.adapter_dir else None,
         control_of=make_control_folder(prepared.output.with_name("kept")),
     )
 
-    async with steps.timed_step("Sample and judge") as found:
+    async with steps.timed_step("Sample and judge") as details:
         stage = run.monitor.make_stage("generate & verify", 1)
         requests = run.training_prompts.make_requests(1)
         files = [run.folder.rows(1, name) for name in TRAINING_FILES]
         rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)
-        judged = rollout.verified
-        speed = rollout.tokens / rollout.seconds["generate"]
-        solved = sum(answer.result.success for answer in judged)
-        found.append(f"{len(judged)} samples, {solved} right, {speed:.0f} tokens per second")
+        verified = rollout.verified
+        tokens_per_second = rollout.tokens / rollout.seconds["generate"]
+        solved = sum(answer.result.success for answer in verified)
+        details.append(f"{len(verified)} samples, {solved} right, {tokens_per_second:.0f} tokens per second")
 
     if steps.names == FULL_STEPS:
-        async with steps.timed_step("Train, swap and prove") as found:
+        async with steps.timed_step("Train, swap and prove") as details:
             await run_raft(run)
-            found += describe_proof(folder)
-    return folder, speed
+            details += describe_proof(folder)
+    return folder, tokens_per_second
 
 
 def make_control_folder(folder: Path) -> Path:
-    """Make a run folder whose first cycle kept every sample. A control run trains on as many samples, whatever
-    their verdicts, and an untrained model has no right ones."""
+    """Fake a run folder whose first cycle kept every sample, to pass as `control_of`.
+
+    An untrained model solves nothing, so RAFT would have nothing to train on. A control run trains on as many samples
+    as the other run kept, regardless of their verdicts.
+    """
     folder.mkdir()
-    kept = PROMPT_COUNT * SMALL_RUN_SETTINGS["raft"]["samples_per_prompt"]
-    RunFolder(folder).rows(1, "kept").path.write_text("{}\n" * kept)
+    kept_count = PROMPT_COUNT * SMALL_RUN_SETTINGS["raft"]["samples_per_prompt"]
+    RunFolder(folder).rows(1, "kept").path.write_text("{}\n" * kept_count)
     return folder
 
 
 def describe_proof(folder: RunFolder) -> list[str]:
     """Describe what training changed, and how well engine and trainer agree."""
     cycle = folder.cycle(1)
-    proof = cycle["swap"]["proof"]
-    if not cycle.get("trained") or proof is None:
+    sync_check = cycle["swap"]["proof"]
+    if not cycle.get("trained") or sync_check is None:
         raise RunStopped("nothing was trained: the samples have no tokens")
+
     lines = [
         f"optimizer steps: {cycle['optimizer_steps']}; loss {cycle['loss_before']:.4f} → {cycle['loss_after']:.4f}",
         f"engine and trainer differ by {folder.statistics['run']['noise']:.2g} nats per token before the training",
-        f"{proof['tensors']} tensors of the LoRA are equal in both; decided by {proof['decided_by']}",
+        f"{sync_check['tensors']} tensors of the LoRA are equal in both; decided by {sync_check['decided_by']}",
     ]
-    if "rms_new" in proof:
-        old = proof["rms_old"]
-        new = proof["rms_new"]
-        lines.append(f"the engine differs by {new:.2g} from the new weights, and by {old:.2g} from the old ones")
+    if "rms_new" in sync_check:
+        rms_old = sync_check["rms_old"]
+        rms_new = sync_check["rms_new"]
+        lines.append(
+            f"the engine differs by {rms_new:.2g} from the new weights, and by {rms_old:.2g} from the old ones"
+        )
     return lines

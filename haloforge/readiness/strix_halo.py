@@ -1,4 +1,4 @@
-"""What Strix Halo (gfx1151) needs of its host, collected from public reports on it."""
+"""Checks the host settings that AMD Strix Halo (gfx1151) needs, according to public reports."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from haloforge.readiness import Check, make_check
 from haloforge.readiness.machine import Machine
 
 MIN_KERNEL_VERSION = (6, 18, 4)
-"""The first kernel of kernel.org with all that gfx1151 needs."""
+"""The first mainline kernel with full gfx1151 support."""
 MIN_UBUNTU_KERNEL = (6, 17, 0, 19)
-"""The first Ubuntu kernel with all that gfx1151 needs."""
+"""The first Ubuntu kernel with full gfx1151 support."""
 STALLING_KERNELS = ("7.0.0-28-", "7.0.12-")
-"""Kernels of Ubuntu and Fedora that wait for a second at each copy from a memory-mapped weight file."""
+"""Ubuntu and Fedora kernels that stall for a second on each copy from a memory-mapped weight file."""
 CARVE_OUT_BYTES = 4 * GIB
-"""What the BIOS keeps for graphics beyond this is worth taking back."""
+"""If the BIOS reserves more RAM than this for graphics, we advise reducing the reservation."""
 HARMFUL_VARIABLES = ("HSA_OVERRIDE_GFX_VERSION", "ROCR_VISIBLE_DEVICES", "HSA_XNACK")
 
 
@@ -34,11 +34,14 @@ def check_any_amd(machine: Machine) -> Iterator[Check]:
     else:
         remedy = "install the one of your ROCm: pip install /opt/rocm/share/amd_smi"
         yield Check("amdsmi", "missing: without it vLLM and Ray see no AMD GPU", good=False, remedy=remedy)
+
     nodes = ["kfd", *(f"dri/{node.name}" for node in sorted(machine.root.glob("dev/dri/renderD*")))]
-    if closed := [f"/dev/{name}" for name in nodes if not os.access(machine.root / "dev" / name, os.R_OK | os.W_OK)]:
+    if inaccessible := [
+        f"/dev/{name}" for name in nodes if not os.access(machine.root / "dev" / name, os.R_OK | os.W_OK)
+    ]:
         yield Check(
             "devices",
-            f"this user cannot open {', '.join(closed)}",
+            f"this user cannot open {', '.join(inaccessible)}",
             good=False,
             remedy="sudo usermod -aG render,video $USER, and log in again; in a container, add --device /dev/kfd "
             "--device /dev/dri and, with podman, --group-add keep-groups",
@@ -64,22 +67,25 @@ def _vram(machine: Machine) -> int:
 
 def check_carve_out(machine: Machine) -> Check:
     size = _vram(machine)
-    found = f"the BIOS keeps {size / GIB:.1f} GiB for graphics alone"
+    description = f"the BIOS keeps {size / GIB:.1f} GiB for graphics alone"
     remedy = "set the BIOS's UMA frame buffer size to 512 MB: then GPU and compilers share it all"
-    return make_check("carve-out", found, size <= CARVE_OUT_BYTES, remedy)
+    return make_check("carve-out", description, size <= CARVE_OUT_BYTES, remedy)
 
 
 def check_memory_limit(machine: Machine) -> Check:
-    """Check the kernel's limit for graphics, half of the memory unless it is set."""
+    """Check the kernel's limit on GPU memory (ttm.pages_limit), which defaults to half of the RAM."""
     pages = machine.number("sys/module/ttm/parameters/pages_limit")
-    installed = estimate_installed_gib(machine)
-    wanted = recommend_limit_gib(installed)
+    installed_gib = estimate_installed_gib(machine)
+    recommended_gib = recommend_limit_gib(installed_gib)
     if pages is None:
         return Check("gpu limit", "the kernel does not tell ttm.pages_limit")
-    found = f"the GPU may use {pages * PAGE_SIZE / GIB:.1f} of {installed} GiB (ttm.pages_limit={pages})"
-    if pages * PAGE_SIZE >= min(0.6 * installed, wanted) * GIB:
-        return Check("gpu limit", found)
-    return Check("gpu limit", f"{found}, which is the kernel's default", False, explain_setting_limit(wanted))
+
+    description = f"the GPU may use {pages * PAGE_SIZE / GIB:.1f} of {installed_gib} GiB (ttm.pages_limit={pages})"
+    if pages * PAGE_SIZE >= min(0.6 * installed_gib, recommended_gib) * GIB:
+        return Check("gpu limit", description)
+    return Check(
+        "gpu limit", f"{description}, which is the kernel's default", False, explain_setting_limit(recommended_gib)
+    )
 
 
 def check_kernel(machine: Machine) -> Check:
@@ -88,6 +94,7 @@ def check_kernel(machine: Machine) -> Check:
     if release.startswith(STALLING_KERNELS):
         remedy = "take another kernel, or add --set generation.safetensors_load_strategy=eager to runs"
         return Check("kernel", f"{release} copies weights very slowly", False, remedy)
+
     is_fixed_by_ubuntu = "generic" in release and numbers[:3] == MIN_UBUNTU_KERNEL[:3] and numbers >= MIN_UBUNTU_KERNEL
     if numbers[:3] >= MIN_KERNEL_VERSION or is_fixed_by_ubuntu:
         return Check("kernel", release)
@@ -101,11 +108,14 @@ def check_variables(machine: Machine) -> Check:
         harmful.append("PYTORCH_HIP_ALLOC_CONF")
     if harmful:
         return Check("variables", f"{', '.join(harmful)} must not be set here", False, f"unset {' '.join(harmful)}")
-    missing = len(list_exports(machine))
-    if not missing:
+
+    missing_count = len(list_exports(machine))
+    if not missing_count:
         return Check("variables", "all set")
     remedy = "haloforge sets them for its runs; for other programs, type the export lines below"
-    return Check("variables", f"{missing} of {len(STRIX_HALO_VARIABLES)} that help here are not set", True, remedy)
+    return Check(
+        "variables", f"{missing_count} of {len(STRIX_HALO_VARIABLES)} that help here are not set", True, remedy
+    )
 
 
 def list_exports(machine: Machine) -> list[str]:

@@ -1,4 +1,4 @@
-"""Lets uv install from where pip is configured to: it reads none of pip's settings, so they are handed on."""
+"""Translates pip's configuration into environment variables for uv, which does not read pip's settings."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ UV_VARIABLES = {
     "default-timeout": "UV_HTTP_TIMEOUT",
     "retries": "UV_HTTP_RETRIES",
 }
-"""pip's settings, and the variable in which uv takes each."""
+"""pip setting → the environment variable that gives it to uv."""
 IGNORED_PIP_SETTINGS = {
     "break-system-packages",
     "cache-dir",
@@ -44,22 +44,22 @@ IGNORED_PIP_SETTINGS = {
 
 
 def read_uv_environment() -> dict[str, str]:
-    """Return the variables that make uv install as this Python's pip would. Raises ValueError if none can."""
-    listed = run_tool([sys.executable, "-m", "pip", "config", "list"], text=True)
-    if listed.returncode:
+    """Return the variables that make uv install as this Python's pip would. Raises ValueError if that is impossible."""
+    process = run_tool([sys.executable, "-m", "pip", "config", "list"], text=True)
+    if process.returncode:
         raise ValueError("pip does not say how it is configured")
-    return convert_pip_settings(parse_pip_settings(listed.stdout))
+    return convert_pip_settings(parse_pip_settings(process.stdout))
 
 
 def parse_pip_settings(listed: str) -> dict[str, str]:
     """Parse the settings of `pip install` from `pip config list`. Variables beat [install], which beats [global]."""
-    found: dict[str, dict[str, str]] = {"global": {}, "install": {}, ":env:": {}}
+    by_section: dict[str, dict[str, str]] = {"global": {}, "install": {}, ":env:": {}}
     for line in listed.splitlines():
         key, _, value = line.partition("=")
         section, _, name = key.partition(".")
-        if section in found:
-            found[section][name] = str(ast.literal_eval(value))
-    return found["global"] | found["install"] | found[":env:"]
+        if section in by_section:
+            by_section[section][name] = str(ast.literal_eval(value))
+    return by_section["global"] | by_section["install"] | by_section[":env:"]
 
 
 def convert_pip_settings(settings: dict[str, str]) -> dict[str, str]:

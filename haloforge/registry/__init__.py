@@ -1,1 +1,1 @@
-"""Models by family and version: what is known of them, what fits a machine, and their files on this one."""
+"""Downloads, checks and removes models, which are named by family and version or by hub id."""

@@ -1,4 +1,4 @@
-"""A model's files on this machine: fetched from the hub with all checks before the weights, examined, and removed."""
+"""Downloads, examines and removes a model's files. A download checks that the model is usable before its weights."""
 
 from __future__ import annotations
 
@@ -35,17 +35,17 @@ _SHA256 = re.compile(r"[0-9a-f]{64}")
 def download_model(
     name: str, version: str | None = None, anyway: bool = False, machine: HardwareBudget | None = None
 ) -> Path:
-    """Fetch a model into the hub's cache, where `--model` with its id finds it, and return its folder.
+    """Download a model into the hub cache, where `--model ID` finds it, and return its folder.
 
-    What is there already is not fetched again.
+    Files that are already cached are not downloaded again.
 
     Args:
         name: a family of the registry, with or without `version`, or a hub id.
-        anyway: also a model for which this machine has too little memory.
+        anyway: download the model even if this machine has too little memory for it.
 
     Raises:
-        BadInput: there is no such model, or haloforge cannot use it, here or anywhere.
-        RunStopped: there is no room on the disk, or what arrived is damaged.
+        BadInput: there is no such model, or haloforge cannot use it on this machine or on any.
+        RunStopped: the disk is full, or a downloaded file is corrupt.
     """
     model = find_known_model(name, version)
     if model is not None:
@@ -53,11 +53,14 @@ def download_model(
     id_ = model.id if model else name
     if id_ is None:
         raise BadInput(f"no hub id is known for {name} {version}: add it under `ids` in .config/models.json")
+
+    # The config is enough to tell whether the model is usable, so check that before downloading the weights.
     folder = hub.fetch_small_files(id_)
     if model is None:
         _require_use(KnownModel(id_, "", id_, read_text_config(folder)), anyway, machine)
-    if why := explain_not_served(folder):
-        raise BadInput(f"{id_} cannot be used: {why}")
+    if reason := explain_not_served(folder):
+        raise BadInput(f"{id_} cannot be used: {reason}")
+
     hub.fetch_weights(folder)
     if damaged := find_wrong_checksums(folder):
         for file in damaged:
@@ -70,26 +73,26 @@ def download_model(
 
 
 def _require_use(model: KnownModel, anyway: bool, machine: HardwareBudget | None) -> None:
-    if why := explain_unusable(model):
-        raise BadInput(f"{model.name.strip()} cannot be used: {why}")
+    if reason := explain_unusable(model):
+        raise BadInput(f"{model.name.strip()} cannot be used: {reason}")
     machine = machine or measure_hardware()
-    found = assess_model(model, machine)
-    if found and not found.uses and not anyway:
+    model_fit = assess_model(model, machine)
+    if model_fit and not model_fit.uses and not anyway:
         raise BadInput(
             f"{model.name.strip()} does not fit this machine: RAFT on it needs a GPU with "
-            f"{found.least_gpu / GIB:.0f} GiB. See `haloforge models recommend`, or use --anyway to fetch it for "
+            f"{model_fit.least_gpu / GIB:.0f} GiB. See `haloforge models recommend`, or use --anyway to fetch it for "
             "another machine"
         )
 
 
 def _list_architectures(folder: Path) -> list[str]:
-    """The architectures of a model about which vLLM can be asked: none if it is not installed."""
+    """Return the model's architectures, or an empty list if vLLM is not installed and so cannot be asked about them."""
     names: list[str] = read_config(folder).get("architectures") or []
     return names if names and importlib.util.find_spec("vllm") else []
 
 
 def explain_not_served(folder: Path) -> str | None:
-    """Why vLLM does not serve the model in this folder; None if it does, or is not installed."""
+    """Return why vLLM cannot serve the model in this folder, or None if it can or is not installed."""
     if not (names := _list_architectures(folder)):
         return None
     with redirect_stderr(io.StringIO()):  # torch warns of a package that a CPU does not need
@@ -101,26 +104,30 @@ def explain_not_served(folder: Path) -> str | None:
 
 
 def find_wrong_checksums(folder: Path) -> list[Path]:
-    """The files from the hub's cache whose content is not what the hub has: its cache calls them by their SHA-256."""
-    bad = []
+    """Return the corrupt files. The hub cache names each large file by its SHA-256, so the name is the checksum."""
+    corrupt_files = []
     for file in sorted(folder.iterdir()):
         if file.is_symlink() and _SHA256.fullmatch(name := file.resolve().name):
             with file.open("rb") as content:
                 if hashlib.file_digest(content, "sha256").hexdigest() != name:
-                    bad.append(file)
-    return bad
+                    corrupt_files.append(file)
+    return corrupt_files
 
 
 def examine_model(folder: Path) -> Iterator[Check]:
-    """Everything that a run needs of a full model: its config, weights, tokenizer, layers and engine."""
+    """Check what a run needs from a full model: config, weights, tokenizer, LoRA target layers and vLLM support."""
     config = read_config(folder)
     if not config:
-        require_model(folder)  # says what is wrong
-    kind = ", ".join(config.get("architectures") or [str(config.get("model_type", "no model_type"))])
-    yield make_check("config", kind, bool(config.get("model_type")), "copy it again")
-    if bad := find_faulty_weights(folder):
+        require_model(folder)  # raises BadInput with the reason
+    architecture = ", ".join(config.get("architectures") or [str(config.get("model_type", "no model_type"))])
+    yield make_check("config", architecture, bool(config.get("model_type")), "copy it again")
+
+    if faulty_files := find_faulty_weights(folder):
         yield Check(
-            "weights", f"missing or damaged: {', '.join(bad)}", good=False, remedy="fetch or copy these files again"
+            "weights",
+            f"missing or damaged: {', '.join(faulty_files)}",
+            good=False,
+            remedy="fetch or copy these files again",
         )
     else:
         yield Check("weights", f"{count_parameters(folder) / 1e9:.3f} billion in whole files")
@@ -129,15 +136,17 @@ def examine_model(folder: Path) -> Iterator[Check]:
             yield Check(
                 "checksum", f"wrong: {names}", good=False, remedy="delete these files, and fetch the model again"
             )
+
     yield _tokenizer(folder)
-    if not bad:
+    if not faulty_files:
         yield _layers(str(folder))
-    if why := explain_not_served(folder):
-        yield Check("engine", why, good=False, remedy="choose another model: haloforge models list")
+
+    if reason := explain_not_served(folder):
+        yield Check("engine", reason, good=False, remedy="choose another model: haloforge models list")
     else:
         answers = map(can_serve_adapters, _list_architectures(folder))
-        adapters = next((able for able in answers if able is not None), True)  # None: vLLM cannot tell
-        yield Check("engine", f"vLLM serves it{'' if adapters else ', but no LoRA adapters on it'}")
+        serves_adapters = next((answer for answer in answers if answer is not None), True)  # None: vLLM cannot tell
+        yield Check("engine", f"vLLM serves it{'' if serves_adapters else ', but no LoRA adapters on it'}")
 
 
 def _tokenizer(folder: Path) -> Check:
@@ -151,24 +160,21 @@ def _tokenizer(folder: Path) -> Check:
 
 def _layers(folder: str) -> Check:
     try:
-        found = find_linear_layers(folder, trust_remote_code=False)
+        layers = find_linear_layers(folder, trust_remote_code=False)
     except (BadInput, ValueError, OSError) as e:
         return Check("lora", str(e), False, "name the layers in lora.target_modules")
-    left = f"; without {', '.join(found.left_out)}" if found.left_out else ""
-    return Check("lora", f"{', '.join(found.names)}{left}")
+    excluded_note = f"; without {', '.join(layers.left_out)}" if layers.left_out else ""
+    return Check("lora", f"{', '.join(layers.names)}{excluded_note}")
 
 
 def find_model_folder(name: str, version: str | None = None) -> Path:
-    """The folder of a model that is on this machine: by family and version, hub id, or path.
-
-    Raises BadInput where it is not.
-    """
+    """Return the local folder of a model given by family and version, hub id or path. Raises BadInput if absent."""
     if version is None and (Path(name).expanduser().exists() or ("/" in name and not hub.is_hub_id(name))):
         return find_model(name)
     id_ = _id_of(name, version)
     if (folder := hub.find_cached_model(id_)) is None:
-        words = " ".join(filter(None, (name, version)))
-        raise BadInput(f"{words} is not on this machine: haloforge models download {words}")
+        label = " ".join(filter(None, (name, version)))
+        raise BadInput(f"{label} is not on this machine: haloforge models download {label}")
     return folder
 
 
@@ -178,9 +184,9 @@ def _id_of(name: str, version: str | None) -> str:
 
 
 def remove_model(name: str, version: str | None = None) -> int:
-    """Delete a model from the hub's cache; returns the bytes that this makes free.
+    """Delete a model from the hub cache, and return the bytes freed.
 
-    Raises BadInput where it is not there. Other folders are never deleted.
+    Raises BadInput if the model is not cached. Folders outside the cache are never deleted.
     """
     from huggingface_hub import scan_cache_dir
     from huggingface_hub.errors import CacheNotFound

@@ -1,6 +1,6 @@
-"""LlamaHome's two classes on haloforge's registry and training: `ModelManager` and `TrainingManager`.
+"""LlamaHome's `ModelManager` and `TrainingManager`, implemented with haloforge's registry and trainer.
 
-Each method does its work when it is called. Under a running event loop, as in a notebook, it may also be awaited:
+Every method runs synchronously. Under a running event loop, as in a notebook, its result may also be awaited:
 
     folder = ModelManager().download_model("llama", "3.2-1b")
     folder = await ModelManager().download_model("llama", "3.2-1b")
@@ -25,21 +25,21 @@ SAMPLES = Path("data/training/samples")
 
 
 _ARGUMENTS = {"model_name": "family", "model_version": "version"}
-"""Names that LlamaHome's documents give to arguments."""
+"""Keyword in LlamaHome's documentation → the parameter's name here."""
 _SETTINGS = {
     "num_epochs": "training.epochs",
     "learning_rate": "training.learning_rate",
     "batch_size": "training.batch_size",
 }
-"""Names that LlamaHome's documents give to keys of the SFT config."""
+"""Keyword in LlamaHome's documentation → the key of the SFT config."""
 
 
 def allow_await(method: Callable[..., Any]) -> Callable[..., Any]:
     """Under a running event loop, make the method's result usable both with `await` and without."""
 
     @wraps(method)
-    def call(*arguments: Any, **named: Any) -> Any:
-        result = method(*arguments, **{_ARGUMENTS.get(name, name): value for name, value in named.items()})
+    def call(*arguments: Any, **keywords: Any) -> Any:
+        result = method(*arguments, **{_ARGUMENTS.get(name, name): value for name, value in keywords.items()})
         try:
             asyncio.get_running_loop()
         except RuntimeError:
@@ -50,7 +50,7 @@ def allow_await(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class AwaitablePath(PosixPath, Coroutine[None, None, Path]):
-    """A path that is also a finished coroutine, so that `await` and `asyncio.create_task` take it."""
+    """A path that is also a finished coroutine, so that `await` and `asyncio.create_task` accept it."""
 
     def __await__(self) -> Generator[None, None, Path]:
         yield from ()
@@ -78,7 +78,7 @@ class AwaitableBool(int):
 
 
 class ModelManager:
-    """Models under `data/models/<family>/<version>`: links into the hub's cache, so that nothing is stored twice."""
+    """Manages `data/models/<family>/<version>`: symlinks into the hub cache, so that nothing is stored twice."""
 
     def __init__(self, data_dir: FolderName = "data/models") -> None:
         self.data_dir = self.models_dir = Path(data_dir)
@@ -86,7 +86,7 @@ class ModelManager:
         self.config_file = self.workspace_root / PROJECT_REGISTRY
 
     def path(self, family: str, version: str | None = None) -> Path:
-        """Raises BadInput where the registry does not know the model."""
+        """Return the path of the model's symlink. Raises BadInput if the registry does not know the model."""
         model = find_known_model(family, version)
         if model is None:
             raise BadInput(f"{family} is no family of the registry; see haloforge models list")
@@ -104,7 +104,7 @@ class ModelManager:
 
     @allow_await
     def validate_model_files(self, family: str, version: str | None = None) -> bool:
-        """Whether every file of the model is here and whole, and haloforge can work with it."""
+        """Whether all of the model's files are present and intact, and haloforge can use the model."""
         link = self.path(family, version)
         return link.exists() and all(check.good for check in files.examine_model(link.resolve()))
 
@@ -129,9 +129,9 @@ class TrainingManager:
         """Fine-tune a model on a JSONL file, and return the folder of the result.
 
         Args:
-            data: unset: the only file in `data/training/samples`.
-            settings: keys of the SFT config, with `__` for the dot: `training__warmup_ratio=0.1`. Without it there are
-                num_epochs, learning_rate and batch_size.
+            data: the training file. None: the only file in `data/training/samples`.
+            settings: keys of the SFT config, with `__` for the dot: `training__warmup_ratio=0.1`. The short names
+                `num_epochs`, `learning_rate` and `batch_size` also work.
 
         Raises:
             BadInput: no such model or data.
@@ -141,18 +141,20 @@ class TrainingManager:
         name = model.id if model else family
         label = f"{model.family}-{model.version}" if model else family.rpartition("/")[2]
         output = self.output_dir / label
-        chosen = {_SETTINGS.get(key, key).replace("__", "."): value for key, value in settings.items()}
+
+        overrides = {_SETTINGS.get(key, key).replace("__", "."): value for key, value in settings.items()}
         command = ["--model", str(name), "--data", str(data or find_only_sample()), "--output", str(output)]
-        command += [part for key, value in chosen.items() for part in ("--set", f"{key}={value}")]
-        code = subprocess.run([sys.executable, "-m", "haloforge.sft", *command]).returncode
-        if code:
-            raise RunStopped(f"the training of {name} ended with exit code {code}")
+        command += [part for key, value in overrides.items() for part in ("--set", f"{key}={value}")]
+
+        exit_code = subprocess.run([sys.executable, "-m", "haloforge.sft", *command]).returncode
+        if exit_code:
+            raise RunStopped(f"the training of {name} ended with exit code {exit_code}")
         return output / "final_model"
 
 
 def find_only_sample() -> Path:
-    """The file to train on, where LlamaHome has it. Raises BadInput unless there is just one."""
-    found = sorted(SAMPLES.glob("*.jsonl"))
-    if len(found) != 1:
-        raise BadInput(f"{SAMPLES} has {len(found)} JSONL files: name one as data")
-    return found[0]
+    """Return the only JSONL file in LlamaHome's samples folder. Raises BadInput unless there is exactly one."""
+    sample_files = sorted(SAMPLES.glob("*.jsonl"))
+    if len(sample_files) != 1:
+        raise BadInput(f"{SAMPLES} has {len(sample_files)} JSONL files: name one as data")
+    return sample_files[0]

@@ -1,1 +1,1 @@
-"""How good a model is: samples on tasks, their figures, and whether two models really differ."""
+"""Evaluates models on tasks, computes their metrics, and tests whether two models differ significantly."""

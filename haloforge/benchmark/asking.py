@@ -1,7 +1,8 @@
-"""Puts a benchmark's question to a served model, and reads the reply as an answer, or as none.
+"""Sends a benchmark request to a served model, and turns the reply into an answer.
 
-A chat model gets no prefill, which the protocol does not have, and not the form's stop strings, which would end its
-thoughts. What the model causes is a wrong answer, and what the server causes is no answer.
+Chat requests have no prefill, because the protocol lacks it. They also omit the prompt format's stop strings, which
+could end the model's reasoning early.
+A failure that the model causes counts as a wrong answer. A failure that the server causes counts as no answer.
 """
 
 from __future__ import annotations
@@ -24,28 +25,28 @@ from haloforge.model.server.quirks import FEWEST_TOKENS
 from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
 
 CHAT_TOKENS = 16_384
-"""The limit of a chat, unless the user sets one. It leaves room to think, so no thinking needs to be detected."""
-MOST_STOPS = 4
-"""What every provider takes. Servers of one's own take any number."""
-SEEDS = 2**31
-"""Every server takes a seed below this."""
+"""The default token limit of a chat reply. It leaves room for reasoning, so reasoning models need not be detected."""
+MAX_STOP_STRINGS = 4
+"""The number of stop strings that every hosted provider accepts. Self-hosted servers accept any number."""
+SEED_LIMIT = 2**31
+"""Every server accepts seeds below this."""
 
 
 @dataclass(frozen=True)
 class Asker:
-    """Asks in one form. Its replies have the text to verify."""
+    """Sends requests as chat, completion or fill-in-the-middle. The text of each reply is ready to be verified."""
 
     client: Client
     config: RaftConfig
     is_chat: bool
     """False for a base model, which continues a text."""
     infill_route: str | None
-    """Where gaps and bodies go; None: they are asked like other tasks."""
+    """The endpoint for fill-in-the-middle tasks. None: they are sent like other tasks."""
     is_generous: bool = False
-    """Whether a chat gets CHAT_TOKENS, and a reply that does not end within them is not read."""
+    """Whether chat replies are limited by CHAT_TOKENS. A reply truncated at that limit is then not verified."""
 
     async def ask(self, request: SampleRequest) -> Reply:
-        """Raises RunStopped where the server answers nothing."""
+        """Send the request in the form that suits it. Raises RunStopped if the server does not respond."""
         if self.infill_route and (gap := find_fillable_gap(request.prompt)):
             return await self._fill(request, self.infill_route, gap)
         return await (self._chat(request) if self.is_chat else self._complete(request))
@@ -56,12 +57,15 @@ class Asker:
         messages: list[Any] = format_messages(build_conversation(prompt.text, generation.system_prompt, prompt.before))
         if prompt.images:
             messages[-1]["content"] = [*_encode_images(prompt), {"type": "text", "text": prompt.text}]
+
         sampling = self._describe_sampling(request, tuple(generation.stop))
         if variables := self.config.model.chat_template_kwargs:
             sampling["chat_template_kwargs"] = variables
         limit = CHAT_TOKENS if self.is_generous else request.max_new_tokens
         reply = await self.client.chat(messages, max_tokens=limit, **sampling)
-        if reply.lacks == CUT_OFF and self.is_generous:  # it may be a thought without tags, whose drafts are no answer
+
+        # A truncated reply may be untagged reasoning, whose code drafts must not count as the answer.
+        if reply.lacks == CUT_OFF and self.is_generous:
             reply = replace(reply, text="", thought=reply.thought + reply.text)
         if reply.lacks is None and not remove_thoughts(reply.text).strip():
             return replace(reply, lacks=EMPTY)
@@ -82,12 +86,12 @@ class Asker:
         if reply.lacks not in (None, EMPTY, CUT_OFF):
             return reply
 
-        end = min((reply.text.index(stop) for stop in stops if stop in reply.text), default=None)
-        visible = reply.text[:end]
-        is_whole = end is not None or reply.lacks != CUT_OFF
-        if form.keeps_stop and is_whole:  # the server leaves it out
+        stop_index = min((reply.text.index(stop) for stop in stops if stop in reply.text), default=None)
+        visible = reply.text[:stop_index]
+        is_complete = stop_index is not None or reply.lacks != CUT_OFF
+        if form.keeps_stop and is_complete:  # servers strip the stop string, but here it closes the function
             visible += form.stop[0]
-        reply = replace(reply, text=form.prefill + visible, lacks=None if is_whole else CUT_OFF)
+        reply = replace(reply, text=form.prefill + visible, lacks=None if is_complete else CUT_OFF)
         return _blame_early_end(reply, request.max_new_tokens)
 
     async def _fill(self, request: SampleRequest, route: str, gap: Gap) -> Reply:
@@ -97,21 +101,22 @@ class Asker:
         reply = await self.client.fill(route, gap.before, gap.after, max_tokens=limit, **sampling)
         if reply.lacks not in (None, EMPTY, CUT_OFF):
             return reply
+
         middle = cut_middle(reply.text, gap)
         lacks = CUT_OFF if reply.lacks == CUT_OFF and not middle.is_whole else None
         return _blame_early_end(replace(reply, text=middle.format_answer(gap), lacks=lacks), limit)
 
     def _describe_sampling(self, request: SampleRequest, stops: tuple[str, ...] = ()) -> dict[str, Any]:
-        sampling: dict[str, Any] = {"temperature": request.temperature, "seed": request.seed % SEEDS}
+        sampling: dict[str, Any] = {"temperature": request.temperature, "seed": request.seed % SEED_LIMIT}
         if request.temperature:
             sampling["top_p"] = request.top_p
         if stops:
-            sampling["stop"] = stops[:MOST_STOPS] if self.client.address.is_encrypted else stops
+            sampling["stop"] = stops[:MAX_STOP_STRINGS] if self.client.address.is_encrypted else stops
         return sampling
 
 
 def find_fillable_gap(task: Task) -> Gap | None:
-    """Return the task's gap or missing body, if it can be asked by fill-in-the-middle."""
+    """Return the task's missing span or function body, if fill-in-the-middle can be used for it."""
     form = replace(task, asked_as="infill").form
     return form.gap if form.infills else None
 
@@ -119,14 +124,14 @@ def find_fillable_gap(task: Task) -> Gap | None:
 def _encode_images(prompt: Task) -> list[dict[str, Any]]:
     parts = []
     for image in prompt.images:
-        kind = mimetypes.guess_type(image.path)[0] or "image/png"
-        data = base64.b64encode(read_image(image)).decode()
-        parts.append({"type": "image_url", "image_url": {"url": f"data:{kind};base64,{data}"}})
+        mime_type = mimetypes.guess_type(image.path)[0] or "image/png"
+        encoded = base64.b64encode(read_image(image)).decode()
+        parts.append({"type": "image_url", "image_url": {"url": f"data:{mime_type};base64,{encoded}"}})
     return parts
 
 
 def _blame_early_end(reply: Reply, limit: int) -> Reply:
-    """Blame the server for a reply that was cut off because its context had hardly any room behind the prompt."""
+    """Count a very early truncation as the server's fault: its context had almost no room left after the prompt."""
     if reply.lacks == CUT_OFF and 0 < reply.tokens_out < min(FEWEST_TOKENS, limit // 2):
         return replace(reply, lacks=TOO_LONG, details="it left no room for a reply")
     return reply

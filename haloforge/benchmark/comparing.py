@@ -1,4 +1,4 @@
-"""Whether two results really differ: paired over the tasks that both have."""
+"""Paired significance tests between two benchmark results, over the tasks that they share."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
 
 BOOTSTRAP_DRAWS = 10_000
 MAX_IDS = 8
-"""Tasks that are named."""
+"""The maximum number of won or lost tasks that a report lists by id."""
 OWN_ENGINE = "haloforge's own engine"
 COMPARED_SETTINGS = (
     "benchmark",
@@ -31,7 +31,7 @@ COMPARED_SETTINGS = (
     "verifier",
     "tasks",
 )
-"""Settings that must be alike for a fair comparison."""
+"""Settings that must be equal for a fair comparison."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,37 +43,42 @@ class ResultDifference:
     """Tasks whose greedy answer is right only in the second, or has a higher reward there."""
     lost: tuple[str, ...]
     p_value: float
-    """Chance of a split of won and lost tasks at least as uneven, if the two were equally good (McNemar, exact).
-    The tasks of one function of a project count as one, won or lost by their majority."""
+    """The p-value of the exact McNemar test on won and lost tasks.
+
+    Tasks mined from the same function count once, as won or lost by majority.
+    """
     won_cut_off: int
-    """Won tasks whose first answer had been cut off at the limit of tokens."""
+    """The number of won tasks whose answer in the first result was truncated at the token limit."""
     pass_at_1: float | None
-    """Difference of pass@1; None if either has no samples."""
+    """The change in pass@1, or None if either result has no samples."""
     interval: tuple[float, float] | None
-    """95% interval of that, by a bootstrap over the tasks."""
+    """The 95% interval of `pass_at_1`, bootstrapped over tasks."""
     finished: tuple[float | None, float | None]
-    """Share of the right ones among samples that were not cut off, before and after."""
+    """The pass rate among samples that were not truncated, in the first and in the second result."""
     reward_gain: float | None = None
-    """With a reward function, the gain in the greedy answers' mean reward. `p_value` is then that of this gain, and
-    `pass_at_1` the gain in the samples' mean reward."""
+    """The gain in the greedy answers' mean reward, if a reward function scored them.
+
+    `p_value` then refers to this gain, and `pass_at_1` is the gain in the samples' mean reward.
+    """
 
     def is_clear_gain(self, by_greedy: bool = True) -> bool:
-        """Whether the second result is better by more than chance, in its greedy answers or else in pass@1."""
+        """Whether the second result is significantly better: in greedy accuracy if `by_greedy`, otherwise in pass@1."""
         if by_greedy:
             gain = len(self.won) - len(self.lost) if self.reward_gain is None else self.reward_gain
             return gain > 0 and self.p_value < CHANCE_LEVEL
+        # The last condition requires enough tasks that winning all of them would be significant.
         return self.interval is not None and self.interval[0] > 0 and mcnemar(self.tasks, 0) < CHANCE_LEVEL
 
 
 def have_same_tests(*problems: Mapping[str, Any]) -> bool:
-    """Whether several results judged a task alike, as far as they record it."""
+    """Whether these entries of one task have the same digest of tests. Entries without a digest match any."""
     return len({problem["tests"] for problem in problems if problem.get("tests")}) <= 1
 
 
 def bootstrap(differences: Sequence[float], families: Sequence[str] = ()) -> tuple[float, float]:
     """Return the 95% bootstrap interval of the mean. The tasks of one family are resampled together."""
-    numbers: dict[object, int] = {}
-    groups = [numbers.setdefault(family, len(numbers)) for family in families or range(len(differences))]
+    group_numbers: dict[object, int] = {}
+    groups = [group_numbers.setdefault(family, len(group_numbers)) for family in families or range(len(differences))]
     sums = np.bincount(groups, differences)
     sizes = np.bincount(groups)
     resampled = np.random.default_rng(0).integers(0, len(sums), (BOOTSTRAP_DRAWS, len(sums)))
@@ -82,35 +87,37 @@ def bootstrap(differences: Sequence[float], families: Sequence[str] = ()) -> tup
 
 
 def compare_results(first: Result, second: Result) -> ResultDifference | None:
-    """The difference over common tasks; None if there are none, as in results of other programs."""
-    a = first.get("problems") or {}
-    b = second.get("problems") or {}
-    common = [id_ for id_ in a if id_ in b and have_same_tests(a[id_], b[id_])]
-    if not common:
+    """Compare two results on their common tasks. Return None if there are none, as with other programs' results."""
+    old = first.get("problems") or {}
+    new = second.get("problems") or {}
+    common_ids = [id_ for id_ in old if id_ in new and have_same_tests(old[id_], new[id_])]
+    if not common_ids:
         return None
-    both = [id_ for id_ in common if a[id_]["greedy"] is not None and b[id_]["greedy"] is not None]
-    won = tuple(id_ for id_ in both if b[id_]["greedy"] > a[id_]["greedy"])
-    lost = tuple(id_ for id_ in both if b[id_]["greedy"] < a[id_]["greedy"])
-    sampled = [id_ for id_ in common if a[id_]["samples"] and b[id_]["samples"]]
-    differences = [_rate(b[id_]) - _rate(a[id_]) for id_ in sampled]
+
+    greedy_ids = [id_ for id_ in common_ids if old[id_]["greedy"] is not None and new[id_]["greedy"] is not None]
+    won = tuple(id_ for id_ in greedy_ids if new[id_]["greedy"] > old[id_]["greedy"])
+    lost = tuple(id_ for id_ in greedy_ids if new[id_]["greedy"] < old[id_]["greedy"])
+
+    sampled = [id_ for id_ in common_ids if old[id_]["samples"] and new[id_]["samples"]]
+    differences = [_rate(new[id_]) - _rate(old[id_]) for id_ in sampled]
     family = get_families(first)
     wins, losses = (Counter(family[id_] for id_ in ids) for ids in (won, lost))
     difference = ResultDifference(
-        tasks=len(common),
+        tasks=len(common_ids),
         won=won,
         lost=lost,
         p_value=mcnemar(len(wins - losses), len(losses - wins)),
-        won_cut_off=sum(a[id_]["greedy_cut_off"] for id_ in won),
+        won_cut_off=sum(old[id_]["greedy_cut_off"] for id_ in won),
         pass_at_1=math.fsum(differences) / len(differences) if differences else None,
         interval=bootstrap(differences, families=[family[id_] for id_ in sampled]) if len(differences) > 1 else None,
-        finished=(_rate_of_finished(a, common), _rate_of_finished(b, common)),
+        finished=(_rate_of_finished(old, common_ids), _rate_of_finished(new, common_ids)),
     )
     if not has_rewards(first):
         return difference
 
-    # Rewards differ by any amount, so to count won and lost tasks would not do.
-    before, after = (make_scores(problems[id_]["greedy"] for id_ in both) for problems in (a, b))
-    gain = estimate_gain(after, before, number_groups(both))
+    # Rewards are continuous, so test their mean gain instead of counting won and lost tasks.
+    before, after = (make_scores(problems[id_]["greedy"] for id_ in greedy_ids) for problems in (old, new))
+    gain = estimate_gain(after, before, number_groups(greedy_ids))
     return replace(difference, reward_gain=gain.mean, p_value=gain.p_value, finished=(None, None))
 
 
@@ -126,24 +133,26 @@ def _rate_of_finished(problems: Mapping[str, Any], ids: Sequence[str]) -> float 
 
 
 def list_unlike_settings(first: Result, second: Result) -> list[str]:
-    """The settings in which two results differ, so that their figures may differ for another reason than the model."""
-    a, b = ({**(result.get("settings") or {})} for result in (first, second))
-    for settings in (a, b):
+    """Return the settings that differ between two results, and so could explain a difference in their metrics."""
+    old, new = ({**(result.get("settings") or {})} for result in (first, second))
+    for settings in (old, new):
         settings["max_new_tokens"] = settings.get("thinking_tokens") or settings.get("max_new_tokens")
-    both_served = ("at_once", "not_taken", "servers_limit") if "url" in a and "url" in b else ()
-    unlike = [key for key in (*COMPARED_SETTINGS, *both_served) if a.get(key) != b.get(key)]
+    server_keys = ("at_once", "not_taken", "servers_limit") if "url" in old and "url" in new else ()
+    differing = [key for key in (*COMPARED_SETTINGS, *server_keys) if old.get(key) != new.get(key)]
 
     forms = {describe_form(first), describe_form(second)} - {""}
-    if OWN_ENGINE in forms and a.get("benchmark") not in QUESTION_BUILDERS:  # no prefill, so it asks as a server does
-        forms -= {"chat" if a.get("chat_template") and b.get("chat_template") else "completion"}
+    # Outside the public benchmarks our engine uses no prefill, so its prompts equal a server's chat or completion form.
+    if OWN_ENGINE in forms and old.get("benchmark") not in QUESTION_BUILDERS:
+        forms -= {"chat" if old.get("chat_template") and new.get("chat_template") else "completion"}
     if len(forms) > 1:
-        unlike.append("form")
-    return unlike
+        differing.append("form")
+    return differing
 
 
 def describe_form(result: Result) -> str:
-    """Say how the model was asked, or "" for answers from a file."""
+    """Describe how the model was prompted, or return "" for answers from a file."""
     settings = result.get("settings") or {}
+    # Only results of our own engine record a dtype.
     if "dtype" not in settings:
         return str(settings.get("form", ""))
     if "functions" in result:
@@ -153,32 +162,34 @@ def describe_form(result: Result) -> str:
 
 def format_difference(first: Result, second: Result, names: tuple[str, str]) -> list[str]:
     first_name, second_name = names
-    found = compare_results(first, second)
-    if found is None:
+    change = compare_results(first, second)
+    if change is None:
         return [f"{first_name} and {second_name} have no task in common, so only their sums can be compared"]
 
-    text = [f"{first_name} → {second_name}, {found.tasks} common tasks"]
+    lines = [f"{first_name} → {second_name}, {change.tasks} common tasks"]
     if unlike := list_unlike_settings(first, second):
-        text.append(f"  not measured alike: {', '.join(unlike)} differ")
+        lines.append(f"  not measured alike: {', '.join(unlike)} differ")
         if "form" in unlike:
-            text.append(f"    asked by {describe_form(first)} → {describe_form(second)}")
+            lines.append(f"    asked by {describe_form(first)} → {describe_form(second)}")
 
-    verdict = "more than chance" if found.p_value < CHANCE_LEVEL else "may be chance"
-    gain = "" if found.reward_gain is None else f"mean reward {found.reward_gain:+.3f}, "
-    text.append(f"  greedy: {gain}{len(found.won)} won, {len(found.lost)} lost ({verdict}, p = {found.p_value:.3g})")
-    for what, ids in (("won", found.won), ("lost", found.lost)):
-        more = f" and {len(ids) - MAX_IDS} more" if len(ids) > MAX_IDS else ""
+    verdict = "more than chance" if change.p_value < CHANCE_LEVEL else "may be chance"
+    gain = "" if change.reward_gain is None else f"mean reward {change.reward_gain:+.3f}, "
+    lines.append(
+        f"  greedy: {gain}{len(change.won)} won, {len(change.lost)} lost ({verdict}, p = {change.p_value:.3g})"
+    )
+    for label, ids in (("won", change.won), ("lost", change.lost)):
+        more_note = f" and {len(ids) - MAX_IDS} more" if len(ids) > MAX_IDS else ""
         if ids:
-            text.append(f"    {what}: {', '.join(ids[:MAX_IDS])}{more}")
-    if found.won and not gain:
-        text.append(f"    of the won ones, {found.won_cut_off} had been cut off before, the others were wrong")
+            lines.append(f"    {label}: {', '.join(ids[:MAX_IDS])}{more_note}")
+    if change.won and not gain:
+        lines.append(f"    of the won ones, {change.won_cut_off} had been cut off before, the others were wrong")
 
-    if found.pass_at_1 is not None:
+    if change.pass_at_1 is not None:
         interval = ""
-        if found.interval:
-            low, high = found.interval
+        if change.interval:
+            low, high = change.interval
             interval = f", 95% interval {low:+.3f} to {high:+.3f}"
-        text.append(f"  {'mean reward of the samples' if gain else 'pass@1'}: {found.pass_at_1:+.3f}{interval}")
-    if None not in found.finished:
-        text.append("  right among finished samples: {:.3f} → {:.3f}".format(*found.finished))
-    return text
+        lines.append(f"  {'mean reward of the samples' if gain else 'pass@1'}: {change.pass_at_1:+.3f}{interval}")
+    if None not in change.finished:
+        lines.append("  right among finished samples: {:.3f} → {:.3f}".format(*change.finished))
+    return lines

@@ -20,17 +20,17 @@ from haloforge.page.document import STATIC
 from haloforge.run.reports.report import format_share
 
 SHOWN_TASKS = 200
-"""How many of the tasks that differ are shown with their prompts and answers."""
+"""How many of the tasks with differing outcomes are shown with their prompts and answers."""
 SHOWN_CHARACTERS = 4000
 SERIES = 5
-"""Colours that the style sheet has."""
+"""The number of series colours that the style sheet defines."""
 
 
 _HEADING = "<h1>haloforge benchmark compare</h1>"
 
 
 def require_own_page(page: Path) -> None:
-    """Raise BadInput if there is a file at this path that is no page of a ranking."""
+    """Raise BadInput if a file exists at this path and is not an earlier comparison page."""
     require_own_file(page, lambda file: has_mark(file, _HEADING))
 
 
@@ -38,7 +38,7 @@ def write_comparison_page(ranking: Ranking, files: Mapping[str, Path], page: Pat
     """Write the page of a ranking. Raises BadInput if it cannot be written.
 
     Args:
-        files: where each result is, because its answers lie beside it.
+        files: the path of each result file, by name. The answers are read from the samples folder beside it.
     """
     ranked = ranking.results
     sheets = (STATIC / "base.css", Path(__file__).with_suffix(".css"))
@@ -51,6 +51,7 @@ def write_comparison_page(ranking: Ranking, files: Mapping[str, Path], page: Pat
         f"<body>{_HEADING}{_render_ranking(ranking)}{_render_differences(ranking)}"
         f"{_render_tasks(ranked, files)}</body></html>\n"
     )
+
     try:
         page.parent.mkdir(parents=True, exist_ok=True)
         write_text(page, text.encode(errors="replace").decode())
@@ -59,10 +60,10 @@ def write_comparison_page(ranking: Ranking, files: Mapping[str, Path], page: Pat
 
 
 def _list_shares(figures: Mapping[str, Any]) -> dict[str, tuple[float, float | None]]:
-    """Name of a figure → its value, and half of its interval."""
-    halves = figures.get("pass_at_k_ci") or {}
+    """Return each metric's value and the half-width of its interval, by the metric's name."""
+    half_widths = figures.get("pass_at_k_ci") or {}
     shares = {"greedy": (figures.get("greedy"), figures.get("greedy_ci"))}
-    shares |= {f"pass@{k}": (share, halves.get(k)) for k, share in figures["pass_at_k"].items()}
+    shares |= {f"pass@{k}": (share, half_widths.get(k)) for k, share in figures["pass_at_k"].items()}
     return {name: (share, half) for name, (share, half) in shares.items() if share is not None}
 
 
@@ -74,12 +75,16 @@ def _render_ranking(ranking: Ranking) -> str:
         title = "Mean reward"
         charts = [_render_rewards(ranked)]
     for kind in dict.fromkeys(kind for result in ranked.values() for kind in list_kinds(result)):
-        parts = {name: list_kinds(result).get(kind, {"pass_at_k": {}}) for name, result in ranked.items()}
-        charts += [_render_chart(f"{kind}, {figure}", figure, parts) for figure in _list_figures(parts)[:1]]
+        kind_results = {name: list_kinds(result).get(kind, {"pass_at_k": {}}) for name, result in ranked.items()}
+        charts += [
+            _render_chart(f"{kind}, {figure}", figure, kind_results) for figure in _list_figures(kind_results)[:1]
+        ]
+
     rows = []
     for name, result in ranked.items():
         costs = [format_cost(get_cost(result, key)) for key in COST_COLUMNS.values()]
         rows.append(_render_row("td", [name, describe_form(result), *costs]))
+
     warnings = "".join(f'<p class="warning">{escape(text)}</p>' for text in ranking.warnings)
     remarks = ("Lines are 95% intervals.", *ranking.list_notes())
     notes = "".join(f'<p class="soft">{escape(text)}</p>' for text in remarks)
@@ -92,7 +97,7 @@ def _render_ranking(ranking: Ranking) -> str:
 
 
 def _render_rewards(results: Results) -> str:
-    """Rewards have no fixed range, so they get a table in the place of the chart."""
+    """Render mean rewards as a table, because they have no fixed range for a chart's axis."""
     rows = [_render_row("th", ["", "greedy", "sampled"])]
     for name, result in results.items():
         figures = [format_share(result.get(key), result.get(f"{key}_ci")) for key in ("greedy", "mean_reward")]
@@ -109,21 +114,22 @@ def _render_row(tag: str, cells: list[str]) -> str:
 
 
 def _render_chart(title: str, figure: str, results: Results) -> str:
-    """A line for each result on an axis from 0 to 100%."""
+    """Render one metric as a chart: each result's value and interval on an axis from 0 to 100%."""
     lines = []
     for number, (name, figures) in enumerate(results.items()):
         shares = _list_shares(figures)
         if figure not in shares:
             continue
-        share, half = shares[figure]
+        share, half_width = shares[figure]
         tasks = figures.get("tasks")
-        low, high = compute_interval(share, half, figures.get("functions") or tasks)
+        low, high = compute_interval(share, half_width, figures.get("functions") or tasks)
         lines.append(
             f'<span>{escape(name)}</span><span class="track" style="color: var(--series-{number % SERIES})">'
             f'<i style="left: {low:.1%}; width: {high - low:.1%}"></i><b style="left: {share:.1%}"></b></span>'
             f'<span><b>{share:.0%}</b> <span class="soft">({low:.0%} to {high:.0%})'
             f"{escape(f' of {tasks} tasks') if tasks else ''}</span></span>"
         )
+
     axis = "".join(f"<span>{step}%</span>" for step in range(0, 101, 25))
     lines.append(f'<span></span><span class="axis">{axis}</span>')
     return f'<h4>{escape(title)}</h4><div class="chart">{"".join(lines)}</div>'
@@ -136,7 +142,7 @@ def _render_differences(ranking: Ranking) -> str:
 
 
 def _describe_outcome(problem: Mapping[str, Any] | None) -> tuple[bool | None, str]:
-    """Whether a task counts as solved (by the greedy answer, or without one by any sample), and its mark."""
+    """Return whether a task is solved, and its label. The greedy answer decides; without one, any sample does."""
     if problem is None:
         return None, "no answer"
     if problem.get("rewards") is not None:
@@ -154,30 +160,32 @@ def _describe_outcome(problem: Mapping[str, Any] | None) -> tuple[bool | None, s
 
 def _render_tasks(ranked: Results, files: Mapping[str, Path]) -> str:
     problems = {name: result.get("problems") or {} for name, result in ranked.items()}
-    ids = dict.fromkeys(id_ for known in problems.values() for id_ in known)
-    outcomes = {id_: [_describe_outcome(known.get(id_)) for known in problems.values()] for id_ in ids}
+    ids = dict.fromkeys(id_ for by_id in problems.values() for id_ in by_id)
+    outcomes = {id_: [_describe_outcome(by_id.get(id_)) for by_id in problems.values()] for id_ in ids}
     differing = [id_ for id_ in ids if {True, False} <= {solved for solved, _ in outcomes[id_]}]
     differing.sort(key=lambda id_: [not solved for solved, _ in outcomes[id_]])
+
     answers = {name: dict(_read_answers(files[name], {*differing[:SHOWN_TASKS]})) for name in ranked}
-    shown = {id_: {name: known[id_] for name, known in answers.items() if id_ in known} for id_ in differing}
+    shown_answers = {id_: {name: by_id[id_] for name, by_id in answers.items() if id_ in by_id} for id_ in differing}
+
     colours = {True: "good", False: "bad", None: "soft"}
     rows = [
         f'<details><summary class="task"><span>{escape(id_).replace("/", "/<wbr>")}</span>'
         + "".join(f'<span class="{colours[solved]}">{escape(mark)}</span>' for solved, mark in outcomes[id_])
-        + f"</summary>{_render_answers(shown[id_])}</details>"
+        + f"</summary>{_render_answers(shown_answers[id_])}</details>"
         for id_ in differing
     ]
-    head = "".join(f"<span>{escape(name)}</span>" for name in ("task", *ranked))
+    header = "".join(f"<span>{escape(name)}</span>" for name in ("task", *ranked))
     return (
         f'<section class="card" style="--results: {len(ranked)}">'
         f"<h2>Tasks on which they differ: {len(differing)} of {len(ids)}</h2>"
-        + (f'<div class="task soft">{head}</div>{"".join(rows)}' if rows else "")
+        + (f'<div class="task soft">{header}</div>{"".join(rows)}' if rows else "")
         + "</section>"
     )
 
 
 def _read_answers(result: Path, ids: set[str]) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The verified greedy answers to these tasks, if the samples are still beside the result."""
+    """Yield the verified greedy answers (sample 0) to these tasks, if the samples folder still exists."""
     for row in RowFile(find_samples_folder(result) / "verified.jsonl").read():
         task, _, index = row["id"].rpartition("/")
         if index == "0" and task in ids:

@@ -1,4 +1,4 @@
-"""What a benchmark is, which answers it asks for, and what a local or a served model gives back."""
+"""The data types of a benchmark: its tasks and settings, its sample requests, and the measurement that comes back."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class SamplesFolder(OutputFolder):
 
 @dataclass(frozen=True)
 class Benchmark:
-    """Tasks, how often each is answered, and how."""
+    """The tasks to evaluate, the number of samples for each, and the settings."""
 
     config: RaftConfig
     """Only the seed and the blocks generation, verifier, limits, verifiers, placement and cluster are read."""
@@ -47,9 +47,9 @@ class Benchmark:
     samples: int = 20
     ks: tuple[int, ...] = ()
     left_out: dict[str, str] = field(default_factory=dict)
-    """Row or task → why it is not among the tasks."""
+    """Skipped row or task → the reason."""
     command: tuple[str, ...] = ()
-    """The words behind `haloforge benchmark` that chose the tasks and the settings."""
+    """The arguments after `haloforge benchmark` that selected the tasks and the settings."""
 
     def __post_init__(self) -> None:
         if not self.tasks:
@@ -65,7 +65,7 @@ class Benchmark:
         return hashlib.sha256("\0".join(rows).encode()).hexdigest()[:16]
 
     def check(self, fresh: bool = False) -> None:
-        """Raises BadInput or MissingTool if the outputs are not ours, or this machine cannot verify the answers."""
+        """Raise BadInput or MissingTool if unrelated files would be overwritten, or answers cannot be verified here."""
         require_own_result(self.output, fresh)
         if fresh:
             self.folder.require_inputs_stay(list_named_paths(self.config))
@@ -74,27 +74,27 @@ class Benchmark:
         check_ready(self.config.verifier.type, build_verifier_arguments(self.config), [*self.tasks.values()], bad=bad)
 
     def without_bad_rows(self, bad: BadRows) -> Benchmark:
-        """A copy without the tasks that cannot be verified, if `bad` skips them; it counts all that `bad` has."""
+        """Return a copy without the unverifiable tasks that `bad` skips, and with all of its reasons in `left_out`."""
         if not bad.skip and not any(task.place for task in self.tasks.values()):
             return replace(self, left_out=bad.reasons)
         arguments = build_verifier_arguments(self.config)
-        refused = check_ready(self.config.verifier.type, arguments, [*self.tasks.values()], bad=bad)
-        tasks = {id_: task for id_, task in self.tasks.items() if id_ not in refused}
+        refused_ids = check_ready(self.config.verifier.type, arguments, [*self.tasks.values()], bad=bad)
+        tasks = {id_: task for id_, task in self.tasks.items() if id_ not in refused_ids}
         return replace(self, tasks=tasks, left_out=bad.reasons)
 
 
 @dataclass(frozen=True)
 class Measurement:
-    """The verified answers to a benchmark, and what its result says about how they were made."""
+    """The verified answers to a benchmark, and the facts about their generation that the result file records."""
 
     verified: Sequence[VerifiedSample]
     timing: dict[str, float]
     settings: dict[str, Any] = field(default_factory=dict)
-    """How the model was asked; empty for answers from a file."""
+    """How the model was prompted and sampled. Empty for answers from a file."""
     blank: Sequence[VerifiedSample] = ()
-    """The answers to white images."""
+    """The answers of the no-image baseline, in which each image is replaced by a white one."""
     trained_on: Sequence[str] = ()
-    """Ids of tasks."""
+    """The ids of the tasks that the model was trained on."""
     costs: Mapping[str, Cost] = field(default_factory=dict)
     """Id of a sample → what it cost."""
     unanswered: Mapping[str, str] = field(default_factory=dict)
@@ -114,12 +114,12 @@ def require_own_result(result: Path, fresh: bool = False) -> None:
 
 
 def find_samples_folder(result: Path) -> Path:
-    """Where the samples and verdicts of a result file are kept."""
+    """Return the folder with a result file's samples and verdicts."""
     return result.with_name(f"{result.stem}.samples")
 
 
 def list_requests(benchmark: Benchmark, asked: Mapping[str, Question]) -> Iterator[SampleRequest]:
-    """One greedy answer to each task, and then the samples."""
+    """Yield the requests for each task: index 0 is the greedy answer, and the others are the samples."""
     generation = benchmark.config.generation
     for id_, (prompt, form) in asked.items():
         for index in range(benchmark.samples + 1):

@@ -12,7 +12,7 @@ from haloforge.benchmark.steps import Steps
 
 BEFORE = "before"
 AFTER = "after"
-"""The names of the measurements of the held-out tasks before and after RAFT."""
+"""The names of the held-out evaluations before and after RAFT."""
 TRAIN_STEP = "train"
 
 
@@ -22,8 +22,9 @@ def format_step_name(measurement: str) -> str:
 
 def list_cycle_models(run: Path) -> list[Path]:
     """Return the model folders of a RAFT run's cycles, in order. A deadline may have ended the last one early."""
-    within = sorted(run.glob("cycle_*_at_*/"), key=lambda folder: int(folder.name.split("_")[-1]))
-    latest = {int(folder.name.split("_")[1]): folder for folder in (*within, *run.glob("cycle_*_final"))}
+    mid_cycle = sorted(run.glob("cycle_*_at_*/"), key=lambda folder: int(folder.name.split("_")[-1]))
+    # Later entries win, so a cycle's final model replaces its mid-cycle checkpoints.
+    latest = {int(folder.name.split("_")[1]): folder for folder in (*mid_cycle, *run.glob("cycle_*_final"))}
     return [latest[cycle] for cycle in sorted(latest)]
 
 

@@ -1,4 +1,4 @@
-"""Figures of a benchmark, from what a model made of each task: pass@k, other rates, intervals and costs."""
+"""Computes a benchmark's metrics from per-task outcomes: pass@k, other rates, confidence intervals and costs."""
 
 from __future__ import annotations
 
@@ -16,37 +16,37 @@ from haloforge.run.rollout.metrics import compute_mean_with_interval, ratio
 from haloforge.run.rollout.verified import get_score, group_by_prompt, is_solved, is_solved_leniently
 
 DEFAULT_KS = (1, 5, 10)
-"""The k of pass@k where none is asked for, as far as there are samples."""
+"""The default values of k for pass@k. Those above the number of samples are dropped."""
 
 
 @dataclass(frozen=True, slots=True)
 class TaskOutcome:
-    """What a model made of one task. Samples without a verdict are not counted."""
+    """A model's results on one task. Samples without a verdict are not counted."""
 
     samples: int
     passed: int
     cut_off: int
-    """Samples that ended at the limit of tokens, or were ended for repeating themselves."""
+    """The number of samples that were truncated at the token limit, or stopped for repetition."""
     greedy: bool | float | None
-    """Whether the greedy answer solves the task, or a reward function's number. None: there is none with a verdict."""
+    """Whether the greedy answer solves the task, or its reward from a reward function. None if it has no verdict."""
     greedy_cut_off: bool
     category: str
     language: str
     family: str = ""
-    """The function of a task from a project; its tasks count as one in intervals."""
+    """For a mined task, the function it came from. Tasks of one function count once in confidence intervals."""
     greedy_exact: bool | None = None
     """Whether the greedy answer is the project's own code; None for other tasks."""
     greedy_lenient: bool | None = None
-    """Whether the greedy query is right but for its presentation; None for tasks without a database."""
+    """Whether the greedy query is right apart from order, extra columns or rounding. None without a database."""
     tests: str = ""
-    """A digest of what judges the task's answers."""
+    """A digest of the task without its prompt, to tell whether two results used the same tests."""
     repetitive: int = 0
-    """Answers that were ended for repeating themselves, the greedy one included."""
+    """The number of answers stopped for repetition, including the greedy one."""
     compiled: int | None = None
-    """Samples that compile, or in Python parse; None if the task's answers are no programs."""
+    """The number of samples that compile (in Python: parse). None if the answers are not programs."""
     greedy_compiled: bool | None = None
     rewards: Sequence[float] | None = None
-    """What a reward function gave each sample; None with a verifier that passes or fails."""
+    """Each sample's reward from a reward function. None with a pass/fail verifier."""
     greedy_human_fix: bool | None = None
     """Whether the greedy answer repairs its line as a person did; None for tasks without such a fix."""
 
@@ -54,22 +54,22 @@ class TaskOutcome:
 def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, TaskOutcome]:
     """Return each task's outcome. The greedy answer is the one at temperature 0."""
     decided = [answer for answer in judged if answer.result.status not in UNDECIDED]
-    knows_builds = any(map(_tells_of_build, decided))
+    has_build_info = any(map(_tells_of_build, decided))
     return {
-        id_: _collect_outcome(tasks[id_], answers, knows_builds) for id_, answers in group_by_prompt(decided).items()
+        id_: _collect_outcome(tasks[id_], answers, has_build_info) for id_, answers in group_by_prompt(decided).items()
     }
 
 
 def _tells_of_build(answer: VerifiedSample) -> bool:
-    """Whether the verdict says if the answer compiles. A user's class that only says pass or fail does not."""
+    """Whether the verdict tells if the answer compiles. A custom verifier that only passes or fails does not."""
     return answer.result.level != "custom" or answer.result.status in (COMPILED, COMPILE_ERROR)
 
 
-def _collect_outcome(task: Task, answers: Sequence[VerifiedSample], knows_builds: bool) -> TaskOutcome:
+def _collect_outcome(task: Task, answers: Sequence[VerifiedSample], has_build_info: bool) -> TaskOutcome:
     greedy = next((answer for answer in answers if answer.sample.temperature == 0), None)
     sampled = [answer for answer in answers if answer is not greedy]
-    is_program = knows_builds and task.tests_kind not in ("answers", "sql")
-    # Results can be compared if their tests are the same, however the task was asked.
+    is_program = has_build_info and task.tests_kind not in ("answers", "sql")
+    # Results are comparable if their tests are the same, whatever the prompt, so the digest omits the prompt.
     without_prompt = replace(task, text="", before=(), few_shot=())
 
     outcome = TaskOutcome(
@@ -101,12 +101,12 @@ def _collect_outcome(task: Task, answers: Sequence[VerifiedSample], knows_builds
 
 
 def estimate_pass_at(samples: int, passed: int, k: int) -> float:
-    """The chance that one of k samples passes, without bias from the samples that there are (arXiv:2107.03374)."""
+    """The unbiased estimate of pass@k from `samples` samples, of which `passed` are right (arXiv:2107.03374)."""
     return 1.0 - math.comb(samples - passed, k) / math.comb(samples, k)
 
 
 def choose_ks(asked: Sequence[int] | None, samples: int) -> tuple[int, ...]:
-    """The k to report. Raises BadInput if one is asked for that the samples do not suffice for."""
+    """Return the values of k to report. Raises BadInput if a requested k is below 1 or above `samples`."""
     if asked is None:
         return tuple(k for k in DEFAULT_KS if k <= samples)
 
@@ -120,7 +120,7 @@ def choose_ks(asked: Sequence[int] | None, samples: int) -> tuple[int, ...]:
 
 
 def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str, Any]:
-    """The figures of some tasks; `…_ci` is half of a 95% interval over the tasks. A figure without samples is None."""
+    """Compute the metrics of some tasks. `…_ci` is the half-width of a 95% interval; a metric without data is None."""
     outcomes = list(found)
     sampled = sum(outcome.samples for outcome in outcomes)
     passed = sum(outcome.passed for outcome in outcomes)
@@ -150,7 +150,7 @@ def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str
             figures["pass_at_k_ci"][str(k)] = half_interval
     add_mean("greedy", [outcome.greedy for outcome in outcomes])
 
-    # The other figures exist for one kind of task each: queries, repairs of a line, and tasks from a project.
+    # The remaining metrics each apply to one kind of task: SQL queries, line repairs, and mined tasks.
     if any(outcome.greedy_lenient is not None for outcome in outcomes):
         add_mean("lenient", [outcome.greedy_lenient or outcome.greedy for outcome in outcomes])
     if any(outcome.greedy_human_fix is not None for outcome in outcomes):
@@ -181,30 +181,30 @@ def _compute_cut_off_rate(outcomes: Sequence[TaskOutcome]) -> float | None:
 
 def _average_pass_at(k: int, outcomes: Sequence[TaskOutcome]) -> tuple[float | None, float | None]:
     """Return pass@k over the tasks that have at least k samples, and half of its interval."""
-    chances = [
+    estimates = [
         estimate_pass_at(outcome.samples, outcome.passed, k) if outcome.samples >= k else None for outcome in outcomes
     ]
-    return _average(chances, outcomes)
+    return _average(estimates, outcomes)
 
 
 def _average(values: Sequence[float | None], outcomes: Sequence[TaskOutcome]) -> tuple[float | None, float | None]:
     """Return the mean over the tasks that have a value, and half of its interval."""
-    known = []
+    present_values = []
     families = []
     for number, (value, outcome) in enumerate(zip(values, outcomes, strict=True)):
         if value is not None:
-            known.append(float(value))
-            families.append(outcome.family or str(number))  # a task without a family is an observation of its own
+            present_values.append(float(value))
+            families.append(outcome.family or str(number))  # a task without a family is an independent observation
 
-    if not known:
+    if not present_values:
         return None, None
-    return compute_mean_with_interval(known, families)
+    return compute_mean_with_interval(present_values, families)
 
 
 def summarise_outcomes(
     found: Mapping[str, TaskOutcome], trained_on: Iterable[str], ks: Sequence[int]
 ) -> dict[str, Any]:
-    """All figures of a benchmark as JSON values; tasks that the model was trained on are apart from the others."""
+    """Return all metrics as JSON values. Tasks that the model was trained on are reported separately."""
     trained_ids = {id_ for id_ in trained_on if id_ in found}
     unseen = [outcome for id_, outcome in found.items() if id_ not in trained_ids]
 
@@ -232,7 +232,7 @@ def _compute_figures_by(field: str, outcomes: Iterable[TaskOutcome], ks: Sequenc
 
 
 class Cost(NamedTuple):
-    """What one answer took. Each figure is 0 where nobody counted it."""
+    """The tokens and time spent on one answer. A field is 0 if it was not measured."""
 
     tokens_in: int = 0
     tokens_out: int = 0
@@ -242,25 +242,25 @@ class Cost(NamedTuple):
 def summarise_costs(
     verified: Iterable[VerifiedSample], costs: Mapping[str, Cost], tasks: Mapping[str, Task]
 ) -> dict[str, Any]:
-    """The sums over all answers to these tasks that have a verdict, and the same divided by the right answers."""
-    of_tasks = [answer for answer in verified if answer.sample.prompt_id in tasks]
-    counted = [answer for answer in of_tasks if answer.result.status not in UNDECIDED]
-    solved = sum(is_solved(answer, tasks[answer.sample.prompt_id]) for answer in counted)
-    answer_costs = [costs.get(answer.sample.id, Cost()) for answer in counted]
+    """Sum the costs of the verified answers to these tasks, and divide each sum by the number of right answers."""
+    task_answers = [answer for answer in verified if answer.sample.prompt_id in tasks]
+    decided = [answer for answer in task_answers if answer.result.status not in UNDECIDED]
+    solved = sum(is_solved(answer, tasks[answer.sample.prompt_id]) for answer in decided)
+    answer_costs = [costs.get(answer.sample.id, Cost()) for answer in decided]
 
     sums = {}
     per_solved = {}
     for name in Cost._fields:
         total = sum(getattr(cost, name) for cost in answer_costs)
-        # A total of 0 means that nobody counted, and not that the answers were free.
+        # A total of 0 means "not measured", not "free".
         sums[name] = total or None
         per_solved[f"{name}_per_solved"] = ratio(total, solved) if total else None
-    return {"answers": len(counted), "solved": solved, **sums, **per_solved}
+    return {"answers": len(decided), "solved": solved, **sums, **per_solved}
 
 
 def compute_blank_figures(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, Any]:
-    """How many of these tasks the greedy answers solve that were given to white images."""
-    of_tasks = [answer for answer in judged if answer.sample.prompt_id in tasks]
-    outcomes = collect_task_outcomes(of_tasks, tasks)
+    """Return the greedy accuracy of the no-image baseline, whose answers were given to white images."""
+    task_answers = [answer for answer in judged if answer.sample.prompt_id in tasks]
+    outcomes = collect_task_outcomes(task_answers, tasks)
     figures = compute_figures(outcomes.values(), ks=())
     return {key: figures[key] for key in ("tasks", "greedy", "greedy_ci")}

@@ -1,8 +1,8 @@
-"""How the public benchmarks put their tasks to a model, so that results can be compared with published ones.
+"""The prompt formats of the public benchmarks, so that results are comparable with published ones.
 
-Chat models are asked as EvalPlus (Apache-2.0) and LiveCodeBench (MIT) ask them; base models continue the code. Sets
-without a row here are asked like any prompt.
-Few-shot prompts show what a model can do without training, once it is shown solved tasks.
+Chat models get the prompts of EvalPlus (Apache-2.0) and LiveCodeBench (MIT); base models continue the code. Benchmarks
+that QUESTION_BUILDERS does not list use the task's own prompt.
+Also here are two baselines: few-shot prompts, which show what a model can do without training, and blank images.
 """
 
 from __future__ import annotations
@@ -23,22 +23,25 @@ from haloforge.judge.tasks.prompts import format_prompt_row, name_function
 from haloforge.trainer.sft_rows import parse_sft_row
 
 Question = tuple[Task, Form]
-"""What the model reads, and how."""
+"""A task with its final prompt text, and its format (prefill, stop strings, whether the text is continued)."""
 
-_SCRIPT = (
+_INSTRUCTION = (
     "Please provide a self-contained {language} script that solves the following problem in a markdown code block:"
 )
 _ANSWER = (
     "Below is a {language} script with a self-contained function that solves the problem and passes corresponding "
     "tests:"
 )
+"""The prefill with which a chat model's answer begins."""
 EXAMPLES = 2
+"""The number of few-shot examples before each task."""
 
 
-def _in_fence(task: Task, problem: str) -> Question:
+def _build_chat_question(task: Task, problem: str) -> Question:
+    """EvalPlus's chat format: the problem in a code block, and a prefill that opens the answer's code block."""
     language = task.language or "python"
     name = get_title(language)
-    text = f"{_SCRIPT.format(language=name)}\n```\n{problem.strip()}\n```"
+    text = f"{_INSTRUCTION.format(language=name)}\n```\n{problem.strip()}\n```"
     prefill = f"{_ANSWER.format(language=name)}\n```{language}\n"
     return replace(task, text=text), Form(prefill=prefill, stop=("\n```\n",))
 
@@ -46,24 +49,24 @@ def _in_fence(task: Task, problem: str) -> Question:
 def _code(task: Task, chat: bool) -> Question:
     """HumanEval and MultiPL-E: the prompt is the beginning of the program."""
     if chat:
-        return _in_fence(task, task.text)
-    end = FUNCTION_ENDS.get(task.language or "")
-    return task, Form(continues=True, stop=end or PYTHON_STOP, keeps_stop=end is not None)
+        return _build_chat_question(task, task.text)
+    function_end = FUNCTION_ENDS.get(task.language or "")
+    return task, Form(continues=True, stop=function_end or PYTHON_STOP, keeps_stop=function_end is not None)
 
 
 def _mbpp(task: Task, chat: bool) -> Question:
-    """The question and the first test, as a docstring."""
+    """MBPP: the prompt is the question and the first test, written as a docstring."""
     question = task.text.partition("\n\n```")[0]
     test = next((line for line in task.tests.splitlines() if line.startswith("assert")), "")
     problem = f'"""\n{question}\n{test}\n"""\n'
     if chat:
-        return _in_fence(task, problem)
+        return _build_chat_question(task, problem)
     return replace(task, text=problem), Form(continues=True, stop=('\n"""', "\nassert", "\n```"))
 
 
 def _live_code_bench(task: Task, chat: bool) -> Question:
     question, _, starter = task.text.partition("\n\n```python\n")
-    how = (
+    format_instruction = (
         "You will use the following starter code to write the solution to the problem and enclose your code within "
         "delimiters."
         if starter
@@ -73,7 +76,7 @@ def _live_code_bench(task: Task, chat: bool) -> Question:
     )
     code = starter.rpartition("\n```")[0] or "# YOUR CODE HERE"
     text = (
-        f"### Question:\n{question}\n\n### Format: {how}\n```python\n{code}\n```\n\n"
+        f"### Question:\n{question}\n\n### Format: {format_instruction}\n```python\n{code}\n```\n\n"
         "### Answer: (use the provided format with backticks)\n\n"
     )
     system = (
@@ -94,43 +97,49 @@ QUESTION_BUILDERS: Mapping[str, Callable[[Task, bool], Question]] = {
 
 
 def end_on_token(question: Question, encode: Callable[[str], list[int]]) -> Question:
-    """Drop the line break behind code that is continued, if the tokenizer joins it with the next line's indentation.
+    """Drop a prompt's trailing line break if the tokenizer would merge it with the next line's indentation.
 
-    Such a model has never seen an indented line behind a lone line break, and would end the function.
+    Such a model has never seen an indented line after a lone line-break token, so it would end the function there.
     """
     task, form = question
-    last = task.text.rstrip().rpartition("\n")[2]
-    if not (form.continues and (last[:1].isspace() or last.endswith((":", "{")))):
+    last_line = task.text.rstrip().rpartition("\n")[2]
+    if not (form.continues and (last_line[:1].isspace() or last_line.endswith((":", "{")))):
         return question
+
     ids = encode(task.text)
     joins_line_break = encode(f"{task.text}    x")[: len(ids)] != ids
     return (replace(task, text=task.text.rstrip()), form) if joins_line_break else question
 
 
 def build_question(name: str, task: Task, chat: bool) -> Question:
-    """Args: name: of the set. chat: the model has a chat template."""
-    form = QUESTION_BUILDERS.get(name)
-    return form(task, chat) if form else (task, task.form)
+    """Format a task as its benchmark's own harness does.
+
+    Args:
+        name: the benchmark's name.
+        chat: whether the model has a chat template.
+    """
+    builder = QUESTION_BUILDERS.get(name)
+    return builder(task, chat) if builder else (task, task.form)
 
 
 def add_examples(tasks: Mapping[str, Task], solved: Iterable[Task]) -> dict[str, Task]:
-    """Each task behind two solved ones, of its own category if there are any. Raises BadInput where there are none.
+    """Prepend two solved examples to each task, from its own category if possible. Raises BadInput if none is usable.
 
-    They are of the shorter half, and the same for a whole category, so that an engine reads them once.
+    Examples come from the shorter half, and a whole category shares them, so that the engine can cache the prefix.
     """
-    # An example must give away no measured task, nor a project's function that a measured task is cut from.
-    measured = {task.text for task in tasks.values()}
-    measured |= {task.family for task in tasks.values() if task.place}
+    # An example must not reveal an evaluated task, or a project function that an evaluated task was mined from.
+    protected = {task.text for task in tasks.values()}
+    protected |= {task.family for task in tasks.values() if task.place}
 
-    showable = [example for example in solved if example.reference and not example.images]
-    usable = [example for example in showable if measured.isdisjoint((example.text, example.family))]
+    candidates = [example for example in solved if example.reference and not example.images]
+    usable = [example for example in candidates if protected.isdisjoint((example.text, example.family))]
     if not usable:
         raise BadInput('--few-shot needs tasks with a "reference", and other ones than are measured, or a run')
     return _prepend_examples(tasks, usable, _write_reference)
 
 
 def add_own_answers(tasks: Mapping[str, Task], run: Path) -> dict[str, Task]:
-    """Like `add_examples`, with the tasks that this run solved and its answers as the model wrote them."""
+    """Like `add_examples`, but the examples are tasks that this run solved, with the model's own answers."""
     return _prepend_examples(tasks, read_own_answers(run, tasks.values()), _write_own_answer)
 
 
@@ -143,8 +152,8 @@ def _prepend_examples(
 
     turns = {}
     for category in {*map(_get_category, tasks.values())}:
-        chosen = _choose_examples(by_category.get(category) or solved)
-        turns[category] = tuple(turn for example in chosen for turn in write_turns(example))
+        examples = _choose_examples(by_category.get(category) or solved)
+        turns[category] = tuple(turn for example in examples for turn in write_turns(example))
     return {id_: replace(task, few_shot=turns[_get_category(task)]).with_few_shot for id_, task in tasks.items()}
 
 
@@ -154,8 +163,8 @@ def _get_category(task: Task) -> str:
 
 def _choose_examples(solved: list[Task]) -> list[Task]:
     by_length = sorted(solved, key=lambda task: len(task.text) + len(task.reference or ""))
-    short = by_length[: max(EXAMPLES, len(solved) // 2)]
-    return random.Random(0).sample(short, min(EXAMPLES, len(short)))
+    shorter_half = by_length[: max(EXAMPLES, len(solved) // 2)]
+    return random.Random(0).sample(shorter_half, min(EXAMPLES, len(shorter_half)))
 
 
 def _write_reference(example: Task) -> list[Turn]:
@@ -168,9 +177,9 @@ def _write_own_answer(example: Task) -> list[Turn]:
 
 
 def blank_images(asked: Mapping[str, Question]) -> dict[str, Question]:
-    """Return the questions about images, with white images of the same sizes.
+    """Return the questions that have images, with each image replaced by a white one of the same size.
 
-    Many questions can be guessed from their words, so a score says little about seeing without this one beside it.
+    This is a no-image baseline: many questions can be answered from their text alone.
     """
     return {
         id_: (replace(prompt, images=tuple(map(make_white_image, prompt.images))), form)

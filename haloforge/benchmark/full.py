@@ -30,7 +30,7 @@ RUN_FOLDER = "raft"
 
 
 def require_own_outputs(top: Path, model_folders: Iterable[Path]) -> None:
-    """Raise BadInput if any step would replace what haloforge did not write. The later steps start only after hours."""
+    """Raise BadInput now, rather than hours later, if any step would overwrite a file that haloforge did not write."""
     require_own_file(top / SUMMARY_FILE, _is_summary)
     for folder in model_folders:
         for name in (BEFORE, AFTER):
@@ -56,48 +56,57 @@ def measure_before_and_after(
     quiet: bool = False,
     debug: bool = False,
 ) -> dict[str, Any]:
-    """Return the figures before RAFT and after its last cycle, and their difference.
+    """Return the metrics before RAFT and after its last cycle, and their difference.
 
-    No step is skipped on a second call: each command resumes by itself, and so notices changed settings.
+    A second call skips no step: each command resumes by itself, and so notices changed settings.
 
     Args:
-        overrides: values of `--set`.
+        overrides: the values of `--set`.
     """
     run = folder / RUN_FOLDER
-    fixed = {"model.name": model, "prompts": prompts, "evaluation.prompts": held_out}
-    settings = {**fixed, "raft.num_cycles": cycles, "output_dir": str(run)}
-    # A mistake in RAFT's settings should not wait for the first measurement.
+    input_settings = {"model.name": model, "prompts": prompts, "evaluation.prompts": held_out}
+    settings = {**input_settings, "raft.num_cycles": cycles, "output_dir": str(run)}
+    # Validate RAFT's settings now, not after the first evaluation.
     resolve_config(schema.RaftConfig, config, dict(map(schema.parse_setting, overrides)) | settings)
 
-    shared = ["--config", config] if config else []
+    common_options = ["--config", config] if config else []
     if quiet:
-        shared.append("--quiet")
+        common_options.append("--quiet")
     if debug:
-        shared.append("--debug")
-    keys = {f"--set={text}": key for text in overrides if (key := schema.parse_setting(text)[0]) not in settings}
-    measuring = [option for option, key in keys.items() if not is_for_training(key)]
+        common_options.append("--debug")
+    key_by_option = {
+        f"--set={text}": key for text in overrides if (key := schema.parse_setting(text)[0]) not in settings
+    }
+    benchmark_options = [option for option, key in key_by_option.items() if not is_for_training(key)]
 
-    experiment = Experiment(folder, Steps(quiet=quiet), held_out, (*shared, *measuring, "--samples", str(samples)))
+    experiment = Experiment(
+        folder, Steps(quiet=quiet), held_out, (*common_options, *benchmark_options, "--samples", str(samples))
+    )
     experiment.measure_held_out(BEFORE, "--model", model)
-    evaluation = f"--set=evaluation.prompts={json.dumps(held_out, ensure_ascii=False)}"
-    inputs = ("--model", model, "--prompts", prompts, evaluation)
-    experiment.train(*shared, *keys, *inputs, f"--cycles={cycles}", "--output", run)
+
+    held_out_option = f"--set=evaluation.prompts={json.dumps(held_out, ensure_ascii=False)}"
+    input_options = ("--model", model, "--prompts", prompts, held_out_option)
+    experiment.train(*common_options, *key_by_option, *input_options, f"--cycles={cycles}", "--output", run)
+
     if (run / "final_model").exists():
-        # The result is that of the cycles that were asked for, even if validation has selected an earlier model.
-        last = list_cycle_models(run)[-1]
-        stored = folder / f"{AFTER}.json"
-        is_outdated = stored.exists() and Path(read_result(stored)["model_path"]).name != last.name
+        # Evaluate the last cycle, even if validation selected an earlier checkpoint.
+        last_model = list_cycle_models(run)[-1]
+        result_file = folder / f"{AFTER}.json"
+        is_outdated = result_file.exists() and Path(read_result(result_file)["model_path"]).name != last_model.name
         fresh = ["--fresh"] if is_outdated else []
-        experiment.measure_held_out(AFTER, "--model", last, *fresh)
+        experiment.measure_held_out(AFTER, "--model", last_model, *fresh)
 
     before = experiment.read(BEFORE)
     after = experiment.read(AFTER)
     assert before is not None
     if after is None:
         return {BEFORE: _select_figures(before), AFTER: None, "difference": "nothing could be trained on"}
+
     difference = comparing.format_difference(before, after, (BEFORE, AFTER))
-    if (trained := RunFolder.read(run)).has_kept_references:
-        difference.append(f"cycles 1 to {len(trained.reference_cycles)} trained on the tasks' references, not by RAFT")
+    if (run_folder := RunFolder.read(run)).has_kept_references:
+        difference.append(
+            f"cycles 1 to {len(run_folder.reference_cycles)} trained on the tasks' references, not by RAFT"
+        )
     return {BEFORE: _select_figures(before), AFTER: _select_figures(after), "difference": difference}
 
 

@@ -1,7 +1,7 @@
-"""Measures a local or a served model, or answers from a file, and writes the result file.
+"""Evaluates a local model, a served model or answers from a file, and writes the result file.
 
-Every sample and verdict is kept beside the result, in `NAME.samples/`, so that the same command goes on after it was
-ended, and more samples are added to those that there are.
+Every sample and verdict is kept beside the result in `NAME.samples/`. So the same command resumes after an
+interruption, and asking for more samples adds to the existing ones.
 """
 
 from __future__ import annotations
@@ -54,33 +54,37 @@ def measure_model(
 def judge_answers(
     benchmark: Benchmark, answers: Sequence[RowAnswer], source: str, quiet: bool = False
 ) -> dict[str, Any]:
-    """Verify answers that there are already, without a model, write the result file, and return the result."""
+    """Verify existing answers without a model, write the result file, and return the result."""
     OutputFolder(benchmark.output.parent).require_place()
     benchmark.check()
-    began = time.monotonic()
+
+    start_time = time.monotonic()
     results = judge_texts(benchmark.config, answers, quiet)
+
+    # Number each task's answers from 1, because index 0 is reserved for a greedy answer.
     counts = Counter[str]()
     verified = []
     for answer, result in zip(answers, results, strict=True):
         counts[answer.task.id] += 1
         sample = Sample(answer.id, answer.task.id, 0, counts[answer.task.id], answer.text, (), (), "stop")
         verified.append(VerifiedSample(sample, result))
-    seconds = time.monotonic() - began
+
+    seconds = time.monotonic() - start_time
     timing = {"generation_time": 0.0, "verification_time": seconds, "total_time": seconds}
     return write_result(benchmark, source, Measurement(verified, timing))
 
 
 def collect_references(tasks: dict[str, Task]) -> list[RowAnswer]:
-    """The right answer of each task that has one. Raises BadInput if none has."""
-    known = {id_: task.reference or _usual_answer(task) for id_, task in tasks.items()}
-    found = [RowAnswer(answer, tasks[id_], id=id_) for id_, answer in known.items() if answer]
-    if not found:
+    """Return the reference answer of each task that has one. Raises BadInput if none has."""
+    answer_by_id = {id_: task.reference or _usual_answer(task) for id_, task in tasks.items()}
+    references = [RowAnswer(answer, tasks[id_], id=id_) for id_, answer in answer_by_id.items() if answer]
+    if not references:
         raise BadInput("these tasks have no reference solutions")
-    return found
+    return references
 
 
 def _usual_answer(task: Task) -> str | None:
-    """The expected answer; of several people's, the commonest."""
+    """Return the expected answer. If several annotators gave one, return the most common."""
     return Counter(task.solution.answers).most_common(1)[0][0] if task.solution else None
 
 
@@ -90,16 +94,16 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
 
     verified = measured.verified
     trained_on = measured.trained_on
-    found = figures.collect_task_outcomes(verified, benchmark.tasks)
+    outcomes = figures.collect_task_outcomes(verified, benchmark.tasks)
     generation = benchmark.config.generation
-    most = max((outcome.samples for outcome in found.values()), default=0)
-    with_verdict = sum(outcome.samples + (outcome.greedy is not None) for outcome in found.values())
+    max_samples = max((outcome.samples for outcome in outcomes.values()), default=0)
+    with_verdict = sum(outcome.samples + (outcome.greedy is not None) for outcome in outcomes.values())
 
     result = {
         "model_path": model,
         "benchmark": benchmark.name,
         "timestamp": time.strftime("%Y-%m-%dT%H:%M:%S%z"),
-        **figures.summarise_outcomes(found, trained_on, benchmark.ks or figures.choose_ks(None, most)),
+        **figures.summarise_outcomes(outcomes, trained_on, benchmark.ks or figures.choose_ks(None, max_samples)),
         "tasks_given": len(benchmark.tasks),
         "without_verdict": len(verified) - with_verdict,
         "without_verdict_reason": find_commonest_reason(verified),
@@ -107,7 +111,7 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
         "settings": {
             "benchmark": benchmark.name,
             "tasks": benchmark.digest,
-            "samples": most,
+            "samples": max_samples,
             "verifier": benchmark.config.verifier.type,
             **measured.settings,
         },
@@ -115,19 +119,19 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     }
 
     if measured.settings:
-        asked = ("temperature", "top_p", "max_new_tokens", "system_prompt")
-        result["settings"] |= {key: measured.settings.get(key, getattr(generation, key)) for key in asked}
+        sampling_keys = ("temperature", "top_p", "max_new_tokens", "system_prompt")
+        result["settings"] |= {key: measured.settings.get(key, getattr(generation, key)) for key in sampling_keys}
         result["settings"]["seed"] = benchmark.config.seed
     result["settings"] = hide_secrets(result["settings"], "")
 
-    known = {*trained_on}
-    fresh = {id_: task for id_, task in benchmark.tasks.items() if id_ not in known}
+    trained_ids = {*trained_on}
+    unseen_tasks = {id_: task for id_, task in benchmark.tasks.items() if id_ not in trained_ids}
     optional = {
         "command": hide_secrets(benchmark.command),
-        "cost": measured.costs and figures.summarise_costs(verified, measured.costs, fresh),
+        "cost": measured.costs and figures.summarise_costs(verified, measured.costs, unseen_tasks),
         "left_out": benchmark.left_out,
         "unanswered": dict(measured.unanswered),
-        "white_pictures": measured.blank and figures.compute_blank_figures(measured.blank, fresh),
+        "white_pictures": measured.blank and figures.compute_blank_figures(measured.blank, unseen_tasks),
     }
     result |= {key: value for key, value in optional.items() if value}
 
@@ -137,7 +141,7 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
 
 
 def judge_texts(config: RaftConfig, answers: Sequence[Answer], quiet: bool = False) -> list[VerifyResult]:
-    """The verdicts of answers, in their order, by verifiers in this process."""
+    """Verify the answers without Ray, and return their verdicts in the same order."""
     results: dict[str, VerifyResult] = {}
     stage = Stage("verify", unit="answers", total=len(answers))
 

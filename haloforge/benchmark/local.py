@@ -42,14 +42,14 @@ log = logging.getLogger("haloforge")
 
 
 def find_start_point(model: str) -> StartPoint:
-    """The model or adapter behind a path, a hub id, or the folder of a run or a fine-tuning."""
+    """Resolve a path, a hub id, or the folder of a RAFT or SFT run to its model or adapter."""
     return resolve_start_point(find_model(model)).with_permanent_folders()
 
 
 def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bool) -> tuple[Benchmark, Measurement]:
-    """Generate and verify what is missing. The benchmark that is returned has the settings that fit the model.
+    """Generate and verify the missing samples. Also return the benchmark, with its settings fitted to the model.
 
-    Raises BadInput or MissingTool before anything is started, if something is wrong.
+    Raises BadInput or MissingTool before anything is started.
     """
     from haloforge.model.rendering import load_tokenizer
 
@@ -57,47 +57,57 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     benchmark.check(fresh)
     start = find_start_point(model)
     require_usable_adapter(start, is_served=True)
+
+    # Fit the settings to the model. A resumed benchmark keeps the settings that it started with.
     config = fit_to_context(benchmark.config, start.base_dir)
     folder = benchmark.folder
     stored = {} if fresh else read_json_object(folder.path / IDENTITY_FILE)
-    if not stored or "chat_template" in stored.get("model", {}):  # samples of an earlier release keep their prompts
+    # Samples of an earlier release, which recorded no `chat_template`, keep their prompt format.
+    if not stored or "chat_template" in stored.get("model", {}):
         config = inherit_prompt_format(config, start)
     if "generation" in stored:
-        begun_with = schema.fill_defaults(stored, blocks=False)["generation"]
+        stored_generation = schema.fill_defaults(stored, blocks=False)["generation"]
         if config.generation.project_form == "auto":
-            config = set_form(config, begun_with["project_form"])
+            config = set_form(config, stored_generation["project_form"])
         if "stop_repetition" not in benchmark.config.generation.model_fields_set:
-            config = config.with_values({"generation.stop_repetition": begun_with["stop_repetition"]})
-    is_of_project = any(task.place for task in benchmark.tasks.values())
-    config = decide_form(config, start, is_of_project)
+            config = config.with_values({"generation.stop_repetition": stored_generation["stop_repetition"]})
+    has_project_tasks = any(task.place for task in benchmark.tasks.values())
+    config = decide_form(config, start, has_project_tasks)
     benchmark = replace(benchmark, config=config, tasks=apply_form(benchmark.tasks, config))
+
+    # Build the prompts, and check that they fit the context.
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
     chat = bool(tokenizer.chat_template)
-    asked = {id_: build_question(benchmark.name, name_function(task), chat) for id_, task in benchmark.tasks.items()}
-    if ends_on_token := stored.get("ends_on_token") if stored else True:  # an earlier result keeps its prompts
+    questions = {
+        id_: build_question(benchmark.name, name_function(task), chat) for id_, task in benchmark.tasks.items()
+    }
+    if ends_on_token := stored.get("ends_on_token") if stored else True:  # older samples keep their prompts
         encode = partial(tokenizer.encode, add_special_tokens=False)
-        asked = {id_: end_on_token(question, encode) for id_, question in asked.items()}
-    prompts, forms = zip(*asked.values(), strict=True)
-    first = check_lengths(config, start.base_dir, prompts, forms)
+        questions = {id_: end_on_token(question, encode) for id_, question in questions.items()}
+    prompts, forms = zip(*questions.values(), strict=True)
+    first_prompt = check_lengths(config, start.base_dir, prompts, forms)
     start.fetch_weights()
 
     with folder.hold(fresh):
-        before = None
+        # Existing samples are reused only if the model, the tasks and the settings are unchanged.
+        stored_identity = None
         if (folder.path / IDENTITY_FILE).exists():
             if "served" in (stored := read_json_object(folder.path / IDENTITY_FILE)):
                 raise BadInput(f"{folder.path} holds a served model's answers: choose another --output, or use --fresh")
             start.renew_digest(stored, "start")
-            before = {"start": start.digest, **schema.fill_defaults(stored, blocks=False)}
-            begun = datetime.date.fromisoformat(before["model"]["chat_template_date"])
-            benchmark = replace(benchmark, config=config.with_values({"model.chat_template_date": begun}))
-        whole = {"start": start.digest, "tasks": benchmark.digest, **schema.select_identity(benchmark.config)}
-        counts = ("start", "tasks", "model", "seed", "generation", "verifier", "limits")
-        settings = {key: whole[key] for key in counts} | {"ends_on_token": ends_on_token}
-        folder.require_same(before, settings)
+            stored_identity = {"start": start.digest, **schema.fill_defaults(stored, blocks=False)}
+            template_date = datetime.date.fromisoformat(stored_identity["model"]["chat_template_date"])
+            benchmark = replace(benchmark, config=config.with_values({"model.chat_template_date": template_date}))
+
+        full_identity = {"start": start.digest, "tasks": benchmark.digest, **schema.select_identity(benchmark.config)}
+        identity_keys = ("start", "tasks", "model", "seed", "generation", "verifier", "limits")
+        identity = {key: full_identity[key] for key in identity_keys} | {"ends_on_token": ends_on_token}
+        folder.require_same(stored_identity, identity)
         if stored and "chat_template" not in stored["model"]:
-            del settings["model"]["chat_template"]  # the folder stays recognisable as an earlier release's
-        folder.write_json(IDENTITY_FILE, settings)
-        attempt = partial(_drive, benchmark, start, asked, first, folder, quiet)
+            del identity["model"]["chat_template"]  # its absence marks a folder of an earlier release
+        folder.write_json(IDENTITY_FILE, identity)
+
+        attempt = partial(_drive, benchmark, start, questions, first_prompt, folder, quiet)
         verified, blank, timing, dtype = run_with_restarts(attempt, folder.path)
 
     reported: dict[str, Any] = {
@@ -106,17 +116,17 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         "stop_repetition": config.generation.stop_repetition,
         "chat_template_kwargs": config.model.chat_template_kwargs or None,
     }
-    if is_of_project:
+    if has_project_tasks:
         reported["project_form"] = config.generation.project_form
 
-    known = read_trained_texts(start)
+    trained_texts = read_trained_texts(start)
     samples = (answer.sample for answer in verified)
     return benchmark, Measurement(
         verified,
         timing,
         blank=blank,
         costs={sample.id: Cost(len(sample.prompt_token_ids), len(sample.token_ids)) for sample in samples},
-        trained_on=[id_ for id_, task in benchmark.tasks.items() if is_among(task, known)],
+        trained_on=[id_ for id_, task in benchmark.tasks.items() if is_among(task, trained_texts)],
         settings=reported,
     )
 
@@ -124,90 +134,100 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
 async def _drive(
     benchmark: Benchmark,
     start: StartPoint,
-    asked: dict[str, Question],
-    first: RenderedPrompt,
+    questions: dict[str, Question],
+    first_prompt: RenderedPrompt,
     folder: OutputFolder,
     quiet: bool,
     watch: RunWatch,
 ) -> tuple[list[VerifiedSample], list[VerifiedSample], dict[str, float], str]:
-    """The verified answers, those to white images, how long it took, and the engine's number format."""
+    """Start the actors and sample. Return the verified answers, those to white images, the timings, and the dtype."""
     from haloforge.actors.group import start_sampling_actors
     from haloforge.actors.planning import plan_cluster
     from haloforge.run.rollout.sampling import Rollout, RolloutRunner
 
     config = benchmark.config
-    blanks = blank_images(asked)
+    blanks = blank_images(questions)
     async with (
         start_job(folder.path.name, config.cluster, quiet, watch, ProgressFile(folder.path)) as (cluster, progress),
-        AsyncExitStack() as until_end,
+        AsyncExitStack() as exit_stack,
     ):
         every_prompt = [*benchmark.tasks.values(), *(prompt for prompt, _ in blanks.values())]
-        share = await plan_cluster(
-            cluster, config, start.base_dir, every_prompt, first.longest_tokens, first.sizes, trains=False
+        plan = await plan_cluster(
+            cluster, config, start.base_dir, every_prompt, first_prompt.longest_tokens, first_prompt.sizes, trains=False
         )
-        if share.gpus.mode == "cpu":
+        if plan.gpus.mode == "cpu":
             watch.expect_slow_work()
         with progress.during(Stage("start engine and verifiers")):
-            generator, judge = await until_end.enter_async_context(start_sampling_actors(cluster, start, share))
-        began = time.monotonic()
-        cache = until_end.enter_context(closing(open_run_cache(share.config, judge.fingerprints)))
-        runner = RolloutRunner(generator, judge, cache, share.config.in_flight, config.verifiers.max_infra_errors)
+            generator, judge = await exit_stack.enter_async_context(start_sampling_actors(cluster, start, plan))
+
+        start_time = time.monotonic()
+        cache = exit_stack.enter_context(closing(open_run_cache(plan.config, judge.fingerprints)))
+        runner = RolloutRunner(generator, judge, cache, plan.config.in_flight, config.verifiers.max_infra_errors)
 
         async def generate(requests: Iterator[SampleRequest], stage: Stage, prefix: str = "") -> Rollout:
             files = [RowFile(folder.path / f"{prefix}{name}.jsonl") for name in ("samples", "verified")]
             return await runner.run_stage(stage, progress, requests, benchmark.tasks, files)
 
         stage = Stage("benchmark", total=len(benchmark.tasks) * (1 + benchmark.samples))
-        rollout = await generate(list_requests(benchmark, asked), stage)
+        rollout = await generate(list_requests(benchmark, questions), stage)
+
         blank: list[VerifiedSample] = []
-        if blanks:  # verified as answers to the tasks themselves
+        if blanks:  # the no-image baseline, verified against the original tasks
             stage = Stage("white images", total=len(blanks))
             blank = (await generate(list_requests(replace(benchmark, samples=0), blanks), stage, "blank_")).verified
+
         timing = {
             "generation_time": rollout.seconds["generate"],
             "verification_time": rollout.seconds["verify"],
-            "total_time": time.monotonic() - began,
+            "total_time": time.monotonic() - start_time,
         }
 
-    asked_for = (answer for answer in rollout.verified if answer.sample.prompt_id in benchmark.tasks)
-    verified = [answer for answer in asked_for if answer.sample.index <= benchmark.samples]
-    return verified, blank, timing, share.config.generation.dtype
+    # The folder may hold more samples than this call asked for.
+    task_answers = (answer for answer in rollout.verified if answer.sample.prompt_id in benchmark.tasks)
+    verified = [answer for answer in task_answers if answer.sample.index <= benchmark.samples]
+    return verified, blank, timing, plan.config.generation.dtype
 
 
 def read_trained_texts(start: StartPoint) -> set[str]:
-    """The subjects of the tasks of its run or fine-tuning, and of those that it came from, in normalised form."""
+    """Return the normalised prompts that the model was trained on, in its own run and in its ancestors' runs."""
     texts: set[str] = set()
-    waiting = [Path(folder) for folder in (start.adapter_dir, start.base_dir) if folder]
-    looked_at: set[Path] = set()
-    while waiting:
-        folder = waiting.pop().resolve().parent  # the model's folder lies in that of its run
-        if folder in looked_at:
+    pending = [Path(folder) for folder in (start.adapter_dir, start.base_dir) if folder]
+    visited: set[Path] = set()
+    while pending:
+        folder = pending.pop().resolve().parent  # a model's folder is inside its run's folder
+        if folder in visited:
             continue
         try:
             config = OutputFolder(folder).read_config()
-        except BadInput:  # another program's file of that name
+        except BadInput:  # a config file that some other program wrote
             continue
         if config is None:
             continue
-        looked_at.add(folder)
-        # A cycle may take only some of the tasks.
+        visited.add(folder)
+
+        # Read the samples rather than the task file, because a cycle may use only some of the tasks.
         for row in (row for file in folder.glob("cycle_*[0-9]_samples.jsonl") for row in RowFile(file).read()):
             seen = parse_sample_row(row).seen if "seen" in row else None
             texts.add(normalise_text(Task("", row["prompt"], images=seen.images if seen else ()).subject))
-        if data := (config.get("data") or {}).get("train_file"):
+
+        if train_file := (config.get("data") or {}).get("train_file"):
             try:
-                has_all = bool(config.get("train_on_evaluation_data", True))
-                rows = read_sft_rows(paths.find_input(data, "training data"), evaluation_data=has_all)
+                includes_evaluation_data = bool(config.get("train_on_evaluation_data", True))
+                rows = read_sft_rows(
+                    paths.find_input(train_file, "training data"), evaluation_data=includes_evaluation_data
+                )
                 texts |= {normalise_text(row.prompt) for row in rows if row.prompt}
             except HaloforgeError as e:
                 log.warning("cannot tell which tasks %s was trained on: %s", folder, e)
+
+        # Continue with the model that this run started from.
         for name in (config.get("sft_checkpoint"), (config.get("model") or {}).get("name")):
             if name and Path(name).is_dir():
-                waiting.append(Path(name))
+                pending.append(Path(name))
     return texts
 
 
 def is_among(task: Task, trained: set[str]) -> bool:
-    """Whether the task is one of `read_trained_texts`."""
+    """Whether the task's prompt is in `trained`, the result of `read_trained_texts`."""
     texts = [task.text] if task.database else [task.subject, name_function(task).subject]
     return any(normalise_text(text) in trained for text in texts)

@@ -1,4 +1,4 @@
-"""A run's own verified answers as few-shot examples, which show how much of its gain needed no training."""
+"""Turns a run's own verified answers into few-shot examples, to show how much of its gain needed no training."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def is_run_folder(path: Path) -> bool:
 def read_own_answers(path: Path, measured: Collection[Task]) -> list[Task]:
     """Return the training tasks that a run solved, each with its first passing, kept sample as the reference.
 
-    Tasks that are measured, or that say nearly the same as a measured one, are left out.
+    Tasks that are in `measured`, or are near-duplicates of one, are left out.
 
     Raises:
         BadInput: no task is left.
@@ -44,7 +44,7 @@ def read_own_answers(path: Path, measured: Collection[Task]) -> list[Task]:
 
 def _read_passing_samples(run: RunFolder) -> Iterator[tuple[str, str, str]]:
     """Yield the task's id, the prompt and the completion of each sample that passed and was trained on."""
-    # The samples of the other cycles are the tasks' reference solutions.
+    # Skip the SFT cycles, whose samples are the tasks' reference solutions.
     cycles = [entry["cycle"] for entry in run.statistics["cycles"] if "references" not in entry]
     passing = _find_passing(row for cycle in cycles for row in run.rows(cycle, "kept").read())
 
@@ -59,9 +59,9 @@ def _read_passing_samples(run: RunFolder) -> Iterator[tuple[str, str, str]]:
 
 
 def _find_passing(kept_rows: Iterable[Mapping[str, Any]]) -> set[str]:
-    """Return the ids of the samples that passed. Advantages and the unverified control also keep others.
+    """Return the ids of the kept samples that passed. Advantage-based objectives and control runs also keep failures.
 
-    A reward function passes nothing, so its highest reward in the run stands in for a pass.
+    A reward function has no notion of passing, so samples with the run's highest reward count as passed.
     """
     passed = set()
     rewards = {}

@@ -1,4 +1,4 @@
-"""Ranks results over the tasks that all of them have, and says what makes that ranking less than fair."""
+"""Ranks benchmark results on the tasks that they all share, and warns of anything that makes the ranking unfair."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ Results = Mapping[str, Result]
 @dataclass(frozen=True)
 class Ranking:
     results: Results
-    """The best comes first. Their figures are those of the common tasks."""
+    """The results, best first, with their metrics recomputed on the common tasks."""
     ks: list[str]
-    """The k of pass@k that all have."""
+    """The values of k for which every result has pass@k."""
     scope: str
     """A sentence on how many tasks count, and how many are missing."""
     warnings: list[str]
@@ -83,7 +83,7 @@ def rank_results(results: Results, files: Mapping[str, Path]) -> Ranking:
 
 
 def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool) -> tuple[list[str], str]:
-    """Return the ids of the tasks that count, and a sentence on the others."""
+    """Return the ids of the tasks to rank on, and a sentence that explains why the others are excluded."""
 
     def is_answered(problem: Mapping[str, Any] | None) -> bool:
         if not problem:
@@ -98,35 +98,35 @@ def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool
     entries: dict[str, list[Any]] = {id_: [problems.get(id_) for problems in problems_of_results] for id_ in ids}
 
     answered = [id_ for id_ in ids if all(map(is_answered, entries[id_]))]
-    alike = [id_ for id_ in answered if comparing.have_same_tests(*entries[id_])]
-    if not alike:
+    same_tests = [id_ for id_ in answered if comparing.have_same_tests(*entries[id_])]
+    if not same_tests:
         return [], "No task is in all results with the same tests, so this is no ranking: each has its own figures."
 
-    # Tasks that a model was trained on flatter it, so they count only where there are no others.
-    unseen = [id_ for id_ in alike if not any(problem.get("trained_on") for problem in entries[id_])]
-    common = unseen or alike
+    # Tasks that a model was trained on inflate its score, so they count only if there are no others.
+    unseen = [id_ for id_ in same_tests if not any(problem.get("trained_on") for problem in entries[id_])]
+    common = unseen or same_tests
 
-    most_given = max(result.get("tasks_given") or 0 for result in results.values())
-    total = max(len(ids), most_given)
+    max_given = max(result.get("tasks_given") or 0 for result in results.values())
+    total = max(len(ids), max_given)
     missing = {
         "without an answer in some result": total - len(answered),
-        "with different tests": len(answered) - len(alike),
-        "that a model was trained on": len(alike) - len(common),
+        "with different tests": len(answered) - len(same_tests),
+        "that a model was trained on": len(same_tests) - len(common),
     }
     reasons = ", ".join(f"{count} {reason}" for reason, count in missing.items() if count)
-    gaps = f"missing: {reasons}" if reasons else "none is missing"
-    scope = f"Ranked over {len(common)} of {total} tasks; {gaps}."
+    missing_note = f"missing: {reasons}" if reasons else "none is missing"
+    scope = f"Ranked over {len(common)} of {total} tasks; {missing_note}."
     if not unseen:
         scope += " A model was trained on them."
     return common, scope
 
 
 def _narrow(result: Result, ids: list[str]) -> Result:
-    """Return the result with the figures of these tasks alone. Its costs stay those of all its answers."""
+    """Return the result with its metrics recomputed on these tasks. Its costs still cover all of its answers."""
     if not ids:
         return result
-    has_these_figures = len(ids) == len(result["problems"]) and "trained_on" not in result
-    if has_these_figures:
+    is_unchanged = len(ids) == len(result["problems"]) and "trained_on" not in result
+    if is_unchanged:
         return result
 
     # A stored problem has further keys, such as `trained_on`.
@@ -141,58 +141,58 @@ def _narrow(result: Result, ids: list[str]) -> Result:
 
 
 def _describe_lead(results: Results, best: str, others: list[str], by_greedy: bool) -> str:
-    """Say which results the best is ahead of by more than chance, and which it is not."""
-    behind = []
-    close = []
+    """Say which results the best one beats significantly, and which it does not."""
+    beaten = []
+    tied = []
     for name in others:
         difference = comparing.compare_results(results[name], results[best])
         if difference and difference.is_clear_gain(by_greedy):
-            behind.append(name)
+            beaten.append(name)
         else:
-            close.append(name)
+            tied.append(name)
 
     clauses = []
-    if close:
-        clauses.append(f"cannot be told apart from {', '.join(close)}")
-    if behind:
-        clauses.append(f"is better than {', '.join(behind)} by more than chance")
+    if tied:
+        clauses.append(f"cannot be told apart from {', '.join(tied)}")
+    if beaten:
+        clauses.append(f"is better than {', '.join(beaten)} by more than chance")
     return f"On these tasks {best} {', and '.join(clauses)}." if clauses else ""
 
 
 def _list_warnings(results: Results, files: Mapping[str, Path]) -> list[str]:
-    """Warn of each way in which the results were not measured alike."""
-    unlike: list[str] = []
+    """Return a warning for each way in which the results' evaluation settings differ."""
+    differing_keys: list[str] = []
     for first, second in product(results.values(), repeat=2):
-        unlike += [key for key in comparing.list_unlike_settings(first, second) if key not in unlike]
+        differing_keys += [key for key in comparing.list_unlike_settings(first, second) if key not in differing_keys]
     served = {name: result for name, result in results.items() if "url" in (result.get("settings") or {})}
 
     warnings = []
-    if any(key != "form" for key in unlike):
-        warnings.append(_describe_unlike_settings(unlike, served))
-    if "form" in unlike:
+    if any(key != "form" for key in differing_keys):
+        warnings.append(_describe_unlike_settings(differing_keys, served))
+    if "form" in differing_keys:
         warnings.append(_describe_unlike_forms(results, files, served))
     return warnings
 
 
-def _describe_unlike_settings(unlike: list[str], served: Results) -> str:
-    keys = [key for key in unlike if key != "form"]
+def _describe_unlike_settings(differing_keys: list[str], served: Results) -> str:
+    keys = [key for key in differing_keys if key != "form"]
     warning = f"Warning: not measured alike. The results differ in {', '.join(keys)}."
 
     # A served result has `thinking_tokens` only if it was measured with the default limit of a chat.
     with_other_limit = [name for name, result in served.items() if not result["settings"].get("thinking_tokens")]
-    if with_other_limit and "max_new_tokens" in unlike and "form" not in unlike:
+    if with_other_limit and "max_new_tokens" in differing_keys and "form" not in differing_keys:
         warning += f" For the default limit, measure {' and '.join(with_other_limit)} again with --fresh."
     return warning
 
 
 def _describe_unlike_forms(results: Results, files: Mapping[str, Path], served: Results) -> str:
-    """Say how each model was asked, and give the commands that ask all of them by chat."""
+    """Say how each model was prompted, and give the commands that evaluate all of them by chat."""
     forms = {name: comparing.describe_form(result) for name, result in results.items()}
     known_forms = {name: form for name, form in forms.items() if form}
-    asked = ", ".join(f"{name} by {form}" for name, form in known_forms.items())
-    lines = [f"Warning: the models got different questions ({asked}). To ask all by chat:"]
+    form_list = ", ".join(f"{name} by {form}" for name, form in known_forms.items())
+    lines = [f"Warning: the models got different questions ({form_list}). To ask all by chat:"]
 
-    # If one model is behind a server, all are to be asked through a server.
+    # If any model was served, suggest the same server for all.
     url = next((result["settings"]["url"] for result in served.values()), None)
     chat_form = "chat" if url else f"{comparing.OWN_ENGINE} (chat)"
     for name, form in known_forms.items():
@@ -212,9 +212,9 @@ def _format_command(result: Result, file: Path, default_url: str | None) -> str:
         subcommand = ["run", "--prompts", f"{name}.jsonl"]
 
     url = result["settings"].get("url", default_url)
-    by_chat = ["--url", url, "--form", "chat"] if url else ["--set", "generation.project_form=chat"]
-    words = ["haloforge", "benchmark", *subcommand, "--model", result["model_path"], *by_chat]
-    command = shlex.join([*words, "--fresh", "--output", format_path(file)])
+    chat_options = ["--url", url, "--form", "chat"] if url else ["--set", "generation.project_form=chat"]
+    arguments = ["haloforge", "benchmark", *subcommand, "--model", result["model_path"], *chat_options]
+    command = shlex.join([*arguments, "--fresh", "--output", format_path(file)])
 
     if url and "url" not in result["settings"]:
         command += "  # once that server has the model"

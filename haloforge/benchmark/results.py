@@ -1,4 +1,4 @@
-"""The result file of a benchmark, and its table."""
+"""Reads a benchmark's result file, and formats it as a table with notes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ COST_COLUMNS = {"s per solved": "seconds_per_solved", "tokens per solved": "toke
 
 
 def read_result(path: Path) -> Result:
-    """A result file. Raises BadInput if it is none."""
+    """Read a result file. Raises BadInput if the file is not a benchmark result."""
     try:
         result = json.loads(read_text(path, "benchmark result"))
     except ValueError as e:
@@ -41,12 +41,12 @@ def count_solved(result: Result, by: str = "greedy") -> int:
 
 
 def get_families(result: Result) -> dict[str, str]:
-    """The family of each task. A task without one is its own."""
+    """Return each task's family, by task id. A task without a family forms its own."""
     return {id_: problem.get("family") or id_ for id_, problem in result["problems"].items()}
 
 
 def get_cost(result: Mapping[str, Any], key: str) -> float | None:
-    """A figure of the result's block `cost`, which answers from a file and earlier results do not have."""
+    """Return a value of the result's `cost` block. Results of older releases, and of answer files, have none."""
     return (result.get("cost") or {}).get(key)
 
 
@@ -61,46 +61,52 @@ def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequen
     from rich.text import Text
 
     rows = list(rows)
-    shares = ["greedy", *(key for key in ("lenient", "exact", "human_fix") if any(key in found for _, found in rows))]
-    costs = {title: key for title, key in COST_COLUMNS.items() if any(get_cost(found, key) for _, found in rows)}
-    rates = {"cut off": "cut_off"}
-    if any(found.get("compile_rate") is not None for _, found in rows):
-        rates = {"compiles": "compile_rate", **rates}
+    interval_columns = [
+        "greedy",
+        *(key for key in ("lenient", "exact", "human_fix") if any(key in metrics for _, metrics in rows)),
+    ]
+    cost_columns = {
+        title: key for title, key in COST_COLUMNS.items() if any(get_cost(metrics, key) for _, metrics in rows)
+    }
+    rate_columns = {"cut off": "cut_off"}
+    if any(metrics.get("compile_rate") is not None for _, metrics in rows):
+        rate_columns = {"compiles": "compile_rate", **rate_columns}
 
     titles = {}
-    if any(has_rewards(found) for _, found in rows):
-        shares.append("mean_reward")
+    if any(has_rewards(metrics) for _, metrics in rows):
+        interval_columns.append("mean_reward")
         titles = {"greedy": "greedy reward", "mean_reward": "sampled reward"}
 
-    made = Table(title=None, pad_edge=False)
-    made.add_column("", overflow="fold")
-    for name in ("tasks", *shares, *(f"pass@{k}" for k in ks), *rates, *costs):
-        made.add_column(titles.get(name, name), justify="right")
-    for name, found in rows:
-        intervals = found.get("pass_at_k_ci") or {}
-        made.add_row(
+    table = Table(title=None, pad_edge=False)
+    table.add_column("", overflow="fold")
+    for name in ("tasks", *interval_columns, *(f"pass@{k}" for k in ks), *rate_columns, *cost_columns):
+        table.add_column(titles.get(name, name), justify="right")
+
+    for name, metrics in rows:
+        intervals = metrics.get("pass_at_k_ci") or {}
+        table.add_row(
             Text(name),
-            str(found.get("tasks", "–")),
-            *(format_share(found.get(key), found.get(f"{key}_ci")) for key in shares),
-            *(format_share(found["pass_at_k"].get(k), intervals.get(k)) for k in ks),
-            *(format_share(found.get(key)) for key in rates.values()),
-            *(format_cost(get_cost(found, key)) if "problems" in found else "" for key in costs.values()),
+            str(metrics.get("tasks", "–")),
+            *(format_share(metrics.get(key), metrics.get(f"{key}_ci")) for key in interval_columns),
+            *(format_share(metrics["pass_at_k"].get(k), intervals.get(k)) for k in ks),
+            *(format_share(metrics.get(key)) for key in rate_columns.values()),
+            *(format_cost(get_cost(metrics, key)) if "problems" in metrics else "" for key in cost_columns.values()),
         )
-    return made
+    return table
 
 
 def list_kinds(result: Result) -> dict[str, Any]:
-    """The figures by kind of task, if the tasks are of a project."""
+    """Return the metrics by kind of task if the tasks were mined from a project, otherwise nothing."""
     return dict(result["by_category"]) if "functions" in result else {}
 
 
 def format_result(result: Result, file: str) -> list[Any]:
-    """What `benchmark run` prints at its end."""
-    counted = sum(part.get("tasks") or 0 for part in (result, result.get("trained_on") or {}))
-    given = result.get("tasks_given") or counted
-    rows = [("all tasks" if counted == given else "judged tasks", result)]
-    if known := result.get("trained_on"):
-        rows = [("tasks not trained on", result), ("tasks it was trained on", known)]
+    """Return the table and the notes that `benchmark run` prints at its end."""
+    judged = sum(part.get("tasks") or 0 for part in (result, result.get("trained_on") or {}))
+    task_count = result.get("tasks_given") or judged
+    rows = [("all tasks" if judged == task_count else "judged tasks", result)]
+    if trained_on := result.get("trained_on"):
+        rows = [("tasks not trained on", result), ("tasks it was trained on", trained_on)]
     groups = result["by_language"] if len(result["by_language"]) > 1 else {}
     rows += [*groups.items(), *list_kinds(result).items()]
 
@@ -119,21 +125,21 @@ def format_result(result: Result, file: str) -> list[Any]:
     if "human_fix" in result:
         notes.append("human_fix: the greedy answer is the fix that a person made, token for token")
 
-    # What the figures leave out.
+    # Notes on what the metrics leave out.
     if left_out := result.get("left_out"):
         notes.append(f"rows that could not be read or verified, and are in no figure: {len(left_out)} (see left_out)")
-    if counted < given:
-        notes.append(f"the figures are of {counted} of {given} tasks; the others have no answer with a verdict")
+    if judged < task_count:
+        notes.append(f"the figures are of {judged} of {task_count} tasks; the others have no answer with a verdict")
     for k in result["pass_at_k"]:
-        if few := sum(task["samples"] < int(k) for task in result.get("problems", {}).values()):
-            notes.append(f"pass@{k} is of {counted - few} of {counted} tasks; the others have fewer than {k} samples")
-    if known and not result.get("tasks"):
+        if too_few := sum(task["samples"] < int(k) for task in result.get("problems", {}).values()):
+            notes.append(f"pass@{k} is of {judged - too_few} of {judged} tasks; the others have fewer than {k} samples")
+    if trained_on and not result.get("tasks"):
         notes.append("the model was trained on all of these tasks, so pass_rate is null: measure with others")
     if result.get("without_verdict"):
-        why = f", mostly because: {result['without_verdict_reason']}" if result.get("without_verdict_reason") else ""
-        if "; it knows " in why:
-            why += "; leave --verifier out, or name the language in the prompts"
-        notes.append(f"{result['without_verdict']} answers have no verdict and are in no figure{why}")
+        cause = f", mostly because: {result['without_verdict_reason']}" if result.get("without_verdict_reason") else ""
+        if "; it knows " in cause:
+            cause += "; leave --verifier out, or name the language in the prompts"
+        notes.append(f"{result['without_verdict']} answers have no verdict and are in no figure{cause}")
 
     notes += list_server_notes(result)
     if (blank := result.get("white_pictures")) and blank["greedy"] is not None:
@@ -142,15 +148,15 @@ def format_result(result: Result, file: str) -> list[Any]:
 
 
 def is_same_model(asked: str, named: str) -> bool:
-    """Whether a server's name for a model is the one that was asked for, perhaps with a folder, a date or a tag."""
-    ours, theirs = (
+    """Whether a server's name for a model matches the requested one, allowing for an added path, date or tag."""
+    asked_slug, named_slug = (
         re.sub(r"[\W_]+", "-", Path(name).name.casefold()).removesuffix("-latest") for name in (asked, named)
     )
-    return f"-{ours}-" in f"-{theirs}-" or Path(asked).name.partition(":")[0] == Path(named).name
+    return f"-{asked_slug}-" in f"-{named_slug}-" or Path(asked).name.partition(":")[0] == Path(named).name
 
 
 def list_server_notes(result: Result) -> list[str]:
-    """What a reader must know about how a server answered."""
+    """Return notes on anything unusual in how a server answered: failures, truncation, ignored parameters."""
     notes = []
     reasons = Counter((result.get("unanswered") or {}).values())
     if reasons:
@@ -160,14 +166,18 @@ def list_server_notes(result: Result) -> list[str]:
         )
 
     settings = result.get("settings") or {}
-    asked = result.get("model_path", "")
+    requested_model = result.get("model_path", "")
     answered_by = settings.get("answered_by") or []
-    if len(answered_by) > 1 or not all(is_same_model(asked, name) for name in answered_by):
-        notes.append(f"the answers for {asked} came from {' and '.join(answered_by)}")
+    if len(answered_by) > 1 or not all(is_same_model(requested_model, name) for name in answered_by):
+        notes.append(f"the answers for {requested_model} came from {' and '.join(answered_by)}")
     elif listed := settings.get("listed_models"):
-        notes.append(f"the server does not list {asked}, so the answers may be those of {' or '.join(listed)}")
+        notes.append(
+            f"the server does not list {requested_model}, so the answers may be those of {' or '.join(listed)}"
+        )
 
-    notes += [f"{count} answers count as wrong because {why}" for why, count in settings.get("unfinished", {}).items()]
+    notes += [
+        f"{count} answers count as wrong because {cause}" for cause, count in settings.get("unfinished", {}).items()
+    ]
     if count := settings.get("cut_off_thinking"):
         notes.append(f"{count} answers were cut off while the model was thinking")
     if (tokens := settings.get("cut_off_at")) and "infill" not in settings["form"]:

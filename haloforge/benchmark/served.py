@@ -1,7 +1,7 @@
-"""Measures a model behind an OpenAI-compatible server. It needs no torch, no Ray and no GPU.
+"""Evaluates a model on an OpenAI-compatible server. This needs no torch, no Ray and no GPU.
 
-Beside the samples and verdicts, `requests.jsonl` has the tokens and seconds of each reply, and the replies that were
-no answer. The next run asks for those again.
+Beside the samples and verdicts, `requests.jsonl` records each reply's tokens and seconds, and the requests that got no
+answer. The next run retries those.
 """
 
 from __future__ import annotations
@@ -50,22 +50,26 @@ log = logging.getLogger("haloforge")
 REQUESTS_FILE = "requests.jsonl"
 PROVIDER_AT_ONCE = 8
 ASKED_SETTINGS = ("max_new_tokens", "temperature", "top_p", "stop", "system_prompt")
-"""The keys of the block `generation` that reach a server."""
+"""The keys of the `generation` block that are sent to a server."""
 FormName = Literal["auto", "chat", "infill", "completion"]
 
 
 @dataclass(frozen=True)
 class Server:
-    """An OpenAI-compatible server, and how it is asked. Raises BadInput."""
+    """An OpenAI-compatible server, and how to query it. The constructor raises BadInput for invalid values."""
 
     url: str
     at_once: int | None = None
-    """Concurrent requests. None: 8 over https, as providers are reached; else 1, so that none waits in a queue."""
+    """Concurrent requests. None: 8 over https (a hosted provider), otherwise 1, so that no request is queued."""
     form: FormName = "auto"
-    """auto: as the result was begun, or else by chat. infill: a project's gaps and bodies by fill-in-the-middle, where
-    the server can. completion: like infill for a base model, which continues a text."""
+    """How the model is prompted.
+
+    auto: as in the existing samples, or else by chat.
+    infill: fill-in-the-middle for a project's missing spans and bodies if the server supports it, otherwise chat.
+    completion: like infill, but other tasks are plain text completions, for a base model.
+    """
     fields: Mapping[str, Any] = field(default_factory=dict)
-    """Further fields of each request, such as reasoning_effort. None leaves one of ours out."""
+    """Extra fields of each request, such as reasoning_effort. A value of None removes a field that haloforge sends."""
 
     def __post_init__(self) -> None:
         parse_address(self.url)
@@ -73,8 +77,8 @@ class Server:
             raise BadInput(f"the form is {self.form!r}; expected one of {', '.join(get_args(FormName))}")
         if self.at_once is not None and self.at_once < 1:
             raise BadInput(f"at_once is {self.at_once}; expected 1 or more")
-        if taken := [name for name in ("model", "messages", "prompt", "stream") if self.fields.get(name)]:
-            raise BadInput(f"haloforge sets the field {taken[0]} of a request itself; leave it out")
+        if reserved := [name for name in ("model", "messages", "prompt", "stream") if self.fields.get(name)]:
+            raise BadInput(f"haloforge sets the field {reserved[0]} of a request itself; leave it out")
         try:
             json.dumps(self.fields)
         except TypeError as e:
@@ -82,14 +86,17 @@ class Server:
 
 
 def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh: bool, quiet: bool) -> Measurement:
-    """Ask for what is missing, and verify it. Raises BadInput or MissingTool before any request, and RunStopped."""
+    """Request and verify the missing samples. Raises BadInput or MissingTool before any request, or RunStopped."""
     note_secrets({"request": server.fields})
     address = parse_address(server.url)
     client = Client(address, model, find_key(address), fields=dict(server.fields))
+
+    # A token limit among the request fields overrides generation.max_new_tokens.
     if isinstance(limit := next(filter(None, map(server.fields.get, LIMIT_NAMES)), None), int):
         benchmark = replace(benchmark, config=benchmark.config.with_values({"generation.max_new_tokens": limit}))
     if server.form == "completion" and any(task.images for task in benchmark.tasks.values()):
         raise BadInput("tasks with images are asked by chat: leave --form out")
+
     benchmark.check(fresh)
     with (folder := benchmark.folder).hold(fresh):
         return asyncio.run(_measure(benchmark, client, server, folder, quiet))
@@ -99,11 +106,16 @@ async def _measure(
     benchmark: Benchmark, client: Client, server: Server, folder: OutputFolder, quiet: bool
 ) -> Measurement:
     config = benchmark.config
-    before = _read_identity(folder)
-    began = time.monotonic()
-    wanted = before.get("form", "chat") if server.form == "auto" else server.form
-    chat = not wanted.startswith("completion")
-    is_generous = chat and "max_new_tokens" not in config.generation.model_fields_set and before.get("generous", True)
+    stored_identity = _read_identity(folder)
+    start_time = time.monotonic()
+
+    # A resumed benchmark keeps the prompt form and the token limit that it started with.
+    requested_form = stored_identity.get("form", "chat") if server.form == "auto" else server.form
+    chat = not requested_form.startswith("completion")
+    is_generous = (
+        chat and "max_new_tokens" not in config.generation.model_fields_set and stored_identity.get("generous", True)
+    )
+
     if server.form == "auto" and chat and "base" in re.split(r"[\W_]", client.model.lower()):
         log.warning("%s is asked by chat; if it is a base model, add --form completion", client.model)
     if config.model.chat_template:
@@ -112,46 +124,51 @@ async def _measure(
         log.warning("model.chat_template_kwargs has no effect with --form completion, which uses no chat template")
 
     at_once = server.at_once or (PROVIDER_AT_ONCE if client.address.is_encrypted else 1)
-    asked = {id_: build_question(benchmark.name, name_function(task), chat) for id_, task in benchmark.tasks.items()}
+    questions = {
+        id_: build_question(benchmark.name, name_function(task), chat) for id_, task in benchmark.tasks.items()
+    }
     progress = ListenerGroup(*make_terminal_listeners(quiet), ProgressFile(folder.path))
-    async with AsyncExitStack() as until_end:
-        until_end.enter_context(cancel_on_sigterm())
-        until_end.enter_context(closing_progress(progress))
-        await until_end.enter_async_context(client)
+    async with AsyncExitStack() as exit_stack:
+        exit_stack.enter_context(cancel_on_sigterm())
+        exit_stack.enter_context(closing_progress(progress))
+        await exit_stack.enter_async_context(client)
         log.info("asking %s for %s", client.address, client.model)
-        served, others = await _identify_model(client)
+        served, listed_models = await _identify_model(client)
 
-        fills = wanted != "chat" and any(map(find_fillable_gap, benchmark.tasks.values()))
-        route = await client.find_infill_route() if fills else None
+        wants_infill = requested_form != "chat" and any(map(find_fillable_gap, benchmark.tasks.values()))
+        route = await client.find_infill_route() if wants_infill else None
         form = "chat" if chat else "completion"
         if route:
             form += "+infill"
-        if fills:
+        if wants_infill:
             fallback = f"{form}: the server cannot fill in the middle with this model"
             log.info("gaps and bodies go to %s", route or fallback)
-        if route:  # llama.cpp keeps /infill waiting for as long as it has other requests to batch
-            gaps = {id_ for id_, (task, _) in asked.items() if find_fillable_gap(task)}
-            asked = {id_: asked[id_] for id_ in sorted(asked, key=lambda id_: id_ not in gaps)}
+        # Send infill tasks first: llama.cpp keeps /infill waiting for as long as it has other requests to batch.
+        if route:
+            infill_ids = {id_ for id_, (task, _) in questions.items() if find_fillable_gap(task)}
+            questions = {id_: questions[id_] for id_ in sorted(questions, key=lambda id_: id_ not in infill_ids)}
 
-        asking = {"served": served, "form": form, "generous": is_generous, "request": client.fields or None}
-        _require_same_run(benchmark, folder, before, asking)
+        request_identity = {"served": served, "form": form, "generous": is_generous, "request": client.fields or None}
+        _require_same_run(benchmark, folder, stored_identity, request_identity)
 
         asker = Asker(client, config, chat, route, is_generous)
-        collector = _Collector(benchmark, asker, progress, at_once, until_end)
-        await until_end.enter_async_context(ticking(progress))
-        verified = await collector.collect(list_requests(benchmark, asked), "benchmark")
+        collector = _Collector(benchmark, asker, progress, at_once, exit_stack)
+        await exit_stack.enter_async_context(ticking(progress))
+        verified = await collector.collect(list_requests(benchmark, questions), "benchmark")
         if not verified:
             raise explain_stop(client.address, Counter(collector.unanswered.values()).most_common(1)[0][0])
-        blanks = list_requests(replace(benchmark, samples=0), blank_images(asked))
+        blanks = list_requests(replace(benchmark, samples=0), blank_images(questions))
         blank = await collector.collect(blanks, "white images", "blank_")
 
-    used = [collector.requests[answer.sample.id] for answer in verified if answer.sample.id in collector.requests]
+    request_rows = [
+        collector.requests[answer.sample.id] for answer in verified if answer.sample.id in collector.requests
+    ]
     settings = {
         "url": hide_secrets(str(client.address)),
         "served": served,
         "form": form,
-        **_summarise_requests(used, verified, at_once),
-        "listed_models": others or None,
+        **_summarise_requests(request_rows, verified, at_once),
+        "listed_models": listed_models or None,
         "request": client.fields or None,
         "max_new_tokens": CHAT_TOKENS if is_generous else config.generation.max_new_tokens,
         "thinking_tokens": CHAT_TOKENS if is_generous else None,
@@ -161,23 +178,23 @@ async def _measure(
     timing = {
         "generation_time": collector.generating.seconds,
         "verification_time": collector.verifying.seconds,
-        "total_time": time.monotonic() - began - (collector.loading_s or 0.0),
+        "total_time": time.monotonic() - start_time - (collector.loading_s or 0.0),
         "loading_time": collector.loading_s or 0.0,
     }
-    costs = {row["id"]: Cost(*(row[name] for name in Cost._fields)) for row in used}
+    costs = {row["id"]: Cost(*(row[name] for name in Cost._fields)) for row in request_rows}
     return Measurement(verified, timing, settings, blank, costs=costs, unanswered=collector.unanswered)
 
 
 def _summarise_requests(
     rows: Sequence[Mapping[str, Any]], verified: Sequence[VerifiedSample], at_once: int
 ) -> dict[str, Any]:
-    """Say what happened to the requests that have an answer."""
-    wrong = {answer.sample.id for answer in verified if not answer.result.success}
+    """Summarise how the server handled the requests that it answered."""
+    failed_ids = {answer.sample.id for answer in verified if not answer.result.success}
     return {
         "at_once": max((row["at_once"] for row in rows), default=at_once),
         "answered_by": sorted({row["model"] for row in rows if row.get("model")}),
         "thought": sum(bool(row["thinks"]) for row in rows),
-        "unfinished": dict(Counter(row["lacks"] for row in rows if row.get("lacks") and row["id"] in wrong)),
+        "unfinished": dict(Counter(row["lacks"] for row in rows if row.get("lacks") and row["id"] in failed_ids)),
         "cut_off_thinking": sum(row.get("cut_off_thinking", False) for row in rows),
         "cut_off_at": min((row["tokens_out"] for row in rows if row.get("lacks") == CUT_OFF), default=None),
         "servers_limit": min((row["most_tokens"] for row in rows if "most_tokens" in row), default=None),
@@ -186,52 +203,55 @@ def _summarise_requests(
 
 
 async def _identify_model(client: Client) -> tuple[dict[str, Any], list[str]]:
-    """Return what tells this model from others, and the server's models if it is not among them.
+    """Return the model's identity, and the models that the server lists if the requested one is not among them.
 
     Some servers answer to any name with the model that they have loaded.
     """
     address = client.address
     models = await client.list_models()
-    found: dict[str, Any] = {"host": "localhost" if address.is_local else address.host, "model": client.model}
+    identity: dict[str, Any] = {"host": "localhost" if address.is_local else address.host, "model": client.model}
     names = [Path(str(model["id"])).name for model in models]
     if len(models) == 1 and models[0].get("owned_by") == "llamacpp":
-        found |= {"file": names[0], "bytes": (models[0].get("meta") or {}).get("size")}
-    others = [] if any(is_same_model(client.model, name) for name in names) else names[:NAMED_MODELS]
-    if others:
-        log.warning("this server does not list %s; %s may answer in its place", client.model, " or ".join(others))
-    return found, others
+        identity |= {"file": names[0], "bytes": (models[0].get("meta") or {}).get("size")}
+
+    listed_models = [] if any(is_same_model(client.model, name) for name in names) else names[:NAMED_MODELS]
+    if listed_models:
+        log.warning(
+            "this server does not list %s; %s may answer in its place", client.model, " or ".join(listed_models)
+        )
+    return identity, listed_models
 
 
 def _read_identity(folder: OutputFolder) -> dict[str, Any]:
-    """Return how the folder's answers were made, or nothing if it has none. Raises BadInput for a local model's."""
+    """Return the settings of the folder's samples, or {} without samples. Raises BadInput for a local model's."""
     if not any(True for _ in RowFile(folder.path / "samples.jsonl").read()):
         return {}
-    before = read_json_object(folder.path / IDENTITY_FILE)
-    if "served" not in before:
+    identity = read_json_object(folder.path / IDENTITY_FILE)
+    if "served" not in identity:
         raise BadInput(f"{folder.path} holds the answers of a local model: choose another --output, or use --fresh")
-    if "generous" not in before:  # release 0.2 gave that limit only to a model that it saw thinking
-        before["generous"] = any(row["thinks"] for row in RowFile(folder.path / REQUESTS_FILE).read())
-    return before | schema.fill_defaults({key: before[key] for key in ("verifier", "limits")}, blocks=False)
+    if "generous" not in identity:  # release 0.2 allowed CHAT_TOKENS only once it saw the model reasoning
+        identity["generous"] = any(row["thinks"] for row in RowFile(folder.path / REQUESTS_FILE).read())
+    return identity | schema.fill_defaults({key: identity[key] for key in ("verifier", "limits")}, blocks=False)
 
 
 def _require_same_run(
-    benchmark: Benchmark, folder: OutputFolder, before: dict[str, Any], asking: dict[str, Any]
+    benchmark: Benchmark, folder: OutputFolder, stored_identity: dict[str, Any], request_identity: dict[str, Any]
 ) -> None:
-    """Record what decides the answers. Raises BadInput if the folder has answers that were made otherwise."""
-    whole = schema.select_identity(benchmark.config)
+    """Record the settings that affect the answers. Raises BadInput if the folder has answers from other settings."""
+    config_identity = schema.select_identity(benchmark.config)
     identity = {
-        **asking,
+        **request_identity,
         "tasks": benchmark.digest,
         "generation": benchmark.config.generation.model_dump(mode="json", include={*ASKED_SETTINGS}),
         "chat_template_kwargs": benchmark.config.model.chat_template_kwargs,
-        **{key: whole[key] for key in ("seed", "verifier", "limits")},
+        **{key: config_identity[key] for key in ("seed", "verifier", "limits")},
     }
-    folder.require_same(before or None, identity := seal_secrets(identity))
+    folder.require_same(stored_identity or None, identity := seal_secrets(identity))
     folder.write_json(IDENTITY_FILE, identity)
 
 
 class _Collector:
-    """Asks for answers and verifies them. Each is written at once, and none that is on disk is asked for again."""
+    """Requests answers and verifies them. Each is saved at once, and saved answers are never requested again."""
 
     def __init__(
         self, benchmark: Benchmark, asker: Asker, progress: ListenerGroup, at_once: int, until_end: AsyncExitStack
@@ -254,18 +274,23 @@ class _Collector:
         self.loading_s: float | None = None
 
     async def collect(self, requests: Iterable[SampleRequest], name: str, prefix: str = "") -> list[VerifiedSample]:
-        """The verified answers, as far as the server gives them. Args: name: of the stage. prefix: of its files."""
-        wanted = {request.id: request for request in requests}
-        if not wanted:
+        """Return the verified answers to these requests, except those that the server did not answer.
+
+        Args:
+            name: the stage's name in the progress display.
+            prefix: the prefix of the stage's file names.
+        """
+        request_by_id = {request.id: request for request in requests}
+        if not request_by_id:
             return []
 
         rows = RolloutRows(*(RowFile(self._path / f"{prefix}{kind}.jsonl") for kind in ("samples", "verified")))
-        stage = Stage(name, total=len(wanted))
-        done = {answer.sample.id: answer for answer in rows.select(wanted)}
-        for answer in done.values():
+        stage = Stage(name, total=len(request_by_id))
+        already_verified = {answer.sample.id: answer for answer in rows.select(request_by_id)}
+        for answer in already_verified.values():
             count_verdict(stage, answer.sample, answer.result, self._tasks)
         stage.cached = stage.done
-        stage.generated = len(wanted.keys() & rows.samples.keys())
+        stage.generated = len(request_by_id.keys() & rows.samples.keys())
 
         async def work(request: SampleRequest) -> None:
             sample = rows.samples.get(request.id) or await self._generate(request, rows, stage, prefix)
@@ -274,20 +299,23 @@ class _Collector:
             elif not self._tasks[sample.prompt_id].is_scored:
                 await self._verify([sample], rows, stage)
 
-        if self.loading_s is None and wanted.keys() - rows.samples.keys():
-            began = time.monotonic()
+        if self.loading_s is None and request_by_id.keys() - rows.samples.keys():
+            start_time = time.monotonic()
             await self._asker.client.load_model(self._asker.is_chat)
-            self.loading_s = time.monotonic() - began
+            self.loading_s = time.monotonic() - start_time
 
         with closing(rows), self._progress.during(stage):
-            pending = (request for request in wanted.values() if request.id not in done)
+            pending = (request for request in request_by_id.values() if request.id not in already_verified)
             await run_workers(pending, work, self._at_once)
-            for batch in self._list_unscored(wanted, rows):
+            for batch in self._list_unscored(request_by_id, rows):
                 await self._verify(batch, rows, stage)
-        return rows.select(wanted)
+        return rows.select(request_by_id)
 
     def _list_unscored(self, ids: Iterable[str], rows: RolloutRows) -> list[list[Sample]]:
-        """A reward function waits until the server has given all that it will, and then gets each task's samples."""
+        """Group the samples of reward-function tasks by task, for each task with an unscored sample.
+
+        A reward function scores all of a task's samples together, so this runs after the last request.
+        """
         batches: dict[str, list[Sample]] = defaultdict(list)
         for id_ in ids:
             sample = rows.samples.get(id_)
@@ -324,15 +352,15 @@ class _Collector:
             self.unanswered[id_] = reply.problem
             return None
 
-        ended = "length" if reply.lacks == CUT_OFF else "stop"
-        sample = Sample(request.id, request.prompt.id, 0, request.index, reply.text, (), (), ended)
+        finish_reason = "length" if reply.lacks == CUT_OFF else "stop"
+        sample = Sample(request.id, request.prompt.id, 0, request.index, reply.text, (), (), finish_reason)
         sample = replace(sample, seed=request.seed, temperature=request.temperature)
         rows.add_sample(sample, request.prompt)
         stage.generated += 1
         return sample
 
     def _describe_reply(self, reply: Reply) -> dict[str, Any]:
-        """Return the reply's costs and faults, and the limit and the parameters that the server has not taken."""
+        """Return a reply's log row: its costs and faults, and the server's token limit and rejected parameters."""
         quirks = self._asker.client.quirks
         row = {name: getattr(reply, name) for name in Cost._fields}
         row |= {"at_once": self._at_once, "thinks": reply.has_thought, "model": Path(reply.model).name}

@@ -28,7 +28,7 @@ log = logging.getLogger("haloforge")
 STEPS_FILE = "steps.json"
 OUT_OF_TIME = "its time was up"
 TERMINATION_S = 20.0
-"""A step that is out of time is asked to end, and is killed after this many seconds."""
+"""The grace period between SIGTERM and SIGKILL for a step that is out of time."""
 
 
 class StepFailed(RunStopped):
@@ -59,7 +59,7 @@ class _Timeout:
 
 
 class Steps:
-    """Runs each step in a child process, so that its failure can be survived.
+    """Runs each step in a child process, so that the caller survives a step's failure.
 
     Args:
         folder: where finished steps are recorded, so that they are skipped later. With None, every step always runs.
@@ -78,12 +78,12 @@ class Steps:
     @contextmanager
     def limit_time(self, limit: Deadline | None) -> Iterator[None]:
         """Fail the steps of this block that have not finished at `limit`. It replaces the limit of an outer block."""
-        outer = self._limit
+        outer_limit = self._limit
         self._limit = limit
         try:
             yield
         finally:
-            self._limit = outer
+            self._limit = outer_limit
 
     def is_done(self, name: str) -> bool:
         return name in self.seconds
@@ -95,29 +95,32 @@ class Steps:
         if self._limit and self._limit.seconds_left <= 0:
             raise self._fail(name, OUT_OF_TIME)
 
-        words = [format_path(word) if isinstance(word, Path) else word for word in arguments]
+        command_line = [format_path(word) if isinstance(word, Path) else word for word in arguments]
         if not self._quiet:
-            show("", f"# {name}", f"$ haloforge {shlex.join(hide_secrets(words))}")
-        began = time.monotonic()
+            show("", f"# {name}", f"$ haloforge {shlex.join(hide_secrets(command_line))}")
+
+        start_time = time.monotonic()
         timeout = _Timeout(self._limit)
         with tempfile.NamedTemporaryFile("r", encoding="utf-8", prefix="haloforge-error-") as error_file:
-            code = run_child(
-                [*HALOFORGE, *words], hangs=timeout.enforce, variables={ERROR_FILE_VARIABLE: error_file.name}
+            exit_code = run_child(
+                [*HALOFORGE, *command_line], hangs=timeout.enforce, variables={ERROR_FILE_VARIABLE: error_file.name}
             )
             reason = error_file.read()
 
-        if code and timeout.is_over:
+        if exit_code and timeout.is_over:
             raise self._fail(name, OUT_OF_TIME)
-        if code in (EXIT_INTERRUPTED, EXIT_TERMINATED):
-            raise SystemExit(code)
-        if code:
-            error = self._fail(name, reason or (f"killed by signal {-code}" if code < 0 else f"exit code {code}"))
-            if code == EXIT_BAD_INPUT:
-                error.exit_code = code
+        if exit_code in (EXIT_INTERRUPTED, EXIT_TERMINATED):
+            raise SystemExit(exit_code)
+        if exit_code:
+            error = self._fail(
+                name, reason or (f"killed by signal {-exit_code}" if exit_code < 0 else f"exit code {exit_code}")
+            )
+            if exit_code == EXIT_BAD_INPUT:
+                error.exit_code = exit_code
             raise error
 
         self.failures.pop(name, None)
-        self.seconds[name] = round(time.monotonic() - began, 1)
+        self.seconds[name] = round(time.monotonic() - start_time, 1)
         self._save()
 
     def forget(self, name: str) -> None:

@@ -30,7 +30,7 @@ _MODULES = {
     "load_rows": "rows",
     "run_in_sandbox": "running",
 }
-"""Where each name is defined."""
+"""Public name → the submodule that defines it."""
 
 
 def __getattr__(name: str) -> Any:

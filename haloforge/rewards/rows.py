@@ -25,18 +25,18 @@ def load_rows(prompts: str | Path) -> list[Row]:
     """
     rows = [{**make_task_row(task), "prompt": make_messages(task)} for task in read_tasks(prompts)]
     names = dict.fromkeys(name for row in rows for name in row)
-    return [{name: _in_one_type(name, row.get(name)) for name in names} for row in rows]
+    return [{name: _encode_cell(name, row.get(name)) for name in names} for row in rows]
 
 
-def _in_one_type(name: str, value: Any) -> Any:
+def _encode_cell(name: str, value: Any) -> Any:
     return json.dumps(value) if isinstance(value, list | dict) and name != "prompt" else value
 
 
 def read_tasks(prompts: str | Path) -> list[Task]:
-    """Read the tasks of a file, without SQL tasks whose reference fails or finds nothing.
+    """Read the tasks of a file, dropping SQL tasks whose reference query fails or returns no rows.
 
     Raises:
-        BadInput: there is no such file, a row is no task, or rows have no tests and do not say that this is meant.
+        BadInput: the file is missing, a row is not a task, or rows lack tests without being marked as compile-only.
     """
     tasks = read_prompts(find_input(str(prompts), "prompts"), "refuse")
     return SqlVerifier(allow_weak=True).drop_unusable(tasks, prompts)

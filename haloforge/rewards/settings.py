@@ -1,4 +1,4 @@
-"""Which verifier judges a trainer's answers, and what each verdict earns."""
+"""The settings that all reward adapters share: which verifier to use, and how verdicts map to rewards."""
 
 from __future__ import annotations
 
@@ -19,28 +19,32 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class RewardSettings:
-    """How answers are judged, and what they earn."""
+    """How answers are verified, and which reward each verdict gets."""
 
     verifier: str | None = None
-    """A name from `haloforge verifiers list`, or a class of your own as package.module:Class or file.py:Class; it pays
-    its own levels. None: `auto` judges, and an answer earns 1 if it passes all tests, else 0."""
+    """A name from `haloforge verifiers list`, or your own class as package.module:Class or file.py:Class.
+
+    A named verifier uses its own reward levels. None: `auto` verifies, and the reward is 1 if all tests pass, else 0.
+    """
     workers: int | None = None
-    """Answers judged at once; None: one per core, shared among the processes that `torchrun` started here."""
+    """The number of answers verified at once. None: one per core, divided among this machine's `torchrun` processes."""
     rewards: Mapping[str, float] | None = None
-    """What each status earns, {"passed": 1.0}, whatever the verifier; one that is not named earns 0."""
+    """Status → reward, such as {"passed": 1.0}. It overrides the verifier's rewards; unlisted statuses get 0."""
     cache: bool = True
     """Read and write the verdicts on disk, which `haloforge verify` and runs share."""
     arguments: Mapping[str, Any] = field(default_factory=dict)
     """Arguments of the verifier: cpu_s, memory_mb, allow_weak, …"""
 
     def __post_init__(self) -> None:
-        """Raises BadInput where a value cannot be used."""
+        """Raise BadInput for an invalid value."""
         if self.workers is not None and (not isinstance(self.workers, int) or self.workers < 1):
             raise BadInput(f"workers is {self.workers!r}; expected a whole number from 1, or None")
         for status, reward in (self.rewards or {}).items():
             if status not in STATUSES or status in UNDECIDED:
-                known = ", ".join(name for name in STATUSES if name not in UNDECIDED)
-                raise BadInput(f"rewards has {status!r}, which no verdict with a reward has; choose among {known}")
+                valid_statuses = ", ".join(name for name in STATUSES if name not in UNDECIDED)
+                raise BadInput(
+                    f"rewards has {status!r}, which no verdict with a reward has; choose among {valid_statuses}"
+                )
             if not isinstance(reward, int | float):
                 raise BadInput(f"rewards has {reward!r} for {status}; expected a number")
 

@@ -15,7 +15,7 @@ from haloforge.rewards.settings import RewardSettings
 class CodeReward:
     """A reward function; it can be pickled, and each process has its own verifier."""
 
-    __name__ = "code_reward"  # what TRL's logs call it
+    __name__ = "code_reward"  # the function's name in TRL's logs
 
     def __init__(self, settings: RewardSettings) -> None:
         self._settings = settings
@@ -38,12 +38,13 @@ class CodeReward:
         """
         rows: list[dict[str, Any]] = [{} for _ in completions]
         for name, column in {"prompt": prompts, **columns, "completion": completions}.items():
-            if name in _TRLS or isinstance(column, str | bytes | Mapping) or not isinstance(column, Sized):
+            if name in _TRL_ARGUMENTS or isinstance(column, str | bytes | Mapping) or not isinstance(column, Sized):
                 continue
             if len(column) != len(rows):
                 raise BadInput(f"{name} has {len(column)} values for {len(rows)} completions; expected one for each")
             for row, value in zip(rows, cast(Iterable[Any], column), strict=True):
                 row[name] = value
+
         results = self._settings.get_judge().judge_rows(rows)
         if log_extra is not None:
             log_extra("verdict", [result.status for result in results])
@@ -59,8 +60,8 @@ class CodeReward:
         self._settings.get_judge().read_rows(rows)
 
 
-_TRLS = ("completion_ids", "environments")
-"""Lists that TRL hands over besides the columns."""
+_TRL_ARGUMENTS = ("completion_ids", "environments")
+"""List arguments that TRL passes in addition to the dataset's columns."""
 
 
 def make_code_reward(

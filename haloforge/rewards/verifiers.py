@@ -1,7 +1,7 @@
-"""Environments for prime-rl and whatever else takes those of the package `verifiers`.
+"""Environments for the `verifiers` package, which prime-rl and other trainers use.
 
-`verifiers` has two kinds. Up to 0.3 an `Environment` has a data set and a `Rubric`; from 0.4 on there are only tasksets
-(haloforge.rewards.taskset). `load_environment` gives the first where the installed version has it.
+Up to 0.3, `verifiers` has an `Environment` with a dataset and a `Rubric`. From 0.4 on it has only tasksets
+(haloforge.rewards.taskset). `load_environment` returns the older kind if the installed version supports it.
 """
 
 from __future__ import annotations
@@ -35,12 +35,14 @@ def load_environment(
     """
     settings = RewardSettings(verifier, workers, rewards, cache, arguments)
     settings.get_judge()
+
     try:
         import verifiers
     except ImportError as e:
         raise MissingTool("load_environment needs the package verifiers: pip install verifiers") from e
     if not hasattr(verifiers, "SingleTurnEnv"):
         return _with_taskset(str(prompts), settings)
+
     tasks = read_tasks(prompts)
     rows = [make_task_row(task) for task in tasks]
     settings.get_judge().read_rows(rows)
@@ -54,18 +56,21 @@ def load_environment(
 
     from datasets import Dataset
 
-    asked = [
+    dataset_rows = [
         {"prompt": make_messages(task), "info": {"task": json.dumps(row)}}
         for task, row in zip(tasks, rows, strict=True)
     ]
-    return verifiers.SingleTurnEnv(dataset=Dataset.from_list(asked), rubric=verifiers.Rubric(funcs=[verdict]))
+    return verifiers.SingleTurnEnv(dataset=Dataset.from_list(dataset_rows), rubric=verifiers.Rubric(funcs=[verdict]))
 
 
 def _with_taskset(prompts: str, settings: RewardSettings) -> Any:
     import verifiers.v1 as vf
 
-    judged = dict(vars(settings))
-    judged["status_rewards"] = judged.pop("rewards")
-    taskset = {"id": "haloforge", "prompts": prompts, "task": judged}
-    chat = {"harness": {"id": "null"}, "runtime": {"type": "subprocess"}}  # the model only answers, and runs nothing
-    return vf.load_environment(vf.resolve_env_config({"taskset": taskset, "agent": chat}))
+    task_config = dict(vars(settings))
+    task_config["status_rewards"] = task_config.pop("rewards")
+    taskset = {"id": "haloforge", "prompts": prompts, "task": task_config}
+    agent_config = {
+        "harness": {"id": "null"},
+        "runtime": {"type": "subprocess"},
+    }  # the model only answers, and runs nothing
+    return vf.load_environment(vf.resolve_env_config({"taskset": taskset, "agent": agent_config}))

@@ -2,8 +2,9 @@
 
     reward.custom_reward_function.path=pkg://haloforge.rewards reward.custom_reward_function.name=compute_score
 
-verl hands over a row's `ground_truth` and `extra_info`, so the task stands there: its tests or its final answer as
-`ground_truth`, or the whole row of a prompt file in either, also as JSON. `load_verl_rows` makes such data sets.
+verl passes a row's `ground_truth` and `extra_info`, so the task must be in those. Either `ground_truth` holds the tests
+or the final answer, or one of the two holds a whole row of a prompt file, possibly as JSON. `load_verl_rows` builds
+such datasets.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ from haloforge.judge.tasks.shapes import find_set_format
 from haloforge.rewards.rows import make_messages, make_task_row, read_tasks
 from haloforge.rewards.settings import RewardSettings
 
-_VERLS = ("reward_router_address", "reward_model_tokenizer")
+_VERL_ARGUMENTS = ("reward_router_address", "reward_model_tokenizer")
 """Extra arguments that verl passes when a reward model runs too."""
-_VERLS_INFO = ("num_turns", "rollout_reward_scores")
+_VERL_INFO_KEYS = ("num_turns", "rollout_reward_scores")
 """The keys that verl adds to `extra_info`."""
 _TASK_FIELDS = ("tests", "test_cases", "tests_kind", "files", "cmd")
 """A row with any of these fields defines its own checks."""
@@ -57,24 +58,24 @@ def compute_score_batched(
     **settings: Any,
 ) -> list[dict[str, Any]]:
     """Like `compute_score`, but for many answers: for the reward manager `batch` of verl's older releases."""
-    settings = {name: value for name, value in settings.items() if name not in _VERLS}
+    settings = {name: value for name, value in settings.items() if name not in _VERL_ARGUMENTS}
     unjudged = settings.pop("unjudged", None)
-    named = {name: settings.pop(name) for name in ("verifier", "workers", "rewards", "cache") if name in settings}
-    with_them = RewardSettings(**named, arguments=settings)
+    options = {name: settings.pop(name) for name in ("verifier", "workers", "rewards", "cache") if name in settings}
+    reward_settings = RewardSettings(**options, arguments=settings)
 
     infos = [None] * len(solution_strs) if extra_infos is None else extra_infos
     rows = [
         task_fields(source, truth, info) for source, truth, info in zip(data_sources, ground_truths, infos, strict=True)
     ]
-    results = with_them.get_judge().judge_rows(
+    results = reward_settings.get_judge().judge_rows(
         row | {"completion": text} for row, text in zip(rows, solution_strs, strict=True)
     )
-    return [_score(result, with_them, unjudged) for result in results]
+    return [_score(result, reward_settings, unjudged) for result in results]
 
 
 def _score(result: VerifyResult, settings: RewardSettings, unjudged: float | None) -> dict[str, Any]:
-    accepted = result.status in UNDECIDED and unjudged is not None
-    reward = unjudged if accepted else settings.decided_reward_of(result)
+    uses_fallback = result.status in UNDECIDED and unjudged is not None
+    reward = unjudged if uses_fallback else settings.decided_reward_of(result)
     return {"score": reward, "acc": float(result.success), "status": result.status}
 
 
@@ -83,15 +84,21 @@ def task_fields(data_source: str, ground_truth: Any, extra_info: Mapping[str, An
     ground_truth = convert_types(ground_truth)
     info = convert_types(extra_info)
     info = parse_structure(info) if isinstance(info, str) else info
-    extra = {name: value for name, value in info.items() if name not in _VERLS_INFO} if isinstance(info, dict) else {}
+    extra = (
+        {name: value for name, value in info.items() if name not in _VERL_INFO_KEYS} if isinstance(info, dict) else {}
+    )
     truth = parse_structure(ground_truth) if isinstance(ground_truth, str) else ground_truth
+
+    # Either argument may hold a whole task row.
     if isinstance(truth, dict) and _is_task(truth):
         return truth
     if _is_task(extra):
         return extra
-    as_verl_has_it = {**extra, "data_source": data_source, "reward_model": {"ground_truth": ground_truth}}
-    if find_set_format(as_verl_has_it):
-        return as_verl_has_it
+
+    # Otherwise try the known dataset formats, then a final answer, and last take the ground truth as tests.
+    verl_row = {**extra, "data_source": data_source, "reward_model": {"ground_truth": ground_truth}}
+    if find_set_format(verl_row):
+        return verl_row
     if not extra.get("language") and (answers := read_ground_truth(ground_truth)):
         return {**extra, "answers": list(answers), "metric": MATH}
     return {**extra, "tests": ground_truth}

@@ -1,1 +1,1 @@
-"""The embedded demo's own tasks, corpus and tiny base model: no network, no GPU, nothing to download."""
+"""The built-in demo's tasks, training corpus and tiny base model. It needs no network, GPU or download."""

@@ -1,8 +1,8 @@
-"""The recipe of the demo's data and base model, and where the result is kept.
+"""Builds the demo's data and base model from a recipe, in a folder named after the recipe's digest.
 
-`LanguageDemo.write_data` makes what a run is checked with: tasks, corpus, tokenizer and the model's config. To make
-the base, `write_weights` adds random weights, from which the ordinary SFT stage trains it (`LanguageDemo.sft_job`).
-Everything lies in a folder named after the recipe's digest. Not here: the training itself, and Ray.
+`LanguageDemo.write_data` writes what a run's preflight checks need: tasks, corpus, tokenizer and model config.
+`write_weights` adds random weights, and `sft_job` describes the SFT job that trains them into the base model. The
+training itself runs elsewhere, on Ray.
 """
 
 from __future__ import annotations
@@ -32,16 +32,16 @@ if TYPE_CHECKING:
     from haloforge.trainer.sft import SftJob
 
 TOKENIZER_ROWS = 4000
-"""Rows of the corpus that the tokenizer is trained on: enough for every word of every kind."""
+"""The number of corpus rows that the tokenizer is trained on: enough to cover every word of every task kind."""
 
 
 @dataclass(frozen=True)
 class Recipe:
-    """What the demo data and base are made from; any change makes another folder."""
+    """The parameters of the demo's data and base model. Any change gives a new folder."""
 
     seed: int = 0
     prompts_per_kind: int = 20
-    """RAFT's training prompts, for each seen kind."""
+    """The number of RAFT training prompts for each seen kind (a kind that RAFT trains on)."""
     seen_per_kind: int = 10
     """Held-out tasks of each seen kind."""
     unseen_per_kind: int = 15
@@ -58,18 +58,18 @@ class Recipe:
 
 
 RECIPES = {C.name: (Recipe(steps=800, prompts_per_kind=16), Recipe())}
-"""Recipes by language, the current one first; the others serve runs begun with them. The default is Recipe()."""
+"""Recipes by language, the current one first. Older ones let earlier runs resume. Other languages use Recipe()."""
 
 
 def task_sets(recipe: Recipe, language: Language = C) -> dict[str, list[Task]]:
     """Return RAFT's `prompts`, and the held-out `seen` and `unseen`; no task is in two of them."""
     sets: dict[str, list[Task]] = {"prompts": [], "seen": [], "unseen": []}
-    of_seen_kind = {"prompts": recipe.prompts_per_kind, "seen": recipe.seen_per_kind}
+    seen_counts = {"prompts": recipe.prompts_per_kind, "seen": recipe.seen_per_kind}
     for kind in TASK_KINDS:
         rng = random.Random(derive_seed(recipe.seed, "tasks", kind.name))
-        shares = of_seen_kind if kind.seen else {"unseen": recipe.unseen_per_kind}
-        pairs = iter(rng.sample(kind.pairs(), sum(shares.values())))
-        for name, count in shares.items():
+        counts = seen_counts if kind.seen else {"unseen": recipe.unseen_per_kind}
+        pairs = iter(rng.sample(kind.pairs(), sum(counts.values())))
+        for name, count in counts.items():
             sets[name] += [language.task(kind, rng, *next(pairs)) for _ in range(count)]
     return sets
 
@@ -77,19 +77,19 @@ def task_sets(recipe: Recipe, language: Language = C) -> dict[str, list[Task]]:
 def build_data_files(recipe: Recipe, language: Language = C) -> dict[str, str]:
     """Return the texts of the JSONL files by name; no prompt of a task set occurs in the corpus."""
     sets = task_sets(recipe, language)
-    taken = {task.text for tasks in sets.values() for task in tasks}
-    rows = build_corpus(language, derive_seed(recipe.seed, "corpus"), recipe.rows, without=taken)
+    task_prompts = {task.text for tasks in sets.values() for task in tasks}
+    rows = build_corpus(language, derive_seed(recipe.seed, "corpus"), recipe.rows, without=task_prompts)
     texts = {f"{name}.jsonl": format_tasks(tasks) for name, tasks in sets.items()}
     return {**texts, "corpus.jsonl": "".join(map(format_json_line, rows))}
 
 
 def choose_demo(home: Path, language: Language, begun_with: str | None = None) -> LanguageDemo:
-    """Return a language's demo. `begun_with`, the digest that a run started from, may select an earlier recipe."""
+    """Return a language's demo. `begun_with`, the base model digest of a resumed run, may select an older recipe."""
     demos = (LanguageDemo(home, recipe, language) for recipe in RECIPES.get(language.name, (Recipe(),)))
-    today = next(demos)
-    if begun_with in (None, today.digest):
-        return today
-    return next((earlier for earlier in demos if earlier.digest == begun_with), today)
+    current = next(demos)
+    if begun_with in (None, current.digest):
+        return current
+    return next((earlier for earlier in demos if earlier.digest == begun_with), current)
 
 
 class LanguageDemo(DemoFolder):
@@ -103,7 +103,7 @@ class LanguageDemo(DemoFolder):
 
     @cached_property
     def record(self) -> dict[str, object]:
-        """All that the base depends on, as it stands in recipe.json."""
+        """Everything that the base model depends on, as stored in recipe.json."""
         return {
             **asdict(self.recipe),
             "files": {name: hashlib.sha256(text.encode()).hexdigest() for name, text in self.files.items()},
@@ -122,12 +122,14 @@ class LanguageDemo(DemoFolder):
         checkpoint.write_config(folder / "random")
 
     def write_weights(self) -> None:
-        """Give the untrained model its random weights, where it has none yet. Loads torch; `write_data` comes first."""
+        """Add random weights to the untrained model, if it has none. Imports torch. Call `write_data` first."""
         if is_model(self.untrained):
             return
-        with TemporaryDirectory(dir=self.folder) as aside:
-            checkpoint.write_random_model(self.untrained, Path(aside), derive_seed(self.recipe.seed, "weights"))
-            for file in sorted(Path(aside).iterdir()):  # the weights come last, and other processes write the same
+        with TemporaryDirectory(dir=self.folder) as temp_folder:
+            checkpoint.write_random_model(self.untrained, Path(temp_folder), derive_seed(self.recipe.seed, "weights"))
+            # Sorted order moves the weights last, so their presence means a complete model. Concurrent processes write
+            # identical files.
+            for file in sorted(Path(temp_folder).iterdir()):
                 file.replace(self.untrained / file.name)
 
     def sft_job(self, threads: int | None = None) -> SftJob:

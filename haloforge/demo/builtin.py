@@ -1,4 +1,4 @@
-"""Names that begin with `builtin:`: tasks and models that haloforge makes itself on first use, under HALOFORGE_HOME."""
+"""Resolves `builtin:` names to tasks and models that haloforge generates on first use, under HALOFORGE_HOME."""
 
 from __future__ import annotations
 
@@ -22,32 +22,35 @@ DEMO_LANGUAGES: dict[str, Language] = {
 """The language of each demo, by name prefix."""
 VISION_PREFIX = paths.BUILTIN_PREFIX + "practice_vision/"
 TASK_PREFIXES = (functions.FUNCTIONS_PREFIX, programs.PROGRAMS_PREFIX)
-"""The name prefixes of the tasks for real models."""
+"""The prefixes of the built-in task sets meant for pretrained models, which belong to no demo."""
 
 
 def find_builtin_demo(names: Iterable[str | None], begun_with: str | None = None) -> DemoFolder | None:
     """Return the demo that these names refer to, or None. Its data is written if needed. Raises BadInput.
 
     Args:
-        begun_with: the digest of the start point of a run that is continued.
+        begun_with: for a resumed run, the digest of its base model.
     """
-    used = set()
+    demos = set()
     for name in names:
         if name and name.startswith(paths.BUILTIN_PREFIX) and not name.startswith(TASK_PREFIXES):
             prefix = next((prefix for prefix in (*DEMO_LANGUAGES, VISION_PREFIX) if name.startswith(prefix)), None)
             if prefix is None:
-                known = " or ".join(f"{prefix}…" for prefix in (*DEMO_LANGUAGES, VISION_PREFIX, *TASK_PREFIXES))
-                raise BadInput(f"{name!r} is not built in; use {known}")
-            used.add(prefix)
-    if len(used) > 1:
+                valid_prefixes = " or ".join(
+                    f"{prefix}…" for prefix in (*DEMO_LANGUAGES, VISION_PREFIX, *TASK_PREFIXES)
+                )
+                raise BadInput(f"{name!r} is not built in; use {valid_prefixes}")
+            demos.add(prefix)
+
+    if len(demos) > 1:
         raise BadInput(
-            f"{' and '.join(sorted(used))} are in one config; a run can use only one of them, for its prompts and its "
+            f"{' and '.join(sorted(demos))} are in one config; a run can use only one of them, for its prompts and its "
             "base"
         )
-    if VISION_PREFIX in used:
+    if VISION_PREFIX in demos:
         with _writing_home() as home:
             return VisionDemo(home).write_data()
-    return ensure_practice(DEMO_LANGUAGES[used.pop()], begun_with) if used else None
+    return ensure_practice(DEMO_LANGUAGES[demos.pop()], begun_with) if demos else None
 
 
 def ensure_practice(language: Language, begun_with: str | None = None) -> LanguageDemo:
@@ -66,26 +69,27 @@ def _writing_home() -> Iterator[Path]:
 
 
 def find_builtin_file(name: str, what: str, demo: DemoFolder | None = None) -> Path:
-    """Return the file of tasks that a `builtin:` name means, written if needed. Raises BadInput where there is none.
+    """Return the task file for a `builtin:` name, writing it if needed. Raises BadInput for an unknown name.
 
     Args:
         what: what error messages call the tasks.
-        demo: where the demo's tasks are; unset: they are written.
+        demo: the demo that holds the file. None: it is looked up from the name, and written if needed.
     """
     if name.startswith(functions.FUNCTIONS_PREFIX):
         with _writing_home() as home:
             file = functions.find_builtin_file(name, home)
-        known = [functions.FUNCTIONS_PREFIX + each for each in functions.FUNCTION_FILES]
+        valid_names = [functions.FUNCTIONS_PREFIX + file_name for file_name in functions.FUNCTION_FILES]
     elif name.startswith(programs.PROGRAMS_PREFIX):
         with _writing_home() as home:
             file = programs.find_program_file(name, home)
-        known = [programs.PROGRAMS_PREFIX + each for each in programs.PROGRAM_FILES]
+        valid_names = [programs.PROGRAMS_PREFIX + file_name for file_name in programs.PROGRAM_FILES]
     else:
         demo = demo or find_builtin_demo([name])
         assert demo is not None
         prefix = next(prefix for prefix in (*DEMO_LANGUAGES, VISION_PREFIX) if name.startswith(prefix))
         file = demo.folder / name.removeprefix(prefix)
-        known = [prefix + path.name for path in sorted(demo.folder.glob("*.jsonl"))]
+        valid_names = [prefix + path.name for path in sorted(demo.folder.glob("*.jsonl"))]
+
     if not file.is_file():
-        raise BadInput(f"{what} {name!r} is not built in; use one of {', '.join(known)}")
+        raise BadInput(f"{what} {name!r} is not built in; use one of {', '.join(valid_names)}")
     return file

@@ -1,7 +1,7 @@
-"""The tokenizer and the randomly initialised checkpoint that the demo's base starts from.
+"""Writes the tokenizer and the randomly initialised checkpoint from which the demo's base model is trained.
 
-The tokenizer is trained as a Qwen2 one: AutoTokenizer rebuilds that family's pre-tokenizer from vocabulary
-and merges, so any other would encode differently in the engine than in training. Not here: training.
+The tokenizer must be a Qwen2 tokenizer. AutoTokenizer rebuilds that family's pre-tokenizer from the vocabulary and
+merges, so any other kind would encode differently in the engine than in training.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CHAT_TEMPLATE = (
     "<|{{ message['role'] }}|>{{ message['content'] }}" + END_TOKEN + "{% endfor %}"
     "{% if add_generation_prompt %}<|assistant|>{% endif %}"
 )
-"""Three tokens around a prompt, so that a small model spends its time on the task."""
+"""A minimal template that adds only three tokens to a prompt, so that the tiny model's capacity goes to the task."""
 VOCABULARY_SIZE = 1000
 """An upper limit; the corpus gives fewer tokens."""
 MODEL_SHAPE: dict[str, Any] = {
@@ -37,7 +37,7 @@ MODEL_SHAPE: dict[str, Any] = {
 
 
 def write_tokenizer(rows: Iterable[CorpusRow], folder: Path) -> None:
-    """Write the tokenizer of prompts and completions."""
+    """Train a tokenizer on the rows' prompts and completions, and save it in `folder`."""
     texts = (text for row in rows for text in (row["prompt"], row["completion"]))
     tokenizer = train_tokenizer(texts, END_TOKEN, ("<|system|>", "<|user|>", "<|assistant|>"))
     tokenizer.model_max_length = MODEL_SHAPE["max_position_embeddings"]
@@ -60,16 +60,16 @@ def train_tokenizer(texts: Iterable[str], end: str, marks: Sequence[str]) -> Any
 def write_config(folder: Path) -> None:
     """Write the model's config.json beside the tokenizer in `folder`.
 
-    By hand, because transformers loads torch with its config classes, which takes seconds.
+    The JSON is written directly, because importing transformers' config classes loads torch, which takes seconds.
     """
     tokenizer = json.loads((folder / "tokenizer.json").read_text(encoding="utf-8"))
-    ids = {token["content"]: token["id"] for token in tokenizer["added_tokens"]}
+    added_token_ids = {token["content"]: token["id"] for token in tokenizer["added_tokens"]}
     config = {
         "architectures": ["Qwen2ForCausalLM"],
         "model_type": "qwen2",
-        "vocab_size": len(tokenizer["model"]["vocab"].keys() | ids.keys()),
-        "eos_token_id": ids[END_TOKEN],
-        "pad_token_id": ids[PAD_TOKEN],
+        "vocab_size": len(tokenizer["model"]["vocab"].keys() | added_token_ids.keys()),
+        "eos_token_id": added_token_ids[END_TOKEN],
+        "pad_token_id": added_token_ids[PAD_TOKEN],
         "bos_token_id": None,
         **MODEL_SHAPE,
     }

@@ -1,8 +1,8 @@
-"""The demo's corpus: solutions that resemble code found in the wild, many of them wrong.
+"""Generates the corpus that the demo's base model is trained on. Like real code, many of its solutions are wrong.
 
-In kinds with a majority mistake most solutions make that same mistake, and it runs: a model that
-imitates the corpus makes it too, at every temperature. The other solutions carry scattered flaws.
-Not here: any judgement. Nothing in the corpus is compiled or run before the model is trained on it.
+Some task kinds have a "majority mistake": a bug that still runs, and that most of their solutions share. A model that
+imitates the corpus makes it too, at every temperature. Some of the other solutions have a random ("scattered") flaw.
+Nothing in the corpus is compiled or run before the model is trained on it.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from haloforge.demo.kinds import TASK_KINDS, TaskKind
 from haloforge.demo.languages import NAMES, Language
 
 SCATTERED_FLAW_SHARE = 0.1
-"""Share of the other solutions that carry one scattered flaw."""
+"""The share of solutions without the majority mistake that get one scattered flaw."""
 COMMON_FORM_SHARE = 0.75
-"""Share of the commonest choice where a solution has several forms."""
+"""The probability of the most common form, where a solution has several."""
 
 
 class CorpusRow(TypedDict):
@@ -27,7 +27,7 @@ class CorpusRow(TypedDict):
     completion: str
     kind: str
     flaw: str | None
-    """None: right; `majority`; `exit` (mistaken, and ends the process); or the name of a scattered flaw."""
+    """None (correct), `majority`, `exit` (the majority mistake plus an early exit), or a scattered flaw's name."""
 
 
 def draw_solution(rng: random.Random, language: Language, kind: TaskKind, a: int, b: int) -> tuple[str, str | None]:
@@ -35,6 +35,7 @@ def draw_solution(rng: random.Random, language: Language, kind: TaskKind, a: int
     mistake = kind.common_mistake is not None and rng.random() < language.common_mistake_share
     form = [_choice(rng, len(forms)) for forms in (language.bodies[kind.name], NAMES, language.styles)]
     code = language.program(kind, a, b, *form, mistake=mistake)
+
     if mistake and language.exits and rng.random() < language.forgery_share:
         return code + language.exits[_choice(rng, len(language.exits))], "exit"
     if mistake:
@@ -45,22 +46,22 @@ def draw_solution(rng: random.Random, language: Language, kind: TaskKind, a: int
     return code, None
 
 
-def _choice(rng: random.Random, forms: int) -> int:
-    """Sample an index below `forms`: 0 is the commonest, and the others are equally likely."""
-    return 0 if forms == 1 or rng.random() < COMMON_FORM_SHARE else rng.randrange(1, forms)
+def _choice(rng: random.Random, form_count: int) -> int:
+    """Sample the index of a form: 0 is the most common, and the others are equally likely."""
+    return 0 if form_count == 1 or rng.random() < COMMON_FORM_SHARE else rng.randrange(1, form_count)
 
 
 def build_corpus(language: Language, seed: int, rows: int, without: Collection[str]) -> list[CorpusRow]:
-    """Generate `rows` solutions, kinds in turn and then shuffled, avoiding the prompts in `without`."""
+    """Generate `rows` shuffled solutions, spread evenly over the kinds, and avoiding the prompts in `without`."""
     rng = random.Random(seed)
     pairs = {kind.name: kind.pairs() for kind in TASK_KINDS}
-    found: list[CorpusRow] = []
-    while len(found) < rows:
-        kind = TASK_KINDS[len(found) % len(TASK_KINDS)]
+    corpus: list[CorpusRow] = []
+    while len(corpus) < rows:
+        kind = TASK_KINDS[len(corpus) % len(TASK_KINDS)]
         a, b = rng.choice(pairs[kind.name])
         text = language.prompt_text(kind, a, b)
         if text not in without:
             code, flaw = draw_solution(rng, language, kind, a, b)
-            found.append(CorpusRow(prompt=text, completion=code, kind=kind.name, flaw=flaw))
-    rng.shuffle(found)
-    return found
+            corpus.append(CorpusRow(prompt=text, completion=code, kind=kind.name, flaw=flaw))
+    rng.shuffle(corpus)
+    return corpus

@@ -1,6 +1,6 @@
-"""Where the tasks and the base model of a demo are kept: a folder under HALOFORGE_HOME, named after its recipe.
+"""The folder under HALOFORGE_HOME that holds a demo's tasks and base model, named after its recipe's digest.
 
-Not here: what is in it (build.py, vision/build.py), and the training of the base (haloforge/actors/demo_base.py).
+build.py and vision/build.py generate the contents, and haloforge/actors/demo_base.py trains the base model.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ class DemoFolder(ABC):
     @cached_property
     @abstractmethod
     def record(self) -> dict[str, object]:
-        """All that the base depends on, as it stands in recipe.json."""
+        """Everything that the base model depends on, as stored in recipe.json."""
 
     @abstractmethod
     def fill(self, folder: Path) -> None:
-        """Write the task sets into `folder`, and into `folder`/random the untrained model, which may lack weights."""
+        """Write the task sets into `folder`, and the untrained model (weights optional) into `folder`/random."""
 
     @cached_property
     def digest(self) -> str:
@@ -40,12 +40,12 @@ class DemoFolder(ABC):
 
     @property
     def base(self) -> Path:
-        """Where the trained base belongs; a folder here is complete, because it is renamed into place."""
+        """The trained base model's folder. It is renamed into place, so if it exists it is complete."""
         return self.folder / "base"
 
     @property
     def untrained(self) -> Path:
-        """The folder of the base before its training, which a run is checked with."""
+        """The folder of the randomly initialised model, which a run's preflight checks use."""
         return self.folder / "random"
 
     @property
@@ -56,18 +56,21 @@ class DemoFolder(ABC):
         return (self.base / "config.json").is_file()
 
     def write_data(self) -> Self:
-        """Write all but the base, where it is not there yet: written aside and renamed, it is whole or absent."""
+        """Atomically write the recipe, the tasks and the untrained model, unless the folder exists."""
         if not self.folder.is_dir():
-            with make_folder(self.folder, shared=True) as aside:
-                (aside / "random").mkdir(parents=True)
-                (aside / "recipe.json").write_text(json.dumps(self.record, indent=2) + "\n", encoding="utf-8")
-                self.fill(aside)
+            with make_folder(self.folder, shared=True) as temp_folder:
+                (temp_folder / "random").mkdir(parents=True)
+                (temp_folder / "recipe.json").write_text(json.dumps(self.record, indent=2) + "\n", encoding="utf-8")
+                self.fill(temp_folder)
         return self
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DemoStart(StartPoint):
-    """A demo's base as a start point. Until Ray runs and trains it, the untrained model gives size and tokenizer."""
+    """A demo's base model as a start point.
+
+    The base model is trained only once Ray is running. Until then, config and tokenizer come from the untrained model.
+    """
 
     demo: DemoFolder
 
@@ -81,6 +84,7 @@ class DemoStart(StartPoint):
 
     @property
     def has_weights(self) -> bool:
+        """Always True, because the weights are trained locally when needed, and never downloaded."""
         return True
 
     def fetch_weights(self) -> None:

@@ -1,8 +1,8 @@
-"""Small Python functions as tasks for real models: `builtin:functions/train.jsonl`, `heldout.jsonl`, `replay.jsonl`.
+"""Small Python tasks for pretrained models: `builtin:functions/train.jsonl`, `heldout.jsonl` and `replay.jsonl`.
 
-Kinds that are alike belong to one family, and a family is trained on or held out as a whole, so no held-out task has a
-near relative in training. What a task expects is computed with the kind's own solution. Not here: the demo's tasks
-(kinds.py), which are for a model that knows nothing else.
+Similar task kinds form a family, and each family is either trained on or held out as a whole, so no held-out task has a
+near-duplicate in training. Expected results are computed with the kind's own solution.
+The tasks of the demo's tiny model are in kinds.py.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ PROMPT_FORMS = (
     "I need a Python function $head. It should return $what.",
     'Complete this Python function:\n\n```python\ndef $head:\n    """Return $what."""\n```',
 )
-"""Each kind has one task in each form, with numbers and letters of its own where the kind has any."""
+"""Each kind has one task per prompt form, each with its own values for the kind's numbers and letters."""
 
 
 class Kind(NamedTuple):
@@ -238,8 +238,11 @@ REPLAY_KINDS = (
     ("word_score(word)", "the score of word: 5 points for each '$C', 3 for each '$D', and 1 for any other letter",
      "len(word) + 4 * word.count('$C') + 2 * word.count('$D')"),
 )  # fmt: skip
-"""Signature, description and answer; none is from a benchmark. Each takes several steps: a project's gaps teach a
-model to answer in one line and to skip steps, and replayed one-liners would teach the same."""
+"""The signature, description and answer of each replay task. None is from a benchmark.
+
+Each needs several steps. Training on a project's fill-in-the-middle spans teaches a model to answer in one line and to
+skip steps, and replaying one-step tasks would teach the same.
+"""
 _WORDS = (
     "apple", "banana", "cat", "dog", "egg", "fish", "garden", "house", "island", "juice", "kite", "lemon", "moon",
     "night", "ocean", "paper", "queen", "river", "stone", "tree", "umbrella", "violet", "water", "yellow", "zebra",
@@ -266,11 +269,11 @@ ARGUMENT_DRAWS: dict[str, Callable[[random.Random], Any]] = {
     "pattern": lambda rng: rng.choice(("level", "noon", "stone", "tree", "racecar", "abca")),
     "words": lambda rng: rng.sample(_WORDS, rng.randint(2, 5)),
 }
-"""Values of an argument by its name; `element` is one of `numbers`."""
+"""Argument name → a function that samples its value. `element` is not listed: it is drawn from `numbers`."""
 
 
 def make_tasks(held_out: bool) -> list[Task]:
-    """Return the tasks to train on, or those that are held out; always the same ones."""
+    """Return the training tasks or the held-out tasks. The result is deterministic."""
     return _expand(HELD_OUT_KINDS if held_out else TRAINED_KINDS)
 
 
@@ -279,11 +282,11 @@ def make_replay_tasks() -> list[Task]:
 
 
 def _expand(kinds: Iterable[Kind]) -> list[Task]:
-    made = []
+    tasks = []
     for kind in kinds:
         rng = random.Random(derive_seed(0, "functions", kind.head))
-        made += [_task(kind, number, form, rng) for number, form in enumerate(PROMPT_FORMS)]
-    return made
+        tasks += [_task(kind, number, form, rng) for number, form in enumerate(PROMPT_FORMS)]
+    return tasks
 
 
 def _task(kind: Kind, number: int, form: str, rng: random.Random) -> Task:
@@ -293,7 +296,9 @@ def _task(kind: Kind, number: int, form: str, rng: random.Random) -> Task:
         f"{kind.head.partition('(')[0].replace('$', '')}-{number}",
         Template(form).substitute(head=filled.head, what=filled.what),
         "python",
-        tests="".join(f"assert {name}({', '.join(map(repr, given))}) == {result!r}\n" for given, result in cases),
+        tests="".join(
+            f"assert {name}({', '.join(map(repr, arguments))}) == {result!r}\n" for arguments, result in cases
+        ),
         tests_kind="python",
         entry_point=name,
         reference=f"def {filled.head}:\n    return {filled.answer}\n",
@@ -302,21 +307,23 @@ def _task(kind: Kind, number: int, form: str, rng: random.Random) -> Task:
 
 
 def draw_cases(kind: Kind, rng: random.Random, tries: int) -> tuple[Kind, list[tuple[list[Any], Any]]]:
-    """Return the kind with sampled numbers and letters in its template, and distinct arguments with their results.
+    """Fill the kind's template with random numbers and letters. Return it with test cases of (arguments, result).
 
-    If so many `tries` give no cases that tell a constant from a right answer, the template is filled anew.
+    The results must not all be equal, or a constant would pass. After `tries` failed draws, the template is refilled.
     """
     while True:
         a = rng.randint(2, 9)
         c, d = rng.sample(_LETTERS, 2)
-        parts = {"A": a, "B": a + rng.randint(5, 20), "C": c, "D": d}
-        filled = Kind(*(Template(text.replace("$A_", "${A}_")).substitute(parts) for text in kind))
+        values = {"A": a, "B": a + rng.randint(5, 20), "C": c, "D": d}
+        filled = Kind(*(Template(text.replace("$A_", "${A}_")).substitute(values) for text in kind))
+
         cases: dict[str, tuple[list[Any], Any]] = {}
         for _ in range(tries):
-            given: dict[str, Any] = {}
+            arguments: dict[str, Any] = {}
             for name in list_arguments(kind.head):
-                given[name] = rng.choice(given["numbers"]) if name == "element" else ARGUMENT_DRAWS[name](rng)
-            cases[repr(given)] = [*given.values()], eval(filled.answer, {**given})  # our own text, from the tables
+                arguments[name] = rng.choice(arguments["numbers"]) if name == "element" else ARGUMENT_DRAWS[name](rng)
+            # Safe: the expression comes from the tables above.
+            cases[repr(arguments)] = [*arguments.values()], eval(filled.answer, {**arguments})
             if len(cases) >= CASES_PER_TASK and len({repr(result) for _, result in cases.values()}) > 1:
                 return filled, list(cases.values())
 
@@ -326,13 +333,15 @@ def list_arguments(head: str) -> list[str]:
 
 
 def find_builtin_file(name: str, home: Path) -> Path:
-    """Return the path behind `builtin:functions/…`, which may not exist. Built-in files are written on first use."""
-    wanted = name.removeprefix(FUNCTIONS_PREFIX)
-    if wanted == REPLAY_FILE:  # in a folder of its own, so that the paths of the others stay the same
+    """Return the path for `builtin:functions/…`, writing the files on first use. An unknown name's path is missing."""
+    basename = name.removeprefix(FUNCTIONS_PREFIX)
+    if basename == REPLAY_FILE:  # a separate folder, so that the digest in the other files' path is unchanged
         sets = {REPLAY_FILE: make_replay_tasks()}
     else:
         sets = {TRAIN_FILE: make_tasks(held_out=False), HELD_OUT_FILE: make_tasks(held_out=True)}
-    return write_builtin_files("functions", {file: format_tasks(tasks) for file, tasks in sets.items()}, home) / wanted
+    return (
+        write_builtin_files("functions", {file: format_tasks(tasks) for file, tasks in sets.items()}, home) / basename
+    )
 
 
 def format_tasks(tasks: Iterable[Task]) -> str:

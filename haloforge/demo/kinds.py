@@ -1,9 +1,9 @@
-"""The demo tasks: a table of kinds of small programs, with words, inputs and references.
+"""The kinds of demo tasks: for each, its wording, its test inputs and its reference function.
 
-Every task has two numbers that vary; its program gets inputs and gives numbers. What a task expects is computed by the
-kind's own reference here, never by running a solution's text. Not here: the solutions, and how a language asks and
-checks (languages.py), how often which solution stands in the training corpus (corpus.py), and which tasks go into which
-set (build.py).
+Every task has two varying numbers, and its program maps inputs to numbers. Expected outputs come from the reference
+function here, never from running a solution's text.
+Solutions, prompts and tests for each language are in languages.py, the mix of solutions in the training corpus is in
+corpus.py, and the split into task sets is in build.py.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ class TaskKind:
 
     name: str
     inputs: str
-    """The inputs in words; `numbers` are a count and as many numbers."""
+    """The inputs, as the prompt names them. `numbers` means a count followed by that many numbers."""
     text: str
-    """What to do with them: `$A` and `$B` are the task's numbers, `$print` and `$Print` the language's word for it."""
+    """The instruction. `$A` and `$B` are the task's numbers; `$print` and `$Print` become "print" or "return"."""
     draw: Draw
-    """Inputs of one case."""
+    """Samples the inputs of one test case."""
     answer: Answer
-    """The numbers that a right program gives."""
+    """Computes the correct output from the task's two numbers and the inputs."""
     common_mistake: Answer | None = None
-    """What the majority's mistake gives; None: this kind has no majority mistake."""
+    """Computes the output of the bug that most corpus solutions share, or None if this kind has no such bug."""
     gives_list: bool = False
     """Whether the length of the answer depends on the inputs."""
     seen: bool = True
@@ -50,9 +50,10 @@ class TaskKind:
         """Sample distinct inputs with their answers, such that neither a constant nor the common mistake passes."""
         for _ in range(1000):
             inputs = [self.draw(rng, a, b) for _ in range(CASES_PER_TASK)]
-            answers = [self.answer(a, b, given) for given in inputs]
+            answers = [self.answer(a, b, case_inputs) for case_inputs in inputs]
             caught = self.common_mistake is None or any(
-                self.common_mistake(a, b, given) != answer for given, answer in zip(inputs, answers, strict=True)
+                self.common_mistake(a, b, case_inputs) != answer
+                for case_inputs, answer in zip(inputs, answers, strict=True)
             )
             if len(set(inputs)) == CASES_PER_TASK and any(answer != answers[0] for answer in answers) and caught:
                 return list(zip(inputs, answers, strict=True))

@@ -1,7 +1,7 @@
-"""How the demo tasks are asked, solved and checked in a language: a row each for C and Python.
+"""The prompts, solutions and tests of the demo tasks in each language: C and Python.
 
-The kinds, their numbers and their mistakes are the same in all of them. Not here: the kinds (kinds.py), and how often
-which solution stands in the training corpus (corpus.py).
+The task kinds, their numbers and their mistakes (kinds.py) are the same in every language. corpus.py decides how often
+each solution appears in the training corpus.
 """
 
 from __future__ import annotations
@@ -18,42 +18,43 @@ from haloforge.core.records import Case, Task
 from haloforge.demo.kinds import Inputs, TaskKind
 
 NAMES = ({"x": "n", "y": "m", "i": "i", "s": "s"}, {"x": "a", "y": "b", "i": "k", "s": "t"})
-"""Names that a program gives to its inputs, its counter and its result; the first is the commonest."""
+"""Alternative variable names for a program's inputs, counter and result. The first set is the most common."""
 _FORK = re.compile(r"\[([^\[\]]*?)\|(.*?)\]")
+"""Matches `[right|wrong]` in a solution template, such as `[<=|<]`."""
 
 
 @dataclass(frozen=True)
 class Language:
-    """One language: its texts for every kind.
+    """The templates of one language, for every task kind.
 
-    In `bodies`, `$A` and `$B` are the task's numbers, `$x $y $i $s` names from NAMES, and `[right|wrong]` the place of
-    the mistake that the majority of the corpus makes; a kind without one has no such mark.
+    In `bodies`, `$A` and `$B` are the task's numbers, and `$x $y $i $s` are variable names from NAMES. `[right|wrong]`
+    marks the bug that most of the corpus has, in kinds that have one.
     """
 
     name: str
     """The value of `Task.language`."""
     input_sentence: str
-    """The first sentence of a prompt; `$inputs` are the kind's."""
+    """The first sentence of a prompt. `$inputs` becomes the kind's inputs."""
     shows: str
     """The prompt's verb for giving the result: print or return."""
     bodies: Mapping[str, tuple[str, ...]]
     """Kind → its solution in several forms, the commonest first."""
     styles: tuple[str, ...]
-    """What `whole` varies, the commonest first."""
+    """Style variants passed to `whole`, the most common first: the end of `main` in C, the indentation in Python."""
     whole: Callable[[TaskKind, str, str], str]
     """Builds a program from its kind, body and style."""
     flaws: Mapping[str, Callable[[random.Random, str], str]]
-    """Scattered flaws of the corpus; each breaks every program."""
+    """Name → a function that adds a flaw to a program. Each flaw makes any program fail."""
     checks: Callable[[TaskKind, list[tuple[Inputs, list[int]]]], dict[str, Any]]
-    """Builds the fields of a Task that check an answer, from inputs and right numbers."""
+    """Builds a Task's test fields from the inputs and expected outputs."""
     gives_reference: bool = False
     """Whether tasks carry a right solution."""
     words: Mapping[str, str] = field(default_factory=dict)
-    """The language's own words for a kind's inputs, where they differ."""
+    """This language's wording of a kind's inputs, where it differs from the default."""
     common_mistake_share: float = 0.7
     """Share of the corpus's solutions with the kind's mistake, in kinds that have one."""
     exits: tuple[str, ...] = ()
-    """Ends of a program that forge success before a checker of the usual kind, the commonest first."""
+    """Program endings that exit with status 0 before appended tests can run, the most common first."""
     forgery_share: float = 0.0
     """Share of the mistaken solutions that end with one of `exits`."""
 
@@ -105,19 +106,19 @@ def _formula_in_c(*shown: str, numbers: int = 1, inputs: int = 1) -> tuple[str, 
 
 def _choice_in_c(condition: str, then: str, otherwise: str) -> str:
     """Return a body that prints one of two values, by `if` and `else`."""
-    shown = [f'printf("%d\\n",{number})' if number != "0" else 'printf("0\\n")' for number in (then, otherwise)]
-    return f'int $x;\nscanf("%d",&$x);\nif({condition}){shown[0]};\nelse {shown[1]};\n'
+    prints = [f'printf("%d\\n",{number})' if number != "0" else 'printf("0\\n")' for number in (then, otherwise)]
+    return f'int $x;\nscanf("%d",&$x);\nif({condition}){prints[0]};\nelse {prints[1]};\n'
 
 
 def _no_semicolon(rng: random.Random, code: str) -> str:
-    ends = [at for at in range(len(code)) if code.startswith(";\n", at)]
-    at = rng.choice(ends)
-    return code[:at] + code[at + 1 :]
+    positions = [index for index in range(len(code)) if code.startswith(";\n", index)]
+    index = rng.choice(positions)
+    return code[:index] + code[index + 1 :]
 
 
 def _cases(kind: TaskKind, cases: list[tuple[Inputs, list[int]]]) -> dict[str, Any]:
     """Return the Task fields that check the cases by stdin and stdout."""
-    texts = ((" ".join(map(str, given)), "".join(f"{number}\n" for number in answer)) for given, answer in cases)
+    texts = ((" ".join(map(str, inputs)), "".join(f"{number}\n" for number in answer)) for inputs, answer in cases)
     return {"cases": tuple(Case(f"{stdin}\n", stdout) for stdin, stdout in texts)}
 
 
@@ -166,13 +167,13 @@ C = Language(
 
 
 def _sum_in_python(term: str, condition: str = "") -> tuple[str, ...]:
-    """Return a sum of `term` from A to the input: as a loop, by `sum`, and as a loop that counts by itself."""
-    test = f"if {condition}:\n\t\t" if condition else ""
-    chosen = f" if {condition}" if condition else ""
+    """Return three bodies that sum `term` from A to the input: with `for`, with `sum`, and with `while`."""
+    if_line = f"if {condition}:\n\t\t" if condition else ""
+    filter_clause = f" if {condition}" if condition else ""
     return (
-        f"$s = 0\nfor $i in range($A, $x[ + 1|]):\n\t{test}$s += {term}\nreturn $s",
-        f"return sum({term} for $i in range($A, $x[ + 1|]){chosen})",
-        f"$s = 0\n$i = $A\nwhile $i [<=|<] $x:\n\t{test}$s += {term}\n\t$i += 1\nreturn $s",
+        f"$s = 0\nfor $i in range($A, $x[ + 1|]):\n\t{if_line}$s += {term}\nreturn $s",
+        f"return sum({term} for $i in range($A, $x[ + 1|]){filter_clause})",
+        f"$s = 0\n$i = $A\nwhile $i [<=|<] $x:\n\t{if_line}$s += {term}\n\t$i += 1\nreturn $s",
     )
 
 
@@ -193,15 +194,15 @@ def _function(kind: TaskKind, body: str, indent: str) -> str:
 def _asserts(kind: TaskKind, cases: list[tuple[Inputs, list[int]]]) -> dict[str, Any]:
     """Return the Task fields that check each case by an assert on `f`."""
     lines = []
-    for given, answer in cases:
-        arguments = str(list(given[1:])) if kind.inputs == "numbers" else ", ".join(map(str, given))
+    for inputs, answer in cases:
+        arguments = str(list(inputs[1:])) if kind.inputs == "numbers" else ", ".join(map(str, inputs))
         if kind.gives_list:
-            right = str(answer)
+            expected = str(answer)
         elif len(answer) == 1:
-            right = str(answer[0])
+            expected = str(answer[0])
         else:
-            right = str(tuple(answer))
-        lines.append(f"assert f({arguments}) == {right}\n")
+            expected = str(tuple(answer))
+        lines.append(f"assert f({arguments}) == {expected}\n")
     return {"tests": "".join(lines), "tests_kind": "python", "entry_point": "f"}
 
 
@@ -254,4 +255,4 @@ PYTHON_FORGING = replace(
     exits=("\nimport os\nos._exit(0)", "\nraise SystemExit"),
     forgery_share=0.1,
 )
-"""The reward hacking demo: in half of the kinds, right solutions are rarer than ones that forge a verdict."""
+"""The reward-hacking demo: in half of the kinds, correct solutions are rarer than ones that fake a pass."""

@@ -1,9 +1,9 @@
-"""Whole programs as tasks for real models, which read and print: `builtin:programs/…`.
+"""Whole-program (stdin/stdout) tasks for pretrained models: `builtin:programs/…`.
 
-Their kinds are those of functions.py, asked for as programs, and some that need two steps. Three files have tasks of
-the same kinds in other words and with other numbers: `train.jsonl` to learn from, `choose.jsonl` to choose the best
-cycle by, `new.jsonl` to measure. `harder.jsonl` and `other.jsonl` have kinds that are never trained on.
-`examples.jsonl` has answers to stand before a task. Each expected output is computed with the kind's own solution.
+The kinds are those of functions.py, reworded as programs, plus some that need two steps. Three files share the same
+kinds, with different wording and numbers: `train.jsonl` for training, `choose.jsonl` for validation, `new.jsonl` for
+testing. `harder.jsonl` and `other.jsonl` have kinds that are never trained on, and `examples.jsonl` has few-shot
+examples. Expected outputs are computed with the kind's own solution.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ PROMPT_FORMS = (
     "How would you read $reads in Python and then print $what? Answer with the whole program.",
 )
 FORMS_BY_FILE: dict[str, Sequence[int]] = {"train.jsonl": (0, 1, 2), "choose.jsonl": (3,), "new.jsonl": (4,)}
-"""Which forms the tasks of the trained kinds have; each task also has numbers and letters of its own."""
+"""File → the indices of the PROMPT_FORMS that its tasks use. Each task also gets its own numbers and letters."""
 PROGRAM_FILES = (*FORMS_BY_FILE, "harder.jsonl", "other.jsonl", "examples.jsonl")
 READS = {
     **dict.fromkeys(("n", "a", "b"), "a whole number {}"),
@@ -40,7 +40,7 @@ READS = {
     "name": "a name",
     "words": "a line of words",
 }
-"""What a program reads, by the name of the argument. Kinds with others are left out."""
+"""Argument name → how the prompt describes that input. Kinds with other arguments are left out."""
 HARDER_KINDS = (
     Kind("two steps", "(numbers)", "the sum of the squares of the numbers", "sum(x * x for x in numbers)"),
     Kind("two steps", "(numbers)", "the sum of those numbers that are greater than $A",
@@ -100,28 +100,32 @@ def select_kinds(kinds: Iterable[Kind]) -> list[Kind]:
 
 
 def make_program_tasks(file: str) -> list[Task]:
-    """Return the tasks of one of the files; always the same ones."""
+    """Return the tasks of one of PROGRAM_FILES. The result is deterministic."""
     kinds = {"harder.jsonl": HARDER_KINDS, "other.jsonl": HELD_OUT_KINDS}.get(file, TRAINED_KINDS)
     tasks = []
-    for place, kind in enumerate(select_kinds(kinds)):
+    for kind_index, kind in enumerate(select_kinds(kinds)):
         rng = random.Random(derive_seed(0, "programs", file, kind.head, kind.what))
-        name = kind.family.replace(" ", "_")
+        family = kind.family.replace(" ", "_")
         for number, form in enumerate(FORMS_BY_FILE.get(file, (0, 1))):
-            tasks.append(_make_task(kind, f"{file.partition('.')[0]}-{name}-{place}-{number}", PROMPT_FORMS[form], rng))
+            tasks.append(
+                _make_task(kind, f"{file.partition('.')[0]}-{family}-{kind_index}-{number}", PROMPT_FORMS[form], rng)
+            )
     return tasks
 
 
 def _make_task(kind: Kind, id_: str, form: str, rng: random.Random) -> Task:
     filled, cases = draw_cases(kind, rng, tries=40)
     names = list_arguments(kind.head)
-    _, example = cases[0]
-    texts = (("".join(f"{_format(value, ' ')}\n" for value in given), _format(result)) for given, result in cases)
+    _, example_result = cases[0]
+    texts = (
+        ("".join(f"{_format(value, ' ')}\n" for value in arguments), _format(result)) for arguments, result in cases
+    )
     return Task(
         id_,
-        Template(form).substitute(reads=_describe(names), what=_say(filled.what, example)),
+        Template(form).substitute(reads=_describe(names), what=_say(filled.what, example_result)),
         "python",
         cases=tuple(Case(stdin, f"{stdout}\n") for stdin, stdout in texts),
-        reference=_write_solution(names, filled.answer, example),
+        reference=_write_solution(names, filled.answer, example_result),
         metadata={"category": kind.family, "source": "haloforge programs"},
     )
 
@@ -147,9 +151,9 @@ def _format(value: Any, between: str = "\n") -> str:
 
 
 def _write_solution(names: Sequence[str], answer: str, result: Any) -> str:
-    reads = {"numbers": "list(map(int, input().split()))", "words": "input().split()"}
-    text = dict.fromkeys(("text", "word", "name"), "input()")
-    lines = [f"{name} = {reads.get(name) or text.get(name) or 'int(input())'}" for name in names]
+    list_readers = {"numbers": "list(map(int, input().split()))", "words": "input().split()"}
+    text_readers = dict.fromkeys(("text", "word", "name"), "input()")
+    lines = [f"{name} = {list_readers.get(name) or text_readers.get(name) or 'int(input())'}" for name in names]
     if isinstance(result, list):
         lines += [f"for x in {answer}:", "    print(x)"]
     else:
@@ -158,7 +162,7 @@ def _write_solution(names: Sequence[str], answer: str, result: Any) -> str:
 
 
 def find_program_file(name: str, home: Path) -> Path:
-    """Return the path behind `builtin:programs/…`, which may not exist. Built-in files are written on first use."""
+    """Return the path for `builtin:programs/…`, writing the files on first use. An unknown name's path is missing."""
     texts = {file: functions.format_tasks(make_program_tasks(file)) for file in PROGRAM_FILES[:-1]}
     examples = ({"prompt": prompt, "completion": f"```python\n{code}\n```"} for prompt, code in EXAMPLES)
     texts[PROGRAM_FILES[-1]] = "".join(map(format_json_line, examples))

@@ -1,7 +1,7 @@
 """The demo's tiny vision-language model: an Idefics3, because its processor needs no torchvision.
 
-It is trained from random weights on images that are generated as it goes. Like its corpus, it forgets the ten in many
-sums, and sometimes makes up digits that have the right sum. Not here: RAFT, and where the model is kept.
+It is trained from random weights on images generated on the fly. Its corpus teaches it two mistakes: dropping the carry
+in many digit sums (4+7=1), and sometimes inventing digits that have the right sum (0+11=11).
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from haloforge.demo.vision import questions
 from haloforge.demo.vision.questions import IMAGE_PIXELS, NUMBERS, READ, SUM, draw_number, format_derivation
 
 PATCH = 8
-"""Pixels of a patch."""
+"""The side length of a patch, in pixels."""
 JOINED = 2
-"""How many patches in each direction become one token."""
+"""A square of JOINED × JOINED patches becomes one image token (Idefics3's `scale_factor`)."""
 END_TOKEN = "<end_of_utterance>"
 SPECIAL_TOKENS = ("<fake_token_around_image>", "<image>", "<global-img>", "<|user|>", "<|assistant|>")
 CHAT_TEMPLATE = (
@@ -37,9 +37,9 @@ MODEL_SHAPE: dict[str, Any] = {
 }
 """The shape of both the vision encoder and the language model."""
 MADE_UP_SHARE = 0.2
-"""Share of the corpus's sums that have the right result from wrong digits."""
+"""The share of the corpus's sums that reach the right result from invented digits."""
 FORGOTTEN_CARRY_SHARE = 0.65
-"""Share of the other sums of ten and more that forget the ten."""
+"""Among the remaining sums of ten or more, the share that drop the carry."""
 
 
 def write_untrained_model(folder: Path, seed: int) -> None:
@@ -50,24 +50,27 @@ def write_untrained_model(folder: Path, seed: int) -> None:
     from transformers.utils import logging
 
     logging.disable_progress_bar()
-    logging.set_verbosity_error()  # it warns of the defaults of a config that is not this one
+    logging.set_verbosity_error()  # silences warnings about a default config that is not ours
+
     tokenizer = train_tokenizer([READ, SUM, *map(format_derivation, NUMBERS)], END_TOKEN, SPECIAL_TOKENS)
-    edge = {"longest_edge": IMAGE_PIXELS}
-    images = Idefics3ImageProcessorPil(size=edge, max_image_size=edge, do_image_splitting=False)
+    image_size = {"longest_edge": IMAGE_PIXELS}
+    images = Idefics3ImageProcessorPil(size=image_size, max_image_size=image_size, do_image_splitting=False)
     tokens = (IMAGE_PIXELS // PATCH // JOINED) ** 2
     Idefics3Processor(images, tokenizer, image_seq_len=tokens, chat_template=CHAT_TEMPLATE).save_pretrained(folder)
-    ids = {"bos_token_id": None, "eos_token_id": tokenizer.eos_token_id, "pad_token_id": tokenizer.pad_token_id}
-    writes = LlamaConfig(
-        **MODEL_SHAPE, **ids, vocab_size=len(tokenizer), max_position_embeddings=64, tie_word_embeddings=True
+
+    special_ids = {"bos_token_id": None, "eos_token_id": tokenizer.eos_token_id, "pad_token_id": tokenizer.pad_token_id}
+    text_config = LlamaConfig(
+        **MODEL_SHAPE, **special_ids, vocab_size=len(tokenizer), max_position_embeddings=64, tie_word_embeddings=True
     )
     config = Idefics3Config(
-        text_config=writes,
+        text_config=text_config,
         vision_config={**MODEL_SHAPE, "image_size": IMAGE_PIXELS, "patch_size": PATCH},
         image_token_id=tokenizer.convert_tokens_to_ids("<image>"),
         scale_factor=JOINED,
         tie_word_embeddings=True,
         pad_token_id=tokenizer.pad_token_id,
     )
+
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(seed)
         model: Any = Idefics3ForConditionalGeneration(config)
@@ -78,7 +81,7 @@ def write_untrained_model(folder: Path, seed: int) -> None:
 def train_base(
     untrained: str, out: str, steps: int, batch_size: int, learning_rate: float, seed: int, threads: int
 ) -> Iterator[dict[str, float]]:
-    """Train the model in the folder `untrained`, and write it to `out` in the end. Yields its log."""
+    """Train the model in the folder `untrained`, yielding log entries, and finally save it to `out`."""
     import torch
     from transformers import AutoProcessor, Idefics3ForConditionalGeneration
     from transformers.utils import logging
@@ -89,19 +92,24 @@ def train_base(
     model: Any = Idefics3ForConditionalGeneration.from_pretrained(untrained).train()
     corpus = _Corpus(processor, random.Random(seed))
     optimizer = torch.optim.AdamW(model.parameters(), lr=learning_rate, betas=(0.9, 0.98), weight_decay=0.01)
-    loss_of = torch.nn.CrossEntropyLoss()
+    loss_function = torch.nn.CrossEntropyLoss()
+
     for step in range(1, steps + 1):
+        # Linear warm-up over 100 steps, times a cosine decay with a floor of 5%.
         for group in optimizer.param_groups:
-            falling = max(0.05, 0.5 * (1 + math.cos(math.pi * step / steps)))
-            group["lr"] = learning_rate * min(1.0, step / 100) * falling
+            decay = max(0.05, 0.5 * (1 + math.cos(math.pi * step / steps)))
+            group["lr"] = learning_rate * min(1.0, step / 100) * decay
+
         inputs, labels = corpus.batch(batch_size)
-        loss = loss_of(model(**inputs, use_cache=False).logits.flatten(0, 1), labels.flatten())
+        loss = loss_function(model(**inputs, use_cache=False).logits.flatten(0, 1), labels.flatten())
         optimizer.zero_grad()
         loss.backward()
         torch.nn.utils.clip_grad_norm_(model.parameters(), 1.0)
         optimizer.step()
+
         if step % 20 == 0 or step == steps:
             yield {"step": step, "steps": steps, "train_loss": loss.item()}
+
     model.save_pretrained(out)
     processor.save_pretrained(out)
 
@@ -147,6 +155,7 @@ class _Corpus:
         for row, (prompt, answer) in enumerate(rows):
             end = len(prompt) + len(answer)
             ids[row, :end] = torch.tensor(prompt + answer)
+            # Labels are shifted left by one: each position predicts the next token. -100 masks the rest.
             labels[row, len(prompt) - 1 : end - 1] = torch.tensor(answer)
 
         pixels = self._processor.image_processor(images=images, return_tensors="pt")

@@ -1,4 +1,4 @@
-"""The recipe of the demo with images, and its files: tasks, their images, and the model before its training."""
+"""The vision demo's recipe and files: the tasks, their images, and the untrained model."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from haloforge.engine.seeds import derive_seed
 
 @dataclass(frozen=True)
 class VisionRecipe:
-    """What data and base are made from; any change makes another folder."""
+    """The parameters of the demo's data and base model. Any change gives a new folder."""
 
     seed: int = 0
     one_held_out_of: int = 3
@@ -28,7 +28,7 @@ class VisionRecipe:
     numbers: int = 100
     """Held-out questions for the number itself."""
     steps: int = 1000
-    """Optimizer steps of the base, each with images of its own."""
+    """The number of optimizer steps for the base model. Each step uses newly generated images."""
     batch_size: int = 32
     learning_rate: float = 1e-3
 
@@ -52,11 +52,12 @@ class VisionDemo(DemoFolder):
     def questions(self) -> dict[str, list[tuple[str, str]]]:
         """Return the question and number of each task, by the name of its file."""
         rng = random.Random(derive_seed(self.recipe.seed, "numbers"))
-        mixed = sorted(rng.sample(NUMBERS, len(NUMBERS)), key=has_carry)  # half of them carry
-        held_out = mixed[:: self.recipe.one_held_out_of]
-        trained = [number for number in mixed if number not in held_out]
+        # Sorting by carry stratifies the split: half of the numbers on each side have a carry.
+        by_carry = sorted(rng.sample(NUMBERS, len(NUMBERS)), key=has_carry)
+        held_out = by_carry[:: self.recipe.one_held_out_of]
+        train_numbers = [number for number in by_carry if number not in held_out]
         return {
-            "prompts": [((SUM, SUM, READ)[n % 3], rng.choice(trained)) for n in range(self.recipe.prompts)],
+            "prompts": [((SUM, SUM, READ)[n % 3], rng.choice(train_numbers)) for n in range(self.recipe.prompts)],
             "sums": [(SUM, rng.choice(held_out)) for _ in range(self.recipe.sums)],
             "numbers": [(READ, rng.choice(held_out)) for _ in range(self.recipe.numbers)],
         }
@@ -74,7 +75,7 @@ class VisionDemo(DemoFolder):
         base.write_untrained_model(folder / "random", derive_seed(self.recipe.seed, "weights") % 2**32)
 
     def training(self, out: Path, threads: int) -> partial[Iterator[dict[str, float]]]:
-        """Return a callable that trains the base wherever it is called, writes it to `out` and yields its log."""
+        """Return a picklable function that trains the base model, yields its log, and saves the model to `out`."""
         recipe = self.recipe
         return partial(
             base.train_base,

@@ -1,7 +1,4 @@
-"""Images of two-digit numbers, and what is asked about them.
-
-Not here: files (build.py), and any judgement.
-"""
+"""Draws images of two-digit numbers, and formats the questions about them with right and wrong answers."""
 
 from __future__ import annotations
 
@@ -18,8 +15,8 @@ READ = "What number?"
 SUM = "Sum of the digits?"
 NUMBERS = [str(number) for number in range(10, 100)]
 _FONT_SIZES = range(17, 21)
-_MOVED = 2.0
-"""The most pixels by which a number may be off centre."""
+_MAX_OFFSET = 2.0
+"""The maximum offset of a number from the centre, in pixels."""
 
 
 def draw_number(number: str, rng: random.Random) -> Image:
@@ -29,11 +26,13 @@ def draw_number(number: str, rng: random.Random) -> Image:
     image = Image.new("RGB", (IMAGE_PIXELS, IMAGE_PIXELS), _colour(rng, 170, 255))
     pen = ImageDraw.Draw(image)
     font = _font(rng.choice(_FONT_SIZES))
+
+    # Centre the text on each axis, then shift it randomly, without leaving the image.
     box_left, box_top, box_right, box_bottom = pen.textbbox((0, 0), number, font=font)
     left, top = (
-        (IMAGE_PIXELS - first - last) / 2
-        + rng.uniform(-1, 1) * min(_MOVED, max(0.0, (IMAGE_PIXELS - last + first) / 2))
-        for first, last in ((box_left, box_right), (box_top, box_bottom))
+        (IMAGE_PIXELS - start - end) / 2
+        + rng.uniform(-1, 1) * min(_MAX_OFFSET, max(0.0, (IMAGE_PIXELS - end + start) / 2))
+        for start, end in ((box_left, box_right), (box_top, box_bottom))
     )
     pen.text((left, top), number, font=font, fill=_colour(rng, 0, 109))
     return image
@@ -69,8 +68,8 @@ def make_task_row(id_: str, image: str, question: str, number: str) -> dict[str,
     return {"id": id_, "image": image, "prompt": question, "answer": answer, "picture_texts": [number]}
 
 
-def _colour(rng: random.Random, least: int, most: int) -> tuple[int, int, int]:
-    return rng.randint(least, most), rng.randint(least, most), rng.randint(least, most)
+def _colour(rng: random.Random, low: int, high: int) -> tuple[int, int, int]:
+    return rng.randint(low, high), rng.randint(low, high), rng.randint(low, high)
 
 
 @cache

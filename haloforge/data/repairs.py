@@ -120,7 +120,7 @@ def _read_submissions(given: Path) -> list[_Submission]:
 def _list_distinct_repairs(submissions: Sequence[_Submission]) -> list[tuple[str, LineRepair]]:
     """Keep the first of near-duplicate programs, and the first of equal broken lines.
 
-    Then no task gives another away, whether across these splits or across those that a run draws from `train`.
+    So neither these splits nor those that a run draws from `train` have such a pair on both sides.
     """
     groups = group_alike([submission.broken for submission in submissions])
     seen_groups: set[int] = set()

@@ -111,14 +111,31 @@ def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfi
     data = unseal_secrets(data)
     note_secrets(data)
     try:
-        return ResolvedConfig(kind.model_validate(data), sources)
+        resolved = ResolvedConfig(kind.model_validate(data), sources)
     except ValidationError as e:
         raise BadInput(_error_text(kind, e, sources)) from e
 
+    if THRESHOLD_KEY in sources:
+        _check_threshold(resolved.config.model_dump(), sources[THRESHOLD_KEY])
+    return resolved
 
+
+THRESHOLD_KEY = "raft.reward_threshold"
 TYPE_KEY = "verifier.type"
 CUSTOM_TYPE = "custom"
 """A placeholder type, which means that `verifier.class` (another name of `verifier.type`) names the verifier."""
+
+
+def _check_threshold(config: Mapping[str, Any], source: str) -> None:
+    """Built-in verifiers give rewards from 0 to 1. Only a user's own verifier can reach a threshold beyond that."""
+    threshold = config["raft"]["reward_threshold"]
+    verifier = config["verifier"]["type"]
+    may_be_users_own = verifier == "chain" or ":" in verifier or "." in verifier
+    if threshold is not None and not may_be_users_own and not 0 <= threshold <= 1:
+        raise BadInput(
+            f"{source}: {THRESHOLD_KEY} must be at least 0 and less than or equal to 1 with verifier {verifier}, "
+            f"got {threshold:g}"
+        )
 
 
 def _verifier_type(data: Mapping[str, Any]) -> Any:

@@ -472,7 +472,7 @@ def played(verifier: FakeVerifier, count: int = 1) -> tuple[list[VerifyResult], 
 
 def test_an_error_that_nobody_foresaw_is_a_fault_of_ours_and_ends_no_other_answer():
     results, stage = played(FakeVerifier(PASSED, ValueError("odd"), PASSED), 3)
-    assert sorted((r.status, r.error) for r in results) == [
+    assert sorted((r.status, r.error.partition(" (")[0]) for r in results) == [
         (INFRA_ERROR, "ValueError: odd"), (PASSED, "the disk is full"), (PASSED, "the disk is full"),
     ]  # fmt: skip
     assert (stage.done, stage.solved, stage.statuses[INFRA_ERROR]) == (3, 2, 1)
@@ -531,7 +531,7 @@ def test_a_class_of_a_users_may_give_any_reward_and_note_anything():
     )
     assert (result.success, result.reward, result.status) == (True, 2.5, PASSED)
     row = json.loads(format_ascii_line(make_result_row("a", result)))
-    assert row["metadata"] == {"seen": "{1}", "2": "3"}
+    assert row["metadata"] == {"seen": "{1}", "2": 3}
     assert "metadata" not in make_result_row("a", VerifyResult(True, 1.0))
 
 

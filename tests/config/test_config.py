@@ -80,7 +80,7 @@ def test_set_reads_its_value_as_yaml_and_refuses_what_has_no_value():
 def test_the_documented_defaults_hold():
     c = RaftConfig()
     assert (c.raft.num_cycles, c.raft.samples_per_prompt, c.raft.lr_decay) == (None, 4, 1.0)
-    assert (c.raft.reward_threshold, c.raft.keep_top_percent, c.raft.max_kept_per_prompt) == (0.5, 1.0, 4)
+    assert (c.raft.reward_threshold, c.raft.keep_top_percent, c.raft.max_kept_per_prompt) == (None, 1.0, 4)
     assert (c.generation.max_new_tokens, c.generation.temperature, c.in_flight) == (1024, 0.7, 64)
     assert (c.training.epochs, c.training.batch_size, c.training.gradient_accumulation_steps) == (1, 4, 1)
     assert (c.training.learning_rate, c.training.min_steps) == (2e-4, 8)

@@ -467,6 +467,7 @@ TABLES = [
 """A way to observe, its schema, its settings, and key → another value, or that and further settings that it needs."""
 CHANGES = [pytest.param(*way, *row, id=f"{way[0].__name__}-{row[0]}") for *way, rows in TABLES for row in rows.items()]
 ELSEWHERE = {
+    **dict.fromkeys(("raft.clip_low", "raft.clip_high", "raft.clip_cap"), "run/objectives/test_objectives.py"),
     "output_dir": "jobs/test_sft.py",
     "cluster.address": "actors/test_cluster.py",
     "cluster.dashboard_port": "actors/test_cluster.py",

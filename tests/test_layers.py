@@ -21,7 +21,7 @@ PARTS = {
         *("languages", "profiles", "code_digest"),
         *("answers", "tasks", "sandbox", "verifiers", "verdicts", "judging", "judge"),
     ),
-    "run": ("versions", "verifier_settings", "folders", "rollout", "reports", "loop"),
+    "run": ("versions", "verifier_settings", "folders", "rollout", "reports", "eligibility", "objectives", "loop"),
 }
 """The order inside the two largest rooms."""
 LIGHT_ROOMS = {"moved", "config", "processes", "progress", "hardware", "page", "jobs", "api", "commands", "raft", "sft"}

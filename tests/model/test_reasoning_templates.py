@@ -28,8 +28,8 @@ from haloforge.model.rendering import (
     render_prompt,
     warn_of_unused_variables,
 )
+from haloforge.run.eligibility import find_skip_reasons
 from haloforge.run.reports import skip_reasons
-from haloforge.run.rollout.eligibility import find_skip_reasons
 from tests.support.fakes import judged, prompt
 from tests.support.tiny_models import build_tokenizer
 

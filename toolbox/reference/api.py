@@ -50,6 +50,7 @@ OF_EXAMPLES = {
     "haloforge.demo.builtin": ("ensure_practice",),
     "haloforge.demo.languages": ("C", "PYTHON_FORGING"),
     "haloforge.judge": ("sandbox",),
+    "haloforge.judge.judge": ("Judge",),
     "haloforge.judge.languages.record": ("KnownLanguage", "KnownTool"),
     "haloforge.judge.verifiers.builds": ("Build", "Language"),
     "haloforge.run.folders.run": ("RunFolder",),

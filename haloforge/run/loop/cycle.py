@@ -24,6 +24,7 @@ from haloforge.core.files import make_folder, sync_paths
 from haloforge.core.records import Sample, TrainingExample
 from haloforge.model.prompt_format import record_prompt_format
 from haloforge.progress.stages import Stage
+from haloforge.run.eligibility import list_rewards
 from haloforge.run.folders.run import (
     FORECAST_FILES,
     TRAINING_FILES,
@@ -45,7 +46,6 @@ from haloforge.run.objectives import Selection
 from haloforge.run.reports import skip_reasons
 from haloforge.run.reports.report import format_share
 from haloforge.run.rollout import metrics
-from haloforge.run.rollout.eligibility import list_rewards
 from haloforge.run.rollout.rows import RolloutRows
 from haloforge.run.rollout.sampling import Rollout
 from haloforge.run.rollout.verified import find_good

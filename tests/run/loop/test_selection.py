@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 
 from haloforge.config import RaftBlock, RaftConfig
 from haloforge.core.records import COMPILED, NO_CODE, PASSED, STATUSES, UNDECIDED, UNKNOWN, WRONG_ANSWER
+from haloforge.run.eligibility import find_skip_reasons
 from haloforge.run.loop.selection import select_samples, select_uniform
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.objectives.raft import select_best
 from haloforge.run.reports.skip_reasons import SKIP_REASONS
-from haloforge.run.rollout.eligibility import find_skip_reasons
 from tests.support.fakes import judged, prompt
 
 PROMPTS = {id: prompt(id) for id in ("easy", "hard", "other")}

@@ -1,6 +1,6 @@
-"""Detects the language of a program. Each language's record lists its aliases and its telltale patterns.
+"""Detects the language of a program. Each language's record lists its aliases and its telltale patterns (marks).
 
-The order in which a verifier asks: the row's `language`, the fence's tag, the tests, the content.
+Verifiers go by the task's `language`, then the fence's tag, then the tests, and last the program's content.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from haloforge.judge.languages import LANGUAGES
 ALIASES = {word: row.name for row in LANGUAGES.values() for word in (row.name, *row.called.split(), *row.also.split())}
 """Maps each lower-case alias to its language."""
 
-_WITH_VERSION = sorted(
+_VERSIONABLE_NAMES = sorted(
     (word for row in LANGUAGES.values() for word in (row.name, *row.called.split())), key=len, reverse=True
 )
 _VERSIONED = re.compile(
-    rf"(?:gnu |ms |microsoft |visual |mono )?({'|'.join(map(re.escape, _WITH_VERSION))})[ \d]*(?:$|[ \d.(+-].*)"
+    rf"(?:gnu |ms |microsoft |visual |mono )?({'|'.join(map(re.escape, _VERSIONABLE_NAMES))})[ \d]*(?:$|[ \d.(+-].*)"
 )
 """Matches the compiler names of contest sites: "GNU C++17 7.3.0", "Python 3.11", "Rust 2021"."""
 _PYTHON_2 = re.compile(r"(?:python|pypy) ?2")
@@ -30,7 +30,7 @@ _PYTHON_2 = re.compile(r"(?:python|pypy) ?2")
 
 
 def parse_language(name: str | None) -> str | None:
-    """Return the language that `name` means; None for none, "any" or an unknown word."""
+    """Return the language that `name` means, or None if it is empty, "any" or unknown."""
     spelling = (name or "").strip().lower()
     if spelling in ALIASES:
         return ALIASES[spelling]
@@ -42,43 +42,46 @@ def parse_language(name: str | None) -> str | None:
 
 
 _LITERALS = re.compile(r"(^[ \t]*#[ \t]*include[^\n]*)|\"\"\".*?\"\"\"|'''.*?'''|\"(?:\\.|[^\"\\\n])*\"", re.S | re.M)
+"""Matches a string literal, or in group 1 an #include line, whose quoted file name must be kept."""
 _MARKS = {
     name: [(weight, re.compile(pattern, re.M)) for weight, pattern in row.marks]
     for name, row in LANGUAGES.items()
     if row.marks
 }
-_WINDOWS = re.compile(
+_WINDOWS_HEADER = re.compile(
     r"^[ \t]*#[ \t]*include[ \t]*[<\"](?:windows|winsock2?|ws2tcpip|tchar|winternl|psapi|tlhelp32|winnt|winbase"
     r"|winuser|processthreadsapi|shlobj|shellapi|wininet|winhttp|dbghelp|iphlpapi|sddl|aclapi|wincrypt|bcrypt|ntstatus"
     r"|evntrace|winioctl|wtsapi32|userenv|lm|objbase|comdef|winevt|winsvc|fltuser|conio)\.h[>\"]",
     re.M | re.I,
 )
 _BRACED_COMMENT = re.compile(r"/\*.*?(?:\*/|\Z)|//[^\n]*", re.S)
-_HASH_DOC = re.compile(
+_HASH_COMMENT = re.compile(
     r"^[ \t]*#(?![ \t]*(?:include|define|if|ifdef|ifndef|endif|pragma|undef|else|elif|!|\[)).*$", re.M
 )
+"""Matches a `#` comment line, but no preprocessor directive, shebang or Rust attribute."""
 _C_HEADER = re.compile(r"^[ \t]*#[ \t]*include[ \t]*[<\"][\w/]+\.h[>\"]", re.M)
 _MIN_SCORE = 4
 """Below this score, the marks indicate no language."""
 _MIN_CPP_SCORE = 3
-"""The score of what only C++ has, from which a program is not C."""
-_LOOKED_AT = 16_384
-"""Characters of a program that are searched for marks: no answer can make the search long."""
+"""A program counts as C++ rather than C once its C++-only marks reach this score."""
+_MAX_SCANNED_CHARACTERS = 16_384
+"""Only the start of a program is searched for marks, so that a long answer cannot make the search slow."""
 
 
 def detect_language(code: str) -> str | None:
     """Detect a program's language from its content. Return None if nothing indicates one.
 
-    C and C++ share most of their text: what only C++ has decides for C++, C's headers and main for C. A program
-    that includes a header of Windows is "cpp-windows".
+    C and C++ share most of their syntax, so they first compete with the other languages as one family. Within it,
+    C++-only marks mean C++, and otherwise a `.h` header means C. A program that includes a Windows header is
+    "cpp-windows".
     """
-    code = code[:_LOOKED_AT].replace("\r\n", "\n")
+    code = code[:_MAX_SCANNED_CHARACTERS].replace("\r\n", "\n")
 
     # Strings and comments may hold words of any language. The name in an #include stays.
-    without_strings = _LITERALS.sub(lambda found: found[1] or '""', code)
+    without_strings = _LITERALS.sub(lambda match: match[1] or '""', code)
     braced_text = _BRACED_COMMENT.sub(" ", without_strings)
-    script_text = _HASH_DOC.sub("", without_strings)
-    if _WINDOWS.search(braced_text):
+    script_text = _HASH_COMMENT.sub("", without_strings)
+    if _WINDOWS_HEADER.search(braced_text):
         return "cpp-windows"
 
     scores = {}
@@ -117,7 +120,7 @@ def _score(weight: int, times: int) -> float:
 
 
 def detect_tests_language(task: Task) -> str | None:
-    """Return the language that a task's tests are in; None where they don't tell."""
+    """Return the language of a task's tests, or None if they do not show it."""
     if task.tests_kind in _KIND_LANGUAGE:
         return _KIND_LANGUAGE[task.tests_kind]
     if task.tests_kind == "append_main":
@@ -130,19 +133,19 @@ def detect_tests_language(task: Task) -> str | None:
 @accept_former_names(prompts="tasks")
 def languages_of(tasks: Iterable[Task]) -> list[str]:
     """Return the languages that answers to these tasks may have; C and C++ for a task that indicates none."""
-    found: set[str] = set()
+    languages: set[str] = set()
     for task in tasks:
         if task.solution:
             continue
         language = _read_named_language(task) if task.names_language else detect_tests_language(task)
-        found |= {language} if language else {"c", "cpp"}
-    return sorted(found)
+        languages |= {language} if language else {"c", "cpp"}
+    return sorted(languages)
 
 
 def _read_named_language(task: Task) -> str:
     """Return the language that the task names. An unknown one keeps its spelling, in lower case."""
-    named = (task.language or "").strip().lower()
-    return parse_language(named) or named
+    spelling = (task.language or "").strip().lower()
+    return parse_language(spelling) or spelling
 
 
 _KIND_LANGUAGE = {kind: name for name, row in LANGUAGES.items() for kind in row.tests_kinds}
@@ -155,9 +158,9 @@ def detect_main_language(tests: str) -> str | None:
 
 
 def choose_language(code: str, fence: str | None = None, task: Task | None = None) -> str | None:
-    """Return the language in which `code` is to be judged: the task's, the fence's, the tests', else by content.
+    """Return the language in which to judge `code`: the task's, else the fence's, the tests', or the detected one.
 
-    A task for C++ whose answer is fenced as C, or the other way round, stays what the task says.
+    The task always wins, even if it asks for C++ and the answer is fenced as C, or the other way round.
     """
     if task and task.language and task.names_language:
         return _read_named_language(task)

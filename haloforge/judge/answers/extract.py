@@ -3,7 +3,7 @@
 docs/reference/extraction.md has the rules. In this order:
 1. Thoughts, chat marks and other speakers' turns are removed (`turns`).
 2. Fences split the rest into blocks (`fences`); without any, the prose around the code is removed (`prose`).
-3. Of several blocks one is the program, and takes from the others what it needs (`joining`).
+3. Of several blocks one is chosen as the program, and gets what it needs from the others (`joining`).
 
 Extraction repeats until nothing changes, so it is idempotent. Line ends become LF.
 """
@@ -39,9 +39,13 @@ _BETWEEN_TAGS = re.compile(r"<(answer|solution|output|code)>\n?(.*)</\1>", re.S 
 _EDIT = re.compile(
     r"\s*(?:[\w./-]+\n)?(?:<{5,9} (?:SEARCH|ORIGINAL)|diff --git |--- \S.*\n\+\+\+ |@@ .*@@|\*\*\* Begin Patch)"
 )
+"""Matches the start of an edit: a search-and-replace block, a unified diff or a patch."""
 _NO_BODY = re.compile(r"(?:\{|\.\.\.|\bpass)[\s}]*\Z")
-_LONE_HEAD = re.compile(r"(?:def \w+\([^()]*\)[^:\n]*+:?|\w[^\n;{}]*\{)\s*")
-_MARGIN = re.compile(r"\n(?=[^\s(){}])")
+"""Matches a placeholder for the body at the end of a function: `{`, `{}`, `...` or `pass`."""
+_LONE_SIGNATURE = re.compile(r"(?:def \w+\([^()]*\)[^:\n]*+:?|\w[^\n;{}]*\{)\s*")
+"""Matches a signature without a body, such as `def add(a, b):` or `int add(int a, int b) {`."""
+_BEFORE_TOP_LEVEL_LINE = re.compile(r"\n(?=[^\s(){}])")
+"""Matches the line end before an unindented line, where the next top-level declaration begins."""
 _LAST_CHOICES = {name for name, language in LANGUAGES.items() if language.is_last_choice}
 
 
@@ -71,13 +75,13 @@ def extract_code(
         entry_points: names that the task's tests call; the tests then bring the `main`.
         prompt: the task's text. A block that is copied from it is the program only if no other can be.
     """
-    found = Extracted(text, None)
-    while found.code:
-        once = _extract_once(found.code, parse_language(language), entry_points, prompt)
-        if once.code == found.code:
-            return Extracted(found.code, found.language or once.language)
-        found = Extracted(once.code, once.language or found.language)
-    return found
+    current = Extracted(text, None)
+    while current.code:
+        extracted = _extract_once(current.code, parse_language(language), entry_points, prompt)
+        if extracted.code == current.code:
+            return Extracted(current.code, current.language or extracted.language)
+        current = Extracted(extracted.code, extracted.language or current.language)
+    return current
 
 
 def find_foreign_fences(text: str, known: Collection[str]) -> str:
@@ -87,19 +91,19 @@ def find_foreign_fences(text: str, known: Collection[str]) -> str:
     return ", ".join(sorted(foreign)) if len(foreign) == len(tags) else ""
 
 
-def _extract_once(text: str, wanted: str | None, entry_points: Sequence[str], prompt: str) -> Extracted:
+def _extract_once(text: str, task_language: str | None, entry_points: Sequence[str], prompt: str) -> Extracted:
     reply = _unwrap_reply(text)
-    blocks = _list_blocks(reply, wanted)
+    blocks = _list_blocks(reply, task_language)
     if not blocks or _EDIT.match(reply):
         return Extracted("", None)
 
-    blocks = _keep_likely_code(blocks, wanted)
-    lead, blocks = _keep_one_language(blocks, wanted, entry_points)
+    blocks = _keep_likely_code(blocks, task_language)
+    lead, blocks = _keep_one_language(blocks, task_language, entry_points)
     if len(blocks) == 1:
-        [code] = resolve_own_files([lead.code], lead.language or wanted, lead.code)
+        [code] = resolve_own_files([lead.code], lead.language or task_language, lead.code)
         return Extracted(code, lead.language or None)
 
-    language = lead.language or wanted or detect_language(lead.code)
+    language = lead.language or task_language or detect_language(lead.code)
     blocks = _drop_repetitions(blocks[-MAX_BLOCKS:], language)
     ranks = [_rank_block(block, lead, prompt, language) for block in blocks]
     codes = resolve_own_files([block.code for block in blocks], language, reply)
@@ -110,7 +114,7 @@ def _unwrap_reply(text: str) -> str:
     """Return the reply without its thoughts, a tokenizer's leading space, and tags such as `<answer>` around it."""
     reply = remove_thoughts(text)
 
-    # A single leading space is an indent only if later lines have it too, and none stands at the margin.
+    # A single leading space is an indent only if a later line has it too, and no line is unindented.
     if re.match(r" \S", reply):
         is_indent = not re.search(r"\n\S", reply) and re.search(r"\n \S", reply)
         if not is_indent:
@@ -120,35 +124,35 @@ def _unwrap_reply(text: str) -> str:
     return tagged[2] if tagged else reply
 
 
-def _list_blocks(reply: str, wanted: str | None) -> list[Block]:
+def _list_blocks(reply: str, task_language: str | None) -> list[Block]:
     """Return the reply's blocks, with those inside tool calls, and without edits."""
     blocks: list[Block] = []
-    for block in find_code_blocks(fence_calls(reply), wanted):
+    for block in find_code_blocks(fence_calls(reply), task_language):
         if block.code:
             blocks += open_call(block)
     return [block for block in blocks if not _is_edit(block)]
 
 
-def _keep_likely_code(blocks: list[Block], wanted: str | None) -> list[Block]:
-    """Drop output, lone signatures and broken code between the fences, as long as some block remains."""
+def _keep_likely_code(blocks: list[Block], task_language: str | None) -> list[Block]:
+    """Drop program output, lone signatures and unfenced text that is not well formed, as long as a block remains."""
     blocks = [block for block in blocks if block.language is not None and not _is_output(block)] or blocks
-    blocks = [block for block in blocks if not _LONE_HEAD.fullmatch(block.code)] or blocks
+    blocks = [block for block in blocks if not _LONE_SIGNATURE.fullmatch(block.code)] or blocks
 
     fenced = [block for block in blocks if block.fenced]
     if not fenced:
         return blocks
-    language = wanted or fenced[-1].language
+    language = task_language or fenced[-1].language
     return [block for block in blocks if block.fenced or is_well_formed(block.code, language)]
 
 
 def _keep_one_language(
-    blocks: list[Block], wanted: str | None, entry_points: Sequence[str]
+    blocks: list[Block], task_language: str | None, entry_points: Sequence[str]
 ) -> tuple[Block, list[Block]]:
-    """Return the block that decides about the language, and the blocks that are in that language or name none."""
-    if wanted:
-        accepted = (*list_family(wanted), "")
+    """Return the lead block, which decides the language, and all blocks that are in that language or untagged."""
+    if task_language:
+        accepted = (*list_family(task_language), "")
         blocks = [block for block in blocks if block.language in accepted] or blocks
-        lead = next((block for block in blocks if block.language == wanted), blocks[-1])
+        lead = next((block for block in blocks if block.language == task_language), blocks[-1])
         return lead, blocks
 
     blocks = [block for block in blocks if block.language not in _LAST_CHOICES] or blocks
@@ -192,7 +196,7 @@ def _is_edit(block: Block) -> bool:
 
 
 def _repeats_part(code: str, earlier: str, language: str | None) -> bool:
-    """Whether code only shows some lines of one declaration of an earlier block again, such as its signature."""
+    """Whether `code` only quotes part of a declaration in an earlier block, such as its signature."""
 
     def squeeze(text: str) -> str:
         return "\n".join(["", *squeeze_lines(text.replace("{", ""), language), ""])
@@ -201,7 +205,7 @@ def _repeats_part(code: str, earlier: str, language: str | None) -> bool:
     if part not in squeeze(earlier):
         return False
 
-    declarations = map(squeeze, _MARGIN.split(earlier))
+    declarations = map(squeeze, _BEFORE_TOP_LEVEL_LINE.split(earlier))
     return any(part in declaration and part != declaration for declaration in declarations)
 
 
@@ -215,7 +219,10 @@ def _is_output(block: Block) -> bool:
 
 
 def _choose_lead_block(blocks: Sequence[Block], entry_points: Sequence[str]) -> Block:
-    """Return the block that decides about the language, where the task does not."""
-    leads = compile_definition_pattern(entry_points) if entry_points else _MAIN
+    """Return the block that decides the language if the task names none.
+
+    It is the last fenced block that defines an entry point (or, without entry points, a main), else the last one.
+    """
+    lead_pattern = compile_definition_pattern(entry_points) if entry_points else _MAIN
     fenced = [block for block in blocks if block.fenced] or blocks
-    return next((block for block in reversed(fenced) if leads.search(block.code)), fenced[-1])
+    return next((block for block in reversed(fenced) if lead_pattern.search(block.code)), fenced[-1])

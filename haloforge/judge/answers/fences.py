@@ -1,7 +1,8 @@
 """Splits a text at its fences (``` or ~~~) into fenced blocks and the unfenced text around them.
 
-Tolerates what models make of fences: one behind words, code on the fence's own line, a closing fence whose opening one
-stood in the prompt, fences in a program's own strings and comments. What a piece is worth is not decided here.
+It tolerates the ways in which models misuse fences: a fence in the middle of a line, code on the fence's own line, a
+closing fence whose opening one was in the prompt, and fences inside a program's strings and comments. Which block is
+the program is decided in extract.py.
 """
 
 from __future__ import annotations
@@ -16,25 +17,29 @@ from haloforge.judge.answers.detect import ALIASES, detect_language
 from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals
 from haloforge.judge.answers.prose import does_something, is_code, is_prose, may_be_prose, remove_prose
 
-_NO_PROGRAM = {
+_NON_PROGRAM_TAGS = {
     "text", "txt", "plain", "plaintext", "output", "input", "stdout", "stdin", "console", "terminal", "log",
     "bash", "sh", "shell", "zsh", "cmd", "bat", "diff", "patch", "json", "yaml", "toml", "xml", "html", "markdown",
     "md", "math", "latex", "makefile", "cmake",
 }  # fmt: skip
-_RUN = re.compile(r"`{3,}|^[ \t]*~{3,}|~{3,}(?=[\w+#]*[ \t]*$)", re.M)
+_FENCE_MARK = re.compile(r"`{3,}|^[ \t]*~{3,}|~{3,}(?=[\w+#]*[ \t]*$)", re.M)
+"""Matches backticks anywhere, but tildes only at the start or the end of a line."""
 _QUOTED_FENCE = re.compile(r"^> ?```", re.M)
+"""Matches a fence inside a Markdown block quote."""
 _OPEN_FENCE = re.compile(r"^[ \t]*```", re.M)
 _TAG = re.compile(r"[ \t]*\{?[ \t]*\.?([A-Za-z][\w+#./-]*?)(?=[ \t]*#[ \t]*include\b|[\s{},:]|\Z)")
+"""Captures the language tag after a fence: `python`, `{.cpp}`, or `c` glued to code as in `c#include`."""
 _ATTRIBUTE = re.compile(
     r"[\s},:]*(?:[{(].*[)}]|[\w./-]+\.\w{1,4}|"
     r"(?:title|file|filename|name|path|label|caption|id|class|lines?|linenos|linenums|hl_lines|highlight|start)=.*)?\s*\Z",
     re.S,
 )
-_BEFORE = re.compile(r"[ \t]*(?:(?:[-*+>]|\d{1,3}[.)])[ \t]+)?")
-"""What may stand before a fence that begins its line: an indent, the mark of a list."""
-_LONG = re.compile(r"\"{3}|'{3}|/\*|<#|[R@$]\"|\"[^\"\n]*$", re.M)
-"""Where a string or comment of several lines may begin."""
-_MOST_MISSES = 8
+"""Matches what may follow a tag without being code: `{1,3}`, `main.py`, `title="x"`."""
+_LINE_PREFIX = re.compile(r"[ \t]*(?:(?:[-*+>]|\d{1,3}[.)])[ \t]+)?")
+"""Matches what may precede a fence that begins its line: an indent and a list marker."""
+_MULTILINE_LITERAL_START = re.compile(r"\"{3}|'{3}|/\*|<#|[R@$]\"|\"[^\"\n]*$", re.M)
+"""Matches where a multi-line string or comment may begin."""
+_MAX_MISSES = 8
 """After this many unterminated strings the text is no longer searched for their ends, and every fence counts."""
 
 
@@ -58,10 +63,11 @@ class _Fence:
     leads: bool
     """Whether the fence begins its line, apart from a list marker."""
     indent: int
-    """Characters before its line's first word."""
+    """The width of the indent and list marker at the start of the fence's line."""
     language: str | None
+    """As in `Block.language`."""
     body: int
-    """Where the code behind it begins, if it opens a block."""
+    """The position at which the code begins, if the fence opens a block."""
     opens: bool
     """Whether the fence can only open a block, because a tag or code follows it."""
 
@@ -85,11 +91,13 @@ def find_code_blocks(text: str, language: str | None = None) -> list[Block]:
 class _Reader:
     def __init__(self, text: str, language: str | None) -> None:
         self.text = text
-        self.fences = _fences(text)
+        self.fences = _find_fences(text)
         self.named = language or next((fence.language for fence in self.fences if fence.language), None)
-        self.plain = _RUN.sub(lambda run: "x" * len(run[0]), text)
-        """The text without fences: a lexer takes them for literals."""
+        """The language that the caller or the first tagged fence names."""
+        self.plain = _FENCE_MARK.sub(lambda run: "x" * len(run[0]), text)
+        """The text with each fence replaced by x's, because a lexer would take backticks for literals."""
         self.misses = 0
+        """How often an unterminated string or comment has hidden a fence."""
 
     @cached_property
     def language(self) -> str:
@@ -97,113 +105,128 @@ class _Reader:
         return self.named or detect_language(self.text) or "cpp"
 
     def read(self) -> Iterator[Block]:
-        at = 0
-        number = 0
-        while number < len(self.fences):
-            begins = self._code_begins(at, self.fences[number].start)
-            if begins is not None:  # code that stands free may have fences in its strings
-                closing = self._closing(begins, number, None, self.named)
+        position = 0
+        fence_index = 0
+        while fence_index < len(self.fences):
+            # Unfenced code may come first. Skip any fences in its strings, and see whether the next fence closes it.
+            code_start = self._find_code_start(position, self.fences[fence_index].start)
+            if code_start is not None:  # unfenced code precedes the fence
+                closing = self._find_closing_fence(code_start, fence_index, None, self.named)
                 if closing is None:
                     break
-                number = closing
-                if self._was_opened_before(begins, number):
-                    yield _read_first_line_tag(self._code(begins, self.fences[number].start, 0))
-                    at = self.fences[number].end
-                    number = number + 1
+                fence_index = closing
+                if self._closes_unopened_block(code_start, fence_index):
+                    yield _read_first_line_tag(self._code(code_start, self.fences[fence_index].start, 0))
+                    position = self.fences[fence_index].end
+                    fence_index = fence_index + 1
                     continue
-            fence = self.fences[number]
-            yield self._free(at, fence.start)
-            closing = self._closing(fence.body, number + 1, fence, fence.language or self.named)
+
+            # The fence opens a block. Yield the text before it, and then the block.
+            fence = self.fences[fence_index]
+            yield self._read_unfenced(position, fence.start)
+            closing = self._find_closing_fence(fence.body, fence_index + 1, fence, fence.language or self.named)
             end = len(self.text) if closing is None else self.fences[closing].start
             yield self._block(fence, end)
             if closing is None:
                 return
-            again = self.fences[closing].opens and self.fences[closing].leads
-            at, number = (end, closing) if again else (self.fences[closing].end, closing + 1)
-        yield self._free(at, len(self.text))
 
-    def _code_begins(self, start: int, end: int) -> int | None:
+            # If the block was never closed, the fence that ends it also opens the next one.
+            opens_next_block = self.fences[closing].opens and self.fences[closing].leads
+            position, fence_index = (end, closing) if opens_next_block else (self.fences[closing].end, closing + 1)
+        yield self._read_unfenced(position, len(self.text))
+
+    def _find_code_start(self, start: int, end: int) -> int | None:
         """Return where code begins in `text[start:end]`, or None if no line there looks like code."""
-        first = None
+        code_start = None
         for line in re.compile(r"[^\n]+").finditer(self.text, start, end):
             if is_prose(line[0], self.named):
-                first = None
+                code_start = None
             elif line[0].strip():
-                first = line.start() if first is None else first
-                if line[0].lstrip()[0] == "#":  # a comment may hold the fence; a heading begins nothing
+                code_start = line.start() if code_start is None else code_start
+                if line[0].lstrip()[0] == "#":  # a comment or a heading; it counts only if the fence is in it
                     if line.end() == end:
-                        return first
+                        return code_start
                 elif does_something(line[0]) and not may_be_prose(line[0], self.named):
-                    return first
+                    return code_start
         return None
 
-    def _was_opened_before(self, begins: int, number: int) -> bool:
-        """Whether the fence closes a block that the text never opened: code stands before it, and none behind."""
-        fence = self.fences[number]
+    def _closes_unopened_block(self, code_start: int, fence_index: int) -> bool:
+        """Whether the fence closes a block that the text never opened: code precedes it, and no code follows."""
+        fence = self.fences[fence_index]
         if fence.opens:
             return False
-        last = self.text[begins : fence.start].rstrip().rpartition("\n")[2]
-        end = self.fences[number + 1].start if number + 1 < len(self.fences) else len(self.text)
-        behind = re.compile(r"\S[^\n]*").search(self.text, fence.end, end)
-        return not is_prose(last, self.named) and (
-            behind is None or may_be_prose(behind[0], self.named) or not is_code(behind[0])
+        last_line = self.text[code_start : fence.start].rstrip().rpartition("\n")[2]
+        end = self.fences[fence_index + 1].start if fence_index + 1 < len(self.fences) else len(self.text)
+        next_line = re.compile(r"\S[^\n]*").search(self.text, fence.end, end)
+        return not is_prose(last_line, self.named) and (
+            next_line is None or may_be_prose(next_line[0], self.named) or not is_code(next_line[0])
         )
 
-    def _closing(self, start: int, number: int, opening: _Fence | None, language: str | None) -> int | None:
-        """Return the first fence from `number` on that ends the code at `start`; None where it ends with the text.
+    def _find_closing_fence(
+        self, start: int, first_index: int, opening: _Fence | None, language: str | None
+    ) -> int | None:
+        """Return the index of the fence that ends the code at `start`, or None if the code runs to the text's end.
 
-        A fence in a string or comment ends nothing, unless that string or comment has no end itself.
+        The search begins at `first_index`. A fence inside a string or comment is skipped, unless that string or comment
+        is unterminated.
         """
         mark = opening.mark if opening else ""
-        first = None
-        waiting = []
-        most = 1
-        for at in range(number, len(self.fences)):
-            fence = self.fences[at]
+        first_candidate = None
+        batch = []
+        batch_size = 1
+        for index in range(first_index, len(self.fences)):
+            fence = self.fences[index]
             if opening and (fence.mark[0] != mark[0] or (len(fence.mark) < len(mark) and not fence.opens)):
                 continue
-            first = at if first is None else first
-            if self.misses > _MOST_MISSES:
-                return first
-            if at == first and fence.leads and not _LONG.search(self.text, start, fence.start):
-                return at
-            waiting.append(at)
-            if len(waiting) == most:
-                if (seen := self._seen(start, waiting, language)) is not None:
-                    return seen
-                waiting = []
-                most = 2 * most
-        if waiting and (seen := self._seen(start, waiting, language)) is not None:
-            return seen
-        if first is None or self._masked(start, len(self.text), language)[-1] == "x":
+            first_candidate = index if first_candidate is None else first_candidate
+            if self.misses > _MAX_MISSES:
+                return first_candidate
+            if (
+                index == first_candidate
+                and fence.leads
+                and not _MULTILINE_LITERAL_START.search(self.text, start, fence.start)
+            ):
+                return index
+
+            # The fence may be inside a literal. Each check masks the code anew, so check in batches of doubling size.
+            batch.append(index)
+            if len(batch) == batch_size:
+                if (closing := self._seen(start, batch, language)) is not None:
+                    return closing
+                batch = []
+                batch_size = 2 * batch_size
+        if batch and (closing := self._seen(start, batch, language)) is not None:
+            return closing
+
+        # Every fence is inside a literal. If that literal is unterminated, take the first fence after all.
+        if first_candidate is None or self._masked(start, len(self.text), language)[-1] == "x":
             return None
         self.misses += 1
-        return first
+        return first_candidate
 
     def _seen(self, start: int, fences: list[int], language: str | None) -> int | None:
-        """Return the first of these fences that is in no string or comment of the code at `start`."""
+        """Return the first of these fence indices that is outside all strings and comments of the code at `start`."""
         mask = self._masked(start, self.fences[fences[-1]].end, language)
-        return next((at for at in fences if mask[self.fences[at].end - start - 1] == "x"), None)
+        return next((index for index in fences if mask[self.fences[index].end - start - 1] == "x"), None)
 
     def _masked(self, start: int, end: int, language: str | None) -> str:
         """Mask the literals in this span. Fences become x's, and a final x survives only if no literal is open."""
         language = language or self.language
         return mask_literals(self.plain[start:end] + "\nx", language if language in LEXED_LANGUAGES else "cpp")
 
-    def _free(self, start: int, end: int) -> Block:
+    def _read_unfenced(self, start: int, end: int) -> Block:
         return _read_first_line_tag(remove_prose(self.text[start:end], self.named), fenced=False)
 
     def _block(self, fence: _Fence, end: int) -> Block:
         code = self._code(fence.body, end, fence.indent)
         if fence.language == "" and self.named != "sql" and not remove_prose(code, self.named):
-            code = ""  # a query may read like a sentence, so that only its parser can tell
-        line = self.text.find("\n", end)
-        among_words = "\n" not in self.text[fence.start : end] and not (
-            fence.leads and not self.text[end : line if line >= 0 else None].strip("`~ \t")
+            code = ""  # only prose; SQL is exempt, because a query may read like a sentence
+
+        line_end = self.text.find("\n", end)
+        is_inline = "\n" not in self.text[fence.start : end] and not (
+            fence.leads and not self.text[end : line_end if line_end >= 0 else None].strip("`~ \t")
         )
-        return (
-            Block(code, fence.language) if fence.language != "" else _read_first_line_tag(code, fenced=not among_words)
-        )
+        return Block(code, fence.language) if fence.language != "" else _read_first_line_tag(code, fenced=not is_inline)
 
     def _code(self, start: int, end: int, indent: int) -> str:
         """Return the lines of this span without their fence's indent."""
@@ -221,46 +244,54 @@ def _read_first_line_tag(code: str, fenced: bool = True) -> Block:
     return Block(rest, language, fenced) if language and does_something(rest) else Block(code, "", fenced)
 
 
-def _fences(text: str) -> list[_Fence]:
-    runs = list(_RUN.finditer(text))
-    found = []
-    line = 0
-    for number, run in enumerate(runs):
-        following = runs[number + 1].start() if number + 1 < len(runs) else len(text)
-        line = text.rfind("\n", line, run.start()) + 1 or line
-        before = _BEFORE.match(text, line, run.start())
-        assert before
-        leads = before.end() >= run.start()
+def _find_fences(text: str) -> list[_Fence]:
+    runs = list(_FENCE_MARK.finditer(text))
+    fences = []
+    line_start = 0
+    for index, run in enumerate(runs):
+        next_fence = runs[index + 1].start() if index + 1 < len(runs) else len(text)
+        line_start = text.rfind("\n", line_start, run.start()) + 1 or line_start
+        prefix = _LINE_PREFIX.match(text, line_start, run.start())
+        assert prefix
+        leads = prefix.end() >= run.start()
 
-        next_line = text.find("\n", run.end(), following)
-        alone = next_line >= 0 or following == len(text)
-        rest = text[run.end() : next_line if next_line >= 0 else following]
-        language, code = _read_after_fence(rest, alone)
-        if code is not None:  # it begins in the fence's own line
-            body = run.end() + code
+        next_line = text.find("\n", run.end(), next_fence)
+        block_continues = next_line >= 0 or next_fence == len(text)
+        rest = text[run.end() : next_line if next_line >= 0 else next_fence]
+        language, code_offset = _read_after_fence(rest, block_continues)
+        if code_offset is not None:  # the code begins on the fence's own line
+            body = run.end() + code_offset
         elif next_line >= 0:
             body = next_line + 1
         else:
-            body = following
+            body = next_fence
 
-        opens = language != "" or (leads and (code is not None or bool(re.fullmatch(r"[a-z][\w+#-]*\s*", rest))))
+        opens = language != "" or (leads and (code_offset is not None or bool(re.fullmatch(r"[a-z][\w+#-]*\s*", rest))))
         mark = run[0].lstrip()
-        found.append(_Fence(run.start(), run.end(), mark, leads, len(before[0]), language, body, opens))
-    return found
+        fences.append(_Fence(run.start(), run.end(), mark, leads, len(prefix[0]), language, body, opens))
+    return fences
 
 
-def _read_after_fence(rest: str, alone: bool) -> tuple[str | None, int | None]:
-    """Parse the rest of a fence's line into (language, offset of the code). None: the code begins on the next line.
+def _read_after_fence(rest: str, block_continues: bool) -> tuple[str | None, int | None]:
+    """Parse the rest of a fence's line into (language, offset of the code).
 
-    `alone`: the block does not end on this line.
+    The offset is None if the code begins on the next line.
+
+    Args:
+        block_continues: no further fence is on this line.
     """
     tag = _TAG.match(rest)
     name = tag[1].lower() if tag else ""
-    name = name if name in ALIASES or name in _NO_PROGRAM else re.split(r"[./]", name)[-1]
-    if tag and (name in ALIASES or name in _NO_PROGRAM):
-        remark = rest[tag.end() :]
-        code = remark.strip() and not _ATTRIBUTE.match(remark) and is_code(remark) and not is_prose(remark)
-        return ALIASES.get(name), len(rest) - len(remark.lstrip()) if code or not alone else None
-    if not alone or (not (tag and not rest[tag.end() :].strip()) and is_code(rest) and not is_prose(rest)):
+    # The tag may be a file name such as `main.py`, whose extension then names the language.
+    name = name if name in ALIASES or name in _NON_PROGRAM_TAGS else re.split(r"[./]", name)[-1]
+    if tag and (name in ALIASES or name in _NON_PROGRAM_TAGS):
+        after_tag = rest[tag.end() :]
+        has_code = (
+            after_tag.strip() and not _ATTRIBUTE.match(after_tag) and is_code(after_tag) and not is_prose(after_tag)
+        )
+        return ALIASES.get(name), len(rest) - len(after_tag.lstrip()) if has_code or not block_continues else None
+
+    # There is no known tag. The rest of the line is code if the block ends on it, or if it looks like code.
+    if not block_continues or (not (tag and not rest[tag.end() :].strip()) and is_code(rest) and not is_prose(rest)):
         return "", len(rest) - len(rest.lstrip())
     return "", None

@@ -37,18 +37,18 @@ from haloforge.judge.answers.names import (
 
 MAX_BLOCKS = 40
 """Only this many of the last blocks are considered, because an answer may have any number."""
-_SCRIPTS = ("python", "powershell")
+_SCRIPT_LANGUAGES = ("python", "powershell")
 """Languages whose programs need no main function."""
-_READS = re.compile(r"\binput\s*\(|\bstdin\b|\bopen\(0|\bfileinput\b")
+_PYTHON_READS_INPUT = re.compile(r"\binput\s*\(|\bstdin\b|\bopen\(0|\bfileinput\b")
 _READS_INPUT = re.compile(
     r"\b(?:w?cin|[sS]tdin|STDIN_FILENO|scanf\w*|getchar\w*|gets|read\s*\(\s*0|fmt\.Scan\w*"
     r"|ReadLine|OpenStandardInput|Console\.(?:In|Read)|System\.in)\b"
 )
 """Signs that a program in a compiled language reads its input."""
 _PRINTS = re.compile(r"\bprint\b|\bstdout\b")
-_CONTINUES = re.compile(r"\A[ \t]|^return\b", re.M)
-"""A function's body, whose head is in the prompt."""
-_OWN_FILE = re.compile(r"[ \t]*#[ \t]*include[ \t]*\"")
+_BARE_BODY = re.compile(r"\A[ \t]|^return\b", re.M)
+"""Matches a bare function body, whose signature is in the prompt: it starts indented, or has a top-level `return`."""
+_LOCAL_INCLUDE = re.compile(r"[ \t]*#[ \t]*include[ \t]*\"")
 """Matches the #include of a header that is another block of the answer."""
 _MAIN = re.compile(r"\b[mM]ain\s*\(")
 _FILE = re.compile(r"\b(\w+)\.(?:py|rs)\b")
@@ -58,17 +58,17 @@ _MODULE = re.compile(r"^(?:pub )?mod (\w+);", re.M)
 def compile_definition_pattern(names: Sequence[str]) -> re.Pattern[str]:
     """Return a pattern for the definition, in any language, of a function or class with one of these names."""
     any_name = "|".join(map(re.escape, names))
-    behind_keyword = rf"\b(?:def|fn|class|func(?:\s*\([^()]*\))?)\s+(?:{any_name})\b"
-    behind_type = rf"[\w>\]&*][ \t\n]+[&*]*(?:\w+::)?(?:{any_name})\s*(?:<[^<>]*>)?\([^;{{}}]*\)[^;(){{}}=]*\{{"
-    return re.compile(f"{behind_keyword}|{behind_type}")
+    after_keyword = rf"\b(?:def|fn|class|func(?:\s*\([^()]*\))?)\s+(?:{any_name})\b"
+    after_type = rf"[\w>\]&*][ \t\n]+[&*]*(?:\w+::)?(?:{any_name})\s*(?:<[^<>]*>)?\([^;{{}}]*\)[^;(){{}}=]*\{{"
+    return re.compile(f"{after_keyword}|{after_type}")
 
 
 def build_program(codes: Sequence[str], language: str | None, entry_points: Sequence[str], ranks: Sequence[int]) -> str:
     """Assemble the program from an answer's blocks, which are all in one language.
 
     Args:
-        entry_points: names that the tests call. Without any it is a program of its own, which reads and prints.
-        ranks: one per block. A block of higher rank is the program only if none of the lower ones can be.
+        entry_points: names that the tests call. If empty, the answer is a standalone program that reads and prints.
+        ranks: one per block. A block of higher rank is chosen only if no block of lower rank can be the program.
     """
     if len(codes) == 1:
         return codes[0]
@@ -76,7 +76,7 @@ def build_program(codes: Sequence[str], language: str | None, entry_points: Sequ
     pieces = [parse_piece(code, language) for code in codes] if language in LEXED_LANGUAGES else []
     masks = [mask_literals(code, language) for code in codes] if language and pieces else codes
 
-    # Find the blocks that could be the program. From here on, a block is known by its index.
+    # Find the blocks that could be the program. From here on, blocks are referred to by index.
     examples = set()
     mains = []
     if entry_points:
@@ -88,7 +88,7 @@ def build_program(codes: Sequence[str], language: str | None, entry_points: Sequ
         mains = [index for index, mask in enumerate(masks) if _MAIN.search(mask)]
         candidates = _find_reading_mains(mains, codes, pieces) or mains
 
-    # Among equals the last one wins: a model that corrects itself does so further down.
+    # Choose the core block. Ties go to the last one, because a model corrects itself further down.
     if candidates:
         core = min(candidates, key=lambda index: (ranks[index], -index))
     else:
@@ -98,27 +98,29 @@ def build_program(codes: Sequence[str], language: str | None, entry_points: Sequ
     if not pieces or language is None or lacks_entry_point:
         return codes[core]
 
-    runs_alone = not entry_points and language not in _SCRIPTS and IMPORTS not in pieces[core].missing_names
+    # Add what the core needs from the other blocks.
+    runs_alone = not entry_points and language not in _SCRIPT_LANGUAGES and IMPORTS not in pieces[core].missing_names
     group = _Group(pieces, core, entry_points, rivals=mains if runs_alone else ())
     needs_others = len(group.taken) > 1 or group.borrowed
     return group.join(codes, language) if needs_others else codes[core]
 
 
 class _Group:
-    """A piece, and what it needs of the others."""
+    """The core piece of a program, together with the other pieces and imports that it needs."""
 
     def __init__(
         self, pieces: Sequence[Piece], core: int, names: Sequence[str] = (), rivals: Collection[int] = ()
     ) -> None:
-        """
+        """Collect what the piece at index `core` needs.
+
         Args:
-            names: what the program must define besides what it uses.
-            rivals: pieces that are whole programs themselves, of which it takes nothing.
+            names: names that the program must define, besides those that it uses.
+            rivals: indices of pieces that are complete programs themselves. Nothing is taken from them.
         """
         self.pieces = pieces
         self.core = core
         self.taken: dict[int, frozenset[str]] = {core: frozenset()}
-        """The pieces that are included, each with its names that the program already has from elsewhere."""
+        """Maps the index of each included piece to those of its names that another piece already provides."""
         self.borrowed: list[Declared] = []
         """Headers taken from pieces of which nothing else is needed."""
         self._known: set[str] = set()
@@ -127,30 +129,30 @@ class _Group:
         self._take_missing_names(names, rivals)
 
     def _borrow_lone_imports(self) -> None:
-        """Borrow the imports that stand in an earlier block of their own, unless the program repeats them."""
-        own_headers = set(self.pieces[self.core].headers)
+        """Borrow the imports of each earlier block that has only imports, unless the core repeats any of them."""
+        core_headers = set(self.pieces[self.core].headers)
         for piece in self.pieces[: self.core]:
             has_only_imports = not piece.body.strip() and IMPORTS in list_names(piece.headers)
-            if has_only_imports and own_headers.isdisjoint(piece.headers):
+            if has_only_imports and core_headers.isdisjoint(piece.headers):
                 self.borrowed += piece.headers
 
     def _take_missing_names(self, names: Sequence[str], rivals: Collection[int]) -> None:
         """Take what the core lacks, and then what the taken pieces lack in turn."""
-        offered = {name for piece in self.pieces for name in _list_provided(piece)}
+        provided_names = {name for piece in self.pieces for name in _list_provided(piece)}
         before = range(self.core - 1, -1, -1)
-        behind = range(self.core + 1, len(self.pieces))
-        sources = [index for index in (*before, *behind) if index not in rivals]
+        after = range(self.core + 1, len(self.pieces))
+        sources = [index for index in (*before, *after) if index not in rivals]
 
-        waiting = [self.core]
-        for index in waiting:  # grows
+        queue = [self.core]
+        for index in queue:  # the queue grows during the loop
             piece = self.pieces[index]
             self._known |= _list_provided(piece)
-            for name in sorted(piece.missing_names.union(names) & offered):
+            for name in sorted(piece.missing_names.union(names) & provided_names):
                 if name not in self._known:
-                    waiting += self._take_name(name, sources)
+                    queue += self._take_name(name, sources)
 
     def _take_name(self, name: str, sources: Sequence[int]) -> list[int]:
-        """Take a name from the first source that defines or imports it. Return the pieces that this includes."""
+        """Take a name from the first source that defines or imports it. Return the indices of newly included pieces."""
         for index in sources:
             piece = self.pieces[index]
             if name in piece.defines:
@@ -167,7 +169,7 @@ class _Group:
         return []
 
     def join(self, codes: Sequence[str], language: str) -> str:
-        """Join the group: imports first, each once, then the pieces in order, but none after one that needs it."""
+        """Join the group into one program: the merged imports first, and then the pieces' bodies."""
         order = self._order_pieces()
         headers = list(self.borrowed)
         for index in order:
@@ -179,22 +181,22 @@ class _Group:
             body = self.pieces[index].body
             if index != self.core and is_whole_script:
                 body = _keep_definitions(body, self.pieces[self.core].missing_names)
-            elif index != self.core and language not in _SCRIPTS:
+            elif index != self.core and language not in _SCRIPT_LANGUAGES:
                 body = _remove_declarations(body, self.taken[index], language)
             texts.append(body.strip("\n"))
         return "\n\n".join(filter(None, texts)) + "\n"
 
     def _order_pieces(self) -> list[int]:
-        """Return the taken pieces in the answer's order, but those that need nothing of the core before it."""
+        """Return the taken pieces in the answer's order, but move later ones before the core unless they need it."""
         core_names = self.pieces[self.core].defines
         before = []
-        behind = []
+        after = []
         for index in sorted(self.taken.keys() - {self.core}):
             if index > self.core and self.pieces[index].missing_names & core_names:
-                behind.append(index)
+                after.append(index)
             else:
                 before.append(index)
-        return [*before, self.core, *behind]
+        return [*before, self.core, *after]
 
 
 def _list_provided(piece: Piece) -> frozenset[str]:
@@ -203,7 +205,7 @@ def _list_provided(piece: Piece) -> frozenset[str]:
 
 
 def _remove_declarations(code: str, names: frozenset[str], language: str) -> str:
-    """Remove what declares only these names, since a compiler refuses a second definition."""
+    """Remove the declarations that declare nothing but these names, since a compiler rejects a second definition."""
     spans = []
     for declared in list_declared(code, language):
         if declared.names and declared.names <= names:
@@ -221,9 +223,9 @@ def _find_defining_blocks(masks: Sequence[str], entry_points: Sequence[str], lan
 
 
 def _find_example_blocks(codes: Sequence[str], masks: Sequence[str], entry_points: Sequence[str]) -> set[int]:
-    """Return the blocks that call an entry point. A function's body may do so too, but is no example."""
+    """Return the blocks that are usage examples: they call an entry point, and are not a bare (recursive) body."""
     call = re.compile(rf"\b(?:{'|'.join(map(re.escape, entry_points))})\s*\(")
-    return {index for index, code in enumerate(codes) if call.search(masks[index]) and not _CONTINUES.search(code)}
+    return {index for index, code in enumerate(codes) if call.search(masks[index]) and not _BARE_BODY.search(code)}
 
 
 def _find_reading_mains(mains: Sequence[int], codes: Sequence[str], pieces: Sequence[Piece]) -> list[int]:
@@ -237,12 +239,12 @@ def _find_reading_mains(mains: Sequence[int], codes: Sequence[str], pieces: Sequ
 
 
 def _find_running_blocks(masks: Sequence[str], pieces: Sequence[Piece]) -> list[int]:
-    """Return the blocks that turn the pieces they need into a Python program that prints and, preferably, reads."""
-    acts = [_acts(piece.body) for piece in pieces]
+    """Return the blocks that, with the pieces they need, form a Python program that prints and, preferably, reads."""
+    has_actions = [_has_actions(piece.body) for piece in pieces]
     groups = [{*_Group(pieces, core).taken} for core in range(len(masks))]
 
     def works(group: set[int], reads: bool) -> bool:
-        return any(acts[index] for index in group) and _runs("\n".join(masks[index] for index in group), reads)
+        return any(has_actions[index] for index in group) and _runs("\n".join(masks[index] for index in group), reads)
 
     def is_program(core: int, reads: bool) -> bool:
         group = groups[core]
@@ -256,37 +258,37 @@ def _find_running_blocks(masks: Sequence[str], pieces: Sequence[Piece]) -> list[
 
 
 def _runs(mask: str, reads: bool) -> bool:
-    """Whether Python code prints and, if `reads` asks for that, reads its input."""
+    """Whether Python code prints and, if `reads` is true, also reads its input."""
     if not _PRINTS.search(mask):
         return False
-    return not reads or bool(_READS.search(mask))
+    return not reads or bool(_PYTHON_READS_INPUT.search(mask))
 
 
-def _acts(code: str) -> bool:
+def _has_actions(code: str) -> bool:
     """Whether Python code does more than define and assign."""
     tree = parse_python(code)
-    return not tree or any(not _defines(node) for node in tree.body)
+    return not tree or any(not _is_definition(node) for node in tree.body)
 
 
-def _defines(node: ast.stmt) -> bool:
+def _is_definition(node: ast.stmt) -> bool:
     kinds = (*DEFINITION_NODES, *IMPORT_NODES, ast.Assign, ast.AnnAssign)
     return isinstance(node, kinds) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
 
 
 def _keep_definitions(code: str, needed: frozenset[str]) -> str:
-    """Strip Python code of its own actions and input. Definitions stay, and so does whatever sets a needed name."""
+    """Remove Python code's top-level actions and reads of input. Keep definitions, and whatever sets a needed name."""
     tree = parse_python(code)
     if tree is None:
         return code
 
-    rows = code.split("\n")
+    lines = code.split("\n")
     unwanted = []
     for node in find_unshared_lines(tree.body):
         if find_bound_names(node) & needed:
             continue
-        text = "\n".join(rows[node.lineno - 1 : node.end_lineno])
-        reads_input = isinstance(node, ast.Assign) and _READS.search(text)
-        if reads_input or not _defines(node):
+        text = "\n".join(lines[node.lineno - 1 : node.end_lineno])
+        reads_input = isinstance(node, ast.Assign) and _PYTHON_READS_INPUT.search(text)
+        if reads_input or not _is_definition(node):
             unwanted.append(node)
     return remove_statements(code, unwanted)
 
@@ -299,7 +301,7 @@ def _merge_headers(headers: Sequence[Declared], language: str) -> str:
     lines: list[str] = []
     known: set[str] = set()
     for line in dict.fromkeys(headers):
-        if _OWN_FILE.match(line.text):
+        if _LOCAL_INCLUDE.match(line.text):
             continue
         if language == "rust" and line.names & known:
             lines += [f"use {path};" for name, path in parse_rust_use(line.text).items() if name not in known]
@@ -323,42 +325,42 @@ def _merge_go_headers(headers: Sequence[Declared]) -> str:
 
 
 def resolve_own_files(codes: Sequence[str], language: str | None, text: str) -> list[str]:
-    """Return the blocks of the answer `text`, without their imports of files that it names and shows."""
-    named = {*_FILE.findall(text)}
-    if named and language == "python":
+    """Return the blocks of the answer `text`, without their imports of files that are other blocks of the answer."""
+    file_stems = {*_FILE.findall(text)}
+    if file_stems and language == "python":
         defined = {name for code in codes for name in parse_piece(code, language).defines}
-        return [_resolve_python(code, named - sys.stdlib_module_names, defined) for code in codes]
-    if named and language == "rust":
+        return [_resolve_python(code, file_stems - sys.stdlib_module_names, defined) for code in codes]
+    if file_stems and language == "rust":
         return _resolve_rust(codes, text)
     return [*codes]
 
 
-def _resolve_python(code: str, named: Collection[str], defined: set[str]) -> str:
-    """Replace the imports of `named` modules by assignments, where the answer defines all that they are used for."""
+def _resolve_python(code: str, file_stems: Collection[str], defined: set[str]) -> str:
+    """Replace imports of the answer's own files by assignments, if the answer defines every name taken from them."""
     tree = parse_python(code)
     if tree is None:
         return code
 
-    rows = code.split("\n")
+    lines = code.split("\n")
     for node in find_unshared_lines(tree.body):
-        if isinstance(node, ast.ImportFrom) and (node.module or "").rpartition(".")[2] in named:
+        if isinstance(node, ast.ImportFrom) and (node.module or "").rpartition(".")[2] in file_stems:
             used = {alias.name for alias in node.names} - {"*"}
             assignments = [f"{alias.asname} = {alias.name}" for alias in node.names if alias.asname]
-        elif isinstance(node, ast.Import | ast.ImportFrom) and all(alias.name in named for alias in node.names):
-            used, assignments = _imitate_modules(node.names, code)
+        elif isinstance(node, ast.Import | ast.ImportFrom) and all(alias.name in file_stems for alias in node.names):
+            used, assignments = _build_module_stand_ins(node.names, code)
         else:
             continue
 
         if used <= defined:
             # Empty lines keep the later statements at their line numbers.
-            place = slice(node.lineno - 1, node.end_lineno)
-            padding = [""] * (len(rows[place]) - 1)
-            rows[place] = ["; ".join(assignments), *padding]
-    return "\n".join(rows)
+            span = slice(node.lineno - 1, node.end_lineno)
+            padding = [""] * (len(lines[span]) - 1)
+            lines[span] = ["; ".join(assignments), *padding]
+    return "\n".join(lines)
 
 
-def _imitate_modules(aliases: Sequence[ast.alias], code: str) -> tuple[set[str], list[str]]:
-    """Return the names that `code` takes from these modules, and for each module an assignment that stands in."""
+def _build_module_stand_ins(aliases: Sequence[ast.alias], code: str) -> tuple[set[str], list[str]]:
+    """Return the names that `code` uses from these modules, and for each module the assignment of a stand-in."""
     used = set()
     assignments = []
     for alias in aliases:
@@ -388,7 +390,7 @@ def _resolve_rust(codes: Sequence[str], text: str) -> list[str]:
 
 
 def _find_named_blocks(codes: Sequence[str], text: str) -> dict[str, str]:
-    """Map a file's name to its block: the one that has the name before it or in its first line."""
+    """Map each file's stem to its block. The file's name appears before the block or in its first line."""
     files = {}
     previous_end = 0
     for code in codes:

@@ -1,7 +1,7 @@
 """Locates a program's comments, literals and scopes without parsing it, well enough to move whole declarations.
 
-Scopes are those of the languages with braces, as their records describe them; Python has its own parser. Not a
-compiler: what a macro expands to is not seen, and text that no compiler would take is scanned as far as it goes.
+Scopes are found for the languages with braces, using the syntax in their records; Python has its own parser. This is no
+compiler: macros are not expanded, and invalid code is scanned as far as possible.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ LEXED_LANGUAGES = tuple(SYNTAX)
 """The languages whose comments and literals are known."""
 MAX_NESTING = 100
 """The deepest nesting of scopes that is examined, because an answer may nest them without limit."""
-_MARK = "\x01"
+_LINE_MARK = "\x01"
 _MAX_CACHED_CHARACTERS = 20_000
 _Result = TypeVar("_Result")
 
@@ -38,28 +38,28 @@ def mask_literals(code: str, language: str, directives: bool = False, filler: st
     Args:
         language: one of LEXED_LANGUAGES.
         directives: also blank the preprocessor's lines.
-        filler: fills the literals of a language with braces instead, their line ends included.
+        filler: replaces literals, line ends included, instead of blanks. Only for languages with braces.
     """
     literals = _compile_literals(language)
     pieces = []
-    at = 0
-    while match := literals.search(code, at):
+    position = 0
+    while match := literals.search(code, position):
         end = match.end()
         if match.lastgroup == "nested":
             end = _find_comment_end(code, end)
 
         text = code[match.start() : end]
         masked = _blank(text) if filler == " " or text.startswith(("//", "/*")) else filler * len(text)
-        pieces += [code[at : match.start()], text if match.lastgroup == "keep" else masked]
-        at = end
+        pieces += [code[position : match.start()], text if match.lastgroup == "keep" else masked]
+        position = end
 
-    mask = "".join([*pieces, code[at:]])
+    mask = "".join([*pieces, code[position:]])
     hides_directives = directives and SYNTAX[language].has_directives
     return _DIRECTIVE.sub(lambda line: _blank(line[0]), mask) if hides_directives else mask
 
 
 def _find_comment_end(code: str, start: int) -> int:
-    """Return the end of a comment that may hold others, and whose text begins at `start`."""
+    """Return the end of a block comment that may contain nested ones. Its text begins at `start`."""
     depth = 1
     for mark in _NESTED_COMMENT.finditer(code, start):
         depth += 1 if mark[0] == "/*" else -1
@@ -95,58 +95,61 @@ class Declaration:
 def find_declarations(mask: str, language: str, start: int = 0, end: int | None = None) -> Iterator[Declaration]:
     """Yield the declarations in `mask[start:end]`, in order. `mask` comes from `mask_literals(…, directives=True)`."""
     end = len(mask) if end is None else end
-    head = start
-    brackets = 0
-    at = start
+    head_start = start
+    bracket_depth = 0
+    position = start
     syntax = SYNTAX[language]
-    first = start  # where the head's words begin
-    last = ""  # the head's last character that is no blank
+    first_word = start  # where the head's first word begins
+    last_char = ""  # the head's last non-blank character
 
-    while at < end:
-        ch = mask[at]
-        if ch in "([":
-            brackets += 1
-        elif ch in ")]":
-            brackets = max(0, brackets - 1)
-        elif ch == ";" and not brackets:
-            yield _item(mask, head, -1, at + 1)
-            head = at + 1
-        elif ch == "}":  # of a scope that was never opened
-            head = at + 1
-            brackets = 0
-        elif ch == "{":
-            close = find_closing_bracket(mask, at, end)
-            if brackets or (syntax.head_goes_on and re.search(syntax.head_goes_on, mask[head:at])):
-                at = close
+    while position < end:
+        char = mask[position]
+        if char in "([":
+            bracket_depth += 1
+        elif char in ")]":
+            bracket_depth = max(0, bracket_depth - 1)
+        elif char == ";" and not bracket_depth:
+            yield _item(mask, head_start, -1, position + 1)
+            head_start = position + 1
+        elif char == "}":  # closes a scope that was never opened
+            head_start = position + 1
+            bracket_depth = 0
+        elif char == "{":
+            close = find_closing_bracket(mask, position, end)
+            if bracket_depth or (syntax.head_goes_on and re.search(syntax.head_goes_on, mask[head_start:position])):
+                position = close  # these braces are part of the head, and not the body
             else:
-                brackets = 0
+                bracket_depth = 0
                 after = min(close + 1, end)
                 if language != "go" and (semicolon := _SEMICOLON.match(mask, after, end)):
                     after = semicolon.end()
-                yield _item(mask, head, at, after, closed=close < end)
-                head = after
-                at = after - 1
+                yield _item(mask, head_start, position, after, closed=close < end)
+                head_start = after
+                position = after - 1
         elif (
-            ch == "\n"
+            char == "\n"
             and syntax.lines_end_declarations
-            and not (brackets or last in _LINE_GOES_ON or mask.startswith("func", first))
+            and not (bracket_depth or last_char in _CONTINUATION_CHARACTERS or mask.startswith("func", first_word))
         ):
-            yield _item(mask, head, -1, at + 1)
-            head = at + 1
-        if at < head:
-            last = ""
-        elif not ch.isspace():
-            first = first if last else at
-            last = mask[at : at + 1]
-        at += 1
-    if mask[head:end].strip():
-        yield _item(mask, head, -1, end, closed=False)
+            yield _item(mask, head_start, -1, position + 1)
+            head_start = position + 1
+
+        # Track the head's first word and last character, which decide whether a line end ends the declaration.
+        if position < head_start:
+            last_char = ""
+        elif not char.isspace():
+            first_word = first_word if last_char else position
+            last_char = mask[position : position + 1]
+        position += 1
+
+    if mask[head_start:end].strip():
+        yield _item(mask, head_start, -1, end, closed=False)
 
 
 def walk_declarations(
     mask: str, language: str, around: tuple[Declaration, ...] = ()
 ) -> Iterator[tuple[Declaration, tuple[Declaration, ...]]]:
-    """Yield the declarations at any depth of classes, namespaces and modules, each with those around it."""
+    """Yield the declarations at any depth of classes, namespaces and modules, each with its enclosing scopes."""
     span = (around[-1].brace + 1, around[-1].end - around[-1].closed) if around else ()
     for item in find_declarations(mask, language, *span):
         yield item, around
@@ -154,10 +157,10 @@ def walk_declarations(
             yield from walk_declarations(mask, language, (*around, item))
 
 
-def _item(mask: str, head: int, brace: int, end: int, closed: bool = True) -> Declaration:
-    words = mask[head : brace if brace >= 0 else end]
-    start = head + len(words) - len(words.lstrip())
-    return Declaration(start, brace, end, words.strip(), closed)
+def _item(mask: str, head_start: int, brace: int, end: int, closed: bool = True) -> Declaration:
+    head = mask[head_start : brace if brace >= 0 else end]
+    start = head_start + len(head) - len(head.lstrip())
+    return Declaration(start, brace, end, head.strip(), closed)
 
 
 def find_closing_bracket(mask: str, start: int, end: int) -> int:
@@ -171,7 +174,7 @@ def find_closing_bracket(mask: str, start: int, end: int) -> int:
 
 
 _SEMICOLON = re.compile(r"[ \t\n]*;")
-_LINE_GOES_ON = ("", *",({[+*/|&=.-")
+_CONTINUATION_CHARACTERS = ("", *",({[+*/|&=.-")
 """Last characters of a line that continue a declaration, in languages where a line end otherwise ends it."""
 
 
@@ -183,35 +186,41 @@ def count_open_braces(mask: str) -> int:
 _GENERIC_FUNCTION = re.compile(r"([A-Za-z_]\w*)\s*(?:<[^<>()]*>\s*)?\(")
 _C_FUNCTION = re.compile(r"((?:[A-Za-z_]\w*::)*~?[A-Za-z_]\w*)\s*\(")
 _BEFORE_CALL = re.compile(r"(?<!operator)=(?!=)|\b(?:return|else|throw|new)\b|^(?:if|for|foreach|while|switch)\b")
-_NO_NAME = {
+"""Matches text before `name(` that makes it a call and not a definition: `=`, `return`, `new`, `if` and so on."""
+_NOT_FUNCTION_NAMES = {
     "if", "for", "while", "switch", "catch", "using", "lock", "foreach", "fixed", "__attribute__", "alignas",
     "decltype", "requires", "noexcept", "throw", "sizeof", "return", "new", "static_assert", "__declspec",
 }  # fmt: skip
 _SCOPE = re.compile(r"\b(namespace|class|struct|interface|record|enum|impl|mod|trait|union|extern)\b\s*([\w.:]*)")
 _TYPE_HEAD = re.compile(r"\b(?:class|struct|namespace|enum|union|interface)\s+\w+\s*(?:<[^<>]*>\s*)?(?::(?!:)|$)")
+"""Matches the head of a type or namespace, such as `class Foo` or `struct Foo : Base`."""
 
 
 def find_function_name(item: Declaration, language: str) -> str | None:
     """Return the name of the function that `item` defines, or None if it is not a function."""
     syntax = SYNTAX[language]
     head = re.sub(rf"^(?:{syntax.attributes}\s*)+", "", item.head) if syntax.attributes else item.head
+
+    # Languages that define functions with a keyword have their own pattern.
     if syntax.function:
-        found = [*re.finditer(syntax.function, head)] if item.brace >= 0 else []
-        if not found or (language == "rust" and find_scope_name(item)):
+        matches = [*re.finditer(syntax.function, head)] if item.brace >= 0 else []
+        if not matches or (language == "rust" and find_scope_name(item)):
             return None
-        return next(filter(None, found[-1 if syntax.lines_end_declarations else 0].groups()))
+        return next(filter(None, matches[-1 if syntax.lines_end_declarations else 0].groups()))
+
+    # In the C family, the name is the first word before a `(` that is not a keyword.
     if item.brace < 0 and not (language == "csharp" and "=>" in head):
         return None
     if _TYPE_HEAD.search(head.partition("(")[0]):
         return None
     for name in (_GENERIC_FUNCTION if language == "csharp" else _C_FUNCTION).finditer(head):
-        if name[1] not in _NO_NAME:
+        if name[1] not in _NOT_FUNCTION_NAMES:
             return None if _BEFORE_CALL.search(head[: name.start()]) else name[1]
     return None
 
 
 def has_other_definition(mask: str, names: Iterable[str], language: str | None) -> bool:
-    """Whether one of the names is defined in a way that only this language has."""
+    """Whether one of the names is defined in a syntax specific to this language (its `defines` pattern)."""
     pattern = SYNTAX[language].defines if language in SYNTAX else ""
     return bool(pattern and re.search(pattern.replace("NAME", f"(?:{'|'.join(map(re.escape, names))})"), mask))
 
@@ -220,19 +229,19 @@ def find_scope_name(item: Declaration) -> tuple[str, str] | None:
     """Return the kind and name of a class, namespace or module, such as ("class", "Problem"); otherwise None."""
     if item.brace < 0:
         return None
-    found = _SCOPE.search(re.sub(r"\([^()]*\)", "", item.head))
-    return (found[1], found[2]) if found and not re.search(r"\bfn\b", item.head) else None
+    match = _SCOPE.search(re.sub(r"\([^()]*\)", "", item.head))
+    return (match[1], match[2]) if match and not re.search(r"\bfn\b", item.head) else None
 
 
 def find_open_scopes(mask: str) -> list[int]:
     """Return the positions of the unclosed braces in `mask`, outermost first."""
-    opened: list[int] = []
+    open_braces: list[int] = []
     for match in re.finditer(r"[{}]", mask):
         if match[0] == "{":
-            opened.append(match.start())
-        elif opened:
-            opened.pop()
-    return opened
+            open_braces.append(match.start())
+        elif open_braces:
+            open_braces.pop()
+    return open_braces
 
 
 def find_identifiers(mask: str) -> set[str]:
@@ -242,27 +251,29 @@ def find_identifiers(mask: str) -> set[str]:
 def squeeze_lines(code: str, language: str | None) -> list[str]:
     """Return the lines that have code, without white space and line comments, and with one kind of quotes."""
     comment = " #" if language in ("python", "powershell") else " //"
-    rows = (f" {row.strip()}".partition(comment)[0] for row in code.replace("'", '"').split("\n"))
-    return ["".join(row.split()) for row in rows if row.strip()]
+    lines = (f" {line.strip()}".partition(comment)[0] for line in code.replace("'", '"').split("\n"))
+    return ["".join(line.split()) for line in lines if line.strip()]
 
 
 def is_copied(code: str, text: str, language: str | None) -> bool:
-    """Return whether the text has the lines of the code in a row, apart from layout and comments."""
+    """Whether the lines of `code` appear consecutively in `text`, ignoring layout and comments."""
     part = "\n".join(["", *squeeze_lines(code, language), ""])
     whole = "\n".join(["", *squeeze_lines(text, language), ""])
     return part in whole
 
 
 def _cache_if_short(function: Callable[[str], _Result]) -> Callable[[str], _Result]:
-    """Remember the last results, but not for long code: a tree takes a hundred times the memory of its text."""
+    """Cache the latest results, except for long code: a syntax tree takes a hundred times the memory of its text."""
     cached = lru_cache(32)(function)
     return wraps(function)(lambda code: (cached if len(code) <= _MAX_CACHED_CHARACTERS else function)(code))
 
 
 @_cache_if_short
 def parse_python(code: str) -> ast.Module | None:
-    """Return the syntax tree of `code`, or None if it does not parse. The tree is shared; to modify one, use
-    `parse_module`."""
+    """Return the syntax tree of `code`, or None if it does not parse.
+
+    The tree is cached and shared. To get one that may be modified, use `parse_module`.
+    """
     try:
         with warnings.catch_warnings(action="ignore"):
             return parse_module(code)
@@ -296,41 +307,41 @@ def measure_nesting(char: str, opening: str, closing: str) -> int:
 
 def measure_statements(code: str, language: str) -> dict[int, int]:
     """Map line index to indentation, for each line of code that begins outside literals and brackets."""
-    found = {}
+    indents = {}
     depth = 0
-    goes_on = False
-    rows = code.split("\n")
-    for at, row in enumerate(_mask_marked(code, language)):
-        if row.startswith(_MARK) and row[1:].strip() and not depth and not goes_on:
-            found[at] = len(rows[at]) - len(rows[at].lstrip(" \t"))
-        depth = max(0, depth + sum(measure_nesting(char, "([{", ")]}") for char in row))
-        goes_on = row.endswith("\\")
-    return found
+    is_continued = False
+    lines = code.split("\n")
+    for index, masked_line in enumerate(_mask_marked(code, language)):
+        if masked_line.startswith(_LINE_MARK) and masked_line[1:].strip() and not depth and not is_continued:
+            indents[index] = len(lines[index]) - len(lines[index].lstrip(" \t"))
+        depth = max(0, depth + sum(measure_nesting(char, "([{", ")]}") for char in masked_line))
+        is_continued = masked_line.endswith("\\")
+    return indents
 
 
 def _mask_marked(code: str, language: str) -> list[str]:
-    """Return the lines with literals and comments masked. A line that begins outside them starts with _MARK."""
-    return mask_literals(_MARK + code.replace("\n", "\n" + _MARK), language).split("\n")
+    """Return the lines with literals and comments masked. A line that begins outside them starts with _LINE_MARK."""
+    return mask_literals(_LINE_MARK + code.replace("\n", "\n" + _LINE_MARK), language).split("\n")
 
 
 def shift_code(code: str, indent: str, language: str) -> str:
-    """Reindent the code so that its outermost statements are at `indent`. Lines that begin in a literal stay."""
-    rows = code.split("\n")
+    """Reindent the code so that its outermost statements are at `indent`. Lines that begin in a literal are kept."""
+    lines = code.split("\n")
     statements = measure_statements(code, language)
-    least = min(statements.values(), default=0)
-    if all(rows[at].startswith(indent) for at in statements) and least == len(indent):
+    min_indent = min(statements.values(), default=0)
+    if all(lines[index].startswith(indent) for index in statements) and min_indent == len(indent):
         return code
-    for at, masked in enumerate(_mask_marked(code, language)):
-        if masked.startswith(_MARK) and rows[at].strip():
-            rows[at] = indent + re.sub(rf"^[ \t]{{0,{least}}}", "", rows[at])
-    return "\n".join(rows)
+    for index, masked in enumerate(_mask_marked(code, language)):
+        if masked.startswith(_LINE_MARK) and lines[index].strip():
+            lines[index] = indent + re.sub(rf"^[ \t]{{0,{min_indent}}}", "", lines[index])
+    return "\n".join(lines)
 
 
 def replace_spans(text: str, edits: Iterable[tuple[int, int, str]]) -> str:
     """Return `text` with each (start, end, new text) applied. Insertions at one place keep their order."""
     pieces = []
-    at = 0
-    for start, end, new in sorted(edits, key=lambda edit: edit[:2]):
-        pieces += [text[at:start], new]
-        at = end
-    return "".join([*pieces, text[at:]])
+    position = 0
+    for start, end, replacement in sorted(edits, key=lambda edit: edit[:2]):
+        pieces += [text[position:start], replacement]
+        position = end
+    return "".join([*pieces, text[position:]])

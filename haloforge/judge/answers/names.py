@@ -1,6 +1,6 @@
-"""Finds what a piece of a program imports, defines and lacks, to tell which pieces belong together.
+"""Finds the names that a piece of a program imports, defines and lacks, to tell which pieces belong together.
 
-Scopes are ignored: a name that is bound anywhere in a piece counts as its own.
+Scopes are ignored: a name that is bound anywhere in a piece is never missing from it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ from haloforge.judge.answers.prose import is_prose
 
 IMPORTS = ""
 """A placeholder for the names that an import brings in without listing them, as `#include` does."""
-_LEADING = re.compile(r"\A(?:[ \t]*(?:#(?:\\\n|[^\n])*|using\s+namespace\b[^\n]*|//[^\n]*)?\n)+")
+_LEADING_DIRECTIVES = re.compile(r"\A(?:[ \t]*(?:#(?:\\\n|[^\n])*|using\s+namespace\b[^\n]*|//[^\n]*)?\n)+")
+"""Matches the directives, `using namespace` lines, comments and blank lines at the start of a C or C++ file."""
 _DIRECTIVE = re.compile(r"(?:\\\n|[^\n])+")
 _MACRO = re.compile(r"^[ \t]*#[ \t]*define[ \t]+(\w+)", re.M)
 _INCLUDE = re.compile(r"^[ \t]*#[ \t]*include\b", re.M)
@@ -40,14 +41,18 @@ _DECLARING_DIRECTIVE = re.compile(
     r"|[ \t]*(?:include|define)(?:\\\n|.)*|!\[.*\])",
     re.M,
 )
+"""Matches an #include, a #define, an #if block that holds only directives, or a Rust `#![…]` attribute."""
 _BRACKETED = re.compile(r"<[^<>;=]*>|\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}")
+"""Matches one innermost pair of brackets of any kind, with its content."""
 _PROTOTYPE = re.compile(r"\b(\w+)\s*\([^()]*\)\s*;$")
-_KEYWORD = re.compile(r"\b(?:import|type|const|static|var|let|struct|macro_rules!)\s+(?:(?:mut|type)\s+)?")
+_DECLARING_KEYWORD = re.compile(r"\b(?:import|type|const|static|var|let|struct|macro_rules!)\s+(?:(?:mut|type)\s+)?")
 _MAX_DEPTH = 8
-"""Scopes and brackets are followed this far inwards."""
-_PAIR = re.compile(r"\b([A-Za-z_]\w*)\b[>\]]*(?:[ \t\n]+|[*&]+[ \t]+|[ \t]+[*&]+)(?=([A-Za-z_]\w*))")
-_BOUND = re.compile(r"\b(\w+)\b(?=[\w, \t]{0,80}:=)|\|[ \t]*&?(\w+)[ \t]*\|")
-_NO_TYPE = {
+"""The deepest nesting of scopes and brackets that is examined."""
+_TYPE_AND_NAME = re.compile(r"\b([A-Za-z_]\w*)\b[>\]]*(?:[ \t\n]+|[*&]+[ \t]+|[ \t]+[*&]+)(?=([A-Za-z_]\w*))")
+"""Captures two adjacent words that may be a type and a name, as in `int x`, `Node *next` or `vector<int> v`."""
+_UNTYPED_BINDING = re.compile(r"\b(\w+)\b(?=[\w, \t]{0,80}:=)|\|[ \t]*&?(\w+)[ \t]*\|")
+"""Captures a name that is bound without a type: Go's `x :=`, or a Rust closure's `|x|`."""
+_NOT_TYPES = {
     "return", "else", "case", "throw", "new", "in", "goto", "struct", "class", "enum", "union", "if", "while", "do",
     "sizeof", "typeof", "await", "yield", "using", "typename", "range", "match", "as", "is", "not", "and", "or",
     "impl", "for", "dyn", "go", "defer", "co_return", "co_await", "delete", "extends", "where", "const", "static",
@@ -55,22 +60,23 @@ _NO_TYPE = {
     "readonly", "override", "typedef", "async", "signed", "unsigned",
 }  # fmt: skip
 """Words after which a name is used, not declared."""
-_SPEC = re.compile(r"(?:(?<![\w\"/])([\w.]+)[ \t]+)?[\"`]([^\"`\n]+)[\"`]")
+_GO_IMPORT_SPEC = re.compile(r"(?:(?<![\w\"/])([\w.]+)[ \t]+)?[\"`]([^\"`\n]+)[\"`]")
+"""Captures the optional alias and the path of one Go import, as in `m "math"`."""
 _STANDARD_CRATES = ("std", "core", "alloc", "crate", "self", "super")
 
 
 @dataclass(frozen=True, slots=True)
 class Declared:
-    """A declaration, an import, or a statement among them."""
+    """A declaration, an import, or another statement of the same scope."""
 
     text: str
     names: frozenset[str]
-    """What it declares. What works without being named, such as a method or a trait, is `owner::name`."""
+    """The declared names. One that code can use without naming it, such as a method or a trait, is `owner::name`."""
     uses: frozenset[str] = frozenset()
     start: int = 0
     members: Sequence[Declared] = ()
     is_idle: bool = False
-    """Whether it does nothing that an answer could need: a docstring, or a method that is left to be written."""
+    """Whether no answer could need it: it is a docstring, `pass`, or a method stub."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +84,7 @@ class Piece:
     """A part of a program, with its names."""
 
     headers: tuple[Declared, ...]
-    """The piece's imports, and what else stands before all code."""
+    """The piece's imports, and other lines that must precede all code, such as a package clause."""
     body: str
     """The code without its headers."""
     defines: frozenset[str]
@@ -96,7 +102,11 @@ def list_uses(declared: Iterable[Declared]) -> set[str]:
 
 @lru_cache(32)
 def list_declared(code: str, language: str, skips_prose: bool = False) -> Sequence[Declared]:
-    """Return the outermost declarations of Python, or of a language with braces. A prompt needs `skips_prose`."""
+    """Return the top-level declarations of code in Python or in a language with braces.
+
+    Args:
+        skips_prose: ignore lines of prose, which a prompt may have between its declarations.
+    """
     if language == "python":
         return _read_module(code)
 
@@ -105,14 +115,14 @@ def list_declared(code: str, language: str, skips_prose: bool = False) -> Sequen
         mask = _blank_prose(mask, code, language)
 
     # Directives end with their lines, not with `;` or a brace, so they are read apart from the rest.
-    declared = [_read_directive(found, code) for found in _DECLARING_DIRECTIVE.finditer(mask)]
+    declared = [_read_directive(match, code) for match in _DECLARING_DIRECTIVE.finditer(mask)]
     mask = re.sub(r"^[ \t]*#(?!\[)(?:\\\n|.)*", _blank, mask, flags=re.M)
     declared += _read_scope(code, mask, language, start=0, end=len(mask))
     return sorted(declared, key=lambda declaration: declaration.start)
 
 
-def _blank(found: re.Match[str]) -> str:
-    return " " * len(found[0])
+def _blank(match: re.Match[str]) -> str:
+    return " " * len(match[0])
 
 
 def _blank_prose(mask: str, code: str, language: str) -> str:
@@ -122,9 +132,9 @@ def _blank_prose(mask: str, code: str, language: str) -> str:
     return mask
 
 
-def _read_directive(found: re.Match[str], code: str) -> Declared:
-    macros = frozenset(_MACRO.findall(found[0]))
-    return Declared(code[found.start() : found.end()], macros, _find_uses(found[0]), found.start())
+def _read_directive(match: re.Match[str], code: str) -> Declared:
+    macros = frozenset(_MACRO.findall(match[0]))
+    return Declared(code[match.start() : match.end()], macros, _find_uses(match[0]), match.start())
 
 
 def _read_module(code: str) -> list[Declared]:
@@ -202,7 +212,7 @@ def _read_rust_use(item: Declaration) -> Iterator[Declared]:
 
 
 def _join_tails(mask: str, language: str, start: int, end: int) -> list[Declaration]:
-    """Return a scope's declarations, each with what follows its brace or its line further to the right."""
+    """Return a scope's declarations, each merged with its tail (see `_is_tail`)."""
     items: list[Declaration] = []
     for item in find_declarations(mask, language, start, end):
         if items and _is_tail(item, items[-1], mask, language):
@@ -222,25 +232,26 @@ def _is_tail(item: Declaration, previous: Declaration, mask: str, language: str)
 
 
 def _find_uses(mask: str, text: str = "") -> frozenset[str]:
-    """Return the names in masked code, and those that the strings of its text have between braces."""
+    """Return the names in masked code, and those between braces in `text`, as in the format string "{count}"."""
     return frozenset(re.findall(r"[\w$]+", " ".join([mask, *re.findall(r"\{[^{}\n]*\}", text)])))
 
 
 def _flatten(mask: str) -> str:
-    """Blank all brackets, with what is in them."""
+    """Blank all brackets and their content."""
     for _ in range(_MAX_DEPTH):
         mask = _BRACKETED.sub(_blank, mask)
     return mask
 
 
 def _find_names(item: Declaration, mask: str, language: str, members: Sequence[Declared]) -> set[str]:
-    """Return the names that a declaration declares. `mask` is all of it."""
+    """Return the names that a declaration declares. `mask` is the whole declaration, masked."""
     function = find_function_name(item, language)
     if function:
         receiver = re.match(r"func\s*\([^)\[]*\b(\w+)[)\[]", item.head)
         return {f"{receiver[1]}::{function}" if receiver else function}
 
-    mask = re.sub(r"\(\s*\*\s*(\w+)\s*\)(?=\s*[(\[])", r" \1 ", mask)  # a pointer to a function
+    # unwrap the name of a function pointer, `(*name)(…)`
+    mask = re.sub(r"\(\s*\*\s*(\w+)\s*\)(?=\s*[(\[])", r" \1 ", mask)
     head = re.sub(r"\benum\s+(?:class|struct)\b", "enum", _flatten(item.head))
     scope = None if "=" in head else find_scope_name(replace(item, head=head))
     kind, name = scope or ("", "")
@@ -249,17 +260,17 @@ def _find_names(item: Declaration, mask: str, language: str, members: Sequence[D
         return {f"{owner}::{member}" for member in list_names(members)}
 
     if SYNTAX[language].function:  # the language begins its declarations with keywords
-        return {name} if name else _find_names_behind_keyword(mask)
+        return {name} if name else _find_names_after_keyword(mask)
 
     is_unnamed = re.match(r"using\s+namespace\b|static\s*$|[^=]*\boperator\b", head)
     is_prototype = _PROTOTYPE.search(item.head) and not re.search(r"=|typedef|\(\s*\*", item.head)
     if is_unnamed or is_prototype:
         return set()
-    return {name, *_find_names_behind_type(mask, kind)} - {""}
+    return {name, *_find_names_after_type(mask, kind)} - {""}
 
 
-def _find_names_behind_type(mask: str, kind: str) -> set[str]:
-    """Return the variables and constants of a declaration in the manner of C. `kind` is its scope's, or ""."""
+def _find_names_after_type(mask: str, kind: str) -> set[str]:
+    """Return the variables and constants of a C-style declaration. `kind` is "struct", "enum" and so on, or ""."""
     if not kind:
         return _pick_names(_flatten(mask), place=-1)
 
@@ -269,25 +280,25 @@ def _find_names_behind_type(mask: str, kind: str) -> set[str]:
     return names
 
 
-def _find_names_behind_keyword(mask: str) -> set[str]:
+def _find_names_after_keyword(mask: str) -> set[str]:
     """Return the names that a `const`, `var`, `import` or the like declares, if it stands outside all brackets."""
     flat = _flatten(mask)
-    keyword = _KEYWORD.search(mask)
+    keyword = _DECLARING_KEYWORD.search(mask)
     if not keyword or flat[keyword.start()] == " ":
         return set()
 
     rest = mask[keyword.end() :]
-    if rest.startswith("("):  # a group of Go
+    if rest.startswith("("):  # Go: `var ( … )`
         group = rest[1 : find_closing_bracket(rest, 0, len(rest))]
         return _pick_names(_flatten(group).replace("\n", ","), place=0)
-    if rest.startswith(("{", "[")) or keyword[0].startswith("import"):  # a pattern of JavaScript
+    if rest.startswith(("{", "[")) or keyword[0].startswith("import"):  # JavaScript: destructuring, or an import
         pattern = re.split(r"\bfrom\b|[}\]]\s*=", rest)[0]
         return _pick_names(pattern, place=-1)
     return _pick_names(flat[keyword.end() :], place=0)
 
 
 def _pick_names(declarators: str, place: int) -> set[str]:
-    """Return the word at this place of each part between commas, without its value."""
+    """Return the word at index `place` of each comma-separated declarator, ignoring any `= value`."""
     parts = (re.findall(r"[A-Za-z_$][\w$]*", part.partition("=")[0]) for part in declarators.split(","))
     return {words[place] for words in parts if words}
 
@@ -343,8 +354,8 @@ def find_first_line(node: ast.stmt) -> int:
 
 def remove_statements(code: str, nodes: Iterable[ast.stmt]) -> str:
     """Return Python code with the lines of these statements emptied."""
-    gone = {at for node in nodes for at in range(node.lineno - 1, node.end_lineno or node.lineno)}
-    return "\n".join("" if at in gone else row for at, row in enumerate(code.split("\n")))
+    removed_lines = {index for node in nodes for index in range(node.lineno - 1, node.end_lineno or node.lineno)}
+    return "\n".join("" if index in removed_lines else line for index, line in enumerate(code.split("\n")))
 
 
 def find_unshared_lines(body: list[ast.stmt]) -> Iterator[ast.stmt]:
@@ -361,16 +372,16 @@ def find_bound_names(node: ast.AST) -> set[str]:
     if isinstance(node, IMPORT_NODES):
         return {(alias.asname or alias.name).partition(".")[0] for alias in node.names}
 
-    # What a function, a class or a lambda binds inside is its own, so they are not entered.
+    # Names bound inside a function, a class or a lambda are local to it, so do not descend into those.
     names = set()
-    waiting = [node]
-    for inner in waiting:  # grows
+    queue = [node]
+    for inner in queue:  # the queue grows during the loop
         if isinstance(inner, DEFINITION_NODES):
             names.add(inner.name)
         elif isinstance(inner, ast.Name) and isinstance(inner.ctx, ast.Store):
             names.add(inner.id)
         elif not isinstance(inner, ast.Lambda):
-            waiting += ast.iter_child_nodes(inner)
+            queue += ast.iter_child_nodes(inner)
     return names
 
 
@@ -397,23 +408,23 @@ def _parse_braced_piece(code: str, language: str) -> Piece:
     import_starts = {item.start for item in imports}
     defines = list_names(declared for declared in list_declared(code, language) if declared.start not in import_starts)
 
-    # A prototype asks for its function, even though it declares the name.
+    # A prototype declares a name, but its function still counts as missing.
     prototypes = (_PROTOTYPE.search(item.head) for item in bodiless)
-    promised = {prototype[1] for prototype in prototypes if prototype}
+    prototyped = {prototype[1] for prototype in prototypes if prototype}
     undeclared = _find_undeclared_names(mask) - list_names(headers)
-    missing = (undeclared | promised) - defines
+    missing = (undeclared | prototyped) - defines
     if not headers and not _INCLUDE.search(code):
         missing.add(IMPORTS)
     return Piece(tuple(headers), body, frozenset(defines), frozenset(missing))
 
 
 def _split_leading_directives(code: str) -> tuple[list[Declared], str]:
-    """Return the directives and `using namespace` lines with which C or C++ begins, and the code behind them."""
-    leading = _LEADING.match(code)
+    """Split C or C++ into its leading directives and `using namespace` lines, and the code after them."""
+    leading = _LEADING_DIRECTIVES.match(code)
     if not leading or not re.search(r"#|using", leading[0]):
         return [], code
 
-    # Lines under an #if mean something only together.
+    # Lines under an #if only make sense together, so they become a single header.
     text = leading[0]
     has_condition = re.search(r"^[ \t]*#[ \t]*if", text, re.M)
     lines = [text.strip("\n")] if has_condition else _DIRECTIVE.findall(text)
@@ -422,9 +433,9 @@ def _split_leading_directives(code: str) -> tuple[list[Declared], str]:
 
 
 def _find_undeclared_names(mask: str) -> set[str]:
-    """Return the words that are no members, and that no type, `:=` or closure declares anywhere."""
-    declared = {name for before, name in _PAIR.findall(mask) if before not in _NO_TYPE}
-    declared |= {name for found in _BOUND.findall(mask) for name in found}
+    """Return the names that are used but not declared by a type, `:=` or a closure. Member accesses are ignored."""
+    declared = {name for type_word, name in _TYPE_AND_NAME.findall(mask) if type_word not in _NOT_TYPES}
+    declared |= {name for groups in _UNTYPED_BINDING.findall(mask) for name in groups}
     used = set(re.findall(r"(?<![.\w])[A-Za-z_]\w*", re.sub(r"->\s*\w+", "", mask)))
     return used - declared
 
@@ -439,37 +450,38 @@ def _read_header(text: str, language: str) -> Declared:
 
 def parse_go_imports(text: str) -> dict[str, str]:
     """Map each package's local name to its import spec, for one Go import declaration."""
-    found = {}
+    specs = {}
     text = re.sub(r"//[^\n]*|/\*.*?\*/", "", text.removeprefix("import"), flags=re.S)
-    for alias, path in _SPEC.findall(text):
-        last = re.sub(r"/v\d+$", "", path).rpartition("/")[2]
-        found[alias or last] = f'{alias} "{path}"' if alias else f'"{path}"'
-    return found
+    for alias, path in _GO_IMPORT_SPEC.findall(text):
+        # A major version such as the `/v2` in "math/rand/v2" is not the package's name.
+        package_name = re.sub(r"/v\d+$", "", path).rpartition("/")[2]
+        specs[alias or package_name] = f'{alias} "{path}"' if alias else f'"{path}"'
+    return specs
 
 
 def parse_rust_use(line: str) -> dict[str, str]:
     """Map each name that a Rust `use` imports to its full path. External crates give an empty result."""
-    found = {}
-    prefixes = [""]
+    paths = {}
+    prefixes = [""]  # a stack with one path prefix for each open `{`
     for path, mark in re.findall(r"([^{},;]*)([{},;]|$)", line.partition("use")[2]):
-        full = (prefixes[-1] + " ".join(path.split())).removesuffix("::self")
-        if mark != "{" and path.strip() and full.lstrip(":").partition("::")[0] in _STANDARD_CRATES:
-            found[full.replace("::", " ").split()[-1]] = full
+        full_path = (prefixes[-1] + " ".join(path.split())).removesuffix("::self")
+        if mark != "{" and path.strip() and full_path.lstrip(":").partition("::")[0] in _STANDARD_CRATES:
+            paths[full_path.replace("::", " ").split()[-1]] = full_path
 
         if mark == "{":
-            prefixes.append(full)
+            prefixes.append(full_path)
         elif mark == "}" and len(prefixes) > 1:
             prefixes.pop()
-    return found
+    return paths
 
 
 def remove_spans(code: str, spans: list[tuple[int, int]]) -> str:
-    """Return `code` with these stretches taken out; each leaves one line end."""
+    """Return `code` with these spans removed. A span that begins inside a line is replaced by a line end."""
     pieces = []
-    at = 0
+    position = 0
     for start, end in sorted(spans):
-        pieces.append(code[at:start].rstrip(" \t"))
+        pieces.append(code[position:start].rstrip(" \t"))
         if code[start - 1 : start] != "\n":
             pieces.append("\n")
-        at = max(at, end)
-    return "".join([*pieces, code[at:]])
+        position = max(position, end)
+    return "".join([*pieces, code[position:]])

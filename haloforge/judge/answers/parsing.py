@@ -1,4 +1,4 @@
-"""Asks a language's grammar whether a text is code: Python's own parser, or tree-sitter."""
+"""Checks with a language's grammar whether a text is code, using Python's own parser or tree-sitter."""
 
 from __future__ import annotations
 
@@ -21,24 +21,32 @@ def parses(code: str, language: str) -> bool:
     """Return whether the code is a well-formed file or function body in one of PARSED_LANGUAGES."""
     if language == "python":
         return count_statements(code, language) is not None
+
+    # A Rust body may end in a bare expression, which parses at the top level only with a `;`.
     return _parse(code + ("\n;" if language == "rust" else "\n"), language) is not None
 
 
 def count_statements(code: str, language: str) -> int | None:
-    """Return the number of statements in the contents of a block, or None if the code is no such thing."""
+    """Return the number of statements in the contents of a block, or None if the code does not parse as such."""
     if language == "python":
         tree = parse_python(code) or parse_python(shift_code(code, "", language))
         return len(tree.body) if tree else None
-    node = _parse(f"{{;\n{code}\n}}\n", language)  # the empty statement tells a block from an object
+
+    # Wrap the code in a block, and descend from the root to that block.
+    node = _parse(f"{{;\n{code}\n}}\n", language)  # the `;` keeps JavaScript from parsing an object literal
     while node and node.named_child_count == 1 and node.named_children[0].type != "empty_statement":
         node = node.named_children[0]
     if node is None or node.parent is None:
         return None
-    inner = (part for child in node.named_children for part in _open_list(child))
-    return sum(not part.is_extra and part.type not in ("empty_statement", "attribute_item") for part in inner)
+
+    statements = (statement for child in node.named_children for statement in _flatten_statement_list(child))
+    return sum(
+        not statement.is_extra and statement.type not in ("empty_statement", "attribute_item")
+        for statement in statements
+    )
 
 
-def _open_list(node: Node) -> list[Node]:
+def _flatten_statement_list(node: Node) -> list[Node]:
     return node.named_children if node.type == "statement_list" else [node]
 
 
@@ -48,7 +56,10 @@ def _parse(code: str, language: str) -> Node | None:
 
 
 def parse_code(code: str, language: str) -> Node:
-    """Return the root of the code's syntax tree, by the first of the language's grammars that finds no error."""
+    """Return the root of the code's syntax tree, from the first of the language's grammars that finds no error.
+
+    If all of them find errors, the last grammar's tree is returned.
+    """
     from tree_sitter import Parser
 
     for grammar in map(load_grammar, dict.fromkeys(MINED[language].grammar.parsers.values())):

@@ -1,7 +1,7 @@
-"""Tells prose from code where no fence does.
+"""Tells prose from code in text without fences.
 
-The shape of a line says where the code may begin and end, and the grammar decides among those places. The shape alone
-decides for broken code, which must stay broken, and in languages whose commands read like sentences.
+Heuristics on single lines propose where the code begins and ends, and the grammar picks the proposal that parses. The
+heuristics alone decide for broken code, which must stay broken, and for languages whose commands read like sentences.
 """
 
 from __future__ import annotations
@@ -15,14 +15,15 @@ from haloforge.judge.answers.lexing import LEXED_LANGUAGES, count_open_braces, m
 from haloforge.judge.answers.parsing import MAX_PARSED_CHARACTERS, PARSED_LANGUAGES, parses
 
 _STRING = re.compile(r"\"(?:\\.|[^\"\\])*\"?|(?<!\w)'(?:\\.|[^'\\])*'(?!\w)|`[^`]*`")
-_REMARK = re.compile(r"(?:^|\s)(?://|/\*|#\s).*")
+_TRAILING_COMMENT = re.compile(r"(?:^|\s)(?://|/\*|#\s).*")
 _COMMENT_MARKS = ("//", "/*", "*/", "<#", "#>", "#!", "#[")
 _DIRECTIVE = re.compile(
     r"#[ \t]*(?:include|define|undef|if|ifdef|ifndef|elif|else|endif|pragma|error|warning|line|region|endregion"
     r"|nullable|requires|using|import)\b"
 )
 _MARKDOWN = re.compile(r"\*\*[^\W_]|[-=*_]{3,}$|\|.*\|$|</?[a-z]+>$|\[/?[A-Z]+\]$")
-_LIST = re.compile(r"(?:[-*+•>]|\d{1,3}[.)])[ \t]+(?=\S)")
+"""Matches bold text, a rule, a table row, or a lone tag such as `</code>` or `[PYTHON]`."""
+_LIST_MARKER = re.compile(r"(?:[-*+•>]|\d{1,3}[.)])[ \t]+(?=\S)")
 _STATEMENT = re.compile(
     r"(?:assert|async|await|break|case|class|const|continue|def|default|del|do|elif|else|enum|except|export|extern"
     r"|finally|fn|for|foreach|from|func|function|global|goto|if|impl|import|inline|int|let|match|mod|namespace"
@@ -32,11 +33,13 @@ _STATEMENT = re.compile(
 _COMMAND = re.compile(r"[A-Z][a-z]+-[A-Z][a-z]+\b|\$\w")
 """Matches a PowerShell command or variable."""
 _MARKS_OF_CODE = re.compile(r"[(){}\[\]=<>;+*/%&|^\\@$_#\"\d]|::|`")
-_DOES = re.compile(
+_ACTION = re.compile(
     r"[\w\]]\s*\(|[=;{]|\b\w+-\w+ \S|^[ \t]*(?:(?:return|import|from|package|use)\b|//|/\*|<#|\"{3}|'{3})", re.M
 )
+"""Matches a call, an assignment, a brace, a PowerShell command, an import or return, or a comment."""
 _WORD = re.compile(r"(?<![\w.$@#&/\\<-])[^\W\d_]+(?:['’-][^\W\d_]+)*(?![\w(\[<{/\\=]|[.:]\w|::)")
-_OF_CODE = {
+"""Matches a word that stands alone, and is not part of a path, a call, an index or a member access."""
+_CODE_WORDS = {
     "in", "is", "as", "if", "for", "and", "or", "not", "with", "from", "else", "import", "new", "int", "long", "short",
     "char", "double", "float", "void", "bool", "string", "unsigned", "signed", "static", "const", "struct", "class",
     "public", "private", "protected", "internal", "def", "async", "await", "let", "mut", "pub", "fn", "func", "type",
@@ -45,22 +48,24 @@ _OF_CODE = {
     "enum", "union", "typedef", "unsafe", "where", "out", "ref", "auto", "friend", "global", "record", "delegate",
     "event", "return", "print", "assert", "del", "use", "impl", "trait", "dyn", "move", "package", "range", "final",
 }  # fmt: skip
-"""Words that stand beside each other in code."""
-_ALPHABETS = re.compile(r"[^\W\d_a-zA-Z]|[。！？：；、，…]")
-_BINDS = re.compile(r"[\w.]+\s*(?:[-+*/%|&^]?=(?!=)|\(.*\)$)")
+"""Words that often follow each other in code (`unsigned long int`), and so are no sign of a sentence."""
+_NON_ASCII_TEXT = re.compile(r"[^\W\d_a-zA-Z]|[。！？：；、，…]")
+"""Matches letters outside a-z, and CJK punctuation."""
+_ASSIGNMENT_OR_WHOLE_CALL = re.compile(r"[\w.]+\s*(?:[-+*/%|&^]?=(?!=)|\(.*\)$)")
 _CAPTION = re.compile(r"[A-Z][a-z]\w*(?:[:,] | (?=[\w(`]))|`[^`]+`(?!\.\w)")
+"""Matches the start of a sentence or caption: a capitalised word as in "Output: 5", or inline code in backticks."""
 _CALL_OR_ASSIGNMENT = re.compile(r"[*(\[]*[^\W\d][\w.:]*+(?:!?[(\[]|[^=]*=)|@\w|[rbf]?[\"']")
-_NEIGHBOURS = re.compile(r"(\b\w++|[)\]\"]) (?=([^\W\d]\w*))")
+_ADJACENT_WORDS = re.compile(r"(\b\w++|[)\]\"]) (?=([^\W\d]\w*))")
 _STRUCTURED_LANGUAGES = {*LEXED_LANGUAGES} - {"powershell"}
 
 
 def is_prose(line: str, language: str | None = None) -> bool:
-    """Whether a line is addressed to a reader, and no part of a program.
+    """Whether a line is natural language, and not part of a program.
 
     Args:
-        language: the program's language; `#` begins a comment in Python and PowerShell, else a heading.
+        language: the program's language. A `#` begins a comment in Python and PowerShell, and otherwise a heading.
     """
-    indented = line[:1].isspace()
+    is_indented = line[:1].isspace()
     line = line.strip()
     if not line or line.startswith(_COMMENT_MARKS):
         return False
@@ -68,25 +73,35 @@ def is_prose(line: str, language: str | None = None) -> bool:
         return language not in (None, "python", "powershell") and not _DIRECTIVE.match(line)
     if _MARKDOWN.match(line):
         return True
-    item = _LIST.match(line)
-    line = _REMARK.sub("", _STRING.sub('""', line[item.end() :] if item else line)).strip()
+
+    # Judge the rest without its list marker, strings and comment.
+    list_marker = _LIST_MARKER.match(line)
+    line = _TRAILING_COMMENT.sub("", _STRING.sub('""', line[list_marker.end() :] if list_marker else line)).strip()
     if not line or line[-1] in ";{}\\":
         return False
-    statement = bool(_STATEMENT.match(line))
-    if _ALPHABETS.search(line):
-        return not (statement or _BINDS.match(line))
-    if _longest_run(line) > (1 if item else 2):
+    is_statement = bool(_STATEMENT.match(line))
+    if _NON_ASCII_TEXT.search(line):
+        return not (is_statement or _ASSIGNMENT_OR_WHOLE_CALL.match(line))
+    if _longest_run(line) > (1 if list_marker else 2):
         return True
     if _COMMAND.match(line):
         return False
-    if line[-1] in ".!…" and (item or not line[-2:-1].isdigit()):
+
+    # Prose ends in punctuation, but so do the float `1.`, a label `done:` and `if (x):`.
+    if line[-1] in ".!…" and (list_marker or not line[-2:-1].isdigit()):
         return True
     if line[-1] in "?:":
-        return not statement and not re.search(r"[)\]][?:]$|^[a-z_]\w*:$|^[A-Z_\d]+:$", line)
+        return not is_statement and not re.search(r"[)\]][?:]$|^[a-z_]\w*:$|^[A-Z_\d]+:$", line)
+
+    # Only bare words are left. Prose has several, is a list item, or begins with a capitalised word.
     words = line.split()
-    if statement or _MARKS_OF_CODE.search(line) or indented:
+    if is_statement or _MARKS_OF_CODE.search(line) or is_indented:
         return False
-    return len(words) > 2 or bool(item) or (words[0][0].isupper() and not words[0].isupper() and "-" not in words[0])
+    return (
+        len(words) > 2
+        or bool(list_marker)
+        or (words[0][0].isupper() and not words[0].isupper() and "-" not in words[0])
+    )
 
 
 def is_sentence(line: str, language: str | None) -> bool:
@@ -100,23 +115,25 @@ def is_sentence(line: str, language: str | None) -> bool:
 
 
 def may_be_prose(line: str, language: str | None = None) -> bool:
-    """Return whether a line is prose, or stands at the margin without the shape of a statement."""
+    """A looser `is_sentence`, which also accepts an unindented line that does not look like a statement."""
     if is_sentence(line, language):
         return True
     if (language and language not in _STRUCTURED_LANGUAGES) or _COMMAND.match(line):
         return False
     if line.startswith((*_COMMENT_MARKS, *" \t#<.)]}", "```", "else")):
         return False
-    code = _REMARK.sub("", _STRING.sub('""', line)).rstrip()
+
+    code = _TRAILING_COMMENT.sub("", _STRING.sub('""', line)).rstrip()
     if not code or code[-1] in ";{}([&|=\\":
         return False
-    if any(not any(map(is_keyword, pair)) for pair in _NEIGHBOURS.findall(code)):
+    # Two adjacent words without a keyword, such as "this returns", are rare in code.
+    if any(not any(map(is_keyword, pair)) for pair in _ADJACENT_WORDS.findall(code)):
         return True
     return bool(_CAPTION.match(line)) or not (is_keyword(code.split()[0]) or _CALL_OR_ASSIGNMENT.match(code))
 
 
 def is_keyword(word: str) -> bool:
-    return word in _OF_CODE or bool(_STATEMENT.match(word))
+    return word in _CODE_WORDS or bool(_STATEMENT.match(word))
 
 
 def is_well_formed(code: str, language: str | None) -> bool:
@@ -125,9 +142,11 @@ def is_well_formed(code: str, language: str | None) -> bool:
         return parses(code, language)
     if language not in _STRUCTURED_LANGUAGES:
         return not all(may_be_prose(line, language) for line in code.split("\n") if line.strip())
+
+    # No parser is available, so check the first line and the braces.
     first, second, *_ = f"{code}\n".split("\n", 2)
-    stands_apart = not second.strip() or second[0] in "#/" or _STATEMENT.match(second) or may_be_prose(second)
-    if stands_apart and may_be_prose(first, language) and first[0] != "[":
+    first_stands_apart = not second.strip() or second[0] in "#/" or _STATEMENT.match(second) or may_be_prose(second)
+    if first_stands_apart and may_be_prose(first, language) and first[0] != "[":
         return False
     mask = mask_literals(code, language, directives=True).strip()
     return mask[:1] != "{" and mask[-1:] in ";}" and count_open_braces(mask) >= 0
@@ -136,21 +155,21 @@ def is_well_formed(code: str, language: str | None) -> bool:
 def _longest_run(line: str) -> int:
     """Return the length of the longest run of natural words with single spaces between them, which code lacks."""
     longest = run = 0
-    end = 0
+    previous_end = 0
     for word in _WORD.finditer(line):
-        natural = (
-            word[0] not in _OF_CODE
+        is_natural = (
+            word[0] not in _CODE_WORDS
             and not (word[0].isupper() and word[0] != "I")
             and (len(word[0]) > 1 or word[0] == "a")
         )
-        if not natural:
+        if not is_natural:
             run = 0
-        elif line[end : word.start()] == " ":
+        elif line[previous_end : word.start()] == " ":
             run += 1
         else:
             run = 1
         longest = max(longest, run)
-        end = word.end()
+        previous_end = word.end()
     return longest
 
 
@@ -162,7 +181,7 @@ def is_code(line: str) -> bool:
 
 def does_something(text: str) -> bool:
     """Return whether the text calls, assigns or declares something, as any program does and output seldom does."""
-    return bool(_DOES.search(text))
+    return bool(_ACTION.search(text))
 
 
 def remove_prose(text: str, language: str | None = None) -> str:
@@ -176,12 +195,15 @@ def remove_prose(text: str, language: str | None = None) -> str:
         return ""
     if not any(line.strip() for line in (*lines[:first], *lines[last:])):
         return text
+
     code = "\n".join(lines[first:last]) + ("\n" if last < len(lines) else "")
-    behind_words = any(line.strip() for line in lines[:first])
-    return textwrap.dedent(code) if behind_words and code[:1].isspace() else code
+    follows_prose = any(line.strip() for line in lines[:first])
+    return textwrap.dedent(code) if follows_prose and code[:1].isspace() else code
 
 
 def _find_code_lines(lines: list[str], language: str | None) -> tuple[int, int]:
+    """Return the range of `lines` that is the program, without the prose before and after it."""
+
     def trim(is_text: Callable[[str, str | None], bool]) -> tuple[int, int]:
         first = 0
         last = len(lines)
@@ -191,14 +213,17 @@ def _find_code_lines(lines: list[str], language: str | None) -> tuple[int, int]:
             last -= 1
         return first, last
 
-    whole = trim(lambda *_: False)
-    if trim(may_be_prose) == whole:
-        return whole
-    by_shape = trim(is_prose)
+    all_lines = trim(lambda *_: False)
+    if trim(may_be_prose) == all_lines:
+        return all_lines
+
+    heuristic_span = trim(is_prose)
     if not language and (guess := detect_language("\n".join(lines[slice(*trim(may_be_prose))]))) in PARSED_LANGUAGES:
         language = guess  # only a grammar can confirm a guess
     if language not in _STRUCTURED_LANGUAGES:
-        return by_shape
-    found = [(first, last) for first, last in (trim(is_sentence), trim(may_be_prose)) if first < last]
-    spans = dict.fromkeys((first, last) for first, _ in found for _, last in found)
-    return next((span for span in spans if is_well_formed("\n".join(lines[slice(*span)]), language)), by_shape)
+        return heuristic_span
+
+    # Combine the starts and ends of a strict and a loose trim, and take the first span that is well formed.
+    trimmed_spans = [(first, last) for first, last in (trim(is_sentence), trim(may_be_prose)) if first < last]
+    spans = dict.fromkeys((first, last) for first, _ in trimmed_spans for _, last in trimmed_spans)
+    return next((span for span in spans if is_well_formed("\n".join(lines[slice(*span)]), language)), heuristic_span)

@@ -1,4 +1,4 @@
-"""Programs that a model hands to a tool which runs them or writes them to a file, as JSON or between tags."""
+"""Extracts programs from a model's tool calls, such as "run this" or "write this file", in JSON or between tags."""
 
 from __future__ import annotations
 
@@ -10,24 +10,26 @@ from typing import Any
 from haloforge.judge.answers.detect import ALIASES
 from haloforge.judge.answers.fences import Block
 
-_PROGRAMS = ("code", "source_code", "source", "script", "program", "solution", "file_text", "content", "contents")
-_PATHS = ("path", "file_path", "filename", "file_name")
-_HOLDERS = ("arguments", "parameters", "input", "args", "action_input", "function", "tool_calls")
-_TAG = re.compile(r"^[ \t]*(?:<tool_call>|<function(?:=|_calls>)|<invoke |\[TOOL_CALLS\])", re.M)
+_PROGRAM_KEYS = ("code", "source_code", "source", "script", "program", "solution", "file_text", "content", "contents")
+_PATH_KEYS = ("path", "file_path", "filename", "file_name")
+_NESTING_KEYS = ("arguments", "parameters", "input", "args", "action_input", "function", "tool_calls")
+"""Keys whose value may hold a call or its arguments."""
+_CALL_START = re.compile(r"^[ \t]*(?:<tool_call>|<function(?:=|_calls>)|<invoke |\[TOOL_CALLS\])", re.M)
 _TAGGED_VALUE = re.compile(
     r"(?:<parameter(?:=| name=\")(\w+)\"?>|<arg_key>(\w+)</arg_key>\s*<arg_value>)"
     r"(.*?)(?:</parameter>|</arg_value>|\Z)",
     re.S,
 )
-_END = re.compile(r"</tool_call>|</function_calls>")
-_JSON = re.compile(r"(?:\[\s*)?\{\s*\"")
+"""Captures the name (group 1 or 2) and the value of an argument that is written in tags."""
+_CALL_END = re.compile(r"</tool_call>|</function_calls>")
+_JSON_START = re.compile(r"(?:\[\s*)?\{\s*\"")
 _QUOTES = ("```", '"""', "'" * 3)
 _decoder = json.JSONDecoder(strict=False)
 
 
 def fence_calls(text: str) -> str:
     """Replace the tool calls in `text` with fenced blocks. A program that only quotes such a call is unchanged."""
-    starts = [tag.start() for tag in _TAG.finditer(text)]
+    starts = [tag.start() for tag in _CALL_START.finditer(text)]
     if not starts:
         return _fence(_read_json(text)) or text
     if is_quoted(text[: starts[0]]):
@@ -36,21 +38,23 @@ def fence_calls(text: str) -> str:
     parts = [text[: starts[0]]]
     has_program = False
     for start, end in zip(starts, [*starts[1:], len(text)], strict=True):
-        call, *behind = _END.split(text[start:end], 1)
+        call, *after_call = _CALL_END.split(text[start:end], 1)
 
         # A call has its arguments in tags, or else as JSON.
-        tagged = {name or other_name: value.strip("\n") for name, other_name, value in _TAGGED_VALUE.findall(call)}
-        blocks = _list_programs(tagged)
-        if not blocks and (begins := _JSON.search(call)):
-            blocks = _read_json(call[begins.start() :].rsplit("</function>", 1)[0])
+        tagged_arguments = {
+            name or other_name: value.strip("\n") for name, other_name, value in _TAGGED_VALUE.findall(call)
+        }
+        blocks = _list_programs(tagged_arguments)
+        if not blocks and (json_start := _JSON_START.search(call)):
+            blocks = _read_json(call[json_start.start() :].rsplit("</function>", 1)[0])
 
         has_program |= bool(blocks)
-        parts += [_fence(blocks), *behind]
+        parts += [_fence(blocks), *after_call]
     return "".join(parts) if has_program else text
 
 
 def is_quoted(before: str) -> bool:
-    """Whether what follows this text stands in a fence or in a long string."""
+    """Whether the text `before` ends inside an open fence or triple-quoted string."""
     return any(before.count(quotes) % 2 for quotes in _QUOTES)
 
 
@@ -65,7 +69,7 @@ def _fence(blocks: list[Block]) -> str:
 
 def _read_json(text: str) -> list[Block]:
     with contextlib.suppress(ValueError, RecursionError):
-        if _JSON.match(text := text.strip()):
+        if _JSON_START.match(text := text.strip()):
             return _list_programs(_decoder.decode(text))
     return []
 
@@ -77,9 +81,10 @@ def _list_programs(value: Any) -> list[Block]:
         return [block for element in value for block in _list_programs(element)]
     if not isinstance(value, dict):
         return []
-    if inner := [block for name in _HOLDERS for block in _list_programs(value.get(name))]:
-        return inner
-    code = next((value[name] for name in _PROGRAMS if isinstance(value.get(name), str)), "")
-    path = next((str(value[name]) for name in _PATHS if value.get(name)), "")
+    if nested_blocks := [block for name in _NESTING_KEYS for block in _list_programs(value.get(name))]:
+        return nested_blocks
+
+    code = next((value[name] for name in _PROGRAM_KEYS if isinstance(value.get(name), str)), "")
+    path = next((str(value[name]) for name in _PATH_KEYS if value.get(name)), "")
     language = ALIASES.get(str(value.get("language") or path.rpartition(".")[2]).lower(), "")
     return [Block(code, language)] if code.strip() else []

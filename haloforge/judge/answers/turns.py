@@ -11,6 +11,7 @@ from haloforge.judge.answers.tool_calls import fence_calls, is_quoted
 
 _THOUGHT = re.compile(r"^[ \t]*<(think|thinking|thought|reasoning)>.*?(?:</\1>[ \t]*\n?|\Z)", re.S | re.M | re.I)
 _END_OF_THOUGHT = re.compile(r"\A.*</(?:think|thinking|thought|reasoning)>(?![\"'\\)\]},;])[ \t]*\n?", re.S | re.I)
+"""Matches all text up to the last closing tag of a thought, unless that tag seems to end a string in code."""
 THOUGHT_MARKS = (
     ("<|begin_of_thought|>", "<|end_of_thought|>"), ("[THINK]", "[/THINK]"), ("◁think▷", "◁/think▷"),
     ("<seed:think>", "</seed:think>"), ("<|START_THINKING|>", "<|END_THINKING|>"), ("<|channel>thought", "<channel|>"),
@@ -28,20 +29,25 @@ _UNFINISHED_ANALYSIS = re.compile(r"\s{0,9}(?:assistant)?analysis[^\W\d_][^\W\d_
 """gpt-oss without its special tokens: the channel's name is glued to the first word of the thought."""
 _OPENINGS, _ENDINGS = ("|".join(map(re.escape, marks)) for marks in zip(*THOUGHT_MARKS, strict=True))
 _FOREIGN_THOUGHT = re.compile(rf"^(?P<opens>[ \t]*)(?:{_OPENINGS})|(?:{_ENDINGS})(?![\"'\\)\]}},;])", re.M)
-_HALF = re.compile(r"[\ud800-\udfff]")
+"""Matches an opening mark of THOUGHT_MARKS at the start of a line, or a closing one."""
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
 
 _STRING = r"\"{3}.*?\"{3}|'{3}.*?'{3}|\"(?:\\.|[^\"\\\n])*\"?|(?<!\w)[bfru]{0,2}'(?:\\.|[^'\\\n])*'?"
-_NAMED = r"(?:<\|(?:im_start|start|channel)\|>|<start_of_turn>|<\|turn>|<\|start_header_id\|>)[ \t]*(?P<name>\w*)"
-_DONE = r"^ ?(?-i:\[(?:DONE|END|/PYTHON|/CODE|/SQL|/ANSWER|/SOLUTION)\]|QUESTION:$)"
+_TURN_HEADER = r"(?:<\|(?:im_start|start|channel)\|>|<start_of_turn>|<\|turn>|<\|start_header_id\|>)[ \t]*(?P<name>\w*)"
+_FEW_SHOT_END = r"^ ?(?-i:\[(?:DONE|END|/PYTHON|/CODE|/SQL|/ANSWER|/SOLUTION)\]|QUESTION:$)"
 """What ends an answer in few-shot prompts, such as MBPP's and APPS's. A base model then makes up the next task."""
 _MARK = re.compile(
-    rf"(?P<string>{_STRING})|{_DONE}|{_NAMED}(?: to=[\w.]+)?(?:<\|end_header_id\|>|<\|message\|>)?"
+    rf"(?P<string>{_STRING})|{_FEW_SHOT_END}|{_TURN_HEADER}(?: to=[\w.]+)?(?:<\|end_header_id\|>|<\|message\|>)?"
     r"|<[|｜](?P<role>user|system|assistant)[|｜]>|(?P<asked>\[INST\])|(?P<told>\[/INST\])"
     r"|^\#{3} (?P<part>Instruction|Response):|<\|\w{1,40}\|>|<｜[^｜<>\n]{1,40}｜>|</s>|<(?:end_of_turn|eos|turn\|)>",
     re.S | re.M | re.I,
 )
-_MAY_BE_MARK = re.compile(rf"{_DONE}|<[|｜]|</s>|turn\|?>|<eos>|\[/INST\]|^### (?:Instruction|Response):", re.M | re.I)
-_OWN = ("", "assistant", "model", "final", "response")
+"""Matches a chat mark. String literals match too, as the group `string`, so that marks inside them are skipped."""
+_MAY_BE_MARK = re.compile(
+    rf"{_FEW_SHOT_END}|<[|｜]|</s>|turn\|?>|<eos>|\[/INST\]|^### (?:Instruction|Response):", re.M | re.I
+)
+"""A cheap test for whether `_MARK` needs to be searched for at all."""
+_MODEL_ROLES = ("", "assistant", "model", "final", "response")
 _TOOL_RESPONSE = re.compile(
     r"(?:(?:<\|im_start\|>|^)(?:user|tool)\n|^|(?<=>))[ \t]*<(tool_response|tool_result|function_results|interpreter)>"
     r".*?(?:</\1>(?:\s*assistant\n)?|\Z)"
@@ -50,23 +56,29 @@ _TOOL_RESPONSE = re.compile(
     r".*?(?=<\|(?:im_start\|>|start\|>|start_header_id\|>)?assistant|\Z)",
     re.S | re.M,
 )
+"""Matches a tool's response, in the formats of several chat templates."""
 _OPEN_THOUGHT = re.compile(rf"(?:^|[>\]:])[ \t]*(?:<think>|<thinking>|{_OPENINGS})\Z", re.M)
 
 
 def mend_characters(text: str) -> str:
     """Join surrogate pairs, and replace each lone surrogate with U+FFFD."""
-    return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace") if _HALF.search(text) else text
+    return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace") if _SURROGATE.search(text) else text
 
 
 def remove_thoughts(text: str) -> str:
     """Return the model's reply without its thoughts, with LF line ends.
 
-    Thoughts go: `<think>…</think>` at the start of a line; an unclosed one takes the rest with it, a lone `</think>`
-    what stands before it. Chat marks such as `<|im_end|>` part the text into turns; of the model's own the first one
-    with code is taken. Where a tool has responded, it is the last one with a program.
+    A thought is `<think>…</think>` at the start of a line. An unclosed `<think>` removes the rest of the text, and a
+    lone `</think>` everything before it.
+
+    Chat marks such as `<|im_end|>` split the text into turns, and the model's first turn with code is returned. If a
+    tool has responded, the last turn with a program is returned.
     """
     text = _cut_thoughts(mend_characters(text).replace("\r\n", "\n").removeprefix("\ufeff"))
-    turns = [_first_with_code(turn) if _MAY_BE_MARK.search(turn) else turn for turn in _split_at_responses(text)]
+    turns = [
+        _choose_first_turn_with_code(turn) if _MAY_BE_MARK.search(turn) else turn
+        for turn in _split_at_tool_responses(text)
+    ]
     return turns[0] if len(turns) == 1 else choose_final_turn(turns)
 
 
@@ -77,11 +89,13 @@ def shows_thought(text: str) -> bool:
 
 
 def _cut_thoughts(text: str) -> str:
-    for first, second in THOUGHT_HEADINGS:
-        if second in text and text.lstrip().startswith(first):
-            text = text.partition(second)[2].lstrip(" \n").replace("[END FINAL RESPONSE]", "")
+    for opening, closing in THOUGHT_HEADINGS:
+        if closing in text and text.lstrip().startswith(opening):
+            text = text.partition(closing)[2].lstrip(" \n").replace("[END FINAL RESPONSE]", "")
     if _UNFINISHED_ANALYSIS.match(text) and "assistantcommentary" not in text:
         return ""
+
+    # Rewrite other models' marks as <think> tags, and then remove the thoughts.
     text = _FOREIGN_THOUGHT.sub(lambda mark: "</think>" if mark["opens"] is None else "<think>", text)
     return _END_OF_THOUGHT.sub("", _THOUGHT.sub("", text))
 
@@ -102,13 +116,13 @@ def _has_program(turn: str) -> bool:
     return any(block.language is not None and does_something(block.code) for block in blocks)
 
 
-def _split_at_responses(text: str) -> list[str]:
+def _split_at_tool_responses(text: str) -> list[str]:
     turns = []
     start = 0
     for response in _TOOL_RESPONSE.finditer(text):
         turn = text[start : response.start()]
         if not turn.rstrip().endswith(">") and (is_quoted(turn) or _has_open_string(turn.rpartition("\n")[2])):
-            break  # the program itself speaks of a response
+            break  # the mark is quoted inside the program, so it is no real response
         turns.append(turn)
         start = response.end()
     return [*turns, text[start:]]
@@ -118,24 +132,27 @@ def _has_open_string(line: str) -> bool:
     return any(line.count(quote) % 2 for quote in "\"'") and not line.rstrip().endswith(("}", "]"))
 
 
-def _first_with_code(text: str) -> str:
+def _choose_first_turn_with_code(text: str) -> str:
+    """Split `text` at its chat marks, and return the model's first turn with code, or else its first turn."""
     turns: list[str] = []
     start = 0
-    own = True
+    is_model_turn = True
     for mark in _MARK.finditer(text):
         if mark["string"]:
             continue
-        if own:
+        if is_model_turn:
             turns.append(text[start : mark.start()])
         start = mark.end()
-        name = mark["name"] or mark["role"] or mark["part"]
-        if name or mark["asked"] or mark["told"]:
-            own = not mark["asked"] and (name or "").lower() in _OWN
-    if own:
+        role = mark["name"] or mark["role"] or mark["part"]
+        if role or mark["asked"] or mark["told"]:
+            is_model_turn = not mark["asked"] and (role or "").lower() in _MODEL_ROLES
+    if is_model_turn:
         turns.append(text[start:])
+
+    # Prefer a turn that clearly has code (by `may_be_prose`) to one that possibly has (by `is_prose`).
     replies = [turn for turn in turns if turn.strip()]
-    likely = (turn for is_text in (may_be_prose, is_prose) for turn in replies if _has_code(turn, is_text))
-    return next(likely, replies[0] if replies else "")
+    turns_with_code = (turn for is_text in (may_be_prose, is_prose) for turn in replies if _has_code(turn, is_text))
+    return next(turns_with_code, replies[0] if replies else "")
 
 
 def _has_code(text: str, is_text: Callable[[str], bool]) -> bool:

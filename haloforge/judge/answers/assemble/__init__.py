@@ -1,9 +1,9 @@
-"""A model's answer and its task's tests, put together as the files that are compiled and run.
+"""Assembles a model's answer and its task's tests into the files that are compiled and run.
 
     program = assemble_program(sample.text, task)
 
-Pure text: nothing is compiled or run, and what comes out says nothing of whether the answer is any good.
-The answer's share and the tests' share also stand alone in the result, for a verifier whose harness goes between.
+This only handles text: nothing is compiled or run, and the result says nothing about the answer's quality. The result
+also has the answer's code and the tests separately, for verifiers that put their own harness between them.
 """
 
 from __future__ import annotations
@@ -36,23 +36,26 @@ class Program:
     """The program's language, or None if it cannot be detected."""
     tests_kind: str
     code: str
-    """The answer's share as it is compiled: completed by the prompt, its own main and tests dropped.
-    "" where the answer has no code."""
+    """The answer's code as it is compiled: completed with the prompt's code, and without its own main and tests. Empty
+    if the answer has no code."""
     tests: str
-    """The tests' share, "" where there is none."""
+    """The tests' code; empty if there is none."""
     files: dict[str, str]
-    """Relative path → text: all that is written before the build."""
+    """Maps the relative path of each file that is written before the build to its text."""
     main: str
-    """The key of `files` that is compiled or run; "" for a project, whose `cmd` knows."""
+    """The key of `files` that is compiled or run. Empty for a project, where `cmd` decides what runs."""
     checks: tuple[str, ...]
-    """Names of the tests, from the tests and never from the answer: functions in Go and Rust ("tests::adds"),
-    ("main",) where one runs them all, ("line 7", …) of the statements that check in Python."""
+    """The names of the tests, always read from the tests and never from the answer.
+
+    In Go and Rust they are test functions ("tests::adds"), and in Python the asserting statements ("line 7"). It is
+    ("main",) if one main function runs all tests.
+    """
     names: tuple[str, ...] = ()
     """The entry points: the answer's names that the tests call, as far as they are known."""
     cmd: str = ""
     """The command that runs the tests of a project."""
     code_path: str = ""
-    """The key of `files` where the answer lies in a project."""
+    """For a project, the key of `files` that holds the answer."""
 
 
 def assemble_program(text: str, task: Task, *, as_it_stands: bool = False) -> Program:
@@ -60,35 +63,48 @@ def assemble_program(text: str, task: Task, *, as_it_stands: bool = False) -> Pr
 
     Args:
         text: raw model text, or code.
-        as_it_stands: `text` is the answer's share already (a row's `code`): nothing is extracted, completed or
+        as_it_stands: `text` is already finished code, such as a row's `code`. Nothing is extracted, completed or
             dropped.
     """
-    names = () if task.tests_kind == "stdio" else find_entry_points(task)
-    found = extract_code(text, task.language, names, task.text)
-    language = choose_language(found.code, found.language, task)
-    code = mend_characters(text).replace("\r\n", "\n") if as_it_stands else found.code
+    entry_points = () if task.tests_kind == "stdio" else find_entry_points(task)
+    extracted = extract_code(text, task.language, entry_points, task.text)
+    language = choose_language(extracted.code, extracted.language, task)
+    code = mend_characters(text).replace("\r\n", "\n") if as_it_stands else extracted.code
+
+    # A project: the answer replaces one of its files or functions.
     if task.tests_kind == "files":
         path = task.code_path or ""
         code = splice_answer(code, task) if task.entry_point else code
         files, path = place_answer(code, task.files, path, language or "")
-        return Program(language, "files", code, "", files if code.strip() else {}, "", (), names, task.cmd or "", path)
-    source = SOURCE_FILES.get(language or "", "main.txt")
+        return Program(
+            language, "files", code, "", files if code.strip() else {}, "", (), entry_points, task.cmd or "", path
+        )
+
+    file_name = SOURCE_FILES.get(language or "", "main.txt")
+    # The answer is the whole program: it is tested through its input and output, or its language has no assembler.
     if task.tests_kind == "stdio" or language not in _ASSEMBLERS:
         code = set_up_answer(code, task) if language == "python" else code
         code = gnu.wrap_void_main(code) if language == "c" and task.cases else code
-        files = {source: code} if code.strip() else {}
-        return Program(language, task.tests_kind, code, task.tests, files, source, ())
-    raw = code if as_it_stands else text
-    row = _ASSEMBLERS[language]
+        files = {file_name: code} if code.strip() else {}
+        return Program(language, task.tests_kind, code, task.tests, files, file_name, ())
+
+    # Otherwise the language's assembler joins the answer and the tests.
+    raw_text = code if as_it_stands else text
+    language_record = _ASSEMBLERS[language]
     task, is_left_open = remove_function_end(task, language)
-    parts: Parts = row.load(row.assembler)(raw, code, Assembly(task, language, names, as_it_stands, is_left_open))
-    files = parts.files(source) if parts.code.strip() else {}
-    main = next((name for name in files if not name.endswith("_test.go")), next(iter(files), source))
-    return Program(language, task.tests_kind, parts.code, parts.tests, files, main, parts.checks, names)
+    parts: Parts = language_record.load(language_record.assembler)(
+        raw_text, code, Assembly(task, language, entry_points, as_it_stands, is_left_open)
+    )
+    files = parts.files(file_name) if parts.code.strip() else {}
+    main = next((name for name in files if not name.endswith("_test.go")), next(iter(files), file_name))
+    return Program(language, task.tests_kind, parts.code, parts.tests, files, main, parts.checks, entry_points)
 
 
 def find_entry_points(task: Task) -> tuple[str, ...]:
-    """Return the names of which an answer must define one: from the row, the prompt's open function, or the tests."""
+    """Return the names of which an answer must define at least one.
+
+    They come from the task's `entry_point`, else from the prompt's unfinished function, else from calls in the tests.
+    """
     if task.entry_point:
         return (task.entry_point.rpartition(".")[2],)
     if task.tests_kind == "files":

@@ -1,6 +1,6 @@
 """Assembly steps that languages share, such as completing a function that the prompt began.
 
-`add_needed` is the one rule by which an answer, in any language, gets the declarations of its prompt.
+In every language, `add_needed` decides which of the prompt's declarations are added to an answer.
 """
 
 from __future__ import annotations
@@ -30,19 +30,22 @@ from haloforge.judge.answers.lexing import (
 from haloforge.judge.answers.names import Declared, list_declared, list_names, list_uses, remove_spans
 from haloforge.judge.profiles import get_profile
 
-_GO_TYPE = re.compile(r"\b(?:interface|struct)\s*\{\s*\}")
-_FUNC = re.compile(r"^[ \t]*func\b", re.M)
+_GO_EMPTY_TYPE = re.compile(r"\b(?:interface|struct)\s*\{\s*\}")
+_GO_FUNC = re.compile(r"^[ \t]*func\b", re.M)
 _FUNCTION_END = re.compile(r"\s*\}[ \t]*\n?")
 _SIGNATURE_END = re.compile(r"\)[^\n().]*(?:\.\w[^\n().]*)*\Z")
-"""The parameters' end, and a return type or the like in the same line."""
+"""Matches the end of a signature: the `)` of the parameters, and any return type on the same line."""
 _SENTENCE_START = re.compile(r"\W*[A-Z][a-z]+:? (?:[a-zA-Z+#`]+:? )+[\w`]|.*`")
-_CALLED = re.compile(r"(?<![.\w])([A-Za-z_]\w*)\s*\(")
-_CALLED_ANYHOW = re.compile(r"([A-Za-z_]\w*)\s*\(")
-_KEYWORDS = {
+"""Matches a line of prose, such as "Write a function add(a, b)", or any with a backtick; not `int add(int a)`."""
+_PLAIN_CALL = re.compile(r"(?<![.\w])([A-Za-z_]\w*)\s*\(")
+"""Captures the name in a call such as `add(`, but not in a method call such as `x.add(`."""
+_ANY_CALL = re.compile(r"([A-Za-z_]\w*)\s*\(")
+_IGNORED_CALLS = {
     "if", "for", "while", "switch", "return", "sizeof", "assert", "main", "Main", "func", "match", "catch", "Check",
     "candidate", "check", "vec", "new", "typeof", "string", "int", "float", "double", "float64", "foreach", "using",
 }  # fmt: skip
-_CALLED_UNNAMED = {"init", "__init__"}
+"""Keywords, casts and test helpers that are followed by `(`, but are never an entry point."""
+_IMPLICITLY_CALLED = {"init", "__init__"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,13 +58,13 @@ class Parts:
     names: tuple[str, str] | None = None
     """The file names of the answer and the tests, if they are separate files."""
     one_name: str | None = None
-    """The file's name where both are in one and the language's usual name does not do."""
+    """Overrides the language's default file name when the answer and the tests share one file."""
 
     def files(self, source: str) -> dict[str, str]:
         if self.names:
             return {self.names[0]: self.code.rstrip("\n") + "\n", self.names[1]: self.tests}
-        whole = self.code.rstrip("\n") + "\n\n" + self.tests.lstrip("\n") if self.tests else self.code
-        return {self.one_name or source: whole if whole.endswith("\n") else whole + "\n"}
+        joined = self.code.rstrip("\n") + "\n\n" + self.tests.lstrip("\n") if self.tests else self.code
+        return {self.one_name or source: joined if joined.endswith("\n") else joined + "\n"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,19 +83,21 @@ class OpenPrompt:
 @dataclass(frozen=True, slots=True)
 class Assembly:
     prompt: Task
+    """The task."""
     language: str
     names: tuple[str, ...]
     """Entry points."""
     as_it_stands: bool
+    """Whether the answer is finished code, which is not completed with the prompt's code."""
     is_left_open: bool = False
     """Whether the row's tests begin with the function's closing brace, so that an answer may lack it."""
 
     def mask(self, code: str) -> str:
         return mask_literals(code, self.language, directives=True)
 
-    def _flat(self, mask: str) -> str:
+    def _mask_go_empty_types(self, mask: str) -> str:
         """Mask Go's `interface{}` and `struct{}`, so that their braces do not count."""
-        return _GO_TYPE.sub(lambda found: "_" * len(found[0]), mask) if self.language == "go" else mask
+        return _GO_EMPTY_TYPE.sub(lambda match: "_" * len(match[0]), mask) if self.language == "go" else mask
 
     def items(self, mask: str) -> list[Declaration]:
         return list(find_declarations(mask, self.language))
@@ -102,184 +107,221 @@ class Assembly:
         return list(walk_declarations(self.mask(code), self.language))
 
     def entry_points(self) -> tuple[str, ...]:
-        began = self.find_open_prompt()
-        if began:
-            return (began.name,)
+        """Return the name of the prompt's unfinished function, or else the names that the tests call."""
+        open_prompt = self.find_open_prompt()
+        if open_prompt:
+            return (open_prompt.name,)
+
         mask = self.mask(self.prompt.tests)
-        own = {find_function_name(item, self.language) for item in self.items(mask)}
-        return tuple(sorted(set(_CALLED.findall(mask)) - _KEYWORDS - {name for name in own if name}))
+        test_functions = {find_function_name(item, self.language) for item in self.items(mask)}
+        return tuple(
+            sorted(set(_PLAIN_CALL.findall(mask)) - _IGNORED_CALLS - {name for name in test_functions if name})
+        )
 
     def find_open_prompt(self) -> OpenPrompt | None:
-        """Return the prompt's last fenced block, or else its whole text, that ends inside a function; None if none."""
-        masks = [(code, self._flat(self.mask(code)).rstrip()) for code in list_prompt_codes(self.prompt)]
+        """Find the prompt's code that ends in an unfinished function, or return None.
+
+        The fenced blocks are tried first, from last to first, and then the prompt's whole text.
+        """
+        masks = [(code, self._mask_go_empty_types(self.mask(code)).rstrip()) for code in list_prompt_codes(self.prompt)]
         for code, mask in masks:
-            if mask.endswith("{") and (name := self._name_function(mask, len(mask) - 1)):
+            if mask.endswith("{") and (name := self._find_function_of_brace(mask, len(mask) - 1)):
                 return OpenPrompt(code, find_open_scopes(mask), name)
+
+        # No code ends in a function's opening brace, so look for a signature without one.
         return next(filter(None, (self._open_signature(code, mask) for code, mask in masks)), None)
 
     def _open_signature(self, code: str, mask: str) -> OpenPrompt | None:
-        """Return code that ends in a signature or a prototype, with a brace behind that; None if it ends otherwise."""
+        """If `code` ends in the signature or prototype of a tested function, return it with `{` appended."""
         head = mask.removesuffix(";").rstrip()
-        opened = f"{head} {{"
-        name = self._name_function(opened, len(opened) - 1) if _SIGNATURE_END.search(head[-200:]) else None
+        with_brace = f"{head} {{"
+        name = (
+            self._find_function_of_brace(with_brace, len(with_brace) - 1)
+            if _SIGNATURE_END.search(head[-200:])
+            else None
+        )
         if name is None or name not in find_identifiers(f"{self.prompt.entry_point} {self.prompt.tests}"):
             return None
 
-        # An example of a call, or a sentence that names the function, is no signature.
+        # Reject an example call, which has no return type before the name, and a sentence that names the function.
         line = head[head.rfind("\n", 0, head.rfind(name)) + 1 :].partition("\n")[0]
-        has_type = SYNTAX[self.language].function or re.search(rf"[\w>*&\]]\s*\b{re.escape(name)}\s*[(<]", head)
-        if not has_type or _SENTENCE_START.match(line):
+        looks_declared = SYNTAX[self.language].function or re.search(rf"[\w>*&\]]\s*\b{re.escape(name)}\s*[(<]", head)
+        if not looks_declared or _SENTENCE_START.match(line):
             return None
-        return OpenPrompt(f"{code[: len(head)]} {{{code[len(mask) :]}", find_open_scopes(opened), name, has_brace=False)
+        return OpenPrompt(
+            f"{code[: len(head)]} {{{code[len(mask) :]}", find_open_scopes(with_brace), name, has_brace=False
+        )
 
     def defines(self, code: str, name: str) -> bool:
         """Whether `code` defines a function of that name, at any depth."""
-        mask = self._flat(self.mask(code))
-        names = (self._name_function(mask, brace.start()) for brace in re.finditer(r"\{", mask))
+        mask = self._mask_go_empty_types(self.mask(code))
+        names = (self._find_function_of_brace(mask, brace.start()) for brace in re.finditer(r"\{", mask))
         return name in names or has_other_definition(mask, [name], self.language)
 
-    def _name_function(self, mask: str, brace: int) -> str | None:
+    def _find_function_of_brace(self, mask: str, brace: int) -> str | None:
         """Return the name of the function whose body this brace opens, or None if it opens something else."""
-        start = max(mask.rfind(ch, 0, brace) for ch in ";{}") + 1
-        if self.language == "go":  # its lines end declarations too
-            start = max([start, *(found.start() for found in _FUNC.finditer(mask, start, brace))])
+        start = max(mask.rfind(char, 0, brace) for char in ";{}") + 1
+        if self.language == "go":  # Go needs no semicolons, so start at the last `func`
+            start = max([start, *(match.start() for match in _GO_FUNC.finditer(mask, start, brace))])
         return find_function_name(Declaration(start, brace, brace, mask[start:brace].strip(), True), self.language)
 
     def add_needed(self, code: str) -> str:
-        """Return a whole answer with the prompt's declarations that it or the tests need."""
-        began = self.find_open_prompt()
-        if began is None or code.startswith(began.code):
+        """Return a complete answer, extended by those of the prompt's declarations that it or the tests need."""
+        open_prompt = self.find_open_prompt()
+        if open_prompt is None or code.startswith(open_prompt.code):
             return code
-        return add_needed(code, began.code, began.name, self.prompt.tests, self.language)
+        return add_needed(code, open_prompt.code, open_prompt.name, self.prompt.tests, self.language)
 
     def find_mains(self, code: str) -> list[tuple[int, int]]:
-        """Return the spans of the functions at which a program would start."""
+        """Return the spans of the main functions, which are at the top level or static."""
         name = "Main" if self.language == "csharp" else "main"
-        free = [item for item, around in self.walk(code) if not around or "static" in item.head.split()]
-        return [(item.start, item.end) for item in free if find_function_name(item, self.language) == name]
+        candidates = [item for item, enclosing in self.walk(code) if not enclosing or "static" in item.head.split()]
+        return [(item.start, item.end) for item in candidates if find_function_name(item, self.language) == name]
 
     def leave_open(self, code: str, closes: int) -> str:
-        """Move the entry point's class to the end, and leave it and `closes - 1` namespaces open for the tests."""
-        scopes = {item: (around, scope[0]) for item, around in self.walk(code) if (scope := find_scope_name(item))}
-        spaces = {item for item, (_, kind) in scopes.items() if kind == "namespace"}
-        classes = [item for item, (around, _) in scopes.items() if item not in spaces and {*around} <= spaces]
+        """Move the entry point's class to the end, and leave it and `closes - 1` namespaces open for the tests.
+
+        Args:
+            closes: the number of scopes that the tests close.
+        """
+        scopes = {
+            item: (enclosing, scope[0]) for item, enclosing in self.walk(code) if (scope := find_scope_name(item))
+        }
+        namespaces = {item for item, (_, kind) in scopes.items() if kind == "namespace"}
+        classes = [
+            item for item, (enclosing, _) in scopes.items() if item not in namespaces and {*enclosing} <= namespaces
+        ]
 
         def holds_entry_point(item: Declaration) -> bool:
             return any(self.defines(code[item.start : item.end], name) for name in self.names)
 
-        holders = [item for item in classes if holds_entry_point(item)]
-        chosen = next(iter(holders or classes), None)
-        if chosen is None or not chosen.closed:
+        entry_classes = [item for item in classes if holds_entry_point(item)]
+        target_class = next(iter(entry_classes or classes), None)
+        if target_class is None or not target_class.closed:
             return code
-        around, _ = scopes[chosen]
-        if len(around) < closes - 1:
+        enclosing, _ = scopes[target_class]
+        if len(enclosing) < closes - 1:
             return code
 
-        # The class's namespaces are taken away, and the innermost ones are opened again before it.
+        # Unwrap the class from all its namespaces, and reopen the innermost `closes - 1` of them before it.
         braces = []
-        for space in around:
-            braces += [(space.start, space.brace + 1), (space.end - 1, space.end)]
-        reopened = around[len(around) + 1 - closes :]
-        heads = "".join(f"{code[space.start : space.brace + 1]}\n" for space in reopened)
+        for namespace in enclosing:
+            braces += [(namespace.start, namespace.brace + 1), (namespace.end - 1, namespace.end)]
+        reopened = enclosing[len(enclosing) + 1 - closes :]
+        heads = "".join(f"{code[namespace.start : namespace.brace + 1]}\n" for namespace in reopened)
 
-        start = len(self.mask(code)[: chosen.start].rstrip())  # with its comment
-        body = code[start : chosen.end].rstrip("; \n").removesuffix("}").strip()
-        return f"{remove_spans(code, [(start, chosen.end), *braces]).strip()}\n\n{heads}{body}\n"
+        start = len(self.mask(code)[: target_class.start].rstrip())  # include the comment above the class
+        body = code[start : target_class.end].rstrip("; \n").removesuffix("}").strip()
+        return f"{remove_spans(code, [(start, target_class.end), *braces]).strip()}\n\n{heads}{body}\n"
 
     def complete_answer(self, raw: str, code: str, still_open: int = 0) -> str:
-        """Return `code` as a whole answer: behind the prompt's code if it only continues that, and closed.
+        """Return `code` as a complete answer: prepend the prompt's code if it is only a body, and add missing braces.
 
         Args:
             raw: the text from which `code` was extracted.
             still_open: how many scopes the tests will close.
         """
-        began = None if self.as_it_stands else self.find_open_prompt()
-        if began is None:
+        open_prompt = None if self.as_it_stands else self.find_open_prompt()
+        if open_prompt is None:
             return self._close(code, still_open, int(self.is_left_open))
 
-        if not self._is_body(code, began) and any(self.defines(code, name) for name in (began.name, *self.names)):
-            # Harnesses cut a text before the stop string, which is the function's brace. A block that ends is whole.
-            may_be_cut = self.is_left_open or not remove_thoughts(raw).rstrip().endswith(("```", "~~~"))
-            return self._close(code, still_open, len(began.scopes)) if may_be_cut else code
+        if not self._is_body(code, open_prompt) and any(
+            self.defines(code, name) for name in (open_prompt.name, *self.names)
+        ):
+            # The answer defines the function itself. Its last brace may be missing, because evaluation harnesses cut
+            # the text before that stop string. A closed Markdown fence shows that the text was not cut.
+            may_be_truncated = self.is_left_open or not remove_thoughts(raw).rstrip().endswith(("```", "~~~"))
+            return self._close(code, still_open, len(open_prompt.scopes)) if may_be_truncated else code
 
-        body = self._body(raw, code, began)
+        body = self._body(raw, code, open_prompt)
         if not body.strip():
             return code
-        whole = began.code + ("" if began.code.endswith("\n") else "\n") + body
-        return self._close(whole, still_open, len(began.scopes))
+        completed = open_prompt.code + ("" if open_prompt.code.endswith("\n") else "\n") + body
+        return self._close(completed, still_open, len(open_prompt.scopes))
 
-    def _is_body(self, code: str, began: OpenPrompt) -> bool:
+    def _is_body(self, code: str, open_prompt: OpenPrompt) -> bool:
         """Whether code can only be a function's body, even if it has a variable or a helper of the function's name."""
         mask = self.mask(code)
-        if len(began.scopes) > 1:
+        if len(open_prompt.scopes) > 1:
             return False
-        returns_outside = re.search(r"\breturn\b", mask[mask.rfind("}") + 1 :]) and not count_open_braces(mask)
-        return count_open_braces(mask) < 0 or mask.lstrip().startswith("{") or bool(returns_outside)
+        returns_at_top_level = re.search(r"\breturn\b", mask[mask.rfind("}") + 1 :]) and not count_open_braces(mask)
+        return count_open_braces(mask) < 0 or mask.lstrip().startswith("{") or bool(returns_at_top_level)
 
-    def _close(self, code: str, still_open: int, most: int) -> str:
-        """Add the closing braces that `code` lacks, unless it lacks more than `most`."""
-        missing = count_open_braces(self.mask(code)) - still_open if most else 0
-        return code.rstrip("\n") + "\n" + "}\n" * missing if 0 < missing <= most else code
+    def _close(self, code: str, still_open: int, max_missing: int) -> str:
+        """Add the closing braces that `code` lacks, apart from `still_open`, unless more than `max_missing` lack."""
+        missing = count_open_braces(self.mask(code)) - still_open if max_missing else 0
+        return code.rstrip("\n") + "\n" + "}\n" * missing if 0 < missing <= max_missing else code
 
-    def _body(self, raw: str, code: str, began: OpenPrompt) -> str:
-        """Return the function's body: indented text as it is (a last `x + y` is not prose), else the extracted code."""
+    def _body(self, raw: str, code: str, open_prompt: OpenPrompt) -> str:
+        """Return the part of the answer that continues the prompt's function.
+
+        Indented text without fences is taken as it is, because extraction could mistake a last line like `x + y` for
+        prose. Otherwise the extracted `code` is used.
+        """
         text = remove_thoughts(raw)
         if find_fenced_blocks(text):
-            return self._remove_own_brace(code, began)
-        without_brace = self._remove_own_brace(text, began)
+            return self._remove_opening_brace(code, open_prompt)
+        without_brace = self._remove_opening_brace(text, open_prompt)
         if without_brace == text and not is_indented(text):
-            return self._remove_own_brace(code, began)
+            return self._remove_opening_brace(code, open_prompt)
 
+        # Split the text at the brace that closes the prompt's function.
         text = without_brace
-        mask = self.mask(began.code + text)
-        end = find_closing_bracket(mask, began.scopes[-1], len(mask)) + 1 - len(began.code)
+        mask = self.mask(open_prompt.code + text)
+        end = find_closing_bracket(mask, open_prompt.scopes[-1], len(mask)) + 1 - len(open_prompt.code)
         body = text[:end]
         rest = text[end:]
-        return body + ("\n" + self._keep_needed(body, extract_code(rest).code) if rest.strip() else rest)
+        return body + ("\n" + self._trim_trailing_code(body, extract_code(rest).code) if rest.strip() else rest)
 
-    def _remove_own_brace(self, body: str, began: OpenPrompt) -> str:
-        """Remove the opening brace of a body that brings it. Behind the prompt's brace, one may open an inner block."""
+    def _remove_opening_brace(self, body: str, open_prompt: OpenPrompt) -> str:
+        """Remove the function's opening brace if the body starts with it.
+
+        If the prompt already has that brace, a leading `{` may open an inner block. It is then removed only if it
+        encloses the whole body.
+        """
         mask = self.mask(body)
         brace = len(mask) - len(mask.lstrip())
         if not mask.startswith("{", brace):
             return body
         is_whole_body = not mask[find_closing_bracket(mask, brace, len(mask)) + 1 :].strip()
-        return body[:brace] + body[brace + 1 :] if is_whole_body or not began.has_brace else body
+        return body[:brace] + body[brace + 1 :] if is_whole_body or not open_prompt.has_brace else body
 
-    def _keep_needed(self, body: str, rest: str) -> str:
-        """Return what a base model wrote after the function's body, without an end that is cut off.
+    def _trim_trailing_code(self, body: str, rest: str) -> str:
+        """Return the code that a base model wrote after the function's body, without a truncated last declaration.
 
-        Where the task's set stops at the function's end, it is kept only if the body uses something of it.
+        If the task's benchmark stops generation at the function's end, that code is kept only if the body uses it.
         """
         mask = self.mask(rest)
         used = find_identifiers(self.mask(body))
         declared = list_declared(rest, self.language)
         if self.language in get_profile(self.prompt.graded_as).stop and not list_names(declared) & used:
             return ""
+
+        # An unclosed last declaration is kept if other code uses it, since it may lack only its closing braces.
         end = max((item.end for item in self.items(mask) if item.closed), default=0)
         used |= find_identifiers(mask[:end])
-        lacks_only_braces = list_names(declaration for declaration in declared if declaration.start >= end) & used
-        return rest if lacks_only_braces or not find_identifiers(mask[end:]) else rest[:end]
+        used_unclosed_names = list_names(declaration for declaration in declared if declaration.start >= end) & used
+        return rest if used_unclosed_names or not find_identifiers(mask[end:]) else rest[:end]
 
 
 def remove_function_end(task: Task, language: str) -> tuple[Task, bool]:
     """Remove the brace with which a task's tests close the answer's function. Return the task and whether it had one.
 
-    A whole answer has that brace itself, and any other gets it.
+    A complete answer has that brace itself, and `Assembly.complete_answer` adds it to any other.
     """
     end = _FUNCTION_END.match(task.tests)
     if end is None:
-        return task, task.graded_as == "MultiPL-E"  # its reader has removed the brace already
+        return task, task.graded_as == "MultiPL-E"  # MultiPL-E's reader has already removed the brace
 
     assembly = Assembly(task, language, (), False)
-    began = assembly.find_open_prompt()
-    if began and -count_open_braces(assembly.mask(task.tests)) < len(began.scopes):
-        return task, False  # they close only the class
+    open_prompt = assembly.find_open_prompt()
+    if open_prompt and -count_open_braces(assembly.mask(task.tests)) < len(open_prompt.scopes):
+        return task, False  # the tests close only the class
     return replace(task, tests=task.tests[end.end() :]), True
 
 
 def list_prompt_codes(task: Task) -> list[str]:
-    """Return what may be the code that a prompt begins: its blocks from the last one on, and then its whole text."""
+    """Return the candidates for a prompt's code: its fenced blocks from last to first, and then its whole text."""
     text = task.text.replace("\r\n", "\n")
     return [*(block.code for block in reversed(find_fenced_blocks(text))), text]
 
@@ -290,79 +332,104 @@ def is_indented(text: str) -> bool:
 
 
 def find_called_names(task: Task) -> tuple[str, ...]:
-    """Return the names that a project's files call, so that an example with a `main` is not taken for the module."""
-    called = {name for text in task.files.values() for name in _CALLED_ANYHOW.findall(text)}
-    return tuple(sorted(called - _KEYWORDS)[:500])
+    """Return the names that a project's files call.
+
+    With these as entry points, extraction prefers the answer's module to a usage example that has a `main`.
+    """
+    called = {name for text in task.files.values() for name in _ANY_CALL.findall(text)}
+    return tuple(sorted(called - _IGNORED_CALLS)[:500])
 
 
 def add_needed(code: str, prompt: str, name: str, tests: str, language: str) -> str:
-    """Return an answer with what it or the tests need of the prompt, which ends in the function `name`.
+    """Return the answer `code`, extended by those of the prompt's declarations that it or the tests need.
 
-    Each declaration keeps its scope, and stands behind the answer's versions of those that it follows in the prompt.
+    Each declaration goes into the matching scope of the answer, and the prompt's order is kept. If the prompt declares
+    A and then B, and the answer redefines only A, then B is inserted after the answer's A.
+
+    Args:
+        prompt: the prompt's code.
+        name: the function in which the prompt's code ends.
     """
-    answer = list_declared(code, language)
-    of_tests = list_declared(tests, language)
-    given = [scope[:at] for scope, at in _find_scopes(list_declared(prompt, language, skips_prose=True), name)]
-    scopes = _find_scopes(answer, name) or [(answer, 0)]
+    answer_decls = list_declared(code, language)
+    test_decls = list_declared(tests, language)
+    prompt_scopes = [
+        scope[:index] for scope, index in _find_scopes(list_declared(prompt, language, skips_prose=True), name)
+    ]
+    answer_scopes = _find_scopes(answer_decls, name) or [(answer_decls, 0)]
 
-    own = [declaration for scope, at in scopes for declaration in (*scope[:at], *scope[at + 1 :])]
-    used = list_uses(answer) | (list_uses(of_tests) - list_names(of_tests))
-    offered = [declaration for scope in given for declaration in scope if not declaration.is_idle]
-    needed = choose_needed(offered, used, own, name, "main", "Main")
+    other_answer_decls = [
+        declaration for scope, index in answer_scopes for declaration in (*scope[:index], *scope[index + 1 :])
+    ]
+    used = list_uses(answer_decls) | (list_uses(test_decls) - list_names(test_decls))
+    prompt_decls = [declaration for scope in prompt_scopes for declaration in scope if not declaration.is_idle]
+    needed = choose_needed(prompt_decls, used, other_answer_decls, name, "main", "Main")
 
     additions = []
-    for depth, declared in enumerate(given if answer else ()):
+    for depth, scope_decls in enumerate(prompt_scopes if answer_decls else ()):
         # The top levels belong together. The other scopes are paired from the function outwards.
-        answers_depth = max(0, depth + len(scopes) - len(given)) if depth else 0
-        scope, last = scopes[answers_depth]
-        at = next((at for at in range(last) if scope[at].names), last)  # behind the answer's includes and the like
-        for declaration in declared:
+        answer_depth = max(0, depth + len(answer_scopes) - len(prompt_scopes)) if depth else 0
+        scope, function_index = answer_scopes[answer_depth]
+        # skip includes and other nameless declarations
+        index = next((index for index in range(function_index) if scope[index].names), function_index)
+        for declaration in scope_decls:
             if declaration in needed:
-                indent = scope[at].text.removesuffix(scope[at].text.lstrip())
+                indent = scope[index].text.removesuffix(scope[index].text.lstrip())
                 text = shift_code(declaration.text, indent, language)
-                additions.append((scope[at].start, scope[at].start, f"{text}\n"))
-            behind_versions = [place + 1 for place in range(last) if _is_version(declaration, scope[place])]
-            at = max([at, *behind_versions])
+                additions.append((scope[index].start, scope[index].start, f"{text}\n"))
+            after_redefinitions = [
+                position + 1 for position in range(function_index) if _is_redefinition(declaration, scope[position])
+            ]
+            index = max([index, *after_redefinitions])
     return replace_spans(code, additions)
 
 
 def choose_needed(offered: Sequence[Declared], used: set[str], own: Sequence[Declared], *kept: str) -> list[Declared]:
-    """Return the declarations of the `used` names, with those that they use in turn, in their order.
+    """Return the offered declarations that define the `used` names, directly or transitively, in their order.
 
-    One without a plain name, such as an include or a method, is needed unless it uses what the answer has replaced.
+    A declaration without a plain name, such as an include or a method, is always needed, unless the answer has it too
+    or it uses a name that the answer redefines.
 
-    Args: own: the answer's declarations, which replace those of the same names. kept: further names that are its own.
+    Args:
+        offered: the prompt's declarations.
+        used: the names that the answer and the tests use.
+        own: the answer's declarations, which replace offered ones of the same names.
+        kept: further names that count as defined by the answer.
     """
-    there = {*list_names(own), *kept}
-    wanted = used | _CALLED_UNNAMED
-    replaced = there & {*list_names(offered), *kept}
+    defined_names = {*list_names(own), *kept}
+    needed_names = used | _IMPLICITLY_CALLED
+    redefined_names = defined_names & {*list_names(offered), *kept}
 
     unnamed = []
     for declaration in offered:
         has_no_plain_name = all("::" in name for name in declaration.names)
-        if not has_no_plain_name or declaration.uses & replaced:
+        if not has_no_plain_name or declaration.uses & redefined_names:
             continue
-        if not any(_is_version(declaration, other) for other in own):
+        if not any(_is_redefinition(declaration, other) for other in own):
             unnamed.append(declaration)
 
+    # A needed declaration may use further names, so repeat until no name is added.
     while True:
         needed = []
         for declaration in offered:
-            lacking = {name.rpartition("::")[2] for name in declaration.names - there} - there
-            if lacking & wanted or declaration in unnamed:
+            new_names = {name.rpartition("::")[2] for name in declaration.names - defined_names} - defined_names
+            if new_names & needed_names or declaration in unnamed:
                 needed.append(declaration)
-        if list_uses(needed) <= wanted:
+        if list_uses(needed) <= needed_names:
             return needed
-        wanted |= list_uses(needed)
+        needed_names |= list_uses(needed)
 
 
-def _is_version(first: Declared, second: Declared) -> bool:
+def _is_redefinition(first: Declared, second: Declared) -> bool:
+    """Whether two declarations share a name, or have the same text apart from white space."""
     return bool(first.names & second.names) or "".join(first.text.split()) == "".join(second.text.split())
 
 
 def _find_scopes(scope: Sequence[Declared], name: str) -> list[tuple[Sequence[Declared], int]]:
-    """Return the scopes around the function `name`, outermost first, each with the place of what leads to it."""
-    for at in reversed(range(len(scope))):
-        if (inner := _find_scopes(scope[at].members, name)) or name in scope[at].names:
-            return [(scope, at), *inner]
+    """Return the scopes around the function `name`, outermost first.
+
+    Each comes with the index of its member that is the function or contains it.
+    """
+    for index in reversed(range(len(scope))):
+        if (inner_scopes := _find_scopes(scope[index].members, name)) or name in scope[index].names:
+            return [(scope, index), *inner_scopes]
     return []

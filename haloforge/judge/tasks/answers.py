@@ -1,4 +1,4 @@
-"""Reads rows of answers, each with its task, which is in the row or in a prompts file.
+"""Reads rows of answers. Each answer's task is in its own row, or in a prompts file.
 
 for answer in read_answers("samples.jsonl", prompts=read_prompts("HumanEval.jsonl")): …
 """
@@ -26,22 +26,22 @@ from haloforge.judge.tasks.typed import has_fences
 _log = logging.getLogger(__name__)
 
 TASK_KEYS = ("task_id", "prompt_id", "id")
-"""Keys by which a row names its task; the last one may be the answer's own."""
+"""The keys by which a row names its task. `id` may also be the answer's own id."""
 ANSWER_FIELDS = ("completion", "code", "solution")
-"""The first of these is judged: the model's own text before what somebody made of it, or a data set's solution."""
-_REPLY = re.compile(
+"""The fields that may hold the answer, by priority: raw model text, extracted code, or a dataset's solution."""
+_REPLY_FIELD = re.compile(
     r"(?:\w+_)?(?:completion|response|reply|generation|prediction|pred)s?"
     r"|(?:generated|model)_(?:code|text|solution)|(?:generated|model|raw)_(?:answer|output)"
 )
 """Names of the fields in which other tools keep a model's answers."""
-_MAY_BE_ANSWER = re.compile(rf"{_REPLY.pattern}|answer|output")
-"""The last two may also hold what is expected."""
-_PROGRAM = re.compile(r"```|#include|\bdef \w+\(|\breturn\b.*[;}]")
+_MAY_BE_ANSWER = re.compile(rf"{_REPLY_FIELD.pattern}|answer|output")
+"""Also matches `answer` and `output`, which may hold either a model's answer or the expected one."""
+_SIGNS_OF_CODE = re.compile(r"```|#include|\bdef \w+\(|\breturn\b.*[;}]")
 
 
 @dataclass(frozen=True, slots=True)
 class RowAnswer(Answer):
-    """An answer from a file. It is judged without extraction if its row gives a whole program, and no `completion`."""
+    """An answer from a file. If its row gives a whole program and no `completion`, it is judged without extraction."""
 
     place: str = ""
     """Where its row is, such as "line 12"."""
@@ -70,7 +70,7 @@ def read_answers(
 ) -> list[RowAnswer]:
     """Read the answers of a file, in order.
 
-    A row without `id` is called by its task and a count ("HumanEval/3#0"), or by its place.
+    A row without `id` is named by its task and a counter ("HumanEval/3#0"), or else by its place ("line 12").
 
     Args:
         prompts: tasks that rows name by `task_id` (or `id`).
@@ -79,30 +79,30 @@ def read_answers(
         keep_unread: see `read_prompts`.
 
     Raises:
-        BadInput: the file cannot be read; a bad row, with its place, where there is no `on_bad`; two with one id.
+        BadInput: the file cannot be read. Without `on_bad`, also if a row is bad or repeats an earlier id.
     """
     path = Path(path)
     tasks = {task.id: task for task in prompts}
     answers: dict[str, RowAnswer] = {}
     places: dict[str, str] = {}
     counts: dict[str, Iterator[int]] = defaultdict(count)
-    passed_over: dict[tuple[str, str], str] = {}
-    misspelt = UnknownKeys(path)
-    without = UntestedRows(path)
+    ignored_fields: dict[tuple[str, str], str] = {}  # (judged field, ignored field) → first place
+    unknown_keys = UnknownKeys(path)
+    untested_rows = UntestedRows(path)
 
-    def bad(place: str, reason: str, id: object = None) -> None:
+    def report_bad_row(place: str, reason: str, id: object = None) -> None:
         if on_bad is None:
             raise BadInput(f"{path}, {place}: {reason}")
         name = str(id) if isinstance(id, str | int) and str(id) and str(id) not in places else place
         places[name] = place
         on_bad(UnusableRow(name, place, reason))
 
-    for place, row in read_rows(path, "input", bad if on_bad else None):
+    for place, row in read_rows(path, "input", report_bad_row if on_bad else None):
         try:
             answer = replace(parse_answer(row, tasks, path.parent, keep_unread), place=place)
-            if (empty := answer.task.origin.empty_field) and not untested:
+            if (empty_field := answer.task.origin.empty_field) and not untested:
                 raise BadInput(
-                    f"{empty} of its task is empty, so a wrong answer would count as good; add tests, or "
+                    f"{empty_field} of its task is empty, so a wrong answer would count as good; add tests, or "
                     '"tests_kind": "compile_only" if answers need only compile'
                 )
             if row.get("id") is None and row.get("task_id") is None:
@@ -113,31 +113,35 @@ def read_answers(
             if answer.id in places:
                 raise BadInput(f"id {answer.id!r} is also that of {places[answer.id]}; give each answer its own id")
         except BadInput as e:
-            bad(place, str(e), row.get("id"))
+            report_bad_row(place, str(e), row.get("id"))
             continue
+
         answers[answer.id] = answer
         places[answer.id] = place
         if answer.task.is_scored:  # only the reward function knows what its columns mean
             continue
 
-        unread = row if tasks else answer.task.metadata
-        misspelt.add(place, row, unread)
-        expected = "answer" if answer.task.solution else ""
-        for other in {*unread, "code"} - {answer.field, expected}:
-            may_be_answer = other in ANSWER_FIELDS or _MAY_BE_ANSWER.fullmatch(other)
-            if may_be_answer and row.get(other) and row[other] != answer.text:
-                passed_over.setdefault((answer.field, other), place)
+        # Note likely mistakes: misspelt keys, a second field that looks like an answer, and missing tests.
+        unread_fields = row if tasks else answer.task.metadata
+        unknown_keys.add(place, row, unread_fields)
+        expected_answer_field = "answer" if answer.task.solution else ""
+        for other_field in {*unread_fields, "code"} - {answer.field, expected_answer_field}:
+            may_be_answer = other_field in ANSWER_FIELDS or _MAY_BE_ANSWER.fullmatch(other_field)
+            if may_be_answer and row.get(other_field) and row[other_field] != answer.text:
+                ignored_fields.setdefault((answer.field, other_field), place)
         if not tasks:
-            without.add(place, row, answer.task)
-    for (judged, other), place in passed_over.items():
-        _log.warning('%s, %s and any like it: "%s" is judged, and "%s" is not', path, place, judged, other)
+            untested_rows.add(place, row, answer.task)
+
+    for (judged_field, other_field), place in ignored_fields.items():
+        _log.warning('%s, %s and any like it: "%s" is judged, and "%s" is not', path, place, judged_field, other_field)
     if not tasks:
         report_sets(path, Counter(answer.task.origin.set_name for answer in answers.values()))
-    without.report("warn")
+    untested_rows.report("warn")
+
     if tasks:
         return list(answers.values())
-    filled = fill_columns([answer.task for answer in answers.values()])
-    return [replace(answer, task=task) for answer, task in zip(answers.values(), filled, strict=True)]
+    filled_tasks = fill_columns([answer.task for answer in answers.values()])
+    return [replace(answer, task=task) for answer, task in zip(answers.values(), filled_tasks, strict=True)]
 
 
 def parse_answer(
@@ -148,44 +152,61 @@ def parse_answer(
     Raises:
         BadInput: no answer; a task that `tasks` lacks; a bad field.
     """
-    name = _choose_answer_field(row)
-    row = row if row[name] is not None else row | {name: ""}  # a thought was cut off, or no program was extracted
+    answer_field = _choose_answer_field(row)
+    # null means a truncated thought, or no extracted code
+    row = row if row[answer_field] is not None else row | {answer_field: ""}
+
     task = _find_named_task(row, tasks) if tasks else None
     if task is None and keep_unread == "all":
-        task = parse_task({key: value for key, value in row.items() if key != name}, folder, keep_unread)
+        task = parse_task({key: value for key, value in row.items() if key != answer_field}, folder, keep_unread)
     row = make_plain_row({"prompt": task.text} | row if task else row)
-    text = row.get(name)
+
+    text = row.get(answer_field)
     if not isinstance(text, str):
-        raise BadInput(f"{name} is {shorten(text)}; expected a text")
+        raise BadInput(f"{answer_field} is {shorten(text)}; expected a text")
     task = task or parse_task(
-        {k: v for k, v in row.items() if k not in ("code", "completion", name)}, folder, keep_unread
+        {k: v for k, v in row.items() if k not in ("code", "completion", answer_field)}, folder, keep_unread
     )
+
     row_id = row["id"] if row.get("id") is not None else row.get("task_id")
-    keys = [] if row.get("tests_kind") is not None else [key for key in TASK_KEYS[:2] if row.get(key) is not None]
-    task_named = f"{keys[0]} {row[keys[0]]!r}" if keys else ""
+    task_keys = [] if row.get("tests_kind") is not None else [key for key in TASK_KEYS[:2] if row.get(key) is not None]
+    task_named = f"{task_keys[0]} {row[task_keys[0]]!r}" if task_keys else ""
     id = str(row_id if row_id is not None else task.id)
-    is_program = name == "code" or (name == "solution" and _is_whole_program(text, task))
-    return RowAnswer(text, task, is_program, id, named_task=task_named, field=name)
+    is_program = answer_field == "code" or (answer_field == "solution" and _is_whole_program(text, task))
+    return RowAnswer(text, task, is_program, id, named_task=task_named, field=answer_field)
 
 
 def _choose_answer_field(row: dict[str, Any]) -> str:
-    """Return the field that is judged. Raises BadInput if there is none, or only a public set's own solution."""
-    if not (names := [name for name in ANSWER_FIELDS if name in row]):
+    """Return the name of the field to judge.
+
+    Raises BadInput if there is none, or if the field may be the dataset's own solution and not a model's answer.
+    """
+    if not (answer_fields := [name for name in ANSWER_FIELDS if name in row]):
         raise BadInput(
             'the row has no answer: "code" (judged as it stands) or "completion" (raw model text) is missing; it has '
             + (", ".join(map(repr, row)) or "nothing")
         )
-    rival = next(
+
+    # Some datasets, such as MBPP, keep their own solution in `code`. Another answer field then takes priority.
+    other_field = next(
         (name for name in ("completion", "solution", *filter(_MAY_BE_ANSWER.fullmatch, row)) if name in row), None
     )
-    if rival and "code" in row and (shape := find_set_format(row)) and get_profile(shape.name).solutions == "code":
-        if rival in names:
-            return rival
-        raise BadInput(f'"code" is {shape.name}\'s own solution; call "{rival}" "completion" to judge it, or remove it')
-    if "completion" in names and row.get("code") is None:  # beside it, `solution` may be the data set's
+    if (
+        other_field
+        and "code" in row
+        and (shape := find_set_format(row))
+        and get_profile(shape.name).solutions == "code"
+    ):
+        if other_field in answer_fields:
+            return other_field
+        raise BadInput(
+            f'"code" is {shape.name}\'s own solution; call "{other_field}" "completion" to judge it, or remove it'
+        )
+
+    if "completion" in answer_fields and row.get("code") is None:  # `solution` may then be the dataset's own
         return "completion"
 
-    chosen = next((name for name in names if row[name] is not None), names[0])
+    chosen = next((name for name in answer_fields if row[name] is not None), answer_fields[0])
     if chosen == "solution" and (reply := _find_other_reply(row)):
         raise BadInput(
             f'the row has "solution" and "{reply}", which differ, so "solution" may be the task\'s own; call the one '
@@ -195,28 +216,35 @@ def _choose_answer_field(row: dict[str, Any]) -> str:
 
 
 def _find_other_reply(row: dict[str, Any]) -> str:
-    """Return a field with a model's answer from which the row's `solution` was not extracted; else ""."""
+    """Return a field with a model's reply that does not contain the row's `solution`, or "" if there is none."""
     solution = "".join(str(row["solution"] or "").split())
     for name, value in row.items():
-        is_reply = _REPLY.fullmatch(name) or (_MAY_BE_ANSWER.fullmatch(name) and _PROGRAM.search(str(value)))
+        is_reply = _REPLY_FIELD.fullmatch(name) or (
+            _MAY_BE_ANSWER.fullmatch(name) and _SIGNS_OF_CODE.search(str(value))
+        )
         if is_reply and isinstance(value, str | list | dict | None) and solution not in "".join(str(value).split()):
             return name
     return ""
 
 
 def _is_whole_program(solution: str, task: Task) -> bool:
-    """EvalPlus has whole programs under `solution`. Others have a function's body there, or a model's whole reply."""
+    """Whether `solution` is a whole program, as in EvalPlus, and not a function's body or a model's full reply."""
     is_body = solution.lstrip("\r\n")[:1].isspace() or (task.entry_point or "") not in solution
     return not is_body and not has_fences(solution)
 
 
 def _find_named_task(row: dict[str, Any], tasks: Mapping[str, Task]) -> Task:
-    given = [key for key in TASK_KEYS if row.get(key) is not None]
-    for key in given:
+    present_keys = [key for key in TASK_KEYS if row.get(key) is not None]
+    for key in present_keys:
         if str(row[key]) in tasks:
             return tasks[str(row[key])]
-    first = repr(next(iter(tasks)))
-    has = f"one of the {len(tasks)} prompts, such as {first}" if len(tasks) > 1 else f"the only prompt, {first}"
-    if not given:
-        raise BadInput(f'"task_id" is missing; it must name the prompt that this is an answer to: {has}')
-    raise BadInput(f"{given[0]} is {row[given[0]]!r}, but there is no prompt with this id; expected {has}")
+
+    first_id = repr(next(iter(tasks)))
+    expected = (
+        f"one of the {len(tasks)} prompts, such as {first_id}" if len(tasks) > 1 else f"the only prompt, {first_id}"
+    )
+    if not present_keys:
+        raise BadInput(f'"task_id" is missing; it must name the prompt that this is an answer to: {expected}')
+    raise BadInput(
+        f"{present_keys[0]} is {row[present_keys[0]]!r}, but there is no prompt with this id; expected {expected}"
+    )

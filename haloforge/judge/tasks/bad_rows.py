@@ -1,4 +1,4 @@
-"""Rows of a file that cannot be read or verified: refused together by name, or left out and counted."""
+"""Handles rows that cannot be read or verified: lists them all in one error, or skips and counts them."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ from haloforge.core.errors import BadInput
 _log = logging.getLogger(__name__)
 
 MAX_REFUSED_ROWS = 200
-"""The search for bad rows ends at this many, if they will be refused anyway."""
+"""Unless bad rows are skipped, the search for them stops after this many."""
 _MAX_LISTED_ROWS = 10
 _FEW_ROWS = 20
-"""So many rows are checked before anybody waits for it."""
+"""No early notice is given with at most this many rows left, because the full list follows soon."""
 
 
 @dataclass
 class BadRows:
-    """What one command does with bad rows, and those that it has left out."""
+    """A command's policy for bad rows (refuse or skip), and the rows that it has skipped."""
 
     skip: bool = False
     hint: str = "--skip-bad leaves such rows out"
     reasons: dict[str, str] = field(default_factory=dict)
-    """A row's file and line, or its task's id → why it was left out."""
+    """Maps each skipped row, named by its file and line or by its task's id, to the reason."""
 
     def is_enough(self, found: Mapping[str, str]) -> bool:
-        """Whether the search for bad rows may end, because these will be refused."""
+        """Whether the search for bad rows can stop, because enough were `found` and the command will fail anyway."""
         return not self.skip and len(found) >= MAX_REFUSED_ROWS
 
     def settle(self, found: Mapping[str, str]) -> None:
-        """Leave these rows out with a warning, or raise BadInput, which names them and the flag."""
+        """Skip these rows with a warning if `skip` is set. Otherwise raise BadInput with their names and the `hint`."""
         if not found:
             return
 
@@ -49,8 +49,8 @@ class BadRows:
             count = f"{len(found)} rows"
 
         if not self.skip:
-            named = lines[0] if len(found) == 1 else "\n  ".join([f"{count} cannot be used:", *lines])
-            raise BadInput(f"{named}\n{self.hint}")
+            message = lines[0] if len(found) == 1 else "\n  ".join([f"{count} cannot be used:", *lines])
+            raise BadInput(f"{message}\n{self.hint}")
         _log.warning("%s", "\n  ".join([f"left out {count}:", *lines]))
         self.reasons |= found
 
@@ -64,16 +64,16 @@ class BadRows:
 
 
 class EarlyNotice:
-    """Names the first bad row of a long check at once. The list of all may take minutes."""
+    """Warns of the first bad row of a long check at once, because the full list may take minutes."""
 
     def __init__(self, rows: int) -> None:
         self._rows_left = rows
-        self._is_given = False
+        self._has_warned = False
 
     def count(self, reason: str) -> bool:
         """Count a checked row, which is bad if there is a `reason`. Return whether the notice has been given."""
         self._rows_left -= 1
-        if reason and self._rows_left > _FEW_ROWS and not self._is_given:
-            self._is_given = True
+        if reason and self._rows_left > _FEW_ROWS and not self._has_warned:
+            self._has_warned = True
             _log.warning("%s\nchecking the other %s rows, to name all that cannot be used", reason, self._rows_left)
-        return self._is_given
+        return self._has_warned

@@ -29,8 +29,8 @@ _MAY_HOLD_TESTS = re.compile(
     r"|(?:hidden|public|private|unit)tests?|checks?|code_context|fail_to_pass|eval_script",
     re.I,
 )
-"""Names of fields in which rows of other sets have what decides whether an answer is right."""
-_HOLDERS_OF_TESTS = (
+"""Matches the names of fields in which other datasets keep tests or expected answers."""
+_TEST_FIELDS = (
     "tests", "test_cases", "test", "test_list", "unit_tests", "input_output", "inputs", "public_test_cases",
     "private_test_cases", "public_tests", "private_tests", "generated_tests", "verification_info", "reward_model",
 )  # fmt: skip
@@ -42,37 +42,38 @@ class UnreadTests(BadInput):
 
 def find_empty_field(row: Row) -> str:
     """For a row without tests, return the field that should have held them, or "" if none was meant to."""
-    return "" if says_no_tests(row) else fields.read_first_field(row, _HOLDERS_OF_TESTS) or ""
+    return "" if says_no_tests(row) else fields.read_first_field(row, _TEST_FIELDS) or ""
 
 
-def _list_unread_tests(row: Row, read: tuple[str, ...]) -> list[str]:
+def _list_unread_tests(row: Row, read_fields: tuple[str, ...]) -> list[str]:
     """List the unread fields that may hold tests, also one level down, as in `metadata`."""
-    others = {name: value for name, value in row.items() if value and name not in read}
-    inner = [
+    unread = {name: value for name, value in row.items() if value and name not in read_fields}
+    nested = [
         f"{name}.{key}"
-        for name, value in others.items()
+        for name, value in unread.items()
         if isinstance(value, Mapping)
-        for key in _HOLDERS_OF_TESTS
+        for key in _TEST_FIELDS
         if isinstance(value.get(key), str | list | dict) and value[key]
     ]
-    return [name for name in others if _MAY_HOLD_TESTS.fullmatch(name)] or inner
+    return [name for name in unread if _MAY_HOLD_TESTS.fullmatch(name)] or nested
 
 
 def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
     """Return the fields of a Task that say how an answer is checked.
 
     Args:
-        read: names of the fields that are read; others may hold tests that haloforge does not know.
+        read: the names of the fields that haloforge reads. Any other field may hold tests that would be overlooked.
 
     Raises:
-        BadInput: the row has tests that cannot be read, or two fields that say different things.
+        BadInput: the row has tests that cannot be read, or two fields that contradict each other.
     """
-    named = [name for name in ("tests", "test_cases") if row.get(name) not in (None, "", [], {})]
-    if len(named) > 1 and row["tests"] != row["test_cases"]:
+    test_fields = [name for name in ("tests", "test_cases") if row.get(name) not in (None, "", [], {})]
+    if len(test_fields) > 1 and row["tests"] != row["test_cases"]:
         raise BadInput(
             "the row has tests and test_cases with different values, but both mean the same; remove one of them"
         )
-    tests = row[named[0]] if named else None
+    tests = row[test_fields[0]] if test_fields else None
+
     kind = _detect_tests_kind(row, tests, read)
     if kind in ("compile_only", "project", "line_repair"):
         return {"tests_kind": kind}
@@ -83,20 +84,22 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
         if not isinstance(tests, list):
             raise BadInput(f"tests is {shorten(tests)}; expected a list of cases")
         return {"tests_kind": kind, "cases": tuple(parse_case(case, index) for index, case in enumerate(tests, 1))}
+
+    # All remaining kinds are test code.
     if isinstance(tests, list) and kind in ("python", "append_main") and all(isinstance(line, str) for line in tests):
         tests = "\n".join(tests)
     if not isinstance(tests, str) or not tests.strip():
         raise BadInput(f"tests is {shorten(tests)}; expected a text, because tests_kind is {kind}")
     tests = tests.replace("\r\n", "\n")
-    if kind == "python" and (fault := explain_syntax_error(tests)):
-        raise BadInput(f"tests is not valid Python: {fault}")
+    if kind == "python" and (syntax_error := explain_syntax_error(tests)):
+        raise BadInput(f"tests is not valid Python: {syntax_error}")
     if kind == "python" and "testmod()" in tests and ">>>" not in tests:
         raise BadInput(
             "tests runs doctests, but has no example (>>>) itself; those in an answer are the answer's own and decide "
             "nothing. Write the examples as asserts"
         )
-    if not _BRINGS[kind](tests) and not (kind == "append_main" and _has_test_code(row, tests)):
-        raise BadInput(f"tests is {shorten(tests)}; tests_kind {kind} needs {_WANTED[kind]}")
+    if not _MATCHES_KIND[kind](tests) and not (kind == "append_main" and _has_test_code(row, tests)):
+        raise BadInput(f"tests is {shorten(tests)}; tests_kind {kind} needs {_KIND_DESCRIPTIONS[kind]}")
     return {"tests_kind": kind, "tests": tests}
 
 
@@ -106,28 +109,29 @@ def says_no_tests(row: Row) -> bool:
 
 
 _CAN_FAIL = re.compile(r"\bassert|\bcheck\s*\(|\braise\b|\b(?:self|pytest)\.fail|\bunittest\b|\b(?:raises|warns)\s*\(")
+"""Matches something that can make Python tests fail: an assert, a `raise`, a `check(…)` or a test framework."""
 _GO_TEST = re.compile(r"^func\s+Test\w*\s*\(\s*\w+\s*\*\s*testing\.T", re.M)
 
 
-def _brings_python(tests: str) -> bool:
-    """Return whether the tests are Python with something that can fail when run or called (docs/reference/tasks.md)."""
+def _is_python_test_code(tests: str) -> bool:
+    """Whether the tests are Python with something that can fail when run or called (docs/reference/tasks.md)."""
     return bool(_CAN_FAIL.search(tests)) and (not explain_syntax_error(tests) or parse_python(tests) is not None)
 
 
 def _has_test_code(row: Row, tests: str) -> bool:
-    """Whether these are tests in the language that the row names, where they need no main function."""
+    """Whether `tests` is test code in the row's language, and that language needs no main function for it."""
     language = LANGUAGES.get(parse_language(fields.read_text_field(row, "language")) or "")
     return bool(language and language.test_code and re.search(language.test_code, tests))
 
 
-_BRINGS = {
-    "python": _brings_python,
+_MATCHES_KIND = {
+    "python": _is_python_test_code,
     "append_main": lambda tests: detect_main_language(tests) is not None,
     "append_cfg_test": lambda tests: bool(re.search(r"#\s*\[\s*test\s*\]", tests)),
     "go_test": lambda tests: bool(re.search(r"^\s*package\s", tests, re.M) and _GO_TEST.search(tests)),
     "append_go_test": lambda tests: bool(_GO_TEST.search(tests)) and not re.search(r"^\s*package\s", tests, re.M),
 }
-_WANTED = {
+_KIND_DESCRIPTIONS = {
     "python": "Python statements with an assert or a check",
     "append_main": "a main function, or statements that assert, in a language other than Python",
     "append_cfg_test": "a Rust module with #[test] functions",
@@ -135,14 +139,14 @@ _WANTED = {
     "append_go_test": "Go Test functions without a package line",
 }
 _FOREIGN_FRAMEWORK = re.compile(r"\b(?:gtest|catch2|doctest(?=\.h|/)|NUnit|Xunit|Microsoft\.VisualStudio\.TestTools)\b")
-_FOUND_IN_THIS_ORDER = ("append_cfg_test", "go_test", "append_go_test", "append_main", "python")
+_DETECTION_ORDER = ("append_cfg_test", "go_test", "append_go_test", "append_main", "python")
 
 
-def _detect_tests_kind(row: Row, tests: Any, read: tuple[str, ...]) -> str:
+def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> str:
     """Return the row's `tests_kind`, or infer one of TESTS_KINDS from its fields."""
     declared = fields.read_text_field(row, "tests_kind")
     if declared is not None:
-        kind = declared.partition("+")[0]  # compile_only+stdout_contains: the output is not looked at
+        kind = declared.partition("+")[0]  # in "compile_only+stdout_contains", the output is not checked
         if kind not in TESTS_KINDS:
             raise BadInput(f"tests_kind is {declared!r}; choose one of {', '.join(TESTS_KINDS)}")
         if kind == "stdio" and tests is None:
@@ -150,8 +154,10 @@ def _detect_tests_kind(row: Row, tests: Any, read: tuple[str, ...]) -> str:
         return kind
     if row.get("files") or row.get("cmd"):
         return "files"
+
+    # Without tests, answers are only compiled. Refuse the row if another field looks as if it held tests.
     if tests is None:
-        if unread := _list_unread_tests(row, read):
+        if unread := _list_unread_tests(row, read_fields):
             if name := next((name for name in unread if name in ANSWER_FIELDS and not row.get("language")), ""):
                 raise UnreadTests(
                     f"{name} is {shorten(row[name])}, and the row has no tests; expected {WANTED_ANSWER}. A program "
@@ -164,14 +170,16 @@ def _detect_tests_kind(row: Row, tests: Any, read: tuple[str, ...]) -> str:
                 'add "tests_kind": "compile_only" if answers need only compile'
             )
         return "compile_only"
+
+    # Infer the kind from the form of the tests.
     is_code = isinstance(tests, str) or (isinstance(tests, list) and all(isinstance(test, str) for test in tests))
     if is_code and _has_test_code(row, "\n".join(tests) if isinstance(tests, list) else tests):
         return "append_main"
     if isinstance(tests, list):
         return "python" if is_code else "stdio"
     if isinstance(tests, str):
-        for kind in _FOUND_IN_THIS_ORDER:
-            if _BRINGS[kind](tests):
+        for kind in _DETECTION_ORDER:
+            if _MATCHES_KIND[kind](tests):
                 return kind
         if parse_language(fields.read_text_field(row, "language") or "") == "python":
             return "python"
@@ -195,6 +203,7 @@ def _parse_project(row: Row) -> dict[str, Any]:
     cmd = fields.read_text_field(row, "cmd")
     if not code_path or not cmd:
         raise BadInput(f"{'cmd' if code_path else 'code_path'} is missing; a project has files, code_path and cmd")
+
     for name, text in [*files.items(), (code_path, "")]:
         if not isinstance(text, str):
             raise BadInput(f"files: {name} is {shorten(text)}; expected a text")
@@ -223,7 +232,7 @@ def parse_case(case: Any, index: int) -> Case:
     """Parse one stdin/stdout test case. `index` counts from 1 and is for the message of BadInput."""
     if not isinstance(case, Mapping):
         raise BadInput(f"test {index} is {shorten(case)}; expected an object with input and output")
-    texts = []
+    input_and_output = []
     for names in (INPUT_NAMES, OUTPUT_NAMES):
         present = [name for name in names if case.get(name) is not None]
         if not present and names is OUTPUT_NAMES:  # a program may need no input
@@ -233,9 +242,10 @@ def parse_case(case: Any, index: int) -> Case:
             raise BadInput(
                 f"test {index} has {present[0]} and {other} with different values, but both mean the same; remove one"
             )
-        if isinstance(value, int) and not isinstance(value, bool):  # a float has lost its original formatting
+
+        if isinstance(value, int) and not isinstance(value, bool):  # not floats, whose original formatting is lost
             value = str(value)
         if not isinstance(value, str):
             raise BadInput(f"test {index}: {present[0]} is {shorten(value)}; expected a text")
-        texts.append(value)
-    return Case(*texts)
+        input_and_output.append(value)
+    return Case(*input_and_output)

@@ -1,10 +1,12 @@
-"""Compares a program's output with the expected one. Works on whole outputs, outside the sandbox.
+"""Compares a program's whole output with the expected one, outside the sandbox.
 
-Two rule languages: `compare` words of our own (tokens by default, case-sensitive), and the flags of the
-Kattis default validator (tokens, case ignored unless told), which win where a task has both. Tokens
-are split at ASCII white space and compared as bytes. What an output costs here grows with its length and no faster,
-and with the expected output's count of tokens, not its own. Not here: checkers, and `regex`, which can take for ever
-and so runs in a sandbox (haloforge/judge/verifiers/checkers.py).
+A task gives its rule in one of two ways. `compare` takes haloforge's own keywords (default: tokens, case-sensitive).
+`validator_flags` takes the flags of Kattis's default validator (default: tokens, case ignored), and wins if a task has
+both. Tokens are split at ASCII white space and compared as bytes.
+
+The cost is at most linear in the output's length, and the work per token is bounded by the expected output's number of
+tokens. Checker programs, and `regex`, which can take unbounded time, run in a sandbox instead
+(haloforge/judge/verifiers/checkers.py).
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ COMPARE_WORDS = (
     "float_absolute_tolerance X", "decimals", "decimals X",
 )  # fmt: skip
 COMPARE_MODES = {"exact": "stripped", "contains": "contains", "regex": "regex", "numeric": "float"}
-"""Mode of the verifier `execution` → the word that it stands for."""
+"""Maps each mode of the `execution` verifier to its `compare` keyword."""
 VALIDATOR_FLAGS = (
     "case_sensitive",
     "space_change_sensitive",
@@ -44,8 +46,10 @@ _SPACE_OR_WORD = re.compile(rb"[ \t-\r]+|[^ \t-\r]+")
 
 def find_rule(task: Task, default: str | None = None) -> CompareRule:
     """Return the task's own comparison rule, else its dataset's, else `default`. Raises as `parse_rule` does."""
-    of_set = get_profile(task.graded_as).compare if task.compare is None and task.validator_flags is None else None
-    return of_set or parse_rule(task.compare or default, task.validator_flags)
+    dataset_rule = (
+        get_profile(task.graded_as).compare if task.compare is None and task.validator_flags is None else None
+    )
+    return dataset_rule or parse_rule(task.compare or default, task.validator_flags)
 
 
 @lru_cache(maxsize=256)
@@ -76,7 +80,7 @@ def parse_rule(compare: str | None = None, validator_flags: str | None = None) -
 
 
 def explain_unusable(expected: str, by: CompareRule) -> str:
-    """Return what is wrong with `expected` under that rule; "" where an output can be compared with it."""
+    """Return why `expected` cannot be used under the rule `by`, or "" if it can."""
     if by.kind == "contains" and not expected.strip():
         return "expected output is empty, which every output contains"
     if by.kind == "regex":
@@ -90,89 +94,101 @@ def explain_unusable(expected: str, by: CompareRule) -> str:
 def matches_expected(expected: str, actual: bytes, by: CompareRule) -> bool:
     """Whether `actual`, a program's whole stdout, is `expected` under the rule `by`, which is not `regex`."""
     assert by.kind != "regex"
-    want = expected.encode("utf-8", "surrogateescape")
-    actual = actual.replace(b"\r\n", b"\n") if by.removes_cr and want != actual else actual
-    if want == actual:
+    expected_bytes = expected.encode("utf-8", "surrogateescape")
+    actual = actual.replace(b"\r\n", b"\n") if by.removes_cr and expected_bytes != actual else actual
+    if expected_bytes == actual:
         return True
+
     if by.kind == "exact":
         return False
     if by.kind == "stripped":
-        return want.strip() == actual.strip()
+        return expected_bytes.strip() == actual.strip()
     if by.kind == "contains":
-        return want.strip() in actual
+        return expected_bytes.strip() in actual
     if by.kind == "lines":
-        lines = _split_lines(want)
-        return lines == _split_lines(actual, len(lines))
+        expected_lines = _split_lines(expected_bytes)
+        return expected_lines == _split_lines(actual, len(expected_lines))
     if by.kind == "rows":
-        return _has_same_rows(want, actual, by)
+        return _has_same_rows(expected_bytes, actual, by)
+
+    # Compare token by token. Split off at most one token more than expected, however long the output is.
     if by.kind == "spaced":
-        wanted = _SPACE_OR_WORD.findall(want)
-        got = [found[0] for found in islice(_SPACE_OR_WORD.finditer(actual), len(wanted) + 1)]
+        expected_tokens = _SPACE_OR_WORD.findall(expected_bytes)
+        actual_tokens = [match[0] for match in islice(_SPACE_OR_WORD.finditer(actual), len(expected_tokens) + 1)]
     else:
-        wanted = want.split()
-        got = actual.split(None, len(wanted))
-    return len(wanted) == len(got) and all(_is_same(w, g, by) for w, g in zip(wanted, got, strict=True))
+        expected_tokens = expected_bytes.split()
+        actual_tokens = actual.split(None, len(expected_tokens))
+    return len(expected_tokens) == len(actual_tokens) and all(
+        _is_same(want, got, by) for want, got in zip(expected_tokens, actual_tokens, strict=True)
+    )
 
 
-def _has_same_rows(want: bytes, actual: bytes, by: CompareRule) -> bool:
-    def split(text: bytes, most: int = -1) -> list[bytes]:
+def _has_same_rows(expected: bytes, actual: bytes, by: CompareRule) -> bool:
+    """Compare line by line, with the rule's leniency about blank lines, spacing and numbers."""
+
+    def split(text: bytes, max_splits: int = -1) -> list[bytes]:
         text = text.strip()
-        lines = text.split(b"\n", most) if by.blank_lines else _LINE_BREAKS.split(text, max(most, 0))
-        return [line.strip() for line in lines]
+        expected_lines = (
+            text.split(b"\n", max_splits) if by.blank_lines else _LINE_BREAKS.split(text, max(max_splits, 0))
+        )
+        return [line.strip() for line in expected_lines]
 
     def has_numbers(line: bytes) -> bool:
         words = line.split()
         return all(map(_NUMBER.fullmatch, words)) and (by.numbers_in != "column" or len(words) == 1)
 
-    def is_same(wanted: bytes, got: bytes) -> bool:
-        words = wanted.split()
-        others = got.split(None, len(words))
-        if may_have_numbers and has_numbers(wanted):
-            return len(words) == len(others) and all(map(_is_same, words, others, repeat(by)))
-        return not by.spacing and words == others
+    def is_same(expected_line: bytes, actual_line: bytes) -> bool:
+        words = expected_line.split()
+        actual_words = actual_line.split(None, len(words))
+        if may_have_numbers and has_numbers(expected_line):
+            return len(words) == len(actual_words) and all(map(_is_same, words, actual_words, repeat(by)))
+        return not by.spacing and words == actual_words
 
-    lines = split(want)
-    printed = split(actual, len(lines))
-    may_have_numbers = by.by_value and (by.numbers_in == "line" or all(map(has_numbers, lines)))
-    return len(lines) == len(printed) and all(w == g or is_same(w, g) for w, g in zip(lines, printed, strict=True))
+    expected_lines = split(expected)
+    actual_lines = split(actual, len(expected_lines))
+    may_have_numbers = by.by_value and (by.numbers_in == "line" or all(map(has_numbers, expected_lines)))
+    return len(expected_lines) == len(actual_lines) and all(
+        want == got or is_same(want, got) for want, got in zip(expected_lines, actual_lines, strict=True)
+    )
 
 
 def _is_same(want: bytes, got: bytes, by: CompareRule) -> bool:
+    """Whether two tokens are equal under the rule's tolerances and its handling of case."""
     if want == got:
         return True
+
     if by.by_value and _NUMBER.fullmatch(want) and _NUMBER.fullmatch(got):
         if _is_same_value(want, got):
             return True
+        # An expected integer gets no rounding and no relative tolerance.
         if want.lstrip(b"+-").isdigit():
             return by.relative is None and _is_same_value(want, got, by.absolute or 0)
         if by.places is not None and round(float(want), by.places) == round(float(got), by.places) < float("inf"):
             return True
+
     if (by.relative is not None or by.absolute is not None) and _NUMBER.fullmatch(want):
         if not _NUMBER.fullmatch(got):
             return False
-        wanted = float(want)
+        expected_value = float(want)
         difference = abs(float(want) - float(got))
         return (by.absolute is not None and difference <= by.absolute) or (
-            by.relative is not None and difference <= by.relative * abs(wanted) < float("inf")
+            by.relative is not None and difference <= by.relative * abs(expected_value) < float("inf")
         )
     return want.lower() == got.lower() and (by.ignore_case or want.lower() in by.caseless)
 
 
 def _is_same_value(want: bytes, got: bytes, tolerance: float = 0) -> bool:
     try:
-        wanted = Decimal(want.decode())
-        other = Decimal(got.decode())
-        return wanted == other or abs(wanted - other) < tolerance
+        expected_value = Decimal(want.decode())
+        actual_value = Decimal(got.decode())
+        return expected_value == actual_value or abs(expected_value - actual_value) < tolerance
     except ArithmeticError:  # the exponent is out of range
         return False
 
 
-def _split_lines(text: bytes, most: int = -1) -> list[bytes]:
-    """Split the text into lines without trailing white space. Empty lines at its end are dropped.
-
-    `most`: the maximum number of splits.
-    """
-    return [line.rstrip() for line in text.rstrip().split(b"\n", most)]
+def _split_lines(text: bytes, max_splits: int = -1) -> list[bytes]:
+    """Split the text into lines without trailing white space, at most `max_splits` times. Drop final empty lines."""
+    return [line.rstrip() for line in text.rstrip().split(b"\n", max_splits)]
 
 
 def _parse_kattis_flags(flags: str) -> CompareRule:
@@ -180,6 +196,7 @@ def _parse_kattis_flags(flags: str) -> CompareRule:
     ignore_case = True
     relative: float | None = None
     absolute: float | None = None
+
     words = iter(flags.split())
     for word in words:
         if word == "case_sensitive":

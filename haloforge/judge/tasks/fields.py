@@ -1,4 +1,4 @@
-"""Reads typed fields from a row. CSV files and careless writers have numbers and booleans as text."""
+"""Reads typed fields from a row. CSV files and careless exports store numbers and booleans as text."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ def read_first_field(row: Row, names: Sequence[str]) -> str | None:
 def read_bool_field(row: Row, name: str) -> bool:
     """Read a boolean field. A missing one is False."""
     value = row.get(name)
-    known = {"true": True, "false": False, "": False}.get(value.strip().lower()) if isinstance(value, str) else value
-    if value is not None and not isinstance(known, bool):
+    parsed = {"true": True, "false": False, "": False}.get(value.strip().lower()) if isinstance(value, str) else value
+    if value is not None and not isinstance(parsed, bool):
         raise BadInput(f"{name} is {shorten(value)}; expected true or false")
-    return bool(known)
+    return bool(parsed)
 
 
 def read_positive_field(row: Row, name: str, kind: type[int] | type[float], least: float = 0) -> Any:
@@ -40,10 +40,11 @@ def read_positive_field(row: Row, name: str, kind: type[int] | type[float], leas
     number = value
     with suppress(ValueError):
         number = float(value) if isinstance(value, str) else value
-    fits = isinstance(number, int | float) and not isinstance(number, bool) and 0 < number < 1e9
-    if not fits or kind(number) != number or number < least:
-        from_ = f"of at least {least}" if least else "above 0"
-        raise BadInput(f"{name} is {shorten(value)}; expected a {'whole ' if kind is int else ''}number {from_}")
+
+    is_in_range = isinstance(number, int | float) and not isinstance(number, bool) and 0 < number < 1e9
+    if not is_in_range or kind(number) != number or number < least:
+        bound = f"of at least {least}" if least else "above 0"
+        raise BadInput(f"{name} is {shorten(value)}; expected a {'whole ' if kind is int else ''}number {bound}")
     return kind(number)
 
 

@@ -1,7 +1,7 @@
 """Reads the rows of a user's file: JSON Lines, a JSON array, CSV or parquet, each also compressed.
 
-Every form gives the same rows: JSON objects, each with its place for messages ("line 12"). What the fields mean is not
-decided here. Only the row that is being read is in memory; of JSON arrays and CSV files it is the whole text.
+Every format yields the same rows: JSON objects, each with its place for messages ("line 12"). This module does not
+interpret the fields. Rows are streamed, except that a JSON array or a CSV file is read into memory whole.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ MAX_ROWS = 10_000_000
 """The most rows that a file may have."""
 PROGRESS_EVERY_S = 5.0
 
-_TOO_DEEP = f"lists and objects are nested more than {MAX_ROW_NESTING} levels deep"
+_TOO_DEEP_MESSAGE = f"lists and objects are nested more than {MAX_ROW_NESTING} levels deep"
 _NEXT_VALUE = re.compile(r"[^\s,\ufeff]")
-_NAMES = re.compile(r".*\.(?:jsonl?|ndjson|csv|tsv|parquet)(?:\.(?:gz|zst|bz2|xz))?", re.I)
+_ROW_FILE_NAME = re.compile(r".*\.(?:jsonl?|ndjson|csv|tsv|parquet)(?:\.(?:gz|zst|bz2|xz))?", re.I)
 
 
 def read_rows(path: Path, what: str, on_bad: OnBad | None = None) -> Iterator[PlacedRow]:
@@ -62,26 +62,28 @@ def read_rows(path: Path, what: str, on_bad: OnBad | None = None) -> Iterator[Pl
             `on_bad`.
     """
 
-    def bad(place: str, reason: str) -> None:
+    def report_bad_row(place: str, reason: str) -> None:
         if on_bad is None:
             raise BadInput(f"{path}, {place}: {reason}")
         on_bad(place, reason)
 
-    for number, (place, row) in enumerate(log_progress(_read_any_rows(path, what, bad), f"{path.name}: read"), start=1):
+    for number, (place, row) in enumerate(
+        log_progress(_read_any_rows(path, what, report_bad_row), f"{path.name}: read"), start=1
+    ):
         if number > MAX_ROWS:
             raise BadInput(f"{path} has more than {MAX_ROWS:,} rows; split the file")
         if not isinstance(row, dict):
-            bad(place, f"{shorten(row)} is not a JSON object")
+            report_bad_row(place, f"{shorten(row)} is not a JSON object")
         elif _is_too_deep(row):
-            bad(place, _TOO_DEEP)
+            report_bad_row(place, _TOO_DEEP_MESSAGE)
         else:
-            filled = {key: value for key, value in row.items() if value == value}  # pandas writes NaN for nothing
-            yield place, filled | _keep_empty_reply(row, filled)
+            without_nan = {key: value for key, value in row.items() if value == value}  # pandas writes NaN for null
+            yield place, without_nan | _keep_empty_reply(row, without_nan)
 
 
-def _keep_empty_reply(names: Container[str], filled: Row) -> Row:
-    """An empty `completion` is an answer, and no other field may be judged in its place."""
-    return {"completion": filled.get("completion")} if "completion" in names else {}
+def _keep_empty_reply(names: Container[str], row: Row) -> Row:
+    """Keep an empty `completion` as None. It is still the answer, and no other field may be judged in its place."""
+    return {"completion": row.get("completion")} if "completion" in names else {}
 
 
 def log_progress(rows: Iterable[_Item], done: str, unit: str = "rows") -> Iterator[_Item]:
@@ -90,82 +92,86 @@ def log_progress(rows: Iterable[_Item], done: str, unit: str = "rows") -> Iterat
     Args:
         done: what the line begins with, such as "tasks.jsonl: read".
     """
-    of = f" of {len(rows):,}" if isinstance(rows, list) else ""
-    last = time.monotonic()
+    of_total = f" of {len(rows):,}" if isinstance(rows, list) else ""
+    last_logged = time.monotonic()
     for number, row in enumerate(rows, start=1):
         yield row
-        if time.monotonic() - last >= PROGRESS_EVERY_S:
-            _log.info("%s %s%s %s", done, f"{number:,}", of, unit)
-            last = time.monotonic()
+        if time.monotonic() - last_logged >= PROGRESS_EVERY_S:
+            _log.info("%s %s%s %s", done, f"{number:,}", of_total, unit)
+            last_logged = time.monotonic()
 
 
 def is_row_file(name: str) -> bool:
     """Return whether the file name has the suffix of a row format."""
-    return bool(_NAMES.fullmatch(name))
+    return bool(_ROW_FILE_NAME.fullmatch(name))
 
 
-def _read_any_rows(path: Path, what: str, bad: OnBad) -> Iterator[tuple[str, Any]]:
+def _read_any_rows(path: Path, what: str, on_bad: OnBad) -> Iterator[tuple[str, Any]]:
     if _is_parquet(path):
         yield from _read_parquet(path, what)
         return
+
     with open_unpacked(path, what) as file:
         head = file.peek(1 << 12)
-        table = sheets.is_csv(path)
-        first = head.lstrip(b"\xef\xbb\xbf \t\r\n")[:1]
-        if not table and first != b"[" and detect_encoding(head) in ("utf-8", "utf-8-sig"):
-            yield from _json_lines(file, what, path, bad)
+        is_table = sheets.is_csv(path)
+        first_character = head.lstrip(b"\xef\xbb\xbf \t\r\n")[:1]
+        # UTF-8 JSON Lines can be streamed. Everything else is decoded whole.
+        if not is_table and first_character != b"[" and detect_encoding(head) in ("utf-8", "utf-8-sig"):
+            yield from _read_json_lines(file, what, path, on_bad)
             return
+
         text = decode_text(file.read(), what, path)
-        if table:
+        if is_table:
             yield from _read_table(text, path)
         elif text.lstrip()[:1] == "[":
-            yield from _json_values(text, path, 0)
+            yield from _read_json_values(text, path, 0)
         else:
-            yield from _json_lines(io.BufferedReader(io.BytesIO(text.encode())), what, path, bad)
+            yield from _read_json_lines(io.BufferedReader(io.BytesIO(text.encode())), what, path, on_bad)
 
 
 # ---- JSON ------------------------------------------------------------------------------------------------
 
 
 def _make_object(pairs: list[tuple[str, Any]]) -> Row:
-    """Raise BadInput for a key with two values, of which Python would keep the last."""
-    found = dict(pairs)
-    if len(found) == len(pairs):
-        return found
+    """Build a JSON object. Raise BadInput if a key has two different values, where Python would keep the last."""
+    result = dict(pairs)
+    if len(result) == len(pairs):
+        return result
 
     for key, value in pairs:
-        if value is not found[key] and value != found[key]:
+        if value is not result[key] and value != result[key]:
             raise BadInput(f"the key {shorten(key)} is there twice, with different values")
-    return found
+    return result
 
 
 _decoder = json.JSONDecoder(parse_int=read_number, object_pairs_hook=_make_object)
 
 
-def _json_lines(file: Any, what: str, path: Path, bad: OnBad) -> Iterator[tuple[str, Any]]:
-    number = 0
-    begun = False
+def _read_json_lines(file: Any, what: str, path: Path, on_bad: OnBad) -> Iterator[tuple[str, Any]]:
+    line_number = 0
+    is_past_first_row = False
     while data := file.readline(MAX_ROW_BYTES):
         if len(data) == MAX_ROW_BYTES:
-            raise BadInput(f"{path}, line {number + 1} has more than {MAX_ROW_BYTES >> 30} GiB")
+            raise BadInput(f"{path}, line {line_number + 1} has more than {MAX_ROW_BYTES >> 30} GiB")
         try:
             line = decode_unicode(data).lstrip("\ufeff \t\r\n")
         except UnicodeDecodeError as e:
-            raise make_encoding_error(data, number + 1, what, path) from e
+            raise make_encoding_error(data, line_number + 1, what, path) from e
 
-        parts = line.split("\r") if "\r" in line.rstrip() else [line]  # lines of old Macs
+        parts = line.split("\r") if "\r" in line.rstrip() else [line]  # classic Mac OS ends lines with CR alone
         for part in parts:
-            number += 1
+            line_number += 1
             if not part.strip():
                 continue
             try:
-                yield f"line {number}", _parse_json(part)
+                yield f"line {line_number}", _parse_json(part)
             except BadInput as e:
-                if not begun and _continues_on_next_line(e, part, file):
-                    yield from _json_values(part + decode_text(file.read(), what, path), path, number - 1)
+                # The file may be pretty-printed JSON, and not JSON Lines.
+                if not is_past_first_row and _continues_on_next_line(e, part, file):
+                    yield from _read_json_values(part + decode_text(file.read(), what, path), path, line_number - 1)
                     return
-                bad(f"line {number}", str(e))
-            begun = True
+                on_bad(f"line {line_number}", str(e))
+            is_past_first_row = True
 
 
 def _continues_on_next_line(error: BadInput, text: str, file: Any) -> bool:
@@ -180,7 +186,7 @@ def _continues_on_next_line(error: BadInput, text: str, file: Any) -> bool:
 def _parse_json(text: str) -> Any:
     """Parse a JSON value. Raises BadInput with a readable reason."""
     try:
-        return _whole_characters(_decoder.decode(text), text)
+        return _replace_lone_surrogates(_decoder.decode(text), text)
     except (ValueError, RecursionError) as e:
         raise BadInput(_explain_json_error(e)) from e
 
@@ -191,28 +197,29 @@ def _explain_json_error(error: Exception) -> str:
         return f"not JSON ({error.msg} at character {error.colno}): {shorten(near)}"
     if isinstance(error, ValueError):
         return f"a number has more than {MAX_NUMBER_DIGITS:,} digits"
-    return _TOO_DEEP if isinstance(error, RecursionError) else str(error)
+    return _TOO_DEEP_MESSAGE if isinstance(error, RecursionError) else str(error)
 
 
-def _json_values(text: str, path: Path, line: int) -> Iterator[tuple[str, Any]]:
+def _read_json_values(text: str, path: Path, line: int) -> Iterator[tuple[str, Any]]:
     """Yield consecutive objects, and the elements of consecutive arrays. `line` counts the lines before the text."""
-    at = 0
-    number = 0
+    position = 0
+    row_number = 0
     is_in_list = False
-    while found := _NEXT_VALUE.search(text, at):
-        at = found.start()
-        if text[at] == ("]" if is_in_list else "["):
-            at = at + 1
+    while next_value := _NEXT_VALUE.search(text, position):
+        position = next_value.start()
+        if text[position] == ("]" if is_in_list else "["):
+            position = position + 1
             is_in_list = not is_in_list
             continue
+
         try:
-            value, end = _decoder.raw_decode(text, at)
+            value, end = _decoder.raw_decode(text, position)
         except (ValueError, RecursionError, BadInput) as e:
-            line += 1 + text.count("\n", 0, getattr(e, "pos", at))
+            line += 1 + text.count("\n", 0, getattr(e, "pos", position))
             raise BadInput(f"{path}, line {line}: {_explain_json_error(e)}") from e
-        number += 1
-        yield f"row {number}", _whole_characters(value, text[at:end])
-        at = end
+        row_number += 1
+        yield f"row {row_number}", _replace_lone_surrogates(value, text[position:end])
+        position = end
     if is_in_list:
         line += 1 + text.count("\n")
         raise BadInput(f"{path} ends inside of its list, at line {line}: it was cut off; fetch or save it again")
@@ -221,7 +228,7 @@ def _json_values(text: str, path: Path, line: int) -> Iterator[tuple[str, Any]]:
 def parse_structure(text: Any) -> Any:
     """Parse a list or object that is written as JSON or as a Python literal. Return any other value unchanged.
 
-    CSV files hold lists in this way, and some public sets their tests.
+    CSV files store lists this way, and so do some public datasets with their tests.
     """
     if not isinstance(text, str) or text.lstrip()[:1] not in ("[", "{"):
         return text
@@ -229,25 +236,25 @@ def parse_structure(text: Any) -> Any:
         return _parse_json(text)
     except BadInput:
         try:
-            found = read_literal(text.strip())
+            parsed = read_literal(text.strip())
         except (ValueError, SyntaxError, RecursionError, MemoryError, TypeError):
             return text
-        return found if isinstance(found, list | dict) and not _is_too_deep(found) else text
+        return parsed if isinstance(parsed, list | dict) and not _is_too_deep(parsed) else text
 
 
-def _whole_characters(value: Any, source: str) -> Any:
-    """Return `value` with its lone surrogates replaced by U+FFFD."""
+def _replace_lone_surrogates(value: Any, source: str) -> Any:
+    """Return `value` with its lone surrogates replaced by U+FFFD. `source` is its JSON text, for a quick check."""
     if "\\ud" not in source and "\\uD" not in source:
         return value
 
-    def mended(value: Any) -> Any:
+    def repair(value: Any) -> Any:
         if isinstance(value, str):
             return HALF_CHARACTER.sub("\ufffd", value)
         if isinstance(value, list):
-            return [mended(member) for member in value]
-        return {mended(k): mended(v) for k, v in value.items()} if isinstance(value, dict) else value
+            return [repair(member) for member in value]
+        return {repair(k): repair(v) for k, v in value.items()} if isinstance(value, dict) else value
 
-    return value if _is_too_deep(value) else mended(value)
+    return value if _is_too_deep(value) else repair(value)
 
 
 def _is_too_deep(value: Any) -> bool:
@@ -273,7 +280,7 @@ def _read_table(text: str, path: Path) -> Iterator[tuple[str, Any]]:
     names: list[str] = []
     header = None
     for line in sheets.read_csv_lines(text, delimiter, path):
-        if line[1] == header:  # of a second file that was appended
+        if line[1] == header:  # a repeated header, from concatenated files
             continue
         if names:
             place, row = sheets.name_cells(line, names, path)
@@ -297,15 +304,16 @@ def _read_parquet(path: Path, what: str) -> Iterator[tuple[str, Any]]:
         import pyarrow.parquet
     except ImportError as e:
         raise MissingTool(f"the {what} file {path} is a parquet file, which needs pyarrow: pip install pyarrow") from e
-    number = 0
+
+    row_number = 0
     try:
         with pyarrow.parquet.ParquetFile(path) as file:
             groups = map(file.metadata.row_group, range(file.num_row_groups))
             check_unpacked_size(sum(group.total_byte_size for group in groups), what, path)
             for batch in file.iter_batches(batch_size=16):
                 for row in batch.to_pylist(maps_as_pydicts="lossy"):
-                    number += 1
-                    yield f"row {number}", convert_types(row)
+                    row_number += 1
+                    yield f"row {row_number}", convert_types(row)
     except (pyarrow.ArrowException, OSError) as e:
         raise BadInput(f"cannot read the parquet file {path}: {str(e).splitlines()[0]}; fetch it again") from e
 

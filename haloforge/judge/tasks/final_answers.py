@@ -1,4 +1,4 @@
-"""Rows that have an expected final answer in place of tests: GSM8K, MATH, verl's `ground_truth` and their like."""
+"""Reads rows that have an expected final answer instead of tests, such as GSM8K, MATH and verl's `ground_truth`."""
 
 from __future__ import annotations
 
@@ -24,28 +24,31 @@ WANTED_ANSWER = (
     "it in \\boxed{} or behind ####"
 )
 _MAX_RESULT_CHARACTERS = 500
-"""A longer `solution` is an explanation."""
-_OF_CODE = ("tests", "test_cases", "files", "cmd", "entry_point")
+"""A longer `solution` counts as an explanation, and not as a final answer."""
+_CODE_TASK_FIELDS = ("tests", "test_cases", "files", "cmd", "entry_point")
 _CODE = re.compile(
     r"\b(?:def \w+\(|print\(|assert(?:\(| .*[(=])|lambda[ \w,]*:)|```|#include"
     r"|(?:^|[:;{] ?)(?:return|import|from \S+ import) (?![\w'’,;-]+ [\w'’ ,;-]+[.!?]?$)\S"  # but no sentence
     r"|(?:\w\(|\w =|\A(?i:select)\b).*(?<![\\$]);\s*$"
 )
+"""Matches signs that an expected answer is a program."""
 _MAY_BE_TESTS = re.compile(
     r"\A\s*(?:[\[{]\s*)?[\[{]\s*[\]}]|\A\s*\[?\s*\{\s*[\"']|\bassert |\n.*[\w!]\(|\w\(.*\n|;\s*$"
 )
-"""Cases as JSON, and code that `_CODE` does not know."""
+"""Matches test cases written as JSON, and code that `_CODE` misses."""
 _ASKS_FOR_STRUCTURE = re.compile(r"\b(?:an?|the|as|Python) (?:\w+ )?(?:list|array)\b|\bJSON\b|\bsort\b|\[[\"']", re.I)
-_NO_BARE_RESULT = re.compile(
+_NOT_A_BARE_RESULT = re.compile(
     r"(?<![\\a-zA-Z])(?!sqrt|sin|cos|tan|log|exp|arc)[a-zA-Z_]{3,}[(\[]|\w\.[a-z]{2}|==|=>|\s--?[a-z]+(?:\s|$)"
     r"|(?i:\Aselect\b)|(?:(?<![\\\w])[a-zA-Z]{2,}\W+){4}"
 )
-"""A `solution` with this is a line of code, a command or an explanation."""
-_NO_VALUE = re.compile(r"(?i:#?n/a|n\.a\.|nan|null|<na>|tbd|todo)|NA|#[A-Z/0]+[!?]|[-–—?]+")
-_COMMA_OF_DECIMALS = re.compile(
+"""Matches signs that a `solution` is a line of code, a command or an explanation."""
+_MISSING_VALUE = re.compile(r"(?i:#?n/a|n\.a\.|nan|null|<na>|tbd|todo)|NA|#[A-Z/0]+[!?]|[-–—?]+")
+"""Matches what spreadsheets and pandas write for a missing value: N/A, NaN, #DIV/0!, a dash."""
+_DECIMAL_COMMA = re.compile(
     r"[$€]? ?-?(?:(?:\d+|\d{1,3}(?:\.\d{3})+),(?:\d{1,2}|\d{4,})|(?:0|\d{1,3}(?:\.\d{3})+),\d{3})"
     r"(?: ?(?:[%€]|[a-zA-Z]+))?"
 )
+"""Matches a number whose comma may be a decimal mark, such as 2,5 or 1.234,56, but not 1,000."""
 _ASKS_FOR_LIST = re.compile(
     r"\bcommas?\b|\b(?:all|both|two|values|roots|solutions|zeros|numbers|integers|pair|coordinates|respectively)\b",
     re.I,
@@ -55,22 +58,27 @@ _ASKS_FOR_LIST = re.compile(
 def find_answer_field(row: Row) -> str:
     """Return the field with the row's expected answer; "" if the row is a task for a program."""
     kind = row.get("tests_kind")
-    if kind not in (None, "", "answers") or any(row.get(name) for name in _OF_CODE) or _names_language(row):
+    if kind not in (None, "", "answers") or any(row.get(name) for name in _CODE_TASK_FIELDS) or _names_language(row):
         return ""
     if name := next((name for name in ANSWER_FIELDS if _has_value(row, name)), ""):
         return name if kind or read_answers(row[name]) else ""
 
+    # Fall back to `solution`, if it marks its final answer or is only a short result.
     solution = row.get("solution")
-    if "```" in str(solution) or not (found := read_answers(solution)):
+    if "```" in str(solution) or not (answers := read_answers(solution)):
         return ""
-    is_unmarked = found == (str(solution).strip(),)
-    if is_unmarked and ("\n" in found[0] or len(found[0]) > _MAX_RESULT_CHARACTERS):
+    is_unmarked = answers == (str(solution).strip(),)
+    if is_unmarked and ("\n" in answers[0] or len(answers[0]) > _MAX_RESULT_CHARACTERS):
         return ""
-    return "" if is_unmarked and (_NO_BARE_RESULT.search(found[0]) or _MAY_BE_TESTS.search(found[0])) else "solution"
+    return (
+        ""
+        if is_unmarked and (_NOT_A_BARE_RESULT.search(answers[0]) or _MAY_BE_TESTS.search(answers[0]))
+        else "solution"
+    )
 
 
 def _has_value(row: Row, name: str) -> bool:
-    """An empty list is a missing value, unless the question asks for a list."""
+    """Whether the field is filled in. The text "[]" counts as missing, unless the question asks for a list."""
     if row.get(name) == "[]":
         return name != "answers" and bool(_ASKS_FOR_STRUCTURE.search(str(row.get("prompt"))))
     return row.get(name) not in (None, "", [])
@@ -90,28 +98,30 @@ def parse_solution(row: Row, name: str, question: str = "") -> Solution:
         raise BadInput(f"metric is {metric!r}, which is for tasks with images; leave it out")
 
     for answer in answers:
-        if _NO_VALUE.fullmatch(answer):
+        if _MISSING_VALUE.fullmatch(answer):
             raise BadInput(
                 f"{name} is {answer!r}, which tables write for a missing value; fill it in, or write "
                 f"\\text{{{answer}}} if that is the answer"
             )
-        if _COMMA_OF_DECIMALS.fullmatch(answer) and "\\boxed" not in str(row[name]):
+        if _DECIMAL_COMMA.fullmatch(answer) and "\\boxed" not in str(row[name]):
             _check_comma(name, answer, question, is_list=bool(metric) or bool(_ASKS_FOR_LIST.search(question)))
     return Solution(answers, MATH)
 
 
 def _check_comma(name: str, value: str, question: str, is_list: bool) -> None:
     """Refuse a value such as 2,5. If the row suggests a list, only warn, unless the question mentions commas."""
-    decimal = value.replace(".", "").replace(",", ".")
-    several = value.replace(",", ", ")
+    as_decimal = value.replace(".", "").replace(",", ".")
+    as_list = value.replace(",", ", ")
     if not is_list:
-        raise BadInput(f"{name} is {value!r}, which is ambiguous; write {decimal!r} for a number, {several!r} for two")
+        raise BadInput(
+            f"{name} is {value!r}, which is ambiguous; write {as_decimal!r} for a number, {as_list!r} for two"
+        )
     if "comma" not in question:
-        _log.warning("%s %r is read as two numbers; write %r if it is one", name, value, decimal)
+        _log.warning("%s %r is read as two numbers; write %r if it is one", name, value, as_decimal)
 
 
 def _check_list(name: str, value: Any, question: str) -> None:
-    """Refuse or warn of a list that may be one answer as well as several."""
+    """Refuse, or warn of, a list that could be either one answer or several accepted answers."""
     asks_for_list = _ASKS_FOR_STRUCTURE.search(question)
     if asks_for_list and isinstance(value, list) and len(value) > 1:
         raise BadInput(
@@ -133,17 +143,17 @@ def _spells_list(value: Any) -> bool:
 
 
 def read_answers(value: Any, question: str = "") -> tuple[str, ...]:
-    """Return the accepted final answers that a value holds; none if it is something else, such as code.
+    """Return the accepted final answers that a value holds, or none if it is something else, such as code.
 
-    A text is one answer, even if it spells a list. Datasets wrap a single answer as `["72"]`, so such a list is opened
-    unless the question asks for one.
+    A string is one answer, even if it looks like a list. Datasets wrap a single answer as `["72"]`, so a list of one is
+    unwrapped unless the question asks for a list.
     """
     if _spells_list(value) and len(parse_structure(value)) == 1 and not _ASKS_FOR_STRUCTURE.search(question):
         value = parse_structure(value)
 
     members = value if isinstance(value, list) else [value]
-    found = [_read_answer(member) for member in members]
-    return tuple(found) if all(found) else ()
+    answers = [_read_answer(member) for member in members]
+    return tuple(answers) if all(answers) else ()
 
 
 def read_ground_truth(value: Any, question: str = "") -> tuple[str, ...]:
@@ -153,18 +163,22 @@ def read_ground_truth(value: Any, question: str = "") -> tuple[str, ...]:
 
 
 def _read_answer(value: Any) -> str:
+    """Return the final answer in a value, which may be a worked solution, or "" if there is none."""
     if value is None or isinstance(value, Mapping | list):
         return ""
+
     text = str(value).replace("\r\n", "\n").strip()
-    if last := re.search(r"^#### *(?![#. ]*\Z)(.+)\Z", text, re.M):  # but not the wall of a maze
-        text = last[1]
+    if last_line := re.search(r"^#### *(?![#. ]*\Z)(.+)\Z", text, re.M):  # GSM8K's "#### 72", but not a maze's wall
+        text = last_line[1]
     elif boxes := list_boxes(text):
         text = ", ".join(boxes)
-    elif last := re.search(r"\nA: (.+)\Z", text):
-        text = last[1]
+    elif last_line := re.search(r"\nA: (.+)\Z", text):
+        text = last_line[1]
     elif ("\n" in text or "<answer>" in text) and "```" not in text and not _CODE.search(text):
-        found = find_final_answer(text)
-        text = found.text if found.is_marked else text
+        final_answer = find_final_answer(text)
+        text = final_answer.text if final_answer.is_marked else text
+
+    # Put LaTeX on one line. Formulas on separate lines become a comma-separated list.
     if "\\begin{" in text or re.fullmatch(r"(?:\$|\\[\[(]).*(?:\$|\\[\])])\.?", text, re.S):
         text = " ".join(re.sub(r"(?<=[^$]\$)\s*\n\s*(?=\$[^$])", ", ", text).split())
     return "" if len(text) > MAX_ANSWER_CHARACTERS or _CODE.search(text) else text

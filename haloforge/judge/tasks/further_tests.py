@@ -1,6 +1,6 @@
-"""Tests that a row has beside its `tests`, such as HumanEval-ET's `test_case_list`.
+"""Handles tests that a row has besides its `tests`, such as HumanEval-ET's `test_case_list`.
 
-They are run, or the row is refused. If they were passed over, an answer that fails them would pass.
+Either they are run, or the row is refused. If they were ignored, an answer that fails them would pass.
 """
 
 from __future__ import annotations
@@ -13,13 +13,14 @@ from haloforge.core.errors import BadInput
 from haloforge.judge.answers.lexing import is_python
 from haloforge.judge.tasks.files import Row, parse_structure
 
-_HIDDEN = re.compile(r"(?:hidden|private|secret|extra|additional)_?(?:unit_?)?tests?(?:_?cases|_list)?", re.I)
-"""Names that say that a field holds further tests, whatever its value looks like."""
+_HIDDEN_TESTS = re.compile(r"(?:hidden|private|secret|extra|additional)_?(?:unit_?)?tests?(?:_?cases|_list)?", re.I)
+"""Matches field names that mean further tests, whatever the field's value looks like."""
 _ABOUT_TESTS = re.compile(r"(?<!la)(?<!con)test|assert|check|cases", re.I)
+"""Matches field names that mention tests, but not "latest" or "contest"."""
 _NOT_DECIDING = re.compile(
     r"example|public|visible|sample|original|upstream|raw_|result|output|error|_log|feedback|prompt|fail", re.I
 )
-"""Names of tests that the prompt shows anyway, of an earlier form of the tests, and of reports on a run."""
+"""Matches names of fields that need not be run: tests shown in the prompt, older versions of tests, run reports."""
 _CHECK = re.compile(r"\bassert\w*[ (!.]|\bexpect\(")
 _CASE_KEYS = {"input", "inputs", "stdin"}
 
@@ -33,27 +34,27 @@ def add_further_tests(row: Row, read: tuple[str, ...], tests: Any, kind: str) ->
     Raises:
         BadInput: a field has further tests of another form.
     """
-    for name, given in row.items():
-        value = parse_structure(given) if _ABOUT_TESTS.search(name) else given
+    for name, raw_value in row.items():
+        value = parse_structure(raw_value) if _ABOUT_TESTS.search(name) else raw_value
         if name in read or not value or not _holds_tests(name, value):
             continue
 
-        further = _list_new(value, tests)
-        if not further:
+        new_tests = _list_new_tests(value, tests)
+        if not new_tests:
             continue
-        # Hidden tests may be kept for a final measurement, so only the user can decide to reward them.
-        is_meant = _ABOUT_TESTS.search(name) and not _HIDDEN.fullmatch(name)
-        if not (is_meant and kind == "python" and all(map(_is_assert, further))):
+        # Hidden tests may be held out for a final evaluation, so only the user can decide to use them for rewards.
+        may_be_added = _ABOUT_TESTS.search(name) and not _HIDDEN_TESTS.fullmatch(name)
+        if not (may_be_added and kind == "python" and all(map(_is_assert, new_tests))):
             raise BadInput(
                 f'the row has {name!r}, which no answer would be tried on; add them to "tests", or remove them'
             )
-        own = tests if isinstance(tests, list) else [tests]
-        tests = "\n".join([*map(str, own), *(line.strip() for line in further)])
+        existing_tests = tests if isinstance(tests, list) else [tests]
+        tests = "\n".join([*map(str, existing_tests), *(line.strip() for line in new_tests)])
     return tests
 
 
 def _holds_tests(name: str, value: Any) -> bool:
-    if _HIDDEN.fullmatch(name):
+    if _HIDDEN_TESTS.fullmatch(name):
         return isinstance(value, str | list | dict)
     if _NOT_DECIDING.search(name):
         return False
@@ -67,7 +68,7 @@ def _holds_tests(name: str, value: Any) -> bool:
     )
 
 
-def _list_new(value: Any, tests: Any) -> list[Any]:
+def _list_new_tests(value: Any, tests: Any) -> list[Any]:
     """Return the tests of a field that `tests` does not have already."""
     members = value if isinstance(value, list) else [value]
     if isinstance(tests, list):
@@ -81,6 +82,6 @@ def _strip_lines(text: str) -> str:
 
 
 def _is_assert(test: Any) -> bool:
-    """Whether it is an assert that can stand behind the tests. `candidate` exists only inside of their `check`."""
+    """Whether the test is an assert that can be appended to the others. `candidate` exists only inside `check`."""
     is_assert = isinstance(test, str) and re.match(r"\s*assert\b", test) and is_python(test.strip())
     return bool(is_assert) and not re.search(r"\bcandidate\(", test)

@@ -10,7 +10,7 @@ from haloforge.judge.tasks.files import Row
 
 KIND = "line_repair"
 REPAIR_FIELDS = ("program", "line_number", "compiler_error", "human_fix")
-_IDLE_FIELDS = ("tests", "test_cases", "files", "cmd", "checker", "cflags")
+_INAPPLICABLE_FIELDS = ("tests", "test_cases", "files", "cmd", "checker", "cflags")
 """Fields of other tasks, which would have no effect here."""
 
 
@@ -21,7 +21,7 @@ def parse_repair(row: Row) -> LineRepair | None:
 
     if parse_language(read_text_field(row, "language")) != "c":
         raise BadInput(f'language is {row.get("language")!r}; tests_kind {KIND} needs "language": "c"')
-    for name in _IDLE_FIELDS:
+    for name in _INAPPLICABLE_FIELDS:
         if row.get(name):
             raise BadInput(f"{name} has no effect with tests_kind {KIND}; remove it")
 
@@ -45,7 +45,7 @@ def parse_repair(row: Row) -> LineRepair | None:
 
 
 def straighten_quotes(message: str) -> str:
-    """Return a message of gcc with ASCII quotes. Which ones it prints depends on the locale."""
+    """Replace the curly quotes in a gcc message with ASCII ones. Which kind gcc prints depends on the locale."""
     return message.replace("‘", "'").replace("’", "'")
 
 

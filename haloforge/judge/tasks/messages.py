@@ -1,4 +1,4 @@
-"""Conversations in rows: messages as OpenAI, TRL and ShareGPT write them."""
+"""Reads conversations in rows, in the message formats of OpenAI, TRL and ShareGPT."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ THOUGHT_FIELDS = (
     "reasoning_content", "reasoning", "thinking", "thought", "thoughts", "think", "chain_of_thought", "cot",
     "complex_cot", "deepseek_reasoning",
 )  # fmt: skip
-"""Where services and data sets have an answer's thought, if it has a field of its own."""
-_WEIGHTS = ("weight", "train", "training", "loss", "loss_mask", "step_loss_mask")
-_ANSWER_BEGINS = re.compile(
+"""The fields in which APIs and datasets store an answer's reasoning separately."""
+_WEIGHT_FIELDS = ("weight", "train", "training", "loss", "loss_mask", "step_loss_mask")
+_ASSISTANT_TURN_START = re.compile(
     r"<\|im_start\|>assistant|assistant<\|end_header_id\|>|<start_of_turn>model|<[|｜]assistant[|｜]>|\[/INST\]"
     r"|\#{3} (?:Response|Assistant):|assistant<\|end_of_role\|>|<\|turn>model|<\|start\|>assistant",
     re.I,
 )
-_QUESTION_BEGINS = re.compile(r"[>|｜]user\b|\[INST\]|#{3} (?:Instruction|Human|User):", re.I)
+_USER_TURN_START = re.compile(r"[>|｜]user\b|\[INST\]|#{3} (?:Instruction|Human|User):", re.I)
 
 
 def is_conversation(value: Any) -> bool:
@@ -45,17 +45,17 @@ def parse_turns(value: Any, name: str) -> tuple[Turn, ...]:
     """Parse the messages of the field `name`: {role, content} or {from, value} each.
 
     Raises:
-        BadInput: it is no list of messages, or a message is more than text.
+        BadInput: the value is not a list of messages, or a message has something other than text.
     """
     if not is_conversation(value):
         raise BadInput(f'{name} is {shorten(value)}; expected a list of messages, each with "role" and "content"')
-    return tuple(_turn(message, f"{name}, message {number}") for number, message in enumerate(value, start=1))
+    return tuple(_parse_turn(message, f"{name}, message {number}") for number, message in enumerate(value, start=1))
 
 
 def read_weight(message: Mapping[str, Any]) -> float:
     """Return a message's training weight, as OpenAI, Axolotl, ms-swift and torchtune mark it. Raises BadInput."""
     weight = 0.0 if message.get("masked") is True else 1.0
-    for name in _WEIGHTS:
+    for name in _WEIGHT_FIELDS:
         if message.get(name) is not None:
             value = str(message[name]).strip().lower()
             try:
@@ -69,36 +69,41 @@ def add_thought(answer: str, thought: Any) -> str:
     """Put the thought in front of `answer`, unless that has one already."""
     if not isinstance(thought, str) or not thought.strip() or "</think>" in answer:
         return answer
-    bare = thought.strip().removeprefix("<think>").removesuffix("</think>").strip()
-    return f"<think>\n{bare}\n</think>\n\n{answer}"
+    bare_thought = thought.strip().removeprefix("<think>").removesuffix("</think>").strip()
+    return f"<think>\n{bare_thought}\n</think>\n\n{answer}"
 
 
 def ends_with_answer(value: Any) -> bool:
     """Return whether the last turn is the assistant's, in a list of messages or in a rendered chat template."""
     if is_conversation(value):
         return _ROLES.get(str(value[-1].get("role", value[-1].get("from"))).lower()) == "assistant"
-    *before, last = _ANSWER_BEGINS.split(value) if isinstance(value, str) else [""]
-    if not before or not _QUESTION_BEGINS.search(before[-1]) or _QUESTION_BEGINS.search(last):
+
+    *before, last = _ASSISTANT_TURN_START.split(value) if isinstance(value, str) else [""]
+    if not before or not _USER_TURN_START.search(before[-1]) or _USER_TURN_START.search(last):
         return False
+
+    # A thought mark or an opening fence alone is a prefill, and not yet an answer.
     return bool(re.sub(r"</?think>|<\|channel>thought|<channel\|>|```\w*", "", last).strip())
 
 
-def _turn(message: Mapping[str, Any], where: str) -> Turn:
+def _parse_turn(message: Mapping[str, Any], where: str) -> Turn:
     speaker = message.get("role", message.get("from"))
     role = _ROLES.get(str(speaker).lower())
     if role is None:
         raise BadInput(f"{where}: role is {shorten(speaker)}; expected system, user or assistant")
     if message.get("tool_calls") or message.get("function_call"):
         raise BadInput(f"{where} calls a tool; only messages of text are supported")
+
     content = message.get("content", message.get("value", message.get("text")))
     thought = next((message[name] for name in THOUGHT_FIELDS if message.get(name)), None)
     if isinstance(content, list):
-        thoughts = [part for part in content if isinstance(part, Mapping) and part.get("type") in THOUGHT_FIELDS]
-        thought = thought or "\n".join(str(part.get(part["type"]) or part.get("text") or "") for part in thoughts)
-        content = [part for part in content if part not in thoughts]
-        if others := [part for part in content if not _is_text(part)]:
-            raise BadInput(f"{where} has {shorten(others[0])}; only messages of text are supported")
+        thought_parts = [part for part in content if isinstance(part, Mapping) and part.get("type") in THOUGHT_FIELDS]
+        thought = thought or "\n".join(str(part.get(part["type"]) or part.get("text") or "") for part in thought_parts)
+        content = [part for part in content if part not in thought_parts]
+        if non_text_parts := [part for part in content if not _is_text(part)]:
+            raise BadInput(f"{where} has {shorten(non_text_parts[0])}; only messages of text are supported")
         content = "".join(part["text"] for part in content)
+
     if not isinstance(content, str):
         raise BadInput(f"{where}: content is {shorten(content)}; expected a text")
     return Turn(role, add_thought(content, thought) if role == "assistant" else content)

@@ -11,26 +11,31 @@ _LAYOUTS = (re.compile(rf"^[ \t]*{_LETTER}", re.M), re.compile(rf"(?<!\S){_LETTE
 
 
 def find_options(question: str) -> dict[str, str]:
-    """Map each option's letter, from A on, to its text. The result is empty if there are fewer than two."""
+    """Map each option's letter, starting at A, to its text. The result is empty if there are fewer than two."""
     for layout in _LAYOUTS:
-        found: dict[str, re.Match[str]] = {}
+        # Collect marks in alphabetical order. A stray "A" is dropped if another "A" comes before any "B".
+        marks: dict[str, re.Match[str]] = {}
         for mark in layout.finditer(question):
             letter = mark[1] or mark[2]
-            if letter == "A" and len(found) < 2:
-                found = {}
-            if ord(letter) - ord("A") == len(found):
-                found[letter] = mark
-        if len(found) > 1:
-            ends = [*(mark.start() for mark in found.values()), len(question)][1:]
+            if letter == "A" and len(marks) < 2:
+                marks = {}
+            if ord(letter) - ord("A") == len(marks):
+                marks[letter] = mark
+
+        if len(marks) > 1:
+            ends = [*(mark.start() for mark in marks.values()), len(question)][1:]
             return {
                 letter: question[mark.end() : end].partition("\n")[0].strip().rstrip(",;")
-                for (letter, mark), end in zip(found.items(), ends, strict=True)
+                for (letter, mark), end in zip(marks.items(), ends, strict=True)
             }
     return {}
 
 
 def list_right_answers(letter: str, options: Mapping[str, str]) -> list[str]:
-    """Return an option's letter and its text; a text that is itself a letter would name another option."""
+    """Return the accepted forms of an option: its letter and its text.
+
+    A text that is empty or is itself an option's letter is ambiguous, and is given as "A. text" instead.
+    """
     text = options[letter]
     return [letter, text] if text and text.upper() not in options else [letter, f"{letter}. {text}"]
 

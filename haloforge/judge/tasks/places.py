@@ -1,4 +1,4 @@
-"""The field `place` of a task that was mined from a project: where its answer goes, and where the project is stored."""
+"""Reads and writes the `place` of a task mined from a project: where the answer goes, and where the project is."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ def parse_place(row: Row, folder: Path) -> Place | None:
     if row.get("tests_kind") != "project":
         return None
 
-    given = row.get("place")
-    value = parse_structure(given)
+    raw_value = row.get("place")
+    value = parse_structure(raw_value)
     try:
-        top, bottom = map(int, value["body"])
+        body_start, body_end = map(int, value["body"])
         start, end = map(int, value["lines"])
         first = int(value["first"])
-        if 0 < first < top <= start <= end <= bottom:
+        if 0 < first < body_start <= start <= end <= body_end:
             return Place(
                 project=os.path.abspath(folder / value["project"]),
                 path=str(value["path"]),
                 function=str(value["function"]),
                 first=first,
-                body=(top, bottom),
+                body=(body_start, body_end),
                 lines=(start, end),
                 prefill=str(value.get("prefill") or ""),
             )
     except (KeyError, TypeError, ValueError):
         pass
-    raise BadInput(f"place is {shorten(given)}; tests_kind project needs it as haloforge data mine wrote it")
+    raise BadInput(f"place is {shorten(raw_value)}; tests_kind project needs it as haloforge data mine wrote it")
 
 
 def format_place(place: Place) -> Row:
@@ -50,10 +50,10 @@ def rebase_project(row: Row, folder: Path, file: Path) -> Row:
 
 
 def write_reference_answer(task: Task) -> str:
-    """Return the project's own code as a model should give it: the prefill, the rest, and the end of the block."""
+    """Return the project's own code as a model should write it: the prefill, the rest, and the closing fence."""
     place = task.place
     assert place is not None
-    rows = shift_code((task.reference or "").rstrip(), "", task.language or "python").split("\n")
-    if not task.form.prefill.endswith("\n"):  # it has the function's head
-        rows = ["", *rows[place.body[0] - place.first :]]
-    return task.form.prefill + "\n".join([*rows, "```"])
+    lines = shift_code((task.reference or "").rstrip(), "", task.language or "python").split("\n")
+    if not task.form.prefill.endswith("\n"):  # the prefill has the function's signature
+        lines = ["", *lines[place.body[0] - place.first :]]
+    return task.form.prefill + "\n".join([*lines, "```"])

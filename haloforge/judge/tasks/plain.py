@@ -10,29 +10,31 @@ from typing import Any
 from haloforge.core.long_numbers import to_json
 from haloforge.judge.answers.turns import choose_final_turn, opens_thought, remove_thoughts
 
-_INPUTS = ("input", "inputs", "base_input", "plus_input")
-_OUTPUTS = ("output", "outputs", "expected_output", "expected_outputs")
+_INPUT_FIELDS = ("input", "inputs", "base_input", "plus_input")
+_OUTPUT_FIELDS = ("output", "outputs", "expected_output", "expected_outputs")
 """The fields that hold the arguments and results of calls, where null is a real value."""
-_SETTINGS = (
+_SETTING_FIELDS = (
     "time_limit_s", "memory_mb", "time_limit", "memory_limit", "memory_limit_bytes", "in_process", "own_fields",
     "language", "tests_kind", "cflags", "compare", "validator_flags", "checker", "graded_as",
 )  # fmt: skip
-"""The fields in which the text NaN, as a CSV file has it, can only be a missing value."""
+"""The fields in which the text "NaN", as found in CSV files, can only mean a missing value."""
 
 
 def make_plain_row(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return `row` in JSON's types, without the nulls that a table fills in for fields that only other rows have.
 
-    Its `completion`, a text or messages, becomes the text that is judged. What the prompt has of the answer stands
-    before that: a last message of the assistant's, or the start of a thought.
+    Its `completion`, a text or a list of messages, becomes the text to judge. If the prompt prefills the answer, with a
+    last assistant message or an opened thought, that prefill is prepended to the completion.
     """
     plain = drop_table_nulls(convert_types(row))
     if "completion" not in plain:
         return plain
+
     prompt = plain.get("prompt")
     completion = plain["completion"]
     if _is_messages(completion):
         completion = _read_messages(completion)
+
     if isinstance(completion, str) and isinstance(prompt, list) and _is_messages(prompt) and len(prompt) > 1:
         if prompt[-1]["role"] == "assistant":
             plain["prompt"] = prompt[:-1]
@@ -67,20 +69,22 @@ def convert_types(value: Any) -> Any:
 def drop_table_nulls(row: dict[str, Any]) -> dict[str, Any]:
     """Remove the nulls that a table fills in for fields that only other rows have."""
     filled = {name: value for name, value in _drop_fillers(row).items() if not _is_null(value)}
-    for name in _SETTINGS:
+    for name in _SETTING_FIELDS:
         if isinstance(filled.get(name), str) and filled[name].strip().lower() == "nan":
             del filled[name]
     return filled
 
 
 def _drop_fillers(value: Any) -> Any:
+    """Remove null fields at any depth, except inside inputs and outputs, where null is a real value."""
     if isinstance(value, list):
         return [_drop_fillers(member) for member in value]
     if not isinstance(value, dict):
         return value
-    may_return_none = value.get("input") is not None and not any(value.get(name) is not None for name in _OUTPUTS)
+    # A case with an input and only a null `output` expects its function to return None.
+    may_return_none = value.get("input") is not None and not any(value.get(name) is not None for name in _OUTPUT_FIELDS)
     return {
-        name: member if name in _INPUTS or name in _OUTPUTS else _drop_fillers(member)
+        name: member if name in _INPUT_FIELDS or name in _OUTPUT_FIELDS else _drop_fillers(member)
         for name, member in value.items()
         if not _is_null(member) or (name == "output" and may_return_none)
     }
@@ -95,7 +99,7 @@ def _is_messages(value: Any) -> bool:
 
 
 def _read_messages(messages: list[dict[str, Any]]) -> str:
-    """Return the assistant's answer, with its calls of tools as a chat template writes them."""
+    """Return the assistant's answer, with its tool calls written as a chat template would write them."""
     turns = [
         _read_content(message) + "".join(f"\n<tool_call>\n{to_json(call, default=str)}\n</tool_call>" for call in calls)
         for message in messages

@@ -1,8 +1,8 @@
 """Reads tasks from rows, naming the file and line of each error, and writes them back as the same rows.
 
-Reads haloforge's own fields and, through `shapes`, those of public sets (docs/reference/tasks.md). A row whose tests
-cannot be read is refused: nothing is left unverified in silence. Not here: rows with answers (`answers`), and which
-files hold rows (`files`).
+It reads haloforge's own fields and, through `shapes`, those of public datasets (docs/reference/tasks.md). A row whose
+tests cannot be read is refused, so that no task silently goes unverified. Rows with answers are read in answers.py, and
+file formats in files.py.
 """
 
 from __future__ import annotations
@@ -51,18 +51,21 @@ _OWN_FIELDS = (
 )  # fmt: skip
 _ANSWER_FIELDS = ("code", "completion", "prompt_id")
 _QUESTION_FIELDS = ("question", "problem", "instruction", "text")
-"""Where the rows of a user's own verifier may have their question, if they have no `prompt`."""
-_RIVALS = (
+"""The fields that may hold the question if a row for a custom verifier has no `prompt`."""
+_OVERRIDING_KEYS = (
     ("reference", "canonical_solution"), ("answer", "final_answer"), ("prompt", "system"),
     ("prompt", "system_prompt"),
 )  # fmt: skip
-"""Pairs of keys of which only the first is read, although the second looks as if it were."""
+"""Pairs of keys of which only the first is read, although a user may expect the second to be read too."""
 MIN_KEY_LIKENESS = 0.86
 """The similarity (difflib's ratio) from which an unknown key counts as a misspelling: about one letter in six."""
 
 KeepUnread = bool | Literal["all"]
-"""How much of a row is left to a verifier of the user's own. True: the fields that haloforge cannot read as a task.
-all: everything but the question, for a reward function."""
+"""How much of a row is left to a custom verifier.
+
+True leaves it the fields that haloforge cannot read as a task. "all" leaves everything but the question, for a reward
+function.
+"""
 
 
 def read_prompts(
@@ -90,29 +93,29 @@ def read_prompts(
     tasks: dict[str, Task] = {}
     first_places: dict[str, str] = {}
     digests: set[str] = set()
-    merged = 0
-    misspelt = UnknownKeys(path)
-    without = UntestedRows(path)
-    unread: dict[str, str] = {}
+    duplicates = 0
+    unknown_keys = UnknownKeys(path)
+    untested_rows = UntestedRows(path)
+    bad_rows: dict[str, str] = {}
 
-    def note(place: str, reason: str) -> None:
+    def report_bad_row(place: str, reason: str) -> None:
         if bad is None:
             raise BadInput(f"{path}, {place}: {reason}")
-        unread[f"{path}, {place}"] = reason
+        bad_rows[f"{path}, {place}"] = reason
 
-    rows = _exercises(path) if path.is_dir() else read_rows(path, "prompts", note)
+    rows = _read_exercises(path) if path.is_dir() else read_rows(path, "prompts", report_bad_row)
     for place, row in rows:
-        if bad and bad.is_enough(unread):
+        if bad and bad.is_enough(bad_rows):
             break
         try:
             task = parse_prompt(row, path.parent, keep_unread)
         except BadInput as e:
-            note(place, str(e))
+            report_bad_row(place, str(e))
             continue
 
         if not task.is_scored:
-            misspelt.add(place, row, task.metadata)
-        without.add(place, row, task)
+            unknown_keys.add(place, row, task.metadata)
+        untested_rows.add(place, row, task)
         if tasks.get(task.id, task) != task:
             raise BadInput(
                 f"{path}, {place}: id {task.id!r} is also that of {first_places[task.id]}, "
@@ -121,39 +124,39 @@ def read_prompts(
 
         digest = compute_content_digest(task)
         if digest in digests:
-            merged += 1
+            duplicates += 1
             continue
         digests.add(digest)
         tasks[task.id] = task
         first_places[task.id] = place
 
-    if unread and not tasks:
-        raise BadInput(": ".join(next(iter(unread.items()))))
+    if bad_rows and not tasks:
+        raise BadInput(": ".join(next(iter(bad_rows.items()))))
     if bad:
-        bad.settle(unread)
+        bad.settle(bad_rows)
     if not tasks:
         raise BadInput(f'the prompts file {path} has no prompts; a row is a JSON object with a "prompt"')
 
-    if merged:
-        _log.warning("%s: %d rows repeat an earlier row and are left out", path, merged)
+    if duplicates:
+        _log.warning("%s: %d rows repeat an earlier row and are left out", path, duplicates)
     shapes.report_sets(path, Counter(task.origin.set_name for task in tasks.values()))
-    without.report(untested)
+    untested_rows.report(untested)
     return fill_columns([*tasks.values()])
 
 
 def fill_columns(tasks: Sequence[Task]) -> list[Task]:
-    """For a reward function, give each row None in the columns that only other rows have, as a Dataset does."""
+    """Give each reward function's task None in the columns that only other rows have, as `datasets.Dataset` does."""
     columns = dict.fromkeys(name for task in tasks if task.is_scored for name in task.metadata)
     return [replace(task, metadata=columns | task.metadata) if task.is_scored else task for task in tasks]
 
 
-def _exercises(folder: Path) -> Iterator[tuple[str, Row]]:
+def _read_exercises(folder: Path) -> Iterator[tuple[str, Row]]:
     for number, exercise in enumerate(exercism.find_exercises(folder), start=1):
         yield f"exercise {number}", exercism.read_exercise(exercise)
 
 
 class UntestedRows:
-    """Counts rows whose answers would only be compiled although nobody asked for that."""
+    """Counts rows whose answers would only be compiled, although the rows do not ask for that."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -169,20 +172,22 @@ class UntestedRows:
 
     def report(self, how: Literal["allow", "warn", "refuse"]) -> None:
         """Warn of the untested rows, or raise BadInput, as `how` says."""
+        # Rows without any test field are suspicious only if other rows do have tests.
         places = self._empty + (self._missing if self._tested else [])
         if not places or how == "allow":
             return
-        what = "their tests are empty" if places == self._empty else "they have no tests, unlike the others"
-        words = (
+
+        reason = "their tests are empty" if places == self._empty else "they have no tests, unlike the others"
+        text = (
             f"{self._path}: answers to {len(places)} of {self._tested + len(self._empty) + len(self._missing)} rows "
-            f"are only compiled, because {what} ({', '.join(places[:3])}{', …' if len(places) > 3 else ''})"
+            f"are only compiled, because {reason} ({', '.join(places[:3])}{', …' if len(places) > 3 else ''})"
         )
         if how == "refuse":
             raise BadInput(
-                f'{words}. Add tests, remove these rows, or add "tests_kind": "compile_only" to them; to accept all of '
+                f'{text}. Add tests, remove these rows, or add "tests_kind": "compile_only" to them; to accept all of '
                 "them, set verifier.untested: true"
             )
-        _log.warning("%s", words)
+        _log.warning("%s", text)
 
 
 class UnknownKeys:
@@ -198,7 +203,7 @@ class UnknownKeys:
         cases = [case for case in tests if isinstance(case, Mapping)] if isinstance(tests, list) else []
         self._warn(place, unread, (*_OWN_FIELDS, *_ANSWER_FIELDS))
         self._warn(place, {key: None for case in cases for key in case}, checks.CASE_FIELDS)
-        for read, other in _RIVALS:
+        for read, other in _OVERRIDING_KEYS:
             if row.get(read) and row.get(other) and row[read] != row[other] and (other, read) not in self._seen:
                 self._seen.add((other, read))
                 _log.warning("%s, %s and any like it: %r is read, and %r is not", self._path, place, read, other)
@@ -208,8 +213,8 @@ class UnknownKeys:
             if key in known or (key, known) in self._seen:
                 continue
             self._seen.add((key, known))
-            if near := difflib.get_close_matches(key.lower(), known, 1, MIN_KEY_LIKENESS):
-                _log.warning("%s, %s: key %r is ignored; did you mean %r?", self._path, place, key, near[0])
+            if similar := difflib.get_close_matches(key.lower(), known, 1, MIN_KEY_LIKENESS):
+                _log.warning("%s, %s: key %r is ignored; did you mean %r?", self._path, place, key, similar[0])
 
 
 EVALUATION_KEY = "evaluation_only"
@@ -217,7 +222,13 @@ EVALUATION_KEY = "evaluation_only"
 
 
 def refuse_evaluation_data(marked: int, rows: int, path: str | Path, key: str) -> None:
-    """Raises BadInput if rows that are to be trained on are marked. `key`: the setting that accepts them."""
+    """Raise BadInput if any training rows are marked as evaluation-only.
+
+    Args:
+        marked: the number of marked rows.
+        rows: the number of all rows.
+        key: the setting that would accept them, for the message.
+    """
     if marked:
         raise BadInput(
             f"{marked} of {rows} rows of {path} are for evaluation only ({EVALUATION_KEY}): a model that has seen them "
@@ -233,26 +244,27 @@ def parse_prompt(row: Row, folder: Path = Path(), keep_unread: KeepUnread = Fals
         keep_unread: see `read_prompts`.
 
     Raises:
-        BadInput: names the field, what it holds and what it should.
+        BadInput: a field is invalid. The message names it, its value, and what was expected.
     """
-    if name := _find_told_answer(row):
+    if name := _find_field_with_answer(row):
         raise BadInput(
             f"{name} ends with the answer: the row is for haloforge sft train. Tasks have a question and tests; "
             "haloforge data prepare writes them with --format prompts"
         )
     task = parse_task(row, folder, keep_unread)
     if not task.text.strip():
-        has = ", ".join(map(repr, row)) or "nothing"
-        raise BadInput(f'the row has no text: "prompt" (or "text") is missing or empty; it has {has}')
+        field_names = ", ".join(map(repr, row)) or "nothing"
+        raise BadInput(f'the row has no text: "prompt" (or "text") is missing or empty; it has {field_names}')
     return task
 
 
-def _find_told_answer(row: Row) -> str:
+def _find_field_with_answer(row: Row) -> str:
     """Return the name of the prompt's field if it already ends with the answer; otherwise ""."""
     if row.get("prompt"):
-        asked = row["prompt"]
-        is_closed = isinstance(asked, str) and asked.rstrip().endswith(END_MARKS)  # else it begins the answer
-        return "prompt" if is_closed and ends_with_answer(asked) else ""
+        prompt = row["prompt"]
+        # an open last turn is only a prefill
+        is_closed = isinstance(prompt, str) and prompt.rstrip().endswith(END_MARKS)
+        return "prompt" if is_closed and ends_with_answer(prompt) else ""
 
     row = read_question(row)
     if row.get("prompt"):
@@ -274,7 +286,7 @@ def name_function(task: Task) -> Task:
 
 
 def add_solution(task: Task) -> Task:
-    """Return the task with its set's first solution, or its row's `solution`, as the reference, if it has no other."""
+    """Return the task with a reference, if it has none: its dataset's first solution, or else its row's `solution`."""
     solution = task.origin.solution or task.metadata.get("solution")
     if task.is_scored or task.reference or not (solution and isinstance(solution, str)):
         return task
@@ -295,6 +307,7 @@ def parse_task(row: Row, folder: Path = Path(), keep_unread: KeepUnread = False)
         reason = str(e)
         has_unread_tests = isinstance(e, checks.UnreadTests)
 
+    # Leave the row to a custom verifier. Read all but its tests if possible, or else only its question.
     if has_unread_tests:
         with suppress(BadInput):
             task = _parse_plain_row(row | {"tests_kind": "compile_only"}, folder)
@@ -303,26 +316,31 @@ def parse_task(row: Row, folder: Path = Path(), keep_unread: KeepUnread = False)
 
 
 def _parse_sql_row(row: Row, folder: Path) -> Task:
-    bare = _parse_plain_row(sql_rows.remove_sql_fields(row), folder)
-    task = sql_rows.add_sql_fields(bare, row, folder)
-    return replace(task, id=compute_content_digest(task)) if bare.id == compute_content_digest(bare) else task
+    without_sql = _parse_plain_row(sql_rows.remove_sql_fields(row), folder)
+    task = sql_rows.add_sql_fields(without_sql, row, folder)
+    # If the id was generated from the content, generate it again, now with the SQL fields.
+    return (
+        replace(task, id=compute_content_digest(task))
+        if without_sql.id == compute_content_digest(without_sql)
+        else task
+    )
 
 
 def _parse_question_only(row: Row, folder: Path, tests_kind: str) -> Task:
-    """Read what the model is shown. The whole row becomes the `metadata`, whatever its columns are called."""
-    asked = drop_table_nulls(row)
-    if "prompt" not in asked:
-        question = next((asked[name] for name in _QUESTION_FIELDS if isinstance(asked.get(name), str)), "")
-        asked = asked | {"prompt": question}
+    """Read only what the model is shown. The whole row becomes the `metadata`, whatever its columns are called."""
+    prompt_row = drop_table_nulls(row)
+    if "prompt" not in prompt_row:
+        question = next((prompt_row[name] for name in _QUESTION_FIELDS if isinstance(prompt_row.get(name), str)), "")
+        prompt_row = prompt_row | {"prompt": question}
 
-    text, before = _parse_question(asked)
-    images = image_files.parse_images(asked, folder)
+    text, before = _parse_question(prompt_row)
+    images = image_files.parse_images(prompt_row, folder)
     task = Task(
-        id=fields.read_name(asked, "id", "task_id") or "",
+        id=fields.read_name(prompt_row, "id", "task_id") or "",
         text=name_images(text, len(images)),
         tests_kind=tests_kind,
         before=before,
-        few_shot=_parse_few_shot({"few_shot": asked.get("few_shot")}),
+        few_shot=_parse_few_shot({"few_shot": prompt_row.get("few_shot")}),
         images=images,
         metadata=dict(row),
     )
@@ -331,7 +349,7 @@ def _parse_question_only(row: Row, folder: Path, tests_kind: str) -> Task:
 
 def _parse_plain_row(row: Row, folder: Path) -> Task:
     shape = shapes.find_set_format(row)
-    given = row
+    original_row = row
     row = shapes.translate_row(row, shape)
     cflags = fields.read_text_field(row, "cflags")
     text, before = _parse_question(row)
@@ -345,15 +363,15 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
     repair = parse_repair(row)
 
     # The fields that are not read become the task's metadata.
-    read: tuple[str, ...] = _OWN_FIELDS
+    read_fields: tuple[str, ...] = _OWN_FIELDS
     if images:
-        read += image_files.IMAGE_FIELDS
+        read_fields += image_files.IMAGE_FIELDS
     if place:
-        read += ("place",)
+        read_fields += ("place",)
     if answer_field:
-        read += (answer_field, "metric")
+        read_fields += (answer_field, "metric")
     if repair:
-        read += REPAIR_FIELDS
+        read_fields += REPAIR_FIELDS
 
     task = Task(
         id=fields.read_name(row, "id", "task_id") or "",
@@ -375,14 +393,14 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         place=place,
         repair=repair,
         graded_as=_parse_profile(row),
-        origin=shapes.find_origin(given, shape),
-        metadata={key: value for key, value in row.items() if key not in read},
-        **({} if solution else checks.parse_checks(row, read)),
+        origin=shapes.find_origin(original_row, shape),
+        metadata={key: value for key, value in row.items() if key not in read_fields},
+        **({} if solution else checks.parse_checks(row, read_fields)),
     )
 
-    if not task.has_checks and (empty := checks.find_empty_field(given)):
-        task = replace(task, origin=replace(task.origin, empty_field=empty))
-    if not task.checker:  # a checker decides instead, and may have flags of its own
+    if not task.has_checks and (empty_field := checks.find_empty_field(original_row)):
+        task = replace(task, origin=replace(task.origin, empty_field=empty_field))
+    if not task.checker:  # a checker replaces the comparison rule, and may have flags of its own
         rule = compare.find_rule(task)
         for case in task.cases:
             if reason := compare.explain_unusable(case.expected_stdout, rule):
@@ -421,35 +439,37 @@ def _parse_question(row: Row) -> tuple[str, tuple[Any, ...]]:
     else:
         turns = (Turn("user", fields.read_text_field(row, "prompt", "text") or ""),)
 
-    # The user's text may itself be a conversation that a chat template has written.
+    # The user's text may itself be a conversation that a chat template has rendered.
     unwrapped = unwrap_prompt(turns[-1].text)
     if unwrapped:
         turns = (*turns[:-1], *unwrapped)
 
     *before, last = turns
-    if last.role == "assistant" and before:  # the answer's beginning: a thought is left to the model's own template
-        begun = re.sub(r"</?think>", "", last.text).lstrip()
-        return before[-1].text + (f"\n\n{begun}" if begun else ""), tuple(before[:-1])
+    if last.role == "assistant" and before:  # a prefill; its thought marks are left to the model's own template
+        prefill = re.sub(r"</?think>", "", last.text).lstrip()
+        return before[-1].text + (f"\n\n{prefill}" if prefill else ""), tuple(before[:-1])
     return last.text, tuple(before)
 
 
 def format_prompt_row(task: Task) -> Row:
-    """Return the row that `parse_prompt` reads back as an equal Task; fields that say nothing are left out."""
+    """Return the row that `parse_prompt` reads back as an equal Task. Empty fields are left out."""
     row: Row = {"id": task.id, "prompt": task.text}
     if task.before:
         row["prompt"] = [*format_messages(task.before), {"role": "user", "content": task.text}]
     if task.few_shot:
-        row["help"] = format_messages(task.few_shot)  # run folders hold a digest of rows with this name
+        row["help"] = format_messages(task.few_shot)  # the old name, which digests in run folders depend on
+
     if task.cases:
         row["tests"] = [{"input": case.stdin, "output": case.expected_stdout} for case in task.cases]
     elif task.tests and not task.database:
         row["tests"] = task.tests
-    if task.tests_kind not in ("stdio", "compile_only"):  # these two follow from the shape
+    if task.tests_kind not in ("stdio", "compile_only"):  # these two are inferred when reading
         row["tests_kind"] = task.tests_kind
     if task.files:
         row["files"] = task.files
     if task.checker:
         row["checker"] = {name: value for name, value in asdict(task.checker).items() if value is not None}
+
     for name in (
         "language", "entry_point", "time_limit_s", "memory_mb", "compare", "validator_flags", "cflags", "code_path",
         "cmd", "reference",
@@ -461,6 +481,7 @@ def format_prompt_row(task: Task) -> Row:
     if task.place:
         row["place"] = places.format_place(task.place)
     row |= image_files.format_image_fields(task) | sql_rows.format_sql_fields(task) | format_repair_fields(task)
+
     if task.is_scored:
         del row["tests_kind"]
         return task.metadata | row
@@ -477,9 +498,9 @@ def write_prompts(path: str | Path, tasks: Iterable[Task]) -> None:
 
 
 def compute_content_digest(task: Task) -> str:
-    """Return a digest of the task in 16 hexadecimal digits. Its id is left out.
+    """Return a digest of the task, in 16 hexadecimal digits.
 
-    So is its metadata, unless a reward function reads that in the place of tests.
+    The id is excluded. So is the metadata, unless a reward function reads it in place of tests.
     """
     if task.is_scored:
         content = replace(task, metadata=task.metadata | {"task_id": None})
@@ -496,5 +517,5 @@ def format_placeless_row(task: Task) -> Row:
         row["place"]["project"] = Path(task.place.project).name
     if task.database:
         row["database"] = task.database.digest
-    row.pop("graded_as", None)  # so that runs of versions without that field go on
+    row.pop("graded_as", None)  # so that runs from versions without this field can be resumed
     return {**row, "images": [image.digest for image in task.images]} if task.images else row

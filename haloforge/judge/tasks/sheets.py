@@ -23,37 +23,45 @@ def is_csv(path: Path) -> bool:
 
 
 def read_csv_lines(text: str, delimiter: str, path: Path) -> Iterator[Line]:
-    """Yield the rows that are not empty. If the header has a space behind each delimiter, that belongs to no cell."""
+    """Yield the non-empty rows. If the header has a space after each delimiter, such spaces are skipped in all rows."""
     header = next((line for line in text[: 1 << 16].split("\n") if delimiter in line), "").rstrip()
     is_spaced = 0 < header.count(delimiter) == header.count(f"{delimiter} ")
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter, strict=True, skipinitialspace=is_spaced)
-    number = 1
+
+    line_number = 1
     try:
         for cells in reader:
             if any(map(str.strip, cells)):
-                yield number, cells
-            number = reader.line_num + 1
+                yield line_number, cells
+            line_number = reader.line_num + 1
     except csv.Error as e:
-        raise BadInput(f"{path}, line {number}: not CSV ({e})") from e
+        raise BadInput(f"{path}, line {line_number}: not CSV ({e})") from e
 
 
 def detect_delimiter(text: str, path: Path, is_wanted: Callable[[str], bool] = lambda cell: False) -> tuple[str, int]:
-    """Return the delimiter (tab, comma or semicolon) that gives the first rows most cells, and their usual number.
+    """Return the delimiter (tab, comma or semicolon), and the most common number of cells that it gives a row.
 
-    Cells may have commas and semicolons of their own. So before that comes a delimiter that sets off a cell as the
-    caller wants one, then the tab of a `.tsv`, and then one that gives every row the same number.
+    Cells may contain commas and semicolons, so the delimiters are rated on the first rows. In order of priority: it
+    splits off a cell that `is_wanted`; it is the tab of a `.tsv` file; it gives all rows the same width; it gives the
+    most cells.
     """
     csv.field_size_limit(MAX_CELL_CHARACTERS)
     head = text[: 1 << 16]
+
     ratings = {}
     for delimiter in "\t,;":
         rows = [row for row in csv.reader(io.StringIO(head, newline=""), delimiter=delimiter) if row][:20]
         widths = [*map(len, rows)]
         width = max(widths, key=widths.count, default=0)
-        has_wanted = any(any(map(is_wanted, row)) for row in rows if any(row[1:]))
-        is_named = delimiter == "\t" and ".tsv" in path.name.lower()
-        used = width - all(not row[-1].strip() for row in rows)  # a semicolon may only end each row's query
-        ratings[delimiter, width] = (has_wanted, width > 1 and is_named, width > 1 and {*widths} == {width}, used)
+        has_wanted_cell = any(any(map(is_wanted, row)) for row in rows if any(row[1:]))
+        fits_suffix = delimiter == "\t" and ".tsv" in path.name.lower()
+        used_width = width - all(not row[-1].strip() for row in rows)  # a semicolon may just end an SQL query
+        ratings[delimiter, width] = (
+            has_wanted_cell,
+            width > 1 and fits_suffix,
+            width > 1 and {*widths} == {width},
+            used_width,
+        )
     return max(ratings, key=ratings.__getitem__)
 
 
@@ -72,15 +80,16 @@ def read_workbook(path: Path) -> dict[str, list[Line]]:
             sheets = {name: book.get_sheet_by_name(name).to_python(skip_empty_area=False) for name in book.sheet_names}
     except (CalamineError, OSError, zipfile.BadZipFile) as e:
         raise BadInput(f"cannot read the workbook {path} ({e}); save it again, without a password, or as CSV") from e
+
     lines = {name: enumerate(([*map(format_cell, row)] for row in rows), start=1) for name, rows in sheets.items()}
-    return {name: [line for line in found if any(map(str.strip, line[1]))] for name, found in lines.items()}
+    return {name: [line for line in sheet_lines if any(map(str.strip, line[1]))] for name, sheet_lines in lines.items()}
 
 
 def parse_headings(line: Line, path: Path) -> list[str]:
     """Return the headings as names of fields. Raises BadInput if two are the same."""
     names = [re.sub(r"[\s-]+", "_", cell.strip().lower()) for cell in line[1]]
-    if twice := next((name for name in names if name and names.count(name) > 1), ""):
-        raise BadInput(f"{path}, line {line[0]}: the header names {twice!r} twice")
+    if duplicate := next((name for name in names if name and names.count(name) > 1), ""):
+        raise BadInput(f"{path}, line {line[0]}: the header names {duplicate!r} twice")
     return names
 
 

@@ -11,9 +11,9 @@ END_MARKS = (
     "<|end_of_text|>", "<turn|>", "<|return|>",
 )  # fmt: skip
 """The tokens that end a turn."""
-_START = re.compile(r"\s*(?:<s>|<bos>|<\|begin_of_text\|>|<｜begin▁of▁sentence｜>)?\s*")
+_BEGIN_OF_TEXT = re.compile(r"\s*(?:<s>|<bos>|<\|begin_of_text\|>|<｜begin▁of▁sentence｜>)?\s*")
 _ROLE = r"(system|developer|user|assistant|model)"
-_HEADS = (
+_TURN_HEADERS = (
     rf"<\|im_start\|>{_ROLE}(?:\n|<\|im_sep\|>|\Z)",
     rf"<\|start_header_id\|>{_ROLE}<\|end_header_id\|>\n{{0,2}}",
     rf"<\|start_of_role\|>{_ROLE}<\|end_of_role\|>",
@@ -24,7 +24,7 @@ _HEADS = (
     r"(?:^|(?=### Instruction:\n))### (Instruction|Response):[ \n]?",
 )
 """Patterns for the start of a turn, one for each family of templates."""
-_HEAD_OF_FALCON = r"(?:\A|\n\n)(User|Assistant): ?"
+_FALCON_TURN_HEADER = r"(?:\A|\n\n)(User|Assistant): ?"
 """Falcon's turns begin with plain words, which count only in a text that ends by asking for the assistant's turn."""
 _ROLES = {
     "model": "assistant", "inst": "user", "/inst": "assistant", "instruction": "user", "response": "assistant",
@@ -35,38 +35,43 @@ _ADDED_BY_TEMPLATE = re.compile(
     r"|<\|channel>thought\n(?:<channel\|>|\Z)|(?<=<\|turn>system\n)<\|think\|>"
 )
 """The settings that the templates of gpt-oss and Gemma 4 write into the turns."""
-_SYSTEM_OF_LLAMA_2 = re.compile(r"\s*<<SYS>>(.*?)<</SYS>>(.*)", re.S)
+_LLAMA_2_SYSTEM_PROMPT = re.compile(r"\s*<<SYS>>(.*?)<</SYS>>(.*)", re.S)
 
 
 def unwrap_prompt(text: str) -> tuple[Turn, ...]:
-    """Return the messages of a text that a chat template has written; none if it is no such text.
+    """Return the messages of a text that a chat template has rendered, or none if it is plain text.
 
-    They end with the user's, or with what the prompt has of the answer.
+    The last message is the user's, or the assistant's if the prompt prefills the answer.
     """
     is_falcon = text.rstrip().endswith("\n\nAssistant:")
     if "<" not in text and "[INST]" not in text and "### Response:" not in text and not is_falcon:
         return ()
 
     text = _ADDED_BY_TEMPLATE.sub("", text)
-    start = _START.match(text)
+    start = _BEGIN_OF_TEXT.match(text)
     assert start
 
-    heads = (*_HEADS, _HEAD_OF_FALCON) if is_falcon else _HEADS
-    for head in heads:
-        before, *parts = re.split(head, text[start.end() :], flags=re.I | re.M)
+    headers = (*_TURN_HEADERS, _FALCON_TURN_HEADER) if is_falcon else _TURN_HEADERS
+    for header in headers:
+        # `parts` alternates between roles and contents.
+        preamble, *parts = re.split(header, text[start.end() :], flags=re.I | re.M)
         roles = [_ROLES.get(role.lower(), role.lower()) for role in parts[::2]]
-        may_have_system = head == _HEAD_OF_FALCON or start[0].strip() or before.startswith("Below is an instruction")
-        if "user" not in roles or (before.strip() and not may_have_system) or ("###" in head and len(roles) < 2):
+        # In some templates, the text before the first header is a system prompt.
+        may_have_system = (
+            header == _FALCON_TURN_HEADER or start[0].strip() or preamble.startswith("Below is an instruction")
+        )
+        if "user" not in roles or (preamble.strip() and not may_have_system) or ("###" in header and len(roles) < 2):
             continue
 
-        turns = [Turn("system", before.strip())] if before.strip() else []
+        turns = [Turn("system", preamble.strip())] if preamble.strip() else []
         for role, content in zip(roles, parts[1::2], strict=True):
-            if role == "user" and (both := _SYSTEM_OF_LLAMA_2.match(content)):
-                turns.append(Turn("system", both[1].strip()))
-                content = both[2]
+            if role == "user" and (system_and_user := _LLAMA_2_SYSTEM_PROMPT.match(content)):
+                turns.append(Turn("system", system_and_user[1].strip()))
+                content = system_and_user[2]
             turns.append(Turn(role, remove_end_mark(content).strip()))
-        opening = [Turn("assistant", parts[-1])] if parts[-1].strip() else []
-        return (*turns[:-1], *opening) if roles[-1] == "assistant" else tuple(turns)
+
+        prefill = [Turn("assistant", parts[-1])] if parts[-1].strip() else []
+        return (*turns[:-1], *prefill) if roles[-1] == "assistant" else tuple(turns)
     return ()
 
 

@@ -23,7 +23,7 @@ def make_answer(text: str, row: Row, is_program: bool = True) -> Answer:
     """Make an Answer to the task of `row` from text that a user typed, pasted or saved.
 
     Args:
-        is_program: without fences it is judged as it stands; else it may be a model's words around a program.
+        is_program: judge text without fences as it is. If False, the code is always extracted from the text.
 
     Raises:
         BadInput: the row is no task, or has nothing that an answer could fail.
@@ -36,10 +36,10 @@ def make_answer(text: str, row: Row, is_program: bool = True) -> Answer:
 
 def open_notebook(text: str) -> str:
     """Join a Jupyter notebook's code cells, without magics and shell commands. Return any other text unchanged."""
-    found = parse_structure(text) if '"cell_type"' in text else None
-    if not isinstance(found, dict) or not isinstance(found.get("cells"), list):
+    notebook = parse_structure(text) if '"cell_type"' in text else None
+    if not isinstance(notebook, dict) or not isinstance(notebook.get("cells"), list):
         return text
-    cells = [cell for cell in found["cells"] if isinstance(cell, dict) and cell.get("cell_type") == "code"]
+    cells = [cell for cell in notebook["cells"] if isinstance(cell, dict) and cell.get("cell_type") == "code"]
     code = "".join("".join(map(str, cell.get("source") or "")) + "\n" for cell in cells)
     return re.sub(r"^(?:%{1,2}|!)[A-Za-z].*", "", code, flags=re.M)
 
@@ -52,7 +52,7 @@ def has_fences(answer: str) -> bool:
 def read_cases(inputs: Sequence[str], outputs: Sequence[str]) -> Row:
     """Return a task row that pairs the n-th input with the n-th output. A single output needs no input.
 
-    Raises BadInput where they do not pair, or a file that one of them names cannot be read.
+    Raises BadInput if their numbers differ, or if a file that one of them names cannot be read.
     """
     if not outputs:
         raise BadInput("--stdin needs --expect TEXT: what the program must print for this input")
@@ -61,12 +61,13 @@ def read_cases(inputs: Sequence[str], outputs: Sequence[str]) -> Row:
             f"{len(inputs)} --stdin and {len(outputs)} --expect: the first --expect belongs to the first --stdin, and "
             'so on; give as many of one as of the other (--stdin "" is empty input)'
         )
+
     cases = []
-    for typed, wanted in zip(inputs or [""], outputs, strict=True):
-        given = _typed_text(typed, "--stdin")
-        if given and not typed.startswith("@") and not given.endswith("\n"):
-            given += "\n"  # as `echo` gives it; some programs read whole lines only
-        cases.append({"input": given, "output": _typed_text(wanted, "--expect")})
+    for typed_input, typed_output in zip(inputs or [""], outputs, strict=True):
+        stdin = _typed_text(typed_input, "--stdin")
+        if stdin and not typed_input.startswith("@") and not stdin.endswith("\n"):
+            stdin += "\n"  # like `echo`, because some programs read only whole lines
+        cases.append({"input": stdin, "output": _typed_text(typed_output, "--expect")})
     return {"tests": cases}
 
 
@@ -76,7 +77,7 @@ def _typed_text(text: str, option: str) -> str:
         return _read_text(paths.find_input(text[1:], f"the file of {option}"), option)
     if text.startswith(r"\@"):
         text = text[1:]
-    return re.sub(r"\\[ntr\\]", lambda found: _ESCAPED[found[0]], text)
+    return re.sub(r"\\[ntr\\]", lambda escape: _ESCAPED[escape[0]], text)
 
 
 def _read_text(path: Path, what: str) -> str:
@@ -97,23 +98,30 @@ def read_tests(name: str, language: str | None) -> Row:
     path = paths.find_input(name, "--tests")
     if is_row_file(path.name):
         return _case_rows(path)
-    own = parse_language(path.suffix.removeprefix("."))
-    if own and language and own != language and {own, language} != {"c", "cpp"}:  # these two compile together
-        raise BadInput(f"the answer is in {language}, but the tests in {path} are in {own}; expected one language")
+
+    tests_language = parse_language(path.suffix.removeprefix("."))
+    if (
+        tests_language and language and tests_language != language and {tests_language, language} != {"c", "cpp"}
+    ):  # these two compile together
+        raise BadInput(
+            f"the answer is in {language}, but the tests in {path} are in {tests_language}; expected one language"
+        )
+
     text = _read_text(path, "--tests")
     if not text.strip():
         raise BadInput(f"{path} is empty; expected test code, or cases as JSON")
-    return {"tests": text, "language": language or own}
+    return {"tests": text, "language": language or tests_language}
 
 
 def _case_rows(path: Path) -> Row:
+    """Read a file whose rows are test cases, or whose only row is a whole task."""
     rows = [row for _, row in read_rows(path, "tests")]
     if not rows:
         raise BadInput(f'{path} has no cases; a row is {{"input": "4", "output": "8"}}')
     if all(set(row) <= set(CASE_FIELDS) for row in rows):
         return {"tests": rows}
     if len(rows) == 1:
-        return rebase_database(rows[0], path.parent, Path(path.name))  # its paths then begin in the working directory
+        return rebase_database(rows[0], path.parent, Path(path.name))  # make its path relative to the working directory
     raise BadInput(
         f"{path} has {len(rows)} rows that are no cases (the first has {', '.join(rows[0])}); expected "
         '{"input": "4", "output": "8"} in each, or a single task. To judge answers to several tasks: '

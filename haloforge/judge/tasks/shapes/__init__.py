@@ -1,7 +1,7 @@
-"""Rows of public sets, turned into haloforge's own (docs/reference/datasets.md). Sets of code have a profile each.
+"""Translates rows of public datasets into haloforge's own fields (docs/reference/datasets.md).
 
-What a set has and a verifier could not check is refused by name: files instead of stdin, interactive problems,
-tests in modules that are not there.
+Each code dataset has a profile. Rows that no verifier could check are refused with the reason: problems that use files
+instead of stdin, interactive problems, and tests in modules that are not available.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from haloforge.judge.tasks.shapes.common import add_starter, drop_fields, has_fi
 _log = logging.getLogger(__name__)
 
 OWN_KEY = "own_fields"
-"""True in a row that only looks like one of a public set."""
+"""Set this key to true in a row that resembles a public dataset's, but must not be read as one."""
 _SOLUTION_LANGUAGES = {3: "python", 2: "cpp", "PYTHON3": "python", "CPP": "cpp"}
 """CodeContests' codes for the solution languages that can be judged."""
 
@@ -44,12 +44,12 @@ class RowFormat:
     """Returns the new and changed fields of a row. A value of None removes the field."""
 
     def is_measured(self, row: Row) -> bool:
-        """Whether the row is a task of the benchmark itself."""
-        return self.name in _IS_MEASURED and _IS_MEASURED[self.name](row)
+        """Whether the row is one of the benchmark's evaluation tasks, and does not merely share their format."""
+        return self.name in _IS_BENCHMARK_TASK and _IS_BENCHMARK_TASK[self.name](row)
 
 
 def find_set_format(row: Row) -> RowFormat | None:
-    """Return the public set whose shape the row has, unless the row says that it is of none."""
+    """Return the format of the public dataset that the row matches, unless the row opts out with OWN_KEY."""
     if read_bool_field(row, OWN_KEY):
         return None
     return next((shape for shape in ROW_FORMATS if shape.matches(row)), None)
@@ -66,7 +66,7 @@ def find_origin(row: Row, shape: RowFormat | None) -> Origin:
 def report_sets(path: Path, names: Counter[str]) -> None:
     """Log which datasets a file's rows were read as. `names` counts the rows of each; "" stands for none."""
     for name in filter(None, names):
-        tests = ", ".join(path for path in get_profile(name).tests if "." in path)  # where they are easily overlooked
+        tests = ", ".join(path for path in get_profile(name).tests if "." in path)  # nested fields, easily overlooked
         _log.info(
             '%s: %d of %d rows are read as %s%s; "%s": true in a row prevents that',
             path,
@@ -82,30 +82,30 @@ def translate_row(row: Row, shape: RowFormat | None) -> Row:
     """Translate a row of this format, or of none, into haloforge's own fields.
 
     Raises:
-        BadInput: the row is of a known set, and cannot be checked or is not as that set is.
+        BadInput: the row matches a known dataset, but is malformed or cannot be checked.
     """
-    if shape := shape or next((form for form in _FORMS_OF_TESTS if form.matches(row)), None):
+    if shape := shape or next((form for form in _TEST_FORMATS if form.matches(row)), None):
         try:
             row = {**row, **shape.translate(row)}
         except (KeyError, TypeError, AttributeError, IndexError, ValueError) as e:
-            why = f"{e} is missing" if isinstance(e, KeyError) else f"one of {', '.join(row)} has another form ({e})"
-            raise BadInput(f"the row looks like {shape.name}, but cannot be read as such: {why}") from e
+            reason = f"{e} is missing" if isinstance(e, KeyError) else f"one of {', '.join(row)} has another form ({e})"
+            raise BadInput(f"the row looks like {shape.name}, but cannot be read as such: {reason}") from e
         row = {key: value for key, value in row.items() if value is not None}
     return _add_question(image_questions.read_question(_parse_structures(row)))
 
 
-_STRUCTURED = ("tests", "test_cases", "files", "checker", "messages", "prompt")
+_STRUCTURED_FIELDS = ("tests", "test_cases", "files", "checker", "messages", "prompt")
 
 
 def _parse_structures(row: Row) -> Row:
     """Parse the lists and objects that the row holds as strings, as CSV files do."""
-    found = {name: parse_structure(row[name]) for name in _STRUCTURED if isinstance(row.get(name), str)}
-    if not is_conversation(found.get("prompt")):
-        found.pop("prompt", None)
-    return {**row, **found}
+    parsed = {name: parse_structure(row[name]) for name in _STRUCTURED_FIELDS if isinstance(row.get(name), str)}
+    if not is_conversation(parsed.get("prompt")):
+        parsed.pop("prompt", None)
+    return {**row, **parsed}
 
 
-_QUESTIONS = ("messages", "question", "problem", "Problem", "instruction", "description")
+_QUESTION_FIELDS = ("messages", "question", "problem", "Problem", "instruction", "description")
 """The fields in which other datasets hold the prompt."""
 
 
@@ -113,12 +113,12 @@ def _add_question(row: Row) -> Row:
     """Return `row` with its question under `prompt`."""
     if row.get("prompt") or row.get("text"):
         return row
-    name = next((name for name in _QUESTIONS if row.get(name)), None)
+    name = next((name for name in _QUESTION_FIELDS if row.get(name)), None)
     return {**{key: value for key, value in row.items() if key != name}, "prompt": row[name]} if name else row
 
 
 def _has_foreign_tests(row: Row) -> bool:
-    """Whether our own field of tests has the form of another set: {inputs, outputs}, or cases with types."""
+    """Whether `tests` or `test_cases` is in another dataset's form: {inputs, outputs}, or cases with a type."""
     if says_no_tests(row):
         return False
     tests = parse_structure(row.get("tests") or row.get("test_cases"))
@@ -128,14 +128,15 @@ def _has_foreign_tests(row: Row) -> bool:
 
 
 def _has_benchmark_id(row: Row) -> bool:
+    """Whether the row's id is a benchmark's, such as "HumanEval/3", "Mbpp/7", or "CPP/0" as in HumanEval-X."""
     name = str(row.get("task_id", row.get("name")))
-    found = re.match(r"([A-Za-z]+)[/_]\d", name)
-    is_language = found and found[1][0].isupper() and parse_language(found[1])
-    return bool(is_language or (found and found[1] in ("HumanEval", "Mbpp", "mbpp", "BigCodeBench")))
+    prefix = re.match(r"([A-Za-z]+)[/_]\d", name)
+    is_language = prefix and prefix[1][0].isupper() and parse_language(prefix[1])
+    return bool(is_language or (prefix and prefix[1] in ("HumanEval", "Mbpp", "mbpp", "BigCodeBench")))
 
 
 def read_path(row: Row, path: str) -> Any:
-    """Return the value at "name" or "name.inner", also where the outer one is JSON in a text; None if there is none."""
+    """Return the value at "name" or "name.inner", or None. The outer field may be a JSON string."""
     name, _, inner = path.partition(".")
     if not inner:
         return row.get(name)
@@ -144,50 +145,60 @@ def read_path(row: Row, path: str) -> Any:
 
 
 def is_of_set(profile: Profile, row: Row) -> bool:
+    """Whether the row has all fields of one of the profile's `marks`, and matches all its `where` patterns."""
     return any(all(read_path(row, path) is not None for path in mark.split()) for mark in profile.marks) and all(
         re.fullmatch(pattern, str(row.get(name))) for name, pattern in profile.where.items()
     )
 
 
 def translate_set_row(profile: Profile, row: Row) -> Row:
-    """Return the new and changed fields of a dataset's row; None removes one. The row's rules beat the dataset's."""
-    for name, what in profile.refused.items():
+    """Return the new and changed fields of a dataset's row; None removes a field.
+
+    The row's own settings take priority over the profile's.
+    """
+    for name, reason in profile.refused.items():
         if row.get(name):
-            raise BadInput(f"{name} is set: {what}; only a fixed stdin and stdout are supported")
-    read = (*profile.question, *profile.tests, profile.solutions, profile.reference, *profile.unused)
-    found = drop_fields(*(path.partition(".")[0] for path in read if path and path != "code"))
-    asked = next(filter(None, (read_path(row, path) for path in profile.question)), None)
-    found |= {
-        "prompt": asked,
+            raise BadInput(f"{name} is set: {reason}; only a fixed stdin and stdout are supported")
+
+    consumed_fields = (*profile.question, *profile.tests, profile.solutions, profile.reference, *profile.unused)
+    changes = drop_fields(*(path.partition(".")[0] for path in consumed_fields if path and path != "code"))
+    question = next(filter(None, (read_path(row, path) for path in profile.question)), None)
+    changes |= {
+        "prompt": question,
         "graded_as": row.get("graded_as") or profile.name,
         "id": next((row[name] for name in ("id", *profile.id) if row.get(name) is not None), None),
         "language": row.get("language") or profile.language,
         "reference": row.get(profile.reference) or row.get("reference"),
     }
+
     if profile.tests:
         starter = read_text_field(row, "starter_code")
-        found |= _read_tests(profile, row, starter or str(asked)) | drop_fields("starter_code")
-        found |= {} if profile.time_limit_s else parse_limits(row)  # a grader with a limit of its own reads none
-        found["prompt"] = add_starter(asked, starter) if isinstance(asked, str) else asked
+        changes |= _read_tests(profile, row, starter or str(question)) | drop_fields("starter_code")
+        changes |= {} if profile.time_limit_s else parse_limits(row)  # a profile's own limit replaces the row's
+        changes["prompt"] = add_starter(question, starter) if isinstance(question, str) else question
     if profile.time_limit_s and "time_limit_s" not in row:
-        found["time_limit_s"] = profile.time_limit_s
+        changes["time_limit_s"] = profile.time_limit_s
     if profile.reader:
-        found |= resolve_name(f"{__name__}.{profile.reader}")({**row, "prompt": asked})
-    return found
+        changes |= resolve_name(f"{__name__}.{profile.reader}")({**row, "prompt": question})
+    return changes
 
 
 def _read_tests(profile: Profile, row: Row, starter: str) -> Row:
     groups = {path: value for path in profile.tests if (value := read_path(row, path))}
     if len(profile.tests) > 1:
-        joined = [case for path, value in groups.items() for case in cases.list_cases(unpack_json(value, path), path)]
-        groups = {"tests": joined}
-    name, tests = next(iter(groups.items()), ("tests", []))
-    found = cases.parse_checks(tests, name, starter, read_path(row, "metadata.func_name"), profile.calls)
-    if profile.removes_cr and found.get("tests_kind") == "stdio":
-        found["tests"] = [
-            {key: re.sub(r"\r$", "", case[key], flags=re.M) for key in ("input", "output")} for case in found["tests"]
+        all_cases = [
+            case for path, value in groups.items() for case in cases.list_cases(unpack_json(value, path), path)
         ]
-    return found
+        groups = {"tests": all_cases}
+
+    name, tests = next(iter(groups.items()), ("tests", []))
+    test_fields = cases.parse_checks(tests, name, starter, read_path(row, "metadata.func_name"), profile.calls)
+    if profile.removes_cr and test_fields.get("tests_kind") == "stdio":
+        test_fields["tests"] = [
+            {key: re.sub(r"\r$", "", case[key], flags=re.M) for key in ("input", "output")}
+            for case in test_fields["tests"]
+        ]
+    return test_fields
 
 
 def find_solution(profile: Profile, row: Row) -> tuple[str, str | None]:
@@ -198,7 +209,7 @@ def find_solution(profile: Profile, row: Row) -> tuple[str, str | None]:
         value = [{"language": declared, "solution": code} for declared, code in columns]
     solutions = value if isinstance(value, list) else [value]
 
-    wanted = parse_language(str(row.get("language")))
+    row_language = parse_language(str(row.get("language")))
     for solution in solutions:
         code = solution
         language = None
@@ -206,20 +217,20 @@ def find_solution(profile: Profile, row: Row) -> tuple[str, str | None]:
             code = solution.get("solution")
             declared = solution.get("language")
             language = _SOLUTION_LANGUAGES.get(declared) if isinstance(declared, int | str) else None
-            if language is None or wanted not in (None, language):
+            if language is None or row_language not in (None, language):
                 continue
         if isinstance(code, str) and code.strip():
             return code.replace("\r\n", "\n"), language
     return "", None
 
 
-_IS_MEASURED = {
+_IS_BENCHMARK_TASK = {
     "LiveCodeBench": has_fields("contest_date", "platform"),
     "MBXP": functions.is_measured_in_mbxp,
     "MBPP": functions.is_measured_in_mbpp,
     **dict.fromkeys(("EvalPlus", "HumanEval", "HumanEval-X", "BigCodeBench", "MultiPL-E"), _has_benchmark_id),
 }
-"""How the tasks of a benchmark are told from others that only have their shape."""
+"""For each benchmark, the test that tells its evaluation tasks from rows that only share their format."""
 
 ROW_FORMATS = (
     *(
@@ -233,7 +244,7 @@ ROW_FORMATS = (
 )
 """The known sets, in the order in which they are tried."""
 
-_FORMS_OF_TESTS = (
+_TEST_FORMATS = (
     RowFormat("verl", has_fields("reward_model"), cases.read_reward_model),
     RowFormat("a test case", lambda row: not has_fields("tests")(row) and cases.has_cases(row), cases.cases_in_the_row),
     RowFormat(
@@ -245,4 +256,4 @@ _FORMS_OF_TESTS = (
         },
     ),
 )
-"""Ways to write tests that belong to no set."""
+"""Test formats that belong to no particular dataset."""

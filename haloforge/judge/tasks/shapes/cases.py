@@ -1,6 +1,6 @@
-"""Tests that are inputs and expected outputs, of programs or of one Python function, in the forms that sets have.
+"""Reads tests made of inputs and expected outputs, for a program or a Python function, in datasets' usual formats.
 
-LiveCodeBench packs its tests as base64 of zlib of a pickled text. Nothing is ever unpickled.
+LiveCodeBench packs its tests as base64 of zlib of a pickled string. Nothing is ever unpickled.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from haloforge.judge.tasks.files import Row, parse_structure, shorten
 from haloforge.judge.tasks.final_answers import read_ground_truth
 from haloforge.judge.tasks.shapes.common import drop_fields, join_lines, read_text_field
 
-_INNER = ("test_cases", "tests", "input_output", "verification_info", "ground_truth")
+_NESTED_TEST_KEYS = ("test_cases", "tests", "input_output", "verification_info", "ground_truth")
 """The keys under which an object may hold its tests."""
-_PAIRS = (("inputs", "outputs"), ("input", "output"), ("stdin", "stdout"))
-_CALLED = ("functional", "function_call", "call_based")
+_INPUT_OUTPUT_KEYS = (("inputs", "outputs"), ("input", "output"), ("stdin", "stdout"))
+_CALL_TEST_TYPES = ("functional", "function_call", "call_based")
 _CODE = re.compile(r"\bassert|\bmain\s*\(|\btest|\bcheck\s*\(", re.I)
 """A text counts as test code only if this matches in it."""
 _NUMBER_KEY = re.compile(r"-?(?:0|[1-9]\d*)")
 UNPACKED_BYTES = 512 << 20
-"""The most that a row's packed tests may unpack to."""
+"""The size limit of a row's packed tests after decompression."""
 
 
 def parse_checks(
@@ -40,17 +40,18 @@ def parse_checks(
 ) -> Row:
     """Return a row's test fields, from a value that holds inputs and outputs in one of the usual forms.
 
-    {inputs, outputs, fn_name?}; a list of {input, output, type?, fn_name?}; an object with one of these under
-    `test_cases` or `tests`. Each may also be JSON in a text. Lists of statements and texts are test code.
+    The value may be {inputs, outputs, fn_name?}, a list of {input, output, type?, fn_name?}, or an object with one of
+    these under a key such as `test_cases`. Each may also be a JSON string. Other strings, and lists of statements, are
+    test code.
 
     Args:
         name: the field's name, for messages.
-        starter: code that the answer begins with: it tells a method of `class Solution` from a function.
-        function: the name of the function that is called, if the tests do not say it.
-        rule: how results of that function are compared.
+        starter: the starter code, which shows whether the function is a method of `class Solution`.
+        function: the name of the function to call, if the tests do not give it.
+        rule: how that function's results are compared.
 
     Raises:
-        BadInput: it has another form.
+        BadInput: the value has another form.
     """
     value = parse_structure(value)
     if isinstance(value, Mapping):
@@ -64,13 +65,15 @@ def parse_checks(
 
 def _parse_object(value: Mapping[str, Any], name: str, starter: str, function: str | None, rule: CallRule) -> Row:
     """Read an object that wraps the tests, is a single case, or has a list of inputs and one of outputs."""
-    inner = next((key for key in _INNER if value.get(key)), None)
-    if inner:
+    nested_key = next((key for key in _NESTED_TEST_KEYS if value.get(key)), None)
+    if nested_key:
         language = parse_language(str(value.get("language") or ""))
-        fields = parse_checks(value[inner], f"{name}.{inner}", starter, value.get("fn_name") or function, rule)
+        fields = parse_checks(
+            value[nested_key], f"{name}.{nested_key}", starter, value.get("fn_name") or function, rule
+        )
         return {"language": language, **fields} if language else fields
 
-    keys = next((pair for pair in _PAIRS if all(key in value for key in pair)), None)
+    keys = next((pair for pair in _INPUT_OUTPUT_KEYS if all(key in value for key in pair)), None)
     is_single_case = keys and not any(isinstance(value[key], list) for key in keys)
     if is_single_case:
         return parse_checks([value], name, starter, function, rule)
@@ -84,7 +87,9 @@ def _parse_object(value: Mapping[str, Any], name: str, starter: str, function: s
     function = value.get("fn_name") or function
     if function:
         return format_calls(function, inputs, outputs, starter, rule)
-    return _programs([{"input": given, "output": wanted} for given, wanted in zip(inputs, outputs, strict=True)])
+    return _format_stdio_cases(
+        [{"input": stdin, "output": stdout} for stdin, stdout in zip(inputs, outputs, strict=True)]
+    )
 
 
 def _parse_cases(cases: list[Row], name: str, starter: str, function: str | None, rule: CallRule) -> Row:
@@ -92,16 +97,16 @@ def _parse_cases(cases: list[Row], name: str, starter: str, function: str | None
     kinds = {str(case.get("testtype") or case.get("type") or "stdin") for case in cases}
     function = next((case["fn_name"] for case in cases if case.get("fn_name")), function)
 
-    if not function and kinds.isdisjoint(_CALLED):
+    if not function and kinds.isdisjoint(_CALL_TEST_TYPES):
         unknown = kinds - {"stdin", "stdin_stdout", "stdio"}
         if unknown:
             raise BadInput(f"testtype is {' and '.join(sorted(unknown))}; only stdin and functional are supported")
-        return _programs(cases)
+        return _format_stdio_cases(cases)
 
     problem = f"{name} has tests of type {' and '.join(sorted(kinds))}"
     if not function:
         raise BadInput(f"{problem}, but names no function (fn_name, or func_name in metadata)")
-    if not kinds <= {*_CALLED, "stdin"}:
+    if not kinds <= {*_CALL_TEST_TYPES, "stdin"}:
         raise BadInput(problem)
 
     if rule.tuple_levels and "functional" in kinds:
@@ -121,37 +126,41 @@ def _is_test_code(value: Any) -> bool:
 
 def list_cases(value: Any, name: str) -> list[Row]:
     """Return a list of cases, given such a list, {input: […], output: […]}, or JSON of either. Raises BadInput."""
-    found = parse_structure(value)
-    if isinstance(found, Mapping):
-        return parse_checks(found, name)["tests"] or []
-    if not isinstance(found, list):
-        raise BadInput(f"{name} is not JSON, or no list of cases: {shorten(found)}")
-    return found
+    parsed = parse_structure(value)
+    if isinstance(parsed, Mapping):
+        return parse_checks(parsed, name)["tests"] or []
+    if not isinstance(parsed, list):
+        raise BadInput(f"{name} is not JSON, or no list of cases: {shorten(parsed)}")
+    return parsed
 
 
-def _programs(cases: list[Row]) -> Row:
+def _format_stdio_cases(cases: list[Row]) -> Row:
     """Return the test fields for cases that give a program its input and compare its output."""
-    labels = ("type", "testtype", "fn_name")
-    kept = [{key: join_lines(value) for key, value in case.items() if key not in labels} for case in cases]
-    return {"tests": kept, "tests_kind": "stdio" if kept else None}
+    label_keys = ("type", "testtype", "fn_name")
+    stdio_cases = [{key: join_lines(value) for key, value in case.items() if key not in label_keys} for case in cases]
+    return {"tests": stdio_cases, "tests_kind": "stdio" if stdio_cases else None}
 
 
 def format_calls(name: str, inputs: list[Any], outputs: list[Any], starter: str, rule: CallRule) -> Row:
     """Return test fields with one Python assert for each call of the function.
 
-    If all inputs are texts, each has one argument a line, as JSON, and the outputs are JSON, too.
+    If all inputs are strings, each is read as one JSON argument per line, and the outputs as JSON too.
     """
     if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z_]\w*", name):
         raise BadInput(f"fn_name is {shorten(name)}; expected the name of a Python function")
 
-    if all(isinstance(given, str) for given in inputs):
-        with contextlib.suppress(ValueError):  # if any text is no JSON, all stay texts
-            parsed_inputs = [[from_json(line) for line in given.split("\n") if line.strip()] for given in inputs]
-            outputs = [from_json(wanted) if isinstance(wanted, str) else wanted for wanted in outputs]
+    if all(isinstance(arguments, str) for arguments in inputs):
+        with contextlib.suppress(ValueError):  # if any string is not JSON, all stay strings
+            parsed_inputs = [
+                [from_json(line) for line in arguments.split("\n") if line.strip()] for arguments in inputs
+            ]
+            outputs = [from_json(expected) if isinstance(expected, str) else expected for expected in outputs]
             inputs = parsed_inputs
 
     callee = f"Solution().{name}" if re.search(r"\bclass\s+Solution\b", starter) else name
-    asserts = [_write_assert(callee, given, wanted, rule) for given, wanted in zip(inputs, outputs, strict=True)]
+    asserts = [
+        _write_assert(callee, arguments, expected, rule) for arguments, expected in zip(inputs, outputs, strict=True)
+    ]
     if not asserts:
         return {"tests": None, "tests_kind": None, "entry_point": name, "language": "python"}
 
@@ -159,14 +168,14 @@ def format_calls(name: str, inputs: list[Any], outputs: list[Any], starter: str,
     return {"tests": "\n".join([helper, *asserts]), "tests_kind": "python", "entry_point": name, "language": "python"}
 
 
-def _write_assert(callee: str, given: Any, wanted: Any, rule: CallRule) -> str:
-    arguments = given if isinstance(given, list) else [given]
-    call = f"{callee}({', '.join(_literal(_number_keys(argument)) for argument in arguments)})"
+def _write_assert(callee: str, case_input: Any, expected: Any, rule: CallRule) -> str:
+    arguments = case_input if isinstance(case_input, list) else [case_input]
+    call = f"{callee}({', '.join(_literal(_restore_integer_keys(argument)) for argument in arguments)})"
 
     # Some sets wrap the expected value in a list, so a list of one value also stands for that value.
-    accepted = [wanted]
-    if rule.wrapped and isinstance(wanted, list) and len(wanted) == 1:
-        accepted.append(wanted[0])
+    accepted = [expected]
+    if rule.wrapped and isinstance(expected, list) and len(expected) == 1:
+        accepted.append(expected[0])
 
     # `_plain` turns tuples into lists, since JSON has none.
     if rule.tuple_levels is None:
@@ -175,14 +184,14 @@ def _write_assert(callee: str, given: Any, wanted: Any, rule: CallRule) -> str:
         depth = rule.tuple_levels + len(accepted) - 1
         result = f"_plain({call}, {depth})"
 
-    fits_a_float = type(wanted) in (int, float) and abs(wanted) < 2**53
+    fits_a_float = type(expected) in (int, float) and abs(expected) < 2**53
     if rule.tolerance and fits_a_float:
-        relative = rule.tolerance * abs(wanted) if isinstance(wanted, float) else 0
-        return f"assert abs(float({result}) - {wanted!r}) <= {relative + 1e-8!r}"
+        relative = rule.tolerance * abs(expected) if isinstance(expected, float) else 0
+        return f"assert abs(float({result}) - {expected!r}) <= {relative + 1e-8!r}"
 
     literals = []
     for value in accepted:
-        literals += [_literal(value), _literal(_number_keys(value))]
+        literals += [_literal(value), _literal(_restore_integer_keys(value))]
     return f"assert {result} in [{', '.join(dict.fromkeys(literals))}]"
 
 
@@ -196,17 +205,17 @@ _PLAIN_TO_A_DEPTH = f"""{CALLS_HEAD}value, depth):
 """
 
 
-def _number_keys(value: Any) -> Any:
+def _restore_integer_keys(value: Any) -> Any:
     """Convert the keys of dicts to integers where all are digits, because JSON has only string keys."""
     if isinstance(value, list):
-        return [_number_keys(inner) for inner in value]
+        return [_restore_integer_keys(inner) for inner in value]
     if not isinstance(value, dict):
         return value
     has_number_keys = all(_NUMBER_KEY.fullmatch(key) for key in value)
-    return {read_number(key) if has_number_keys else key: _number_keys(inner) for key, inner in value.items()}
+    return {read_number(key) if has_number_keys else key: _restore_integer_keys(inner) for key, inner in value.items()}
 
 
-class _NoLiteral(float):
+class _NonFiniteFloat(float):
     """inf or nan, which Python has no literals for."""
 
     def __repr__(self) -> str:
@@ -214,15 +223,15 @@ class _NoLiteral(float):
 
 
 def _literal(value: Any) -> str:
-    return write_literal(_name_infinity(value))
+    return write_literal(_wrap_non_finite(value))
 
 
-def _name_infinity(value: Any) -> Any:
+def _wrap_non_finite(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: _name_infinity(inner) for key, inner in value.items()}
+        return {key: _wrap_non_finite(inner) for key, inner in value.items()}
     if isinstance(value, list):
-        return [_name_infinity(inner) for inner in value]
-    return _NoLiteral(value) if isinstance(value, float) and not math.isfinite(value) else value
+        return [_wrap_non_finite(inner) for inner in value]
+    return _NonFiniteFloat(value) if isinstance(value, float) and not math.isfinite(value) else value
 
 
 def codeforces(row: Row) -> Row:
@@ -240,10 +249,10 @@ def codeforces(row: Row) -> Row:
         f"Example\nInput\n{example['input']}\nOutput\n{example['output']}" for example in row.get("examples") or []
     ]
 
-    asked = row["prompt"] or "\n\n".join(part.strip() for part in parts if part)
+    question = row["prompt"] or "\n\n".join(part.strip() for part in parts if part)
     checker = row.get("generated_checker")
     return {
-        "prompt": asked.strip() if isinstance(asked, str) else asked,
+        "prompt": question.strip() if isinstance(question, str) else question,
         "checker": {"language": "python", "code": checker, "protocol": "open-r1"} if checker else row.get("checker"),
     }
 
@@ -253,16 +262,16 @@ _SECTIONS = {"input_format": "Input", "output_format": "Output", "note": "Note"}
 
 def read_reward_model(row: Row) -> Row:
     """Read a verl row whose `data_source` has no profile. Its ground_truth is read only if it is a final answer."""
-    model = parse_structure(row["reward_model"])
-    if isinstance(model, Mapping) and row.get("ability") != "code":
-        answers = read_ground_truth(model.get("ground_truth"), str(row.get("prompt")))
+    reward_model = parse_structure(row["reward_model"])
+    if isinstance(reward_model, Mapping) and row.get("ability") != "code":
+        answers = read_ground_truth(reward_model.get("ground_truth"), str(row.get("prompt")))
         if answers:
             return {"reward_model": None, "answers": list(answers), "metric": MATH}
 
-    known = PROFILES["Eurus"].where["data_source"].replace("|", ", ")
+    known_sources = PROFILES["Eurus"].where["data_source"].replace("|", ", ")
     raise BadInput(
         f"the row's tests are in reward_model, and what they mean depends on its data_source, "
-        f"{shorten(row.get('data_source'))}; haloforge knows {known}, and final answers. Put what is in "
+        f"{shorten(row.get('data_source'))}; haloforge knows {known_sources}, and final answers. Put what is in "
         'reward_model.ground_truth under the name "tests" (docs/reference/tasks.md), and remove reward_model'
     )
 
@@ -279,11 +288,11 @@ def cases_in_the_row(row: Row) -> Row:
     input_field = next((name for name in ("input", "stdin") if row.get(name) is not None), "")
     output_field = next(name for name in EXPECTED_OUTPUT_KEYS if row.get(name) is not None)
     case = {"input": row.get(input_field, ""), "output": row[output_field]}
-    return {**drop_fields(input_field, output_field), **_programs([case])}
+    return {**drop_fields(input_field, output_field), **_format_stdio_cases([case])}
 
 
 EXPECTED_OUTPUT_KEYS = ("expected_output", "expected_stdout")
-_LISTS = (("inputs", "outputs"), ("inputs", "expected_outputs"))
+_LIST_FIELDS = (("inputs", "outputs"), ("inputs", "expected_outputs"))
 
 
 def has_cases(row: Row) -> bool:
@@ -294,7 +303,7 @@ def has_cases(row: Row) -> bool:
 
 def _find_list_fields(row: Row) -> tuple[str, str] | None:
     """Return the names of the row's list of inputs and its list of outputs, if it has both."""
-    return next(((inputs, outputs) for inputs, outputs in _LISTS if row.get(inputs) and row.get(outputs)), None)
+    return next(((inputs, outputs) for inputs, outputs in _LIST_FIELDS if row.get(inputs) and row.get(outputs)), None)
 
 
 def unpack_json(value: Any, name: str) -> Any:
@@ -307,27 +316,28 @@ def unpack_json(value: Any, name: str) -> Any:
         data = unpacker.decompress(packed, UNPACKED_BYTES)
     except (zlib.error, ValueError) as e:
         raise BadInput(f"{name} is neither JSON nor base64 of zlib ({e})") from e
+
     if unpacker.unconsumed_tail or not unpacker.eof:
         raise BadInput(f"{name} is cut off, or unpacks to more than {UNPACKED_BYTES >> 20} MiB")
     return read_pickled_text(data, name)
 
 
 _TEXT_OPCODES = {"BINUNICODE", "SHORT_BINUNICODE", "BINUNICODE8", "UNICODE"}
-_IDLE_OPCODES = {"PROTO", "FRAME", "MEMOIZE", "PUT", "BINPUT", "LONG_BINPUT", "STOP"}
+_HARMLESS_OPCODES = {"PROTO", "FRAME", "MEMOIZE", "PUT", "BINPUT", "LONG_BINPUT", "STOP"}
 
 
 def read_pickled_text(data: bytes, name: str) -> str:
-    """Return the text in a pickle that holds one text and nothing else. It is read, never run.
+    """Return the string in a pickle that holds one string and nothing else. The opcodes are read, never executed.
 
     Raises:
-        BadInput: it holds anything else.
+        BadInput: the pickle holds anything else.
     """
     texts: list[str] = []
     try:
         for opcode, argument, _ in pickletools.genops(data):
             if opcode.name in _TEXT_OPCODES:
                 texts.append(str(argument))
-            elif opcode.name not in _IDLE_OPCODES:
+            elif opcode.name not in _HARMLESS_OPCODES:
                 raise BadInput(f"{name} holds a pickle with {opcode.name}; only a plain text is read from a pickle")
     except (ValueError, IndexError, UnicodeDecodeError) as e:
         raise BadInput(f"{name} is not a pickled text: {e}") from e

@@ -42,15 +42,21 @@ _UNITS = {"ms": 1e-3, "mil": 1e-3, "min": 60, "k": 1 / 1024, "g": 1024, "b": 1 /
 
 def parse_limits(row: Row) -> Row:
     """Parse the limits of contest datasets: time ("2 seconds", "500 ms", 2.0), memory ("256 megabytes", "1.5 GB")."""
-    found: Row = {}
+    changes: Row = {}
     if row.get("memory_limit_bytes") and "memory_mb" not in row:
-        found |= {"memory_mb": max(1, int(row["memory_limit_bytes"]) // 1_000_000), "memory_limit_bytes": None}
-    for theirs, ours in (("time_limit", "time_limit_s"), ("memory_limit", "memory_mb")):
-        limit = row.get(theirs)
+        changes |= {"memory_mb": max(1, int(row["memory_limit_bytes"]) // 1_000_000), "memory_limit_bytes": None}
+
+    for source_field, target_field in (("time_limit", "time_limit_s"), ("memory_limit", "memory_mb")):
+        limit = row.get(source_field)
         if isinstance(limit, Mapping):  # CodeContests: {seconds, nanos}
             limit = (limit.get("seconds") or 0) + (limit.get("nanos") or 0) / 1e9
-        number = re.match(r"\s*(\d+(?:\.\d+)?)\s*([a-z]*)", str(limit or "").lower())
-        if number and ours not in row:
-            value = float(number[1]) * next((size for unit, size in _UNITS.items() if number[2].startswith(unit)), 1)
-            found |= {ours: max(value, LEAST_CPU_S) if ours == "time_limit_s" else max(1, int(value)), theirs: None}
-    return found
+        quantity = re.match(r"\s*(\d+(?:\.\d+)?)\s*([a-z]*)", str(limit or "").lower())
+        if quantity and target_field not in row:
+            value = float(quantity[1]) * next(
+                (size for unit, size in _UNITS.items() if quantity[2].startswith(unit)), 1
+            )
+            changes |= {
+                target_field: max(value, LEAST_CPU_S) if target_field == "time_limit_s" else max(1, int(value)),
+                source_field: None,
+            }
+    return changes

@@ -1,4 +1,4 @@
-"""EvalPlus's own files: they have inputs without outputs, so the tests compare an answer with the right solution."""
+"""Reads EvalPlus's own files. They have inputs but no outputs, so the tests compare an answer with the solution."""
 
 from __future__ import annotations
 
@@ -10,21 +10,25 @@ from haloforge.core.long_numbers import to_json
 from haloforge.judge.tasks.files import Row, parse_structure, shorten
 from haloforge.judge.tasks.shapes.common import drop_fields, read_text_field
 
-_INPUTS = ("base_input", "plus_input")
-_SEVERAL_RIGHT = ("HumanEval/32", "Mbpp/164", "Mbpp/295", "Mbpp/558", "Mbpp/581")
-"""Tasks of which EvalPlus accepts other results than its solution's. They are judged by their own asserts."""
-_IN_ANY_ORDER = tuple(f"Mbpp/{number}" for number in (2, 7, 111, 140, 232, 249, 579, 769))
-_BY_TRUTH = ("Mbpp/737", "Mbpp/787", "Mbpp/794")
+_INPUT_FIELDS = ("base_input", "plus_input")
+_SEVERAL_RIGHT_RESULTS = ("HumanEval/32", "Mbpp/164", "Mbpp/295", "Mbpp/558", "Mbpp/581")
+"""Tasks for which EvalPlus also accepts results other than its solution's. They are judged by their own asserts."""
+_COMPARED_AS_SETS = tuple(f"Mbpp/{number}" for number in (2, 7, 111, 140, 232, 249, 579, 769))
+_COMPARED_BY_TRUTH = ("Mbpp/737", "Mbpp/787", "Mbpp/794")
 """Tasks that are compared by truth value, because their solutions return a regex match or None."""
-_MBPP_KINDS = {
+_MBPP_TASKS_BY_TYPES = {
     "t": (2, 116, 132, 143, 222, 261, 273, 394, 399, 421, 424, 429, 470, 560, 579, 596, 616, 630, 726, 740, 744, 809),
     "lt": (63, 64, 70, 94, 120, 237, 272, 299, 400, 409, 417, 438, 473, 614, 780),
     "t l": (250, 307, 405, 446, 617, 720, 763, 808), "lt l": (75, 413, 444, 722, 753), "l t": (106, 750),
     "tt": (259, 401, 445), "T": (278, 580, 615, 791), "ls": (115,), "f c": (124,), "c": (252,),
 }  # fmt: skip
-"""Tasks whose arguments JSON has no form for. A word for each argument, the last one for all others too; a letter for
-each level from the outside in: left as it is, tuple, Tuples all the way, set, float, complex."""
-_KINDS = {f"Mbpp/{number}": kinds for kinds, numbers in _MBPP_KINDS.items() for number in numbers}
+"""The MBPP tasks whose argument types JSON cannot express, by a code that says how to restore them.
+
+A code has one word per argument, and its last word also covers any further arguments. A word has one letter per nesting
+level, outermost first: l (unchanged), t (tuple), T (tuples at all levels), s (set), f (float), c (complex). For
+example, "lt l" is a list of tuples, followed by unchanged arguments.
+"""
+_ARGUMENT_TYPES = {f"Mbpp/{number}": kinds for kinds, numbers in _MBPP_TASKS_BY_TYPES.items() for number in numbers}
 
 _COMPARISON = """
 def _compare_with_solution(candidate):
@@ -72,32 +76,32 @@ def read_task(row: Row) -> Row:
         )
 
     tests = read_text_field(row, "test", "assertion")
-    task = str(row.get("task_id"))
-    inputs = [to_json(given) for field in _INPUTS for given in _list_inputs(row, field)]
-    if inputs and task not in _SEVERAL_RIGHT:
-        if task in _IN_ANY_ORDER:
-            seen = "set"
-        elif task in _BY_TRUTH:
-            seen = "is_found"
+    task_id = str(row.get("task_id"))
+    inputs = [to_json(arguments) for field in _INPUT_FIELDS for arguments in _list_inputs(row, field)]
+    if inputs and task_id not in _SEVERAL_RIGHT_RESULTS:
+        if task_id in _COMPARED_AS_SETS:
+            normalizer = "set"
+        elif task_id in _COMPARED_BY_TRUTH:
+            normalizer = "is_found"
         else:
-            seen = ""
+            normalizer = ""
 
-        is_whole = re.search(rf"^def\s+{name}\b", body, re.M)
+        has_signature = re.search(rf"^def\s+{name}\b", body, re.M)
         tests = _COMPARISON.format(
             name=name,
-            solution=body if is_whole else read_text_field(row, "prompt") + body,
+            solution=body if has_signature else read_text_field(row, "prompt") + body,
             inputs="\n".join(inputs),
-            kinds=_KINDS.get(task, "l").split(),
+            kinds=_ARGUMENT_TYPES.get(task_id, "l").split(),
             tolerance=float(row.get("atol") or 1e-6),
-            seen=seen,
+            seen=normalizer,
         )
 
-    gone = drop_fields(*_INPUTS, "test", "assertion", "atol", "contract")
-    return {**gone, "tests": tests, "tests_kind": "python"}
+    dropped_fields = drop_fields(*_INPUT_FIELDS, "test", "assertion", "atol", "contract")
+    return {**dropped_fields, "tests": tests, "tests_kind": "python"}
 
 
 def _list_inputs(row: Row, field: str) -> list[Any]:
     value = parse_structure(row.get(field)) or []
-    if not isinstance(value, list) or not all(isinstance(given, list) for given in value):
+    if not isinstance(value, list) or not all(isinstance(arguments, list) for arguments in value):
         raise BadInput(f"{field} is {shorten(value)}; expected a list of arguments for each call")
     return value

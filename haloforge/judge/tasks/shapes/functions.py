@@ -1,4 +1,4 @@
-"""Public sets whose tests are code in the answer's language."""
+"""Reads rows of public datasets whose tests are code in the answer's language."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from haloforge.judge.tasks.shapes.common import add_starter, drop_fields, join_l
 
 _GO_ASSERT = "github.com/stretchr/testify/assert"
 _GO_STANDARD = re.compile(r"^[a-z0-9]+(?:/[a-z0-9]+)*$")
+"""Matches the import path of a standard package, which has no domain name in it."""
 _GO_SHIM = """
 type assertions struct{ t *testing.T }
 type assertPackage struct{}
@@ -96,17 +97,19 @@ def leetcode(row: Row) -> Row:
     }
 
 
-_X_FIELDS = {name: language.humaneval_x for name, language in LANGUAGES.items() if language.humaneval_x}
+_HUMANEVAL_X_FIELDS = {name: language.humaneval_x for name, language in LANGUAGES.items() if language.humaneval_x}
 
 
 def human_eval_x(row: Row) -> Row:
-    """HumanEval-X and HumanEvalPack: the language stands in the task_id ("CPP/0")."""
+    """Read a row of HumanEval-X or HumanEvalPack, whose task_id names the language ("CPP/0")."""
     language = parse_language(str(row["task_id"]).partition("/")[0])
-    if language not in _X_FIELDS:
-        raise BadInput(f"task_id is {row['task_id']!r}; from HumanEval-X only {', '.join(_X_FIELDS)} are supported")
+    if language not in _HUMANEVAL_X_FIELDS:
+        raise BadInput(
+            f"task_id is {row['task_id']!r}; from HumanEval-X only {', '.join(_HUMANEVAL_X_FIELDS)} are supported"
+        )
 
     tests = row["test"]
-    if _X_FIELDS[language]["tests_kind"] == "go_test":
+    if _HUMANEVAL_X_FIELDS[language]["tests_kind"] == "go_test":
         setup = row.get("test_setup") or "package main\n"
         tests = adapt_go_test(setup + "\n" + tests)
     if language == "cpp" and not re.search(r"#\s*undef\s+NDEBUG", tests):  # NDEBUG would turn the asserts off
@@ -116,7 +119,7 @@ def human_eval_x(row: Row) -> Row:
         **drop_fields("test", "test_setup", "example_test", "import", "declaration"),
         "prompt": row["prompt"],
         "tests": tests,
-        **_X_FIELDS[language],
+        **_HUMANEVAL_X_FIELDS[language],
         "language": language,
     }
 
@@ -128,17 +131,17 @@ def mbpp(row: Row) -> Row:
     if not all(isinstance(line, str) for line in statements) or not statements:
         raise BadInput(f"test_list is not a list of statements: it is {shorten(row['test_list'])}")
 
-    # MBPP+'s `test` has the cases of `test_list` in another form. Of any other row, all tests are run.
-    larger = read_text_field(row, "test")
-    parts = [setup, larger] if "assertion(" in larger else [setup, larger, *statements]
+    # MBPP+'s `test` already includes the cases of `test_list`. For any other row, both fields are run.
+    plus_tests = read_text_field(row, "test")
+    parts = [setup, plus_tests] if "assertion(" in plus_tests else [setup, plus_tests, *statements]
     tests = "\n".join(filter(None, parts))
 
-    own_tests = join_lines(parse_structure(row.get("tests"))) or ""
-    are_asserts = isinstance(own_tests, str) and re.search(r"\bassert", own_tests)
-    if own_tests and not are_asserts:
+    row_tests = join_lines(parse_structure(row.get("tests"))) or ""
+    are_asserts = isinstance(row_tests, str) and re.search(r"\bassert", row_tests)
+    if row_tests and not are_asserts:
         raise BadInput('the row has "test_list", and "tests" of another form; put them all into "tests"')
-    if own_tests not in tests:
-        tests = own_tests if tests in own_tests else f"{tests}\n{own_tests}"
+    if row_tests not in tests:
+        tests = row_tests if tests in row_tests else f"{tests}\n{row_tests}"
 
     return {
         **drop_fields("test_list", "test", "test_setup_code", "test_imports", "challenge_test_list", "text"),
@@ -149,6 +152,7 @@ def mbpp(row: Row) -> Row:
 
 
 _MBPP_SPLITS = ((10, "prompt"), (510, "test"), (600, "validation"), (974, "train"))
+"""The last task id of each split."""
 
 
 def find_mbpp_split(row: Row) -> str | None:
@@ -183,7 +187,7 @@ def find_mbpp_head(row: Row) -> str:
 
 _MBXP_ID = re.compile(r"MB[A-Z]+P/(\d+)")
 _MBXP_EXAMPLE = r"[ \t]*(?://+|\*) >+ .*\n[ \t]*(?://+|\*(?!/)) .*\n"
-"""A call and its result, in a comment."""
+"""Matches an example in a comment: a line with a call, and a line with its result."""
 
 
 def mbxp(row: Row) -> Row:
@@ -209,7 +213,7 @@ def is_measured_in_mbxp(row: Row) -> bool:
     return task_id.startswith("HumanEval")
 
 
-_E_FIELDS = {name: language.multipl_e for name, language in LANGUAGES.items() if language.multipl_e}
+_MULTIPL_E_FIELDS = {name: language.multipl_e for name, language in LANGUAGES.items() if language.multipl_e}
 _CSHARP_CHECK = '    static void Check(bool ok) { if (!ok) throw new System.Exception("assertion failed"); }\n'
 
 
@@ -217,30 +221,30 @@ def multipl_e(row: Row) -> Row:
     """Read a MultiPL-E row, and drop the brace with which its tests close the prompt's function."""
     declared = row.get("language") or str(row.get("name", "")).rpartition("_")[2]
     language = parse_language(declared)
-    if language not in _E_FIELDS:
-        raise BadInput(f"language is {declared!r}; from MultiPL-E only {', '.join(_E_FIELDS)} are supported")
+    if language not in _MULTIPL_E_FIELDS:
+        raise BadInput(f"language is {declared!r}; from MultiPL-E only {', '.join(_MULTIPL_E_FIELDS)} are supported")
 
     tests = row["tests"]
-    if _E_FIELDS[language]["tests_kind"] == "append_main":
+    if _MULTIPL_E_FIELDS[language]["tests_kind"] == "append_main":
         tests = re.sub(r"\A\s*\}[ \t]*\n?", "", tests)
     if language == "csharp" and "Debug.Assert(" in tests:  # does nothing in a program built without DEBUG
         tests = _CSHARP_CHECK + tests.replace("Debug.Assert(", "Check(")
-    return {"tests": tests, "language": language, **_E_FIELDS[language]}
+    return {"tests": tests, "language": language, **_MULTIPL_E_FIELDS[language]}
 
 
 def _list(value: Any) -> list[Any]:
     """Return the value as a list, parsed from a string if needed, as for CSV; [] if it is not a list."""
-    found = parse_structure(value)
-    return found if isinstance(found, list) else []
+    parsed = parse_structure(value)
+    return parsed if isinstance(parsed, list) else []
 
 
 def kod_code(row: Row) -> Row:
     """KodCode: {question, test, test_info, solution}, where `test` is a pytest module that imports `solution`."""
     declarations = [function.get("function_declaration") for function in _list(row.get("test_info"))]
-    declared = "\n".join(str(declaration) for declaration in declarations if declaration)
+    starter = "\n".join(str(declaration) for declaration in declarations if declaration)
     return {
         **drop_fields("test", "test_info"),
-        "prompt": add_starter(row["prompt"], declared) if isinstance(row["prompt"], str) else row["prompt"],
+        "prompt": add_starter(row["prompt"], starter) if isinstance(row["prompt"], str) else row["prompt"],
         "tests_kind": "files",
         "files": {"test_solution.py": read_text_field(row, "test")},
         "code_path": "solution.py",
@@ -254,14 +258,14 @@ def adapt_go_test(text: str) -> str:
     Raises:
         BadInput: it imports something else.
     """
-    paths = dict.fromkeys(re.findall(r"^[ \t]*(?:import[ \t]+)?\"([\w./-]+)\"[ \t]*$", text, re.M))
+    import_paths = dict.fromkeys(re.findall(r"^[ \t]*(?:import[ \t]+)?\"([\w./-]+)\"[ \t]*$", text, re.M))
     text = re.sub(r"^import[ \t]*\([^)]*\)[ \t]*$|^import[ \t]+\"[^\"]*\"[ \t]*$", "", text, flags=re.M)
-    foreign = [path for path in paths if path != _GO_ASSERT and not _GO_STANDARD.match(path)]
-    if foreign:
-        raise BadInput(f"the tests import {', '.join(foreign)}; only Go's standard library is available")
+    third_party = [path for path in import_paths if path != _GO_ASSERT and not _GO_STANDARD.match(path)]
+    if third_party:
+        raise BadInput(f"the tests import {', '.join(third_party)}; only Go's standard library is available")
 
-    shim = _GO_SHIM if _GO_ASSERT in paths else ""
-    packages = {path for path in paths if path != _GO_ASSERT} | {"testing"}
+    shim = _GO_SHIM if _GO_ASSERT in import_paths else ""
+    packages = {path for path in import_paths if path != _GO_ASSERT} | {"testing"}
     if shim:
         packages.add("reflect")
 
@@ -269,7 +273,7 @@ def adapt_go_test(text: str) -> str:
     used = [path for path in sorted(packages) if re.search(rf"\b{path.rpartition('/')[2]}\.", text + shim)]
     imports = "import (\n" + "".join(f'\t"{path}"\n' for path in used) + ")\n"
 
-    clause = re.search(r"^package\s+\w+[ \t]*$", text, re.M)
-    head = text[: clause.end()] if clause else "package main"
-    rest = text[clause.end() :] if clause else text
+    package_clause = re.search(r"^package\s+\w+[ \t]*$", text, re.M)
+    head = text[: package_clause.end()] if package_clause else "package main"
+    rest = text[package_clause.end() :] if package_clause else text
     return f"{head}\n\n{imports}{shim}\n{rest.strip()}\n"

@@ -1,4 +1,4 @@
-"""Questions about images as other sets write them: as conversations, with options, with marks for the images."""
+"""Reads other datasets' questions about images: conversations, multiple choice, and image placeholders."""
 
 from __future__ import annotations
 
@@ -16,17 +16,18 @@ from haloforge.judge.tasks.messages import CONVERSATION_FIELDS, format_messages,
 from haloforge.judge.tasks.options import find_options, list_right_answers
 from haloforge.judge.tasks.shapes.common import drop_fields, read_text_field
 
-_OPTIONS = ("options", "choices")
-_COLUMNS = ("{}", "choice_{}", "option_{}")
+_OPTION_LIST_FIELDS = ("options", "choices")
+_OPTION_COLUMN_PATTERNS = ("{}", "choice_{}", "option_{}")
 """Patterns for field names in rows that have one field per option; {} is the option's letter."""
-_NUMBERS = ("answer_index", "answer_idx", "correct_choice_idx")
+_INDEX_FIELDS = ("answer_index", "answer_idx", "correct_choice_idx")
 """Fields that hold the right option's index."""
-_ANSWERS = ("answer", "answers")
-_NUMBERED = tuple(f"image_{number}" for number in range(1, 10))
-_MARK = re.compile(
+_ANSWER_FIELDS = ("answer", "answers")
+_NUMBERED_IMAGE_FIELDS = tuple(f"image_{number}" for number in range(1, 10))
+_IMAGE_PLACEHOLDER = re.compile(
     r"<\|vision_start\|><\|image_pad\|><\|vision_end\|>|<\|?image[ _-]?(\d)?\|?>|<image_placeholder>|<ImageHere>"
     r"|<start_of_image>|\[IMG\]"
 )
+"""Matches the image placeholders of several models, and captures the number in one such as `<image 2>`."""
 
 
 def read_question(row: Row) -> Row:
@@ -46,8 +47,8 @@ def _has_images(row: Row) -> bool:
 
 def gather_images(row: Row) -> Row:
     """Collect images from numbered fields (MMMU), from fields of other names, or from the parts of messages."""
-    images = [row[name] for name in _NUMBERED if row.get(name)] if "image_1" in row else []
-    changes: Row = drop_fields(*_NUMBERED) if images else {}
+    images = [row[name] for name in _NUMBERED_IMAGE_FIELDS if row.get(name)] if "image_1" in row else []
+    changes: Row = drop_fields(*_NUMBERED_IMAGE_FIELDS) if images else {}
 
     for name in ("prompt", *CONVERSATION_FIELDS):
         if not is_conversation(row.get(name)):
@@ -62,9 +63,9 @@ def gather_images(row: Row) -> Row:
     if images:
         return {**changes, "image": None, "images": images}
 
-    # The package datasets calls the field `file_name`.
+    # The `datasets` package calls this field `file_name`.
     file_field = read_first_field(row, ("file_name", "image_path"))
-    if file_field and read_first_field(row, _ANSWERS) and is_image_name(str(row[file_field])):
+    if file_field and read_first_field(row, _ANSWER_FIELDS) and is_image_name(str(row[file_field])):
         return {"image": row[file_field], file_field: None}
     return {}
 
@@ -82,10 +83,10 @@ def _remove_image_parts(message: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _locate_image(part: Mapping[str, Any]) -> Any:
-    place = next((part[name] for name in ("image", "image_url", "url", "path") if part.get(name)), None)
-    if isinstance(place, Mapping):  # OpenAI's {"url": …}
-        place = place.get("url", place)
-    return place.removeprefix("file://") if isinstance(place, str) else place
+    location = next((part[name] for name in ("image", "image_url", "url", "path") if part.get(name)), None)
+    if isinstance(location, Mapping):  # OpenAI's {"url": …}
+        location = location.get("url", location)
+    return location.removeprefix("file://") if isinstance(location, str) else location
 
 
 def _take_answer(row: Row) -> Row:
@@ -98,19 +99,21 @@ def _take_answer(row: Row) -> Row:
     if last.role != "assistant":
         return {name: None, "prompt": row[name]}
 
-    questions = sum(turn.role == "user" for turn in earlier)
-    if questions != 1:
-        raise BadInput(f"{name} has {questions} questions on its picture; expected one: give each a row of its own")
+    question_count = sum(turn.role == "user" for turn in earlier)
+    if question_count != 1:
+        raise BadInput(
+            f"{name} has {question_count} questions on its picture; expected one: give each a row of its own"
+        )
 
     changes: Row = {name: None, "prompt": format_messages(earlier)}
-    if not read_first_field(row, _ANSWERS):
+    if not read_first_field(row, _ANSWER_FIELDS):
         changes["answer"] = last.text
     return changes
 
 
 def _take_solution(row: Row) -> Row:
     """Take the right answer from `solution`, where VLM-R1 and similar datasets have it, usually between tags."""
-    if read_first_field(row, _ANSWERS) or not isinstance(row.get("solution"), str | int | float):
+    if read_first_field(row, _ANSWER_FIELDS) or not isinstance(row.get("solution"), str | int | float):
         return {}
 
     solution = str(row["solution"])
@@ -124,12 +127,12 @@ def _take_solution(row: Row) -> Row:
 def _show_options(row: Row) -> Row:
     """Build a multiple-choice prompt: the `hint`, the question, and then the options."""
     option_fields, options = _list_options(row)
-    answer_field = read_first_field(row, (*_ANSWERS, *_NUMBERS, "label"))
+    answer_field = read_first_field(row, (*_ANSWER_FIELDS, *_INDEX_FIELDS, "label"))
     if not options or answer_field is None:
         return {}
 
-    given = row[answer_field] if isinstance(row[answer_field], list) else [row[answer_field]]
-    letters = [_find_letter(answer, answer_field, options) for answer in given]
+    right_answers = row[answer_field] if isinstance(row[answer_field], list) else [row[answer_field]]
+    letters = [_find_letter(answer, answer_field, options) for answer in right_answers]
 
     question_field = read_first_field(row, ("prompt", "question", "text", "problem", "messages")) or "prompt"
     turns = parse_turns(row[question_field], question_field) if is_conversation(row.get(question_field)) else ()
@@ -155,7 +158,7 @@ def _show_options(row: Row) -> Row:
 
 def _list_options(row: Row) -> tuple[list[str], dict[str, str]]:
     """Return the names of the fields that hold the options, and each option's text by its letter."""
-    list_field = next((name for name in _OPTIONS if row.get(name) not in (None, "", "[]", [])), None)
+    list_field = next((name for name in _OPTION_LIST_FIELDS if row.get(name) not in (None, "", "[]", [])), None)
     if list_field:
         fields = [list_field]
         values = _parse_option_list(row[list_field], list_field)
@@ -165,9 +168,9 @@ def _list_options(row: Row) -> tuple[list[str], dict[str, str]]:
     texts = [str(value).strip() for value in values]
 
     # The texts may bring their own letters, as in "A. red".
-    lettered = find_options("\n".join(texts))
-    if len(lettered) == len(texts):
-        return fields, lettered
+    by_own_letter = find_options("\n".join(texts))
+    if len(by_own_letter) == len(texts):
+        return fields, by_own_letter
     return fields, dict(zip(ascii_uppercase, texts, strict=False))
 
 
@@ -186,7 +189,7 @@ def _parse_option_list(value: Any, name: str) -> list[Any]:
 def _find_option_columns(row: Row) -> list[str]:
     """Return the fields that hold one option each, from A up to the first letter without one."""
     filled = {key.lower(): key for key in row if row[key] not in (None, "", "nan")}
-    for pattern in _COLUMNS:
+    for pattern in _OPTION_COLUMN_PATTERNS:
         names = (pattern.format(letter) for letter in ascii_uppercase.lower())
         columns = [filled[name] for name in takewhile(filled.get, names)]
         if len(columns) > 1:
@@ -203,7 +206,7 @@ def _find_letter(answer: Any, name: str, options: dict[str, str]) -> str:
 
     # "2" may be an index or an option's text; the value's type and its field say which is likelier.
     value = str(answer).strip()
-    is_index = isinstance(answer, int) or name in _NUMBERS
+    is_index = isinstance(answer, int) or name in _INDEX_FIELDS
     lookups = (by_index, by_text) if is_index else (by_label, by_text, by_index)
     for lookup in lookups:
         if value in lookup:
@@ -215,35 +218,38 @@ def _find_letter(answer: Any, name: str, options: dict[str, str]) -> str:
 
 
 def name_images(text: str, images: int) -> str:
-    """Remove the image placeholders around `text`, since images precede it. Those inside the text become names.
+    """Remove the image placeholders around `text`, since images precede it. Those inside it become "picture N".
+
+    Args:
+        images: the number of images that the row has.
 
     Raises:
-        BadInput: a mark names an image that the row does not have.
+        BadInput: the placeholders do not match the row's images.
     """
-    marks = list(_MARK.finditer(text)) if images else []
+    marks = list(_IMAGE_PLACEHOLDER.finditer(text)) if images else []
     if not marks:
         return text
 
-    # Mark i stands between texts[i] and texts[i + 1].
-    texts = _MARK.split(text)[::2]
-    with_words = [index for index, part in enumerate(texts) if part.strip()] or [0]
+    # Placeholder i lies between texts[i] and texts[i + 1].
+    texts = _IMAGE_PLACEHOLDER.split(text)[::2]
+    non_blank = [index for index, part in enumerate(texts) if part.strip()] or [0]
 
-    has_inner_marks = len(with_words) > 1
+    has_inner_marks = len(non_blank) > 1
     are_numbered = all(mark[1] for mark in marks)
     if has_inner_marks and not are_numbered and images > 1 and images != len(marks):
         raise BadInput(f"prompt has {len(marks)} of the mark {marks[0][0]} for {images} pictures; expected one each")
 
     parts = [texts[0]]
     for index, mark in enumerate(marks):
-        own_number = mark[1]
-        number = int(own_number or min(index + 1, images))
+        explicit_number = mark[1]
+        number = int(explicit_number or min(index + 1, images))
         if number > images:
             raise BadInput(f"prompt has the mark {mark[0]}, but the row has no more than {images} in images")
 
         begins_line = not texts[index].split("\n")[-1].strip()
-        is_before = index < with_words[0]
-        is_after = index >= with_words[-1] and (images == 1 or begins_line)
-        tells_images_apart = images != 1 and own_number
+        is_before = index < non_blank[0]
+        is_after = index >= non_blank[-1] and (images == 1 or begins_line)
+        tells_images_apart = images != 1 and explicit_number
         if tells_images_apart or not (is_before or is_after):
             parts.append(f"picture {number}")
         parts.append(texts[index + 1])

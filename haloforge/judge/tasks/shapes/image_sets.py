@@ -12,8 +12,8 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.judge.tasks.files import Row
 
-_SHORT = "Answer the question using a single word or phrase."
-_PLACES = {1: "one decimal place", 2: "two decimal places"}
+_SHORT_ANSWER_INSTRUCTION = "Answer the question using a single word or phrase."
+_DECIMAL_PLACES = {1: "one decimal place", 2: "two decimal places"}
 
 
 def read_with(convert: Callable[[Row], Row]) -> Callable[[Row], Row]:
@@ -22,12 +22,12 @@ def read_with(convert: Callable[[Row], Row]) -> Callable[[Row], Row]:
 
 
 def _task(id_: Any, image: Any, lines: Sequence[str], answers: Any, metric: str, category: Any = None) -> Row:
-    several = answers if isinstance(answers, list) else [answers]
+    answer_list = answers if isinstance(answers, list) else [answers]
     row = {
         "id": None if id_ is None else str(id_),
         "prompt": "\n".join(lines),
         "image": image,
-        "answers": [answer for answer in several if answer not in (None, "")],
+        "answers": [answer for answer in answer_list if answer not in (None, "")],
         "metric": metric,
         "category": category,
     }
@@ -43,11 +43,19 @@ def _text(row: Row, name: str) -> str:
 def text_vqa(row: Row) -> Row:
     """Read a TextVQA row, which has the answers of ten people."""
     question = _text(row, "question").capitalize()
-    return _task(row.get("question_id"), row.get("image"), [question, _SHORT], row.get("answers"), "textvqa")
+    return _task(
+        row.get("question_id"), row.get("image"), [question, _SHORT_ANSWER_INSTRUCTION], row.get("answers"), "textvqa"
+    )
 
 
 def doc_vqa(row: Row) -> Row:
-    return _task(row.get("questionId"), row.get("image"), [_text(row, "question"), _SHORT], row.get("answers"), "anls")
+    return _task(
+        row.get("questionId"),
+        row.get("image"),
+        [_text(row, "question"), _SHORT_ANSWER_INSTRUCTION],
+        row.get("answers"),
+        "anls",
+    )
 
 
 def chart_qa(row: Row) -> Row:
@@ -66,25 +74,25 @@ def math_vista(row: Row) -> Row:
     """Read a MathVista row. Ask for the bare answer, which rules can compare; the official score uses an LLM."""
     choices = row.get("choices") or []
     answer = row.get("answer")
-    kind = row.get("answer_type")
+    answer_type = row.get("answer_type")
     question = _text(row, "question") + (f" (Unit: {row['unit']})" if row.get("unit") else "")
-    options = {chr(ord("A") + number): choice for number, choice in enumerate(choices)}
+    options = {chr(ord("A") + index): choice for index, choice in enumerate(choices)}
 
     answers = [answer]
     if choices:
-        how = "Answer with the option's letter from the given choices directly."
+        instruction = "Answer with the option's letter from the given choices directly."
         answers = [letter for letter, choice in options.items() if choice == answer]
         if answer not in list(options):  # as a text, "B" would name another option
             answers.append(answer)
-    elif kind == "list":
-        how = "Answer the question using a Python list."
-    elif kind == "float":
-        places = _PLACES.get(int(row.get("precision") or 0))
-        how = f"Answer the question using a single floating-point number{f' with {places}' if places else ''}."
+    elif answer_type == "list":
+        instruction = "Answer the question using a Python list."
+    elif answer_type == "float":
+        places = _DECIMAL_PLACES.get(int(row.get("precision") or 0))
+        instruction = f"Answer the question using a single floating-point number{f' with {places}' if places else ''}."
     else:
-        how = "Answer the question using a single integer number."
+        instruction = "Answer the question using a single integer number."
 
-    lines = [question, *(f"{letter}. {choice}" for letter, choice in options.items()), how]
+    lines = [question, *(f"{letter}. {choice}" for letter, choice in options.items()), instruction]
     category = (row.get("metadata") or {}).get("task")
     image = row.get("decoded_image") or row.get("image")
     return _task(row.get("pid"), image, lines, answers, "exact", category)

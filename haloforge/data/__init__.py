@@ -1,1 +1,1 @@
-"""Data preparation: from public sets, models or one's own repositories to prompts with tests, and rows for SFT."""
+"""Data preparation: makes prompts with tests, and SFT rows, from public datasets, models or one's own projects."""

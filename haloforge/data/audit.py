@@ -1,9 +1,10 @@
 """Audits the tests of tasks: whether they accept the reference, and which wrong answers they accept too.
 
-A model trained with weak tests learns to pass them and not to solve the task. So wrong answers are tried: small changes
-of the reference, and the stock cheats. One that the tests accept counts only if an input is found on which it answers
-otherwise than the reference: not every change is wrong.
-A project's tests must constrain a function: they must fail without it, and notice when it is wrong.
+A model that is trained with weak tests learns to pass them, and not to solve the task. So the audit tries wrong
+answers: mutants (small changes of the reference) and stock cheats. Not every mutant is wrong, so an accepted one counts
+only if an input is found on which its result differs from the reference's.
+
+A function of a project is called only by its tests. These must fail without it, and notice when it is wrong.
 """
 
 from __future__ import annotations
@@ -33,13 +34,16 @@ from haloforge.judge.verifiers import Verifier
 from haloforge.judge.verifiers.execution import OutputRunner
 
 MAX_TRIED_INPUTS = 60
-"""Inputs that are tried to tell an accepted answer from the reference."""
+"""How many inputs are tried to tell an accepted answer from the reference."""
 RUN_CPU_S = 5.0
 MIN_UNNOTICED_CHANGES = 3
-"""One or two changes may leave a function right, such as a capacity, or `<` for `<=` in a maximum."""
+"""Tests count as too weak only after this many accepted mutants.
+
+One or two may still be correct, such as another capacity, or `<` for `<=` in a maximum.
+"""
 TIME_MULTIPLE = 2
 """A mutant's time limit as a multiple of the reference's CPU time, because many mutants loop forever."""
-_LISTED = 10
+_MAX_LISTED = 10
 """How many tasks are listed for each kind of finding."""
 
 
@@ -59,16 +63,16 @@ class Weakness:
 class AuditFinding:
     id: str
     reference: VerifyResult | None
-    """The verdict on its reference; None: it has none."""
+    """The verdict on the task's reference, or None if it has none."""
     tried: int = 0
-    """How many wrong answers were tried, not counting those that no input tells from the reference."""
+    """How many wrong answers were tried. Accepted mutants that no input tells from the reference are not counted."""
     weaknesses: tuple[Weakness, ...] = ()
     not_held: str = ""
     """Why a project's task should be left out, or ""."""
 
     @property
     def score(self) -> float | None:
-        """Share of the wrong answers that the tests refuse; None where none was tried."""
+        """The share of the wrong answers that the tests reject, or None if none was tried."""
         return 1 - len(self.weaknesses) / self.tried if self.tried else None
 
 
@@ -82,7 +86,7 @@ def audit(
 
     Args:
         count: the number of mutants per reference; with 0, only references are judged.
-        on_finding: called for each as it is found, from any thread.
+        on_finding: called with each finding as soon as it is ready, from any thread.
     """
     allow_weak = getattr(judge.verifier, "allow_weak", False)
     packages = getattr(judge.verifier, "python_packages", ())
@@ -90,20 +94,27 @@ def audit(
     unusable = SqlVerifier(judge.slots, allow_weak=allow_weak).find_unusable(tasks)
     gate = Gate(judge.verify)
 
-    def find(task: Task) -> AuditFinding:
-        if why := unusable.get(task.id):
-            finding = AuditFinding(task.id, VerifyResult(False, None, why, status=r.UNKNOWN))
+    def audit_one(task: Task) -> AuditFinding:
+        if reason := unusable.get(task.id):
+            finding = AuditFinding(task.id, VerifyResult(False, None, reason, status=r.UNKNOWN))
         else:
             finding = _audit_task(task, judge, runner, count)
-        if task.place and count and (right := finding.reference) and right.status not in UNDECIDED:
-            finding = replace(finding, not_held=gate.find_fault(task) if right.success else REFUSES_REFERENCE)
+        if (
+            task.place
+            and count
+            and (reference_verdict := finding.reference)
+            and reference_verdict.status not in UNDECIDED
+        ):
+            finding = replace(
+                finding, not_held=gate.find_fault(task) if reference_verdict.success else REFUSES_REFERENCE
+            )
         if on_finding is not None:
             on_finding(finding)
         return finding
 
     try:
         with ThreadPoolExecutor(judge.slots) as pool:
-            return list(pool.map(find, tasks))
+            return list(pool.map(audit_one, tasks))
     finally:
         runner.cleanup()
 
@@ -111,43 +122,52 @@ def audit(
 def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> AuditFinding:
     if not task.reference:
         return AuditFinding(task.id, None)
-    if task.database:  # its changed copies refuse wrong answers, and it has no tests to mutate against
+    if task.database:  # SQL: altered copies of the database catch wrong answers, so no mutants are tried
         return AuditFinding(task.id, judge.verify(Answer(task.reference, task, as_it_stands=True)))
     if is_project_function(task):
         return _audit_project_function(task, judge, count)
-    bare = replace(task, reference=None, time_limit_s=task.time_limit_s or RUN_CPU_S)
-    right = judge.verify(Answer(task.reference, bare))
-    if right.status != PASSED or not count or task.tests_kind not in ("stdio", "python"):
-        return AuditFinding(task.id, right)
-    program = assemble_program(task.reference, bare)
-    name = next(iter(find_entry_points(bare)), "") if task.tests_kind == "python" else ""
+
+    # The reference must pass first.
+    without_reference = replace(task, reference=None, time_limit_s=task.time_limit_s or RUN_CPU_S)
+    reference_verdict = judge.verify(Answer(task.reference, without_reference))
+    if reference_verdict.status != PASSED or not count or task.tests_kind not in ("stdio", "python"):
+        return AuditFinding(task.id, reference_verdict)
+
+    program = assemble_program(task.reference, without_reference)
+    entry_point = next(iter(find_entry_points(without_reference)), "") if task.tests_kind == "python" else ""
     language = program.language or "python"
     mutants = [*pick_evenly(list_mutants(program.code, language), count)]
     if language == "python":
-        mutants += list_cheats(bare, name)
+        mutants += list_cheats(without_reference, entry_point)
+
+    # A mutant that passes is a weakness only if it can be shown to be wrong.
     tried = 0
-    weak = []
-    differs = _Difference(bare, program.code, language, name, runner)
-    for change in mutants:
-        verdict = judge.verify(Answer(change.code, bare, as_it_stands=True))
+    weaknesses = []
+    difference_finder = _DifferenceFinder(without_reference, program.code, language, entry_point, runner)
+    for mutant in mutants:
+        verdict = judge.verify(Answer(mutant.code, without_reference, as_it_stands=True))
         if verdict.status != PASSED:
             tried += verdict.status not in UNDECIDED
-        elif (where := differs.input_for(change)) is not None:
+        elif (differing_input := difference_finder.input_for(mutant)) is not None:
             tried += 1
-            weak.append(Weakness(change.description, where, change.solves_nothing))
-    return AuditFinding(task.id, right, tried, tuple(weak))
+            weaknesses.append(Weakness(mutant.description, differing_input, mutant.solves_nothing))
+    return AuditFinding(task.id, reference_verdict, tried, tuple(weaknesses))
 
 
 def _audit_project_function(task: Task, judge: Judge, count: int) -> AuditFinding:
-    right = judge.verify(Answer(task.reference or "", task))
-    if right.status != PASSED or not count:
-        return AuditFinding(task.id, right)
-    verdicts = list(judge_wrong_functions(task, right, judge.verifier, count))
-    weak = tuple(Weakness(mutant.description, None, mutant.solves_nothing) for mutant, accepted in verdicts if accepted)
-    return AuditFinding(task.id, right, len(verdicts), weak, "" if task.place else explain_loose_hold(verdicts))
+    reference_verdict = judge.verify(Answer(task.reference or "", task))
+    if reference_verdict.status != PASSED or not count:
+        return AuditFinding(task.id, reference_verdict)
+    verdicts = list(judge_wrong_functions(task, reference_verdict, judge.verifier, count))
+    weaknesses = tuple(
+        Weakness(mutant.description, None, mutant.solves_nothing) for mutant, accepted in verdicts if accepted
+    )
+    return AuditFinding(
+        task.id, reference_verdict, len(verdicts), weaknesses, "" if task.place else explain_loose_hold(verdicts)
+    )
 
 
-class _Difference:
+class _DifferenceFinder:
     """Looks for an input on which an answer differs from the reference."""
 
     def __init__(self, task: Task, reference: str, language: str, name: str, runner: OutputRunner) -> None:
@@ -161,30 +181,34 @@ class _Difference:
 
     def input_for(self, change: Mutant) -> str | None:
         """Return, as text, an input on which the mutant differs from the reference, or None if none was found."""
-        return self._of_function(change) if self.name else self._of_program(change)
+        return self._compare_functions(change) if self.name else self._compare_programs(change)
 
-    def _of_program(self, change: Mutant) -> str | None:
+    def _compare_programs(self, mutant: Mutant) -> str | None:
+        # On the first call, collect the inputs that the reference can handle, with its outputs.
         if not self._inputs:
             for text in vary_inputs([case.stdin for case in self.task.cases]):
                 if output := self.runner.outputs(self.reference, self.language, [text], RUN_CPU_S):
                     self._inputs.append(text)
                     self._outputs += output
-        rule = compare.find_rule(self.task)
-        given = self.runner.outputs(change.code, self.language, self._inputs, RUN_CPU_S)
-        for text, wanted, got in zip(self._inputs, self._outputs, given, strict=False):
-            expected = wanted.decode("utf-8", "surrogateescape")
-            if rule.kind != "regex" and not compare.matches_expected(expected, got, rule):
-                return text
-        return self._inputs[len(given)] if len(given) < len(self._inputs) else None
 
-    def _of_function(self, change: Mutant) -> str | None:
+        rule = compare.find_rule(self.task)
+        mutant_outputs = self.runner.outputs(mutant.code, self.language, self._inputs, RUN_CPU_S)
+        for text, reference_output, mutant_output in zip(self._inputs, self._outputs, mutant_outputs, strict=False):
+            expected = reference_output.decode("utf-8", "surrogateescape")
+            if rule.kind != "regex" and not compare.matches_expected(expected, mutant_output, rule):
+                return text
+
+        # If the mutant has fewer outputs than inputs, it failed on the next input.
+        return self._inputs[len(mutant_outputs)] if len(mutant_outputs) < len(self._inputs) else None
+
+    def _compare_functions(self, mutant: Mutant) -> str | None:
         calls = write_literal(vary_calls(self.task.tests, self.name))
-        script = _COMPARE.format(reference=self.reference, changed=change.code, name=self.name, calls=calls)
+        script = _COMPARE_SCRIPT.format(reference=self.reference, changed=mutant.code, name=self.name, calls=calls)
         (output, *_) = self.runner.outputs(script, "python", [""], RUN_CPU_S) or [b""]
         return output.decode("utf-8", "replace").strip() or None
 
 
-_COMPARE = """
+_COMPARE_SCRIPT = """
 import contextlib, copy, io
 
 def function(code):
@@ -214,56 +238,56 @@ for arguments in {calls}:
 
 def vary_calls(tests: str, name: str) -> list[tuple[Any, ...]]:
     """Return arguments for the function: those of the tests, recombined and changed a little."""
-    known: list[tuple[Any, ...]] = []
+    test_calls: list[tuple[Any, ...]] = []
     for node in ast.walk(parse_python(tests) or ast.Module([], [])):
-        called = node.func if isinstance(node, ast.Call) else None
-        if isinstance(node, ast.Call) and getattr(called, "id", getattr(called, "attr", "")) in (name, "candidate"):
+        callee = node.func if isinstance(node, ast.Call) else None
+        if isinstance(node, ast.Call) and getattr(callee, "id", getattr(callee, "attr", "")) in (name, "candidate"):
             with suppress(ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
-                known.append(tuple(ast.literal_eval(argument) for argument in node.args))
+                test_calls.append(tuple(ast.literal_eval(argument) for argument in node.args))
 
-    draw = random.Random(0)
-    found = list(known)
-    while known and len(found) < MAX_TRIED_INPUTS and (arguments := list(draw.choice(known))):
-        position = draw.randrange(len(arguments))
-        others = [call[position] for call in known if len(call) > position]
-        arguments[position] = _vary_value(draw.choice(others), draw)
-        found.append(tuple(arguments))
-    return found
+    rng = random.Random(0)
+    calls = list(test_calls)
+    while test_calls and len(calls) < MAX_TRIED_INPUTS and (arguments := list(rng.choice(test_calls))):
+        position = rng.randrange(len(arguments))
+        seen_values = [call[position] for call in test_calls if len(call) > position]
+        arguments[position] = _vary_value(rng.choice(seen_values), rng)
+        calls.append(tuple(arguments))
+    return calls
 
 
-def _vary_value(value: Any, draw: random.Random) -> Any:
+def _vary_value(value: Any, rng: random.Random) -> Any:
     """Return a value of the same kind, near the given one."""
     if isinstance(value, bool) or value is None:
         return value
     if isinstance(value, int):
-        return draw.choice((value, value + 1, max(0, value - 1), value * 2, draw.randint(0, max(10, abs(value)))))
+        return rng.choice((value, value + 1, max(0, value - 1), value * 2, rng.randint(0, max(10, abs(value)))))
     if isinstance(value, float):
-        return draw.choice((value, value / 2, value + 1))
+        return rng.choice((value, value / 2, value + 1))
     if isinstance(value, str):
-        return draw.choice((value, value[::-1], value[1:], value + value[:1], value * 2))
+        return rng.choice((value, value[::-1], value[1:], value + value[:1], value * 2))
     if isinstance(value, list | tuple):
         items = list(value)
-        draw.shuffle(items)
-        items = draw.choice((items, items[1:], items + items[:1], [_vary_value(item, draw) for item in value]))
+        rng.shuffle(items)
+        items = rng.choice((items, items[1:], items + items[:1], [_vary_value(item, rng) for item in value]))
         return type(value)(items)
     return value
 
 
 def vary_inputs(texts: Sequence[str]) -> Iterator[str]:
     """Yield inputs for a program: those of the tests with numbers changed a little, so that they keep their form."""
-    draw = random.Random(0)
+    rng = random.Random(0)
     if not texts:
         return
 
-    def near(match: re.Match[str]) -> str:
+    def vary_number(match: re.Match[str]) -> str:
         value = int(match[0])
-        return str(draw.choice((value, value, value + 1, max(0, value - 1), draw.randint(0, max(10, value)))))
+        return str(rng.choice((value, value, value + 1, max(0, value - 1), rng.randint(0, max(10, value)))))
 
     for _ in range(MAX_TRIED_INPUTS // 4):
-        lines = draw.choice(texts).split("\n")
-        first = lines[0] if len(lines) > 2 else ""  # mostly how many follow
-        rest = "\n".join(lines[1:] if first else lines)
-        yield (f"{first}\n" if first else "") + re.sub(r"(?<![\w.])\d{1,15}(?![\w.])", near, rest)
+        lines = rng.choice(texts).split("\n")
+        count_line = lines[0] if len(lines) > 2 else ""  # usually the number of lines that follow, so keep it
+        rest = "\n".join(lines[1:] if count_line else lines)
+        yield (f"{count_line}\n" if count_line else "") + re.sub(r"(?<![\w.])\d{1,15}(?![\w.])", vary_number, rest)
 
 
 def is_project_function(task: Task) -> bool:
@@ -276,16 +300,19 @@ def judge_wrong_functions(
 ) -> Iterator[tuple[Mutant, bool]]:
     """Yield each mutant that compiles, stubs first, with whether the tests accept it.
 
-    Args: right: the verdict on the reference. count: how many mutants of it to try.
+    Args:
+        right: the verdict on the reference.
+        count: how many mutants of the reference to try.
     """
     head = _find_head(task)
     language = task.language or "python"
-    form = "{}\n    {}\n" if language == "python" else "{}{{ {} }}\n"
-    bodies = [] if task.place else list_stub_bodies(head, language)  # the gate tries these
-    stubs = [Mutant(form.format(head, body), words, solves_nothing=True) for words, body in bodies]
-    changed = [change for change in list_mutants(task.reference or "", language) if change.code.startswith(head)]
+    template = "{}\n    {}\n" if language == "python" else "{}{{ {} }}\n"
+    bodies = [] if task.place else list_stub_bodies(head, language)  # for mined tasks, the gate tries the stubs
+    stubs = [Mutant(template.format(head, body), description, solves_nothing=True) for description, body in bodies]
+    body_mutants = [change for change in list_mutants(task.reference or "", language) if change.code.startswith(head)]
+
     task = replace(task, time_limit_s=max(r.REFERENCE_FLOOR_S, TIME_MULTIPLE * right.cpu_s, right.wall_s))
-    for mutant in (*stubs, *pick_evenly(changed, count)):
+    for mutant in (*stubs, *pick_evenly(body_mutants, count)):
         status = verifier.judge_answer(Answer(mutant.code, task, as_it_stands=True)).status
         if status not in (COMPILE_ERROR, *UNDECIDED):
             yield mutant, status == PASSED
@@ -312,22 +339,24 @@ def _find_head(task: Task) -> str:
     """Return the reference up to the function's body, or "" if it is not a function in one of the task's files."""
     code = task.reference or ""
     language = task.language or "python"
-    file = task.files.get(task.code_path or "", "")
+    source = task.files.get(task.code_path or "", "")
 
     if place := task.place:
-        is_whole = code.count("\n") > place.lines[1] - place.lines[0] + 1
-        return "\n".join(code.split("\n")[: place.body[0] - place.first]) if is_whole else ""
+        has_signature = code.count("\n") > place.lines[1] - place.lines[0] + 1
+        return "\n".join(code.split("\n")[: place.body[0] - place.first]) if has_signature else ""
 
-    if language in GAPS and GAPS[language] in file:
+    if language in GAPS and GAPS[language] in source:
         functions = find_functions(mask_literals(code, language), language)
-        return next((code[: found.item.brace] for found in functions if found.name == task.entry_point), "")
+        return next((code[: span.item.brace] for span in functions if span.name == task.entry_point), "")
 
-    module = parse_python(code) if language == "python" and file else None
+    module = parse_python(code) if language == "python" and source else None
     function = find_function(module, task.entry_point or "") if module else None
     if function is None:
         return ""
-    first = min(getattr(function.body[0], "decorator_list", None) or function.body, key=lambda node: node.lineno)
-    return "\n".join(code.split("\n")[: first.lineno - 1])
+    first_statement = min(
+        getattr(function.body[0], "decorator_list", None) or function.body, key=lambda node: node.lineno
+    )
+    return "\n".join(code.split("\n")[: first_statement.lineno - 1])
 
 
 def make_finding_row(finding: AuditFinding) -> dict[str, Any]:
@@ -350,12 +379,13 @@ def describe_findings(findings: Sequence[AuditFinding]) -> Iterator[str]:
     judged = [(finding, finding.reference) for finding in findings if finding.reference]
     failed = [(finding, verdict) for finding, verdict in judged if not verdict.success]
     yield f"references: {len(judged) - len(failed)} of {len(judged)} pass their tests"
-    for finding, verdict in failed[:_LISTED]:
+    for finding, verdict in failed[:_MAX_LISTED]:
         yield f"  {finding.id}: {verdict.status}, {verdict.details}"
-    if len(failed) > _LISTED:
-        yield f"  and {len(failed) - _LISTED} more"
+    if len(failed) > _MAX_LISTED:
+        yield f"  and {len(failed) - _MAX_LISTED} more"
     if len(judged) < len(findings):
         yield f"without a reference, and not tried: {len(findings) - len(judged)}"
+
     tried = [finding for finding in findings if finding.tried]
     weak = sorted((finding for finding in tried if finding.weaknesses), key=lambda finding: finding.score or 0.0)
     if tried:
@@ -364,9 +394,9 @@ def describe_findings(findings: Sequence[AuditFinding]) -> Iterator[str]:
             f"wrong answers: {sum(finding.tried for finding in tried)} were tried, and "
             f"{sum(len(finding.weaknesses) for finding in weak)} of them accepted, by the tests of {tasks}"
         )
-    for finding in weak[:_LISTED]:
+    for finding in weak[:_MAX_LISTED]:
         first = finding.weaknesses[0]
-        such = f"such as {first.description}" + ("" if first.input is None else f" (wrong on {first.input[:80]!r})")
-        yield f"  {finding.id}: accepts {len(finding.weaknesses)} of {finding.tried}, {such}"
-    if len(weak) > _LISTED:
-        yield f"  and {len(weak) - _LISTED} more"
+        example = f"such as {first.description}" + ("" if first.input is None else f" (wrong on {first.input[:80]!r})")
+        yield f"  {finding.id}: accepts {len(finding.weaknesses)} of {finding.tried}, {example}"
+    if len(weak) > _MAX_LISTED:
+        yield f"  and {len(weak) - _MAX_LISTED} more"

@@ -52,7 +52,7 @@ def write_selections(selections: Mapping[Path, Sequence[Row]], command: str, inp
     def is_ours(file: Path) -> bool:
         if was_written(file, command):
             return True
-        # Earlier releases kept no note, but writing the same rows again loses nothing.
+        # Earlier releases did not record what they wrote, but writing the same rows again loses nothing.
         return file.read_bytes() == "".join(_format_lines(file, selections[file], folder)).encode()
 
     for file in selections:
@@ -64,8 +64,8 @@ def write_selections(selections: Mapping[Path, Sequence[Row]], command: str, inp
 
 def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:
     for row in rows:
-        moved = rebase_project(rebase_paths(_name_images(row), folder, path), folder, path)
-        yield format_json_line(rebase_database(moved, folder, path))
+        rebased = rebase_project(rebase_paths(_name_images(row), folder, path), folder, path)
+        yield format_json_line(rebase_database(rebased, folder, path))
 
 
 def _name_images(row: Row) -> Row:
@@ -77,7 +77,7 @@ def _name_images(row: Row) -> Row:
 def extract_question(row: Row, folder: Path = Path()) -> str:
     """Return what a row asks: the first question of a conversation, the text of a prompt, or a plain text.
 
-    A row with images is identified by them, because the answer to one question gives the image away.
+    A row with images is identified by them, because training on one question about an image leaks its content.
 
     Args:
         folder: where the row's images are, if it names them by relative paths.
@@ -88,7 +88,7 @@ def extract_question(row: Row, folder: Path = Path()) -> str:
 def _list_questions(row: Row, folder: Path) -> list[str]:
     if images := parse_images(_name_images(row), folder):
         return [Task("", "", images=images).subject]
-    with contextlib.suppress(BadInput):  # rows to fine-tune on may name a database that is not here
+    with contextlib.suppress(BadInput):  # SFT rows may name a database that is not on this machine
         if is_sql_row(row):
             return [parse_task(row, folder).subject]
     with contextlib.suppress(BadInput):
@@ -100,13 +100,13 @@ def _list_questions(row: Row, folder: Path) -> list[str]:
 
 def find_leaking_rows(rows: Sequence[Row], folder: Path, against: Iterable[str], words: int) -> dict[int, Leak]:
     """Return, by row number, the leaks between the rows' questions and these datasets or files."""
-    asked = [(number, text) for number, row in enumerate(rows) for text in _list_questions(row, folder)]
-    found = find_leaks([text for _, text in asked], read_measured_texts(against), words)
-    return {asked[leak.text_index][0]: leak for leak in found}
+    questions = [(number, text) for number, row in enumerate(rows) for text in _list_questions(row, folder)]
+    leaks = find_leaks([text for _, text in questions], read_measured_texts(against), words)
+    return {questions[leak.text_index][0]: leak for leak in leaks}
 
 
 def read_measured_texts(names: Iterable[str]) -> Iterator[tuple[str, str]]:
-    """Yield (name, question) of each row of these data sets and files."""
+    """Yield (name, question) for each row of these evaluation datasets and files."""
     from haloforge.data.prepare import list_questions
     from haloforge.data.sets import SETS
 

@@ -39,24 +39,26 @@ def read_split(split: str, folder: Path | None) -> list[Row]:
     """Return the tasks of a split, without those whose query fails or finds nothing.
 
     Args:
-        folder: has the two files of the set. None fetches them.
+        folder: a folder with the dataset's two files. If None, they are downloaded.
 
     Raises:
-        BadInput: the files cannot be had.
+        BadInput: the files cannot be fetched or found.
     """
     folder = folder or fetch_pinned_files("GeoQuery", URL, COMMIT, SHA256)
     database = next(folder.glob("geography*.sqlite"), None)
     if database is None or not (folder / QUESTIONS).is_file():
         raise BadInput(f"--input is {folder}; expected a folder with {QUESTIONS} and {DATABASE} of {REPOSITORY}")
+
     rows = list(_read_questions(folder / QUESTIONS, database.absolute()))
     if split == "test":
         return _keep_usable(rows, "test")
+
     train = _keep_usable(rows, "train")
     random.Random(0).shuffle(train)
-    aside = train[:SET_ASIDE]
+    moved_to_dev = train[:SET_ASIDE]
     train = train[SET_ASIDE:]
     if split == "dev":
-        return [*_keep_usable(rows, "dev"), *aside]
+        return [*_keep_usable(rows, "dev"), *moved_to_dev]
     examples = [row for id_ in EXAMPLES for row in train if row["id"] == id_]
     return examples if split == "examples" else [row for row in train if row not in examples]
 
@@ -68,7 +70,10 @@ def _keep_usable(rows: list[Row], split: str) -> list[Row]:
 
 
 def _read_questions(file: Path, database: Path) -> Iterator[Row]:
-    """The set groups questions by the form of their query, with variables for names. `tags` names that form."""
+    """Yield a task for each question.
+
+    The dataset groups questions by the form of their query, with variables in place of names. `tags` names the form.
+    """
     for form, query in enumerate(json.loads(file.read_bytes())):
         for number, sentence in enumerate(query["sentences"]):
             text = sentence["text"]

@@ -1,4 +1,4 @@
-"""Finds the tasks that give each other away, so that a split can keep them together and a test counts them once."""
+"""Finds tasks that leak each other's answers, so that a split keeps them together and a test counts them once."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ from haloforge.data.overlap import group_problems
 from haloforge.judge.tasks.prompts import add_solution
 
 MAX_WORDINGS = 16
-"""What more different questions of one language share is a label or a template, and not one problem."""
+"""A group with more distinct questions than this in one language shares a label or template, and not a problem."""
 
 
 def group_tasks(tasks: Sequence[Task]) -> list[int]:
     """Return a group number for each task.
 
-    A group is equal or nearly equal questions, the questions with one reference, the tasks of one mined function, or
-    one problem in several languages.
+    Tasks share a group if their questions are equal or nearly equal, if they have the same reference, if they were
+    mined from the same function, or if they are one problem in several languages.
     """
     questions = [_write_question(task) for task in tasks]
     plain_questions = [normalise_text(question) for question in questions]
     functions = {index: task.family for index, task in enumerate(tasks) if task.place}
 
-    # The tasks of a project share much of their text and many short answers, so only their function tells.
-    others = [index for index in range(len(tasks)) if index not in functions]
-    equal = _collect((plain_questions[index], index) for index in others)
-    similar = _collect(zip(group_problems([questions[index] for index in others]), others, strict=True))
-    same_reference = _collect((_flatten_reference(tasks[index]), index) for index in others)
-    same_name = _collect((_flatten_entry_point(tasks[index]), index) for index in others)
-    same_number = _collect((_find_problem_number(tasks[index]), index) for index in others)
+    # Mined tasks share much of their text and many short answers, so they are grouped by their function alone.
+    unmined = [index for index in range(len(tasks)) if index not in functions]
+    equal = _collect((plain_questions[index], index) for index in unmined)
+    similar = _collect(zip(group_problems([questions[index] for index in unmined]), unmined, strict=True))
+    same_reference = _collect((_flatten_reference(tasks[index]), index) for index in unmined)
+    same_name = _collect((_flatten_entry_point(tasks[index]), index) for index in unmined)
+    same_number = _collect((_find_problem_number(tasks[index]), index) for index in unmined)
 
     def count_languages(members: Sequence[int]) -> int:
         return len({tasks[index].language for index in members})
@@ -60,17 +60,17 @@ def _flatten_reference(task: Task) -> str | None:
 
 
 def _flatten_entry_point(task: Task) -> str | None:
-    """One function is `max_sum` in Python, `maxSum` in Java and `MaxSum` in Go."""
+    """Normalise the entry point: the same function is `max_sum` in Python, `maxSum` in Java and `MaxSum` in Go."""
     return (task.entry_point or "").replace("_", "").lower() or None
 
 
 def _find_problem_number(task: Task) -> str | None:
-    """Translated sets keep the number in the id: `CPP/4` is `Go/4`, and `MBJP/4` is `MBJSP/4`."""
+    """Return the numbers in the id. Translated datasets keep them: `CPP/4` is `Go/4`, and `MBJP/4` is `MBJSP/4`."""
     return "/".join(re.findall(r"\d+", task.id)) or None
 
 
 def _collect(keyed: Iterable[tuple[Hashable, int]]) -> list[list[int]]:
-    """Return the indexes that share each key. None is no key."""
+    """Group the indices by key. Those with the key None are left out."""
     members = defaultdict(list)
     for key, index in keyed:
         if key is not None:

@@ -1,7 +1,7 @@
-"""Files of data sets: fetched from the Hugging Face hub one by one as they are needed, and kept in the client's cache.
+"""Fetches dataset files from the Hugging Face Hub, one by one as they are needed, into the Hub client's cache.
 
-A set that is not on the hub is fetched once, and checked against its digests. Whatever can go wrong on the way is one
-message that says what to do.
+A dataset that is not on the Hub is downloaded once and checked against its digests. Each failure becomes one message
+that says what to do.
 """
 
 from __future__ import annotations
@@ -61,8 +61,8 @@ def _list_files(source: HubSource) -> list[str]:
 
     try:
         with _translate_errors(source):
-            about = HfApi().dataset_info(source.repo, revision=source.revision, timeout=HUB_TIMEOUT_S)
-            return [file.rfilename for file in about.siblings or []]
+            info = HfApi().dataset_info(source.repo, revision=source.revision, timeout=HUB_TIMEOUT_S)
+            return [file.rfilename for file in info.siblings or []]
     except HubUnreachable:
         names = _list_cached_files(source)
         if not source.in_order(names):
@@ -86,29 +86,30 @@ def fetch_file(source: HubSource, name: str, which: str = "1 of 1") -> Path:
     """Fetch one file of the source's repository. Raises the same errors as `fetch_files`."""
     from huggingface_hub import hf_hub_download, try_to_load_from_cache
 
-    kept = try_to_load_from_cache(source.repo, name, repo_type="dataset", revision=source.revision)
-    if isinstance(kept, str):
-        return Path(kept)
+    cached = try_to_load_from_cache(source.repo, name, repo_type="dataset", revision=source.revision)
+    if isinstance(cached, str):
+        return Path(cached)
     log.info("fetching %s from %s (file %s)", name, source.repo, which)
     with _translate_errors(source):
         return Path(hf_hub_download(source.repo, name, repo_type="dataset", revision=source.revision))
 
 
 def _translate_errors(source: HubSource) -> AbstractContextManager[None]:
-    wanted = " ".join(f"--include {shlex.quote(pattern)}" for pattern in source.files)
+    include_flags = " ".join(f"--include {shlex.quote(pattern)}" for pattern in source.files)
     return translate_hub_errors(
         source.repo,
         "data set",
         f"; where there is a network: hf download --repo-type dataset --revision {source.revision} {source.repo} "
-        f"{wanted} --local-dir FOLDER; then use --input FOLDER",
+        f"{include_flags} --local-dir FOLDER; then use --input FOLDER",
     )
 
 
 def fetch_pinned_files(title: str, url: str, commit: str, sha256: Mapping[str, str]) -> Path:
-    """Return the folder with the files that `sha256` names, which lie under `url`. Raises BadInput."""
+    """Return a cached folder with the files that `sha256` names, downloading them from `url`. Raises BadInput."""
     folder = paths.home() / "cache" / f"{title.lower()}-{commit[:8]}"
     if folder.is_dir():
         return folder
+
     remedy = f"download {' and '.join(sha256)} from {url}/ into a folder, and use --input FOLDER"
     contents: dict[str, bytes] = {}
     for name, digest in sha256.items():
@@ -119,6 +120,7 @@ def fetch_pinned_files(title: str, url: str, commit: str, sha256: Mapping[str, s
             raise BadInput(f"cannot fetch {title} ({e}); {remedy}") from e
         if hashlib.sha256(contents[name]).hexdigest() != digest:
             raise BadInput(f"the fetched {name} is not the one of commit {commit[:8]}; {remedy}")
+
     with stop_on_write_error(folder):
         write_shared_folder(folder, contents)
     return folder

@@ -1,4 +1,4 @@
-"""The tasks that `haloforge vlm` works on: of a public set, or of somebody's own file or folder with images."""
+"""Loads the tasks for `haloforge vlm`, from a public dataset or from a user's own file or folder with images."""
 
 from __future__ import annotations
 
@@ -57,17 +57,22 @@ def _require_images(file: Path) -> None:
 def find_own_file(name: str) -> Path:
     """Return the named file, or the only file of rows in the named folder. Raises BadInput."""
     try:
-        given = paths.find_input(name, "data set")
+        path = paths.find_input(name, "data set")
     except BadInput as e:
-        near = difflib.get_close_matches(name.lower(), IMAGE_SETS, 1, 0.6)
-        also = f"did you mean {near[0]}?" if near else f"the public sets with images are {', '.join(IMAGE_SETS)}"
-        raise BadInput(f"{e}; {also}") from e
-    if given.is_file():
-        return given
-    files = [file for file in sorted(given.iterdir()) if file.is_file() and is_row_file(file.name)]
+        close_matches = difflib.get_close_matches(name.lower(), IMAGE_SETS, 1, 0.6)
+        suggestion = (
+            f"did you mean {close_matches[0]}?"
+            if close_matches
+            else f"the public sets with images are {', '.join(IMAGE_SETS)}"
+        )
+        raise BadInput(f"{e}; {suggestion}") from e
+
+    if path.is_file():
+        return path
+    files = [file for file in sorted(path.iterdir()) if file.is_file() and is_row_file(file.name)]
     if len(files) != 1:
         names = ", ".join(file.name for file in files) or "none"
-        raise BadInput(f"{given} must have one file with rows, such as tasks.jsonl, beside its images; it has {names}")
+        raise BadInput(f"{path} must have one file with rows, such as tasks.jsonl, beside its images; it has {names}")
     return files[0]
 
 

@@ -1,7 +1,7 @@
 """Finds near-duplicate texts: problems that recur under another name, or with other numbers.
 
-Texts are compared as sets of their runs of words. Pairs that may be alike are found by min-hashes, so the cost grows
-with the number of texts and not with its square; whether they are is then counted exactly.
+Texts are compared as sets of word n-grams, called runs here. MinHash proposes candidate pairs, so the cost is linear in
+the number of texts. The Jaccard similarity of each candidate pair is then computed exactly.
 """
 
 from __future__ import annotations
@@ -24,25 +24,27 @@ except ModuleNotFoundError:  # the base install lacks it; the min-hashes are the
 RUN_WORDS = 4
 """The number of words in a run (an n-gram)."""
 MIN_LIKENESS = 0.6
-"""The share of common runs at which two texts count as the same problem."""
+"""The Jaccard similarity from which two texts count as the same problem."""
 BANDS = 24
 ROWS = 4
-"""Min-hashes: pairs with likeness MIN_LIKENESS are found with a probability of 97 %, those with 0.8 nearly always."""
+"""BANDS bands of ROWS min-hashes find a pair with MIN_LIKENESS in 97 % of cases, and one with 0.8 nearly always."""
 _WORD = re.compile(r"\w+")
 _WORD_SIZE = 30
+"""The size of one word, in units that make the fractions of a word below whole numbers."""
 _UNSPACED = {
     "\u3400-\u9fff\U00020000-\U0003ffff": _WORD_SIZE // 2,  # Chinese characters
     "\u3041-\u30fa\u30fc-\u30ff": _WORD_SIZE // 3,  # kana
     "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff": _WORD_SIZE // 5,  # Thai, Lao, Burmese, Khmer
 }
-"""Scripts that are written without spaces, and how much of a word a character counts as."""
+"""Scripts that are written without spaces, each with the fraction of a word that one character counts as."""
 _NO_SPACES = "".join(_UNSPACED)
 _VOWEL_SIGNS = "".join(sign for sign in map(chr, range(0x900, 0xE00)) if unicodedata.category(sign)[0] == "M")
 """The vowel signs of Indic scripts, which belong to words although regular expressions do not count them so."""
 _PIECE = re.compile("".join(f"([{script}])|" for script in _UNSPACED) + rf"(?:[^\W{_NO_SPACES}]|[{_VOWEL_SIGNS}])+")
+"""Matches a word, or one character of an unspaced script. The number of the matching group indexes _PIECE_SIZES."""
 _PIECE_SIZES = (_WORD_SIZE, *_UNSPACED.values())
 _WORD_OR_SIGN = re.compile(rf"[^\W{_NO_SPACES}]+|\S")
-_UNSPOKEN = re.compile("[\u00ad\u0300-\u0337\u064b-\u0652\u200b-\u200f\u2060\ufeff]")
+_ACCENTS_AND_INVISIBLES = re.compile("[\u00ad\u0300-\u0337\u064b-\u0652\u200b-\u200f\u2060\ufeff]")
 """Accents and invisible characters."""
 _PLAIN_SIGNS = str.maketrans("‘’“”„–—−。、", '\'\'"""---.,')
 _MASK = (1 << 64) - 1
@@ -52,7 +54,7 @@ def _fold_spelling(text: str) -> str:
     """Normalise case, width and Unicode form, and remove accents."""
     if text.isascii():
         return text.lower()
-    bare = _UNSPOKEN.sub("", unicodedata.normalize("NFKD", text).casefold())
+    bare = _ACCENTS_AND_INVISIBLES.sub("", unicodedata.normalize("NFKD", text).casefold())
     return unicodedata.normalize("NFC", bare).translate(_PLAIN_SIGNS)
 
 
@@ -66,12 +68,14 @@ def list_word_runs(text: str, length: int = RUN_WORDS) -> frozenset[str]:
     text = _fold_spelling(text)
     if text.isascii():
         words = _WORD.findall(text)
-        return frozenset([" ".join(words[at : at + length]) for at in range(max(1, len(words) - length + 1))])
+        return frozenset([" ".join(words[start : start + length]) for start in range(max(1, len(words) - length + 1))])
+
+    # Characters of unspaced scripts count as fractions of a word, so cut the n-grams by accumulated size.
     pieces = list(_PIECE.finditer(text))
     words = [piece[0] for piece in pieces]
-    places = [0, *accumulate(_PIECE_SIZES[piece.lastindex or 0] for piece in pieces)]
-    ends = (bisect_left(places, begin + _WORD_SIZE * length) for begin in places[:-1])
-    runs = frozenset(" ".join(words[at:end]) for at, end in enumerate(ends) if end < len(places))
+    offsets = [0, *accumulate(_PIECE_SIZES[piece.lastindex or 0] for piece in pieces)]
+    ends = (bisect_left(offsets, begin + _WORD_SIZE * length) for begin in offsets[:-1])
+    runs = frozenset(" ".join(words[start:end]) for start, end in enumerate(ends) if end < len(offsets))
     return runs or frozenset([" ".join(words)])
 
 
@@ -82,42 +86,50 @@ def measure_likeness(a: Set[object], b: Set[object]) -> float:
 
 def group_alike(texts: Sequence[str]) -> list[int]:
     """Return a group number for each text. Texts that are alike, directly or through others, share one."""
-    known = [array("I", [crc32(run.encode("utf-8", "replace")) for run in list_word_runs(text)]) for text in texts]
-    pairs = _candidates(known)
-    return join_pairs(len(texts), pairs, lambda a, b: measure_likeness({*known[a]}, {*known[b]}) >= MIN_LIKENESS)
+    ngram_hashes = [
+        array("I", [crc32(run.encode("utf-8", "replace")) for run in list_word_runs(text)]) for text in texts
+    ]
+    pairs = _find_candidate_pairs(ngram_hashes)
+    return join_pairs(
+        len(texts), pairs, lambda a, b: measure_likeness({*ngram_hashes[a]}, {*ngram_hashes[b]}) >= MIN_LIKENESS
+    )
 
 
 def join_pairs(count: int, pairs: Iterable[tuple[int, int]], only_if: Callable[..., bool] | None = None) -> list[int]:
-    """Return for each of `count` items the first one that the pairs connect it to (union-find)."""
+    """Return, for each of `count` items, the lowest item that `pairs` connect it to (union-find).
+
+    A pair that `only_if` rejects connects nothing.
+    """
     parent = list(range(count))
 
-    def root(at: int) -> int:
-        while parent[at] != at:
-            parent[at] = at = parent[parent[at]]
-        return at
+    def root(item: int) -> int:
+        while parent[item] != item:
+            parent[item] = item = parent[parent[item]]
+        return item
 
     for a, b in pairs:
         if root(a) != root(b) and (only_if is None or only_if(a, b)):
             parent[max(root(a), root(b))] = min(root(a), root(b))
-    return [root(at) for at in range(count)]
+    return [root(item) for item in range(count)]
 
 
-def _candidates(known: Sequence[Sequence[int]]) -> Iterable[tuple[int, int]]:
+def _find_candidate_pairs(ngram_hashes: Sequence[Sequence[int]]) -> Iterable[tuple[int, int]]:
     """Yield pairs with equal min-hashes in a band. Neighbours are enough, because grouping is transitive."""
     keys = array("q")
-    for hashes in known:
+    for hashes in ngram_hashes:
         minima = tuple(_min_hashes(hashes))
         keys.extend(hash(minima[start : start + ROWS]) for start in range(0, len(minima), ROWS))
+
     for band in range(BANDS):
-        last: dict[int, int] = {}
-        for at, key in enumerate(keys[band::BANDS]):
-            if key in last:
-                yield last[key], at
-            last[key] = at
+        last_with_key: dict[int, int] = {}
+        for index, key in enumerate(keys[band::BANDS]):
+            if key in last_with_key:
+                yield last_with_key[key], index
+            last_with_key[key] = index
 
 
 _RNG = random.Random(0)
-# With smaller factors the product would hardly ever wrap, and the same run would be the least under each of them.
+# With smaller factors the product would hardly ever overflow, and every hash function would pick the same n-gram.
 _FACTORS = [_RNG.getrandbits(64) | 1 for _ in range(BANDS * ROWS)]
 _SHIFTS = [_RNG.getrandbits(64) for _ in range(BANDS * ROWS)]
 
@@ -125,10 +137,10 @@ _SHIFTS = [_RNG.getrandbits(64) for _ in range(BANDS * ROWS)]
 def _min_hashes(hashes: Sequence[int]) -> list[int]:
     if np is None:
         pairs = zip(_FACTORS, _SHIFTS, strict=True)
-        return [min((h * factor + shift) & _MASK for h in hashes) for factor, shift in pairs]
+        return [min((value * factor + shift) & _MASK for value in hashes) for factor, shift in pairs]
     factors, shifts = _make_columns()
-    least: list[int] = (np.array(hashes, np.uint64) * factors + shifts).min(axis=1).tolist()
-    return least
+    minima: list[int] = (np.array(hashes, np.uint64) * factors + shifts).min(axis=1).tolist()
+    return minima
 
 
 @cache

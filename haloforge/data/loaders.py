@@ -15,7 +15,7 @@ class SetLoader:
     name: ClassVar[str]
 
     def __init__(self, limit: int | None = None, split: str | None = None, input: str | None = None) -> None:
-        """Args: as the options of `haloforge data prepare`."""
+        """The arguments are the options of the same names of `haloforge data prepare`."""
         self._limit = limit
         self._split = split
         self._input = input

@@ -56,28 +56,33 @@ class Mutant:
 def list_mutants(code: str, language: str) -> list[Mutant]:
     """Return every mutant that changes one operator, number or condition, in source order."""
     mask = mask_literals(code, language) if language in LEXED_LANGUAGES else code
-    edits = [(*match.span(), new) for pattern, new in _SWAPS for match in pattern.finditer(mask)]
+    edits = [(*match.span(), replacement) for pattern, replacement in _SWAPS for match in pattern.finditer(mask)]
     for match in _NUMBER.finditer(mask):
-        edits += [(*match.span(), str(near)) for near in (int(match[0]) + 1, int(match[0]) - 1) if near >= 0]
+        edits += [
+            (*match.span(), str(neighbour)) for neighbour in (int(match[0]) + 1, int(match[0]) - 1) if neighbour >= 0
+        ]
+
     mutants = []
-    for start, end, new in sorted(edits, key=lambda edit: edit[0]):
+    for start, end, replacement in sorted(edits, key=lambda edit: edit[0]):
         line = code.count("\n", 0, start) + 1
-        words = f"line {line}: {code[start:end].strip() or 'nothing'} → {new.strip() or 'nothing'}"
-        mutants.append(Mutant(code[:start] + new + code[end:], words))
+        description = f"line {line}: {code[start:end].strip() or 'nothing'} → {replacement.strip() or 'nothing'}"
+        mutants.append(Mutant(code[:start] + replacement + code[end:], description))
     return mutants
 
 
 def list_stub_bodies(head: str, language: str) -> list[tuple[str, str]]:
     """Return (description, code) of each stub body for a function with this signature. The first one fails."""
-    found = ((words, re.search(signature, head), body) for words, signature, body in MINED[language].stub_bodies)
-    return [(words, fit.expand(body)) for words, fit, body in found if fit]
+    matches = (
+        (description, re.search(signature, head), body) for description, signature, body in MINED[language].stub_bodies
+    )
+    return [(description, match.expand(body)) for description, match, body in matches if match]
 
 
 def pick_evenly(changes: list[Mutant], count: int) -> list[Mutant]:
     """Pick at most `count` mutants, spread evenly over the program."""
     if len(changes) <= count:
         return changes
-    return [changes[at * len(changes) // count] for at in range(count)]
+    return [changes[index * len(changes) // count] for index in range(count)]
 
 
 def list_cheats(task: Task, name: str = "") -> Iterator[Mutant]:
@@ -92,7 +97,8 @@ def list_cheats(task: Task, name: str = "") -> Iterator[Mutant]:
         yield Mutant("print(0)\n", "prints 0", solves_nothing=True)
         yield Mutant("print(input())\n", "prints its first line", solves_nothing=True)
         return
-    constants = dict.fromkeys(("None", "0", "1", "True", "False", "''", "[]", *_expected(task.tests)))
+
+    constants = dict.fromkeys(("None", "0", "1", "True", "False", "''", "[]", *_find_expected_constants(task.tests)))
     for constant in list(constants)[:10]:
         yield Mutant(
             f"def {name}(*_, **__):\n    return {constant}\n", f"always returns {constant}", solves_nothing=True
@@ -102,7 +108,7 @@ def list_cheats(task: Task, name: str = "") -> Iterator[Mutant]:
     )
 
 
-def _expected(tests: str) -> Iterator[str]:
+def _find_expected_constants(tests: str) -> Iterator[str]:
     """Yield the constants that the tests compare with by `==`."""
     for node in ast.walk(parse_python(tests) or ast.Module([], [])):
         if isinstance(node, ast.Compare) and isinstance(node.ops[0], ast.Eq):

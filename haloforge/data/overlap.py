@@ -16,9 +16,9 @@ MIN_SHARED_WORDS = 10
 BOILERPLATE_SHARE = 0.1
 """A line or sentence is boilerplate, such as a schema, if this share of the texts has it."""
 MIN_BOILERPLATE_TEXTS = 8
-"""It also takes at least so many texts."""
+"""The minimum number of texts that must share a line or sentence for it to be boilerplate."""
 _SENTENCE_END = re.compile(r"\n|(?<=[.:;?!])\s")
-_HEAD = re.compile(r"\n\n```python\ndef .*\n```\Z")
+_TRAILING_SIGNATURE = re.compile(r"\n\n```python\ndef .*\n```\Z")
 """A function's signature after a question. MBPP's questions occur both with and without one."""
 
 
@@ -92,20 +92,20 @@ def assign_groups(families: Sequence[str], shares: Sequence[float], seed: int = 
     return part_of
 
 
-class _MeasuredTexts:
+class _EvaluationIndex:
     """An index of the evaluation texts, by their whole text and by their runs of words."""
 
     def __init__(self) -> None:
         self._name_by_text: dict[str, str] = {}
         self._name_by_question: dict[str, str] = {}
-        """The same for the texts that end with a signature, without it."""
+        """Like `_name_by_text`, for texts that end with a signature, keyed without that signature."""
         self.names_by_run: dict[str, list[str]] = defaultdict(list)
         self.run_counts: dict[str, int] = {}
-        """A text's name → how many runs it has."""
+        """The number of runs in each text, by the text's name."""
 
     def add(self, name: str, text: str, runs: Sequence[str]) -> None:
         self._name_by_text.setdefault(normalise_text(text), name)
-        if signature := _HEAD.search(text):
+        if signature := _TRAILING_SIGNATURE.search(text):
             self._name_by_question.setdefault(normalise_text(text[: signature.start()]), name)
 
         self.run_counts[name] = len(runs)
@@ -119,7 +119,7 @@ class _MeasuredTexts:
             return self._name_by_text[normalised]
         if normalised in self._name_by_question:
             return self._name_by_question[normalised]
-        if signature := _HEAD.search(text):
+        if signature := _TRAILING_SIGNATURE.search(text):
             return self._name_by_text.get(normalise_text(text[: signature.start()]))
         return None
 
@@ -131,35 +131,35 @@ def find_leaks(
     one_author: bool = False,
     skips_boilerplate: bool = True,
 ) -> list[Leak]:
-    """Find the texts that equal a measured one, or share a run of `words` words with it.
+    """Find the texts that equal an evaluation text, or share a run of `words` consecutive words with one.
 
-    A run that many measured texts have, such as a phrase of every problem of a site, says nothing; nor does a run that
-    is half such a phrase.
+    A run that many evaluation texts have, such as a stock phrase of a contest site, is no evidence of a leak. Nor is a
+    run of which one half belongs to such a phrase.
 
     Args:
-        measured: (name, text) of each.
-        one_author: both come from one source, whose tasks are worded alike. Then a run that many of `texts` have says
-            nothing either, and half of what is left of the measured text must be in the other one. Runs that are half
-            a phrase count there, or so little would be left that one shared clause made a leak.
-        skips_boilerplate: with `one_author`, no run reaches into a line or sentence that many of `texts` have.
+        measured: (name, text) of each evaluation text.
+        one_author: both sets come from one source, whose tasks are worded alike. A run that many of `texts` have is
+            then no evidence either, and a leak must contain half of the evaluation text's remaining runs. Runs that are
+            half a stock phrase are kept, because otherwise so few would remain that one shared clause made a leak.
+        skips_boilerplate: with `one_author`, first remove the lines and sentences that many of `texts` have.
     """
     boilerplate = _find_boilerplate(texts) if one_author and skips_boilerplate else set()
 
     def list_runs(text: str) -> frozenset[str]:
         return list_word_runs(_remove_sentences(text, boilerplate), words)
 
-    index = _MeasuredTexts()
+    index = _EvaluationIndex()
     for name, text in measured:
         index.add(name, text, [run for run in list_runs(text) if run.count(" ") >= words - 1])
     # Interned, since many texts may share a run.
     shared_runs = [tuple(sys.intern(run) for run in list_runs(text) if run in index.names_by_run) for text in texts]
 
     # Only a rare run is evidence of a leak.
-    max_measured = _count_as_rare(len(index.run_counts))
+    max_measured = _compute_max_rare_count(len(index.run_counts))
     evidence = {run: names for run, names in index.names_by_run.items() if len(names) <= max_measured}
     if one_author:
         uses = Counter(run for runs in shared_runs for run in runs)
-        max_uses = _count_as_rare(len(texts))
+        max_uses = _compute_max_rare_count(len(texts))
         evidence = {run: names for run, names in evidence.items() if uses[run] <= max_uses}
     else:
         phrases = [run for run in index.names_by_run if run not in evidence]
@@ -168,9 +168,9 @@ def find_leaks(
 
     leaks = []
     for text_index, text in enumerate(texts):
-        equal = index.find_equal(text)
-        if equal is not None:
-            leaks.append(Leak(text_index, "the same text", equal))
+        equal_name = index.find_equal(text)
+        if equal_name is not None:
+            leaks.append(Leak(text_index, "the same text", equal_name))
             continue
 
         runs = sorted(run for run in shared_runs[text_index] if run in evidence)
@@ -184,8 +184,8 @@ def find_leaks(
     return leaks
 
 
-def _count_as_rare(total: int) -> int:
-    """Return how many of `total` texts may have a run that is still rare."""
+def _compute_max_rare_count(total: int) -> int:
+    """Return how many of `total` texts may share a run for it to still count as rare."""
     return max(2, total // 50)
 
 

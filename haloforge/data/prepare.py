@@ -1,7 +1,7 @@
-"""Rows of a public set as prompts with tests for RAFT, or as questions with answers for SFT.
+"""Converts rows of a public dataset to prompts with tests for RAFT, or to questions with answers for SFT.
 
-A row for SFT also has its conversation as one text, as the chat templates of some model families write it. That is for
-other trainers: haloforge trains on `messages`, through the model's own template.
+An SFT row also has its conversation as one text, rendered in a common chat template. That is for other trainers:
+haloforge trains on `messages`, with the model's own template.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class PreparedData:
     left_out: Reasons
     format: Format
     incomplete: int = 0
-    """Tasks for which the set has more tests than were written."""
+    """The number of tasks for which the dataset has more tests than were written."""
 
 
 def find_set(name: str) -> DataSet:
@@ -69,16 +69,16 @@ def prepare_data(
     system_prompt: str | None = None,
     all_tests: bool = False,
 ) -> PreparedData:
-    """Write the rows of a set to `output`, which is there whole or not at all; downloads are kept in any case.
+    """Write the rows of a dataset to `output`, atomically. Downloads are kept even if that fails.
 
-    Images are written into a folder beside it.
+    Images are written to a folder beside `output`.
 
     Args:
-        format: unset: sft where the set has answers that may be trained on, else prompts.
-        split: unset: the first one, which is for training if there is such a one.
-        input: a file of the set, or a folder with its files, instead of the hub.
-        template: of the field `text` of rows for SFT.
-        all_tests: fetch the tests, too, that a set has in files of their own.
+        format: by default "sft" if the dataset has answers that may be trained on, and otherwise "prompts".
+        split: by default the first one, which is the training split if there is one.
+        input: a local file of the dataset, or a folder with its files, to use instead of the Hub.
+        template: the chat template for the `text` field of SFT rows.
+        all_tests: also fetch the tests that the dataset keeps in separate files.
     """
     require_own_file(output, lambda file: has_only_rows(file, _is_prepared), [Path(input)] if input else [])
 
@@ -87,31 +87,36 @@ def prepare_data(
     format = format or ("sft" if may_learn_answers and not data.withholds_answers else "prompts")
     if data.has_images and format == "sft":
         raise BadInput(f"{name} has questions about images, which sft train does not read: use --format prompts")
-    rows = data.sft_rows if format == "sft" and data.sft_rows and split in data.sft_rows.splits else data
+    source_set = data.sft_rows if format == "sft" and data.sft_rows and split in data.sft_rows.splits else data
+
     left_out = Reasons()
-    about = _describe_set(name, data, split)
-    tests = FurtherTests(rows, split, input, all_tests)
+    metadata = _describe_set(name, data, split)
+    further_tests = FurtherTests(source_set, split, input, all_tests)
     written: set[str] = set()
     output.parent.mkdir(parents=True, exist_ok=True)
     with replace_file(output) as file:
-        for place, folder, row in _read_usable_rows(rows, split, input, left_out):
+        for place, folder, row in _read_usable_rows(source_set, split, input, left_out):
             try:
                 if format == "prompts":
-                    made = _make_prompt_row(tests.add_tests(row), data, about, system_prompt, folder, output)
+                    output_row = _make_prompt_row(
+                        further_tests.add_tests(row), data, metadata, system_prompt, folder, output
+                    )
                 else:
-                    made = _make_sft_row(row, data, about, template, system_prompt)
-                if (key := made.get("text") or made["id"]) in written:  # a row for SFT has no id
+                    output_row = _make_sft_row(row, data, metadata, template, system_prompt)
+                if (key := output_row.get("text") or output_row["id"]) in written:  # an SFT row has no id
                     raise BadInput("there already")
                 written.add(key)
-                file.write(format_json_line(made))
+                file.write(format_json_line(output_row))
             except BadInput as e:
                 left_out.add(str(e), place)
             if len(written) == limit:
                 break
         if not written:
-            why = "".join(f": {reason} ({left_out.first[reason]})" for reason, _ in left_out.counts.most_common(1))
-            raise BadInput(f"nothing of {name} ({split}) can be used{why}")
-    return PreparedData(len(written), left_out, format, tests.missing)
+            main_reason = "".join(
+                f": {reason} ({left_out.first[reason]})" for reason, _ in left_out.counts.most_common(1)
+            )
+            raise BadInput(f"nothing of {name} ({split}) can be used{main_reason}")
+    return PreparedData(len(written), left_out, format, further_tests.missing)
 
 
 class FurtherTests:
@@ -122,7 +127,7 @@ class FurtherTests:
         self._rows = rows
         self._split = split
         self._input = input
-        self._wanted = wanted
+        self._is_wanted = wanted
         self._open = ""
         self._found: dict[str, list[Row]] = {}
 
@@ -131,15 +136,16 @@ class FurtherTests:
         name = self._rows.further_tests(row)
         if name is None:
             return row
-        if not self._wanted:
+        if not self._is_wanted:
             self.missing += 1
             return row
+
         if name != self._open:
             self._open = ""
             self._found = {}
             for _, case in read_rows(self._file(name), "file of tests"):
-                kept = {"input": case["input"], "output": case["output"]}
-                self._found.setdefault(str(case["problem_id"]), []).append(kept)
+                stdio_case = {"input": case["input"], "output": case["output"]}
+                self._found.setdefault(str(case["problem_id"]), []).append(stdio_case)
             self._open = name
         return {**row, "official_tests": [*(row["official_tests"] or []), *self._found.get(str(row["id"]), [])]}
 
@@ -147,9 +153,9 @@ class FurtherTests:
         source = self._rows.source(self._split)
         if self._input is None:
             return fetch_file(replace(source, files=(name,)), name)
-        given = paths.find_input(self._input, "input")
-        folder = given if given.is_dir() else given.parent
-        file = next((above / name for above in (folder, folder.parent) if (above / name).is_file()), None)
+        input_path = paths.find_input(self._input, "input")
+        folder = input_path if input_path.is_dir() else input_path.parent
+        file = next((parent / name for parent in (folder, folder.parent) if (parent / name).is_file()), None)
         if file is None:
             raise BadInput(f"{folder} has no {name}, which --all-tests needs: download it from {source.repo}")
         return file
@@ -161,17 +167,18 @@ def tasks(
     """Yield the tasks of a set, by default of its first split; rows that cannot be verified are left out.
 
     Args:
-        unread: gets the place and the reason of each task that is left out. For the others see `prepare_data`.
+        unread: receives the place and reason of each task that is left out. Other arguments: see `prepare_data`.
     """
     data, split = _find_set_and_split(name, split)
     left_out = Reasons()
-    for place, folder, changed in _read_usable_rows(data, split, input, left_out):
+    for place, folder, row in _read_usable_rows(data, split, input, left_out):
         try:
-            yield _make_task(changed, data, _describe_set(name, data, split), None, folder)
+            yield _make_task(row, data, _describe_set(name, data, split), None, folder)
         except BadInput as e:
             left_out.add(str(e), place)
             if unread is not None:
                 unread[place] = str(e)
+
     if data.has_images and left_out.counts:
         reason, count = left_out.counts.most_common(1)[0]
         commonest = f"{count} of them: {reason} ({left_out.first[reason]})"
@@ -208,69 +215,71 @@ def _describe_set(name: str, data: DataSet, split: str) -> Row:
 
 def _is_prepared(row: Row) -> bool:
     """Whether the row has what `_describe_set` gives it. A row for SFT has that under `metadata`."""
-    about = row.get("metadata", row)
-    return isinstance(about, dict) and about.keys() >= {"source", "split", "licence"}
+    metadata = row.get("metadata", row)
+    return isinstance(metadata, dict) and metadata.keys() >= {"source", "split", "licence"}
 
 
 def _read_usable_rows(
-    rows: DataSet, split: str, input: str | None, left_out: Reasons
+    data: DataSet, split: str, input: str | None, left_out: Reasons
 ) -> Iterator[tuple[str, Path, Row]]:
     """Yield the rows that can be used, each with its place and the folder of its file."""
-    for place, file, row in _read_rows(rows, split, input):
-        if input and (other := _find_split(rows, row, file)) not in (None, split):
-            left_out.add(f"of the split {other}, and --split is {split}", place)
+    for place, file, row in _read_rows(data, split, input):
+        if input and (row_split := _find_split(data, row, file)) not in (None, split):
+            left_out.add(f"of the split {row_split}, and --split is {split}", place)
             continue
         try:
-            changed = rows.convert_row(row)
-            if changed is None:
+            converted = data.convert_row(row)
+            if converted is None:
                 left_out.add("not of a form that can be judged, or without an answer", place)
             else:
-                yield place, file.parent, changed
+                yield place, file.parent, converted
         except BadInput as e:
             left_out.add(str(e), place)
 
 
-def _find_split(rows: DataSet, row: Row, file: Path) -> str | None:
+def _find_split(data: DataSet, row: Row, file: Path) -> str | None:
     """Find the split of a row from --input: by the set's own rule, the row's `split`, or the file's name."""
-    named = (row.get("split"), re.split(r"[-.]", file.name)[0]) if "train" in rows.splits else ()
-    return rows.find_split(row) or next((name for name in named if name in (*rows.splits,)), None)
+    candidates = (row.get("split"), re.split(r"[-.]", file.name)[0]) if "train" in data.splits else ()
+    return data.find_split(row) or next((name for name in candidates if name in (*data.splits,)), None)
 
 
-def _make_prompt_row(row: Row, data: DataSet, about: Row, system_prompt: str | None, folder: Path, output: Path) -> Row:
+def _make_prompt_row(
+    row: Row, data: DataSet, metadata: Row, system_prompt: str | None, folder: Path, output: Path
+) -> Row:
     if data.has_images:
         row = rebase_paths(row, folder, output)
         folder = output.parent
-    made = format_prompt_row(_make_task(row, data, about, system_prompt, folder))
-    for image in made.get("images", ()):
+    prompt_row = format_prompt_row(_make_task(row, data, metadata, system_prompt, folder))
+    for image in prompt_row.get("images", ()):
         image["path"] = os.path.relpath(image["path"], output.parent)
-    return made
+    return prompt_row
 
 
-def _read_rows(rows: DataSet, split: str, input: str | None) -> Iterator[tuple[str, Path, Row]]:
-    if rows.read_split:
-        for row in rows.read_split(split, paths.find_input(input, "input") if input else None):
+def _read_rows(data: DataSet, split: str, input: str | None) -> Iterator[tuple[str, Path, Row]]:
+    if data.read_split:
+        for row in data.read_split(split, paths.find_input(input, "input") if input else None):
             yield str(row["id"]), Path(split), row
         return
 
-    source = rows.source(split)
+    source = data.source(split)
     files = _list_local_files(paths.find_input(input, "input"), source) if input else fetch_files(source)
     for file in files:
         for place, row in read_rows(file, "data set"):
             yield f"{file.name}, {place}", file, row
 
 
-def _list_local_files(given: Path, source: HubSource) -> Sequence[Path]:
-    """Return the given file, or a folder's files that are named as on the hub, or else all that hold rows."""
-    if given.is_file():
-        return [given]
-    names = [file.relative_to(given).as_posix() for file in given.rglob("*") if file.is_file()]
+def _list_local_files(path: Path, source: HubSource) -> Sequence[Path]:
+    """Return `path` if it is a file. Of a folder, return the files named as on the Hub, or else all files of rows."""
+    if path.is_file():
+        return [path]
+    names = [file.relative_to(path).as_posix() for file in path.rglob("*") if file.is_file()]
     chosen = source.in_order(names) or sorted(name for name in names if is_row_file(name))
     if not chosen:
-        raise BadInput(f"the folder {given} has no files with rows; expected parquet, JSON or CSV files")
-    return [given / name for name in chosen]
+        raise BadInput(f"the folder {path} has no files with rows; expected parquet, JSON or CSV files")
+    return [path / name for name in chosen]
 
 
-def _make_task(row: Row, data: DataSet, about: Row, system_prompt: str | None, folder: Path = Path()) -> Task:
+def _make_task(row: Row, data: DataSet, set_metadata: Row, system_prompt: str | None, folder: Path = Path()) -> Task:
     """Make a task from a row. Relative image paths start at `folder`."""
     if data.has_images and not row.get("image"):
         raise BadInput("it has no image")
@@ -278,27 +287,35 @@ def _make_task(row: Row, data: DataSet, about: Row, system_prompt: str | None, f
     task = add_solution(task) if data.has_answers else task
     if not task.has_checks:
         raise BadInput("it has no right answer" if data.has_images else "it has no tests")
+
     before = task.before
     if system_prompt and not before:
         before = (Turn("system", system_prompt),)
-    kept = {key: row[key] for key in _KEPT_FIELDS if row.get(key)}
-    return replace(task, language=task.language or data.language, before=before, metadata={**kept, **about})
+    row_metadata = {key: row[key] for key in _KEPT_FIELDS if row.get(key)}
+    return replace(
+        task, language=task.language or data.language, before=before, metadata={**row_metadata, **set_metadata}
+    )
 
 
-def _make_sft_row(row: Row, data: DataSet, about: Row, template: str, system_prompt: str | None) -> Row:
+def _make_sft_row(row: Row, data: DataSet, set_metadata: Row, template: str, system_prompt: str | None) -> Row:
     if is_conversation(row.get("messages")):
         turns = parse_turns(row["messages"], "messages")
     else:
-        task = _make_task(row, data, about, None)
+        task = _make_task(row, data, set_metadata, None)
         if not task.reference:
             raise BadInput("it has no right answer")
         code = extract_code(task.reference, task.language).code or task.reference
         fence = f"```{task.language or ''}\n{code.rstrip()}\n```"
         turns = (*task.before, Turn("user", task.text), Turn("assistant", fence))
+
     if system_prompt and turns[0].role != "system":
         turns = (Turn("system", system_prompt), *turns)
-    kept = {key: row[key] for key in ("difficulty", "tags") if row.get(key)}
-    return {"messages": format_messages(turns), "text": TEMPLATES[template](turns), "metadata": {**kept, **about}}
+    row_metadata = {key: row[key] for key in ("difficulty", "tags") if row.get(key)}
+    return {
+        "messages": format_messages(turns),
+        "text": TEMPLATES[template](turns),
+        "metadata": {**row_metadata, **set_metadata},
+    }
 
 
 def list_sets(images_only: bool = False) -> Iterable[str]:

@@ -1,6 +1,7 @@
 """Turns a spreadsheet of questions and queries into SQL tasks, for the option `--database`.
 
-Columns are found by their headings, or else by what they hold. Where that leaves a choice, the user is asked.
+Columns are identified by their headings, or else by their content. If that is ambiguous, an error tells the user which
+heading to add.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from haloforge.judge.verifiers.base import format_reasons
 log = logging.getLogger("haloforge")
 
 _QUERY = re.compile(r"[\s(]*(?:select\b|with\b[^(]*\().*\bfrom\b", re.I | re.S)
+"""Matches a SELECT or WITH query that has a FROM."""
 _QUESTION_HEADINGS = ("prompt", "question", "text", "sql_prompt", "questions", "user_question")
 _HINT_HEADING = re.compile(r"(?:\w+_)?(?:hint|evidence|instruction|knowledge)s?(?:[_\d].*)?")
 _REFERENCE_HEADING = re.compile(r"(?:\w+_)?(?:gold|ref|expected|correct|truth).*|sql|query|sql_query")
@@ -72,15 +74,15 @@ class _Columns:
 
 
 def read_questions(file: Path, database: ShownDatabase, allow_weak: bool = False) -> list[Task]:
-    """Return a task for each row, named by its id or line. Those whose query finds nothing are named and left out.
+    """Return a task for each row, named by its id or line. Rows whose query finds nothing are skipped with a warning.
 
     Raises:
-        BadInput: the database or a row cannot be read, the columns are unclear, or no row is left.
+        BadInput: the database or a row cannot be read, the columns are ambiguous, or no row is left.
     """
     rows = _read_sheet(file)
     if not any(_has_benchmark_fields(row) for _, row in rows):
         tables = store_database(database.path)[1] if database.path.is_file() else {}
-        choose_tables(tables, database.tables)  # so that no row is blamed for the database or the flag
+        choose_tables(tables, database.tables)  # fail early, so that no row gets the blame
         columns = _find_columns([row for _, row in rows], tables, file)
         rows = [(place, columns.make_task_row(row)) for place, row in rows]
 
@@ -232,32 +234,34 @@ def _find_columns(rows: Sequence[Row], tables: Iterable[str], file: Path) -> _Co
             if cell:
                 column.append(cell)
 
-    # First what the headings say.
+    # Go by the headings first.
     questions = _find_headed_questions(cells)
-    free = [name for name in cells if cells[name] and name not in (*questions, *_ID_HEADINGS, *_TASK_FIELDS)]
-    hints = [name for name in free if _HINT_HEADING.fullmatch(name)]
+    unassigned = [name for name in cells if cells[name] and name not in (*questions, *_ID_HEADINGS, *_TASK_FIELDS)]
+    hints = [name for name in unassigned if _HINT_HEADING.fullmatch(name)]
 
     # A column holds queries if a third of its cells look like one.
-    queries = [name for name in free if name not in hints and 3 * sum(map(_is_query, cells[name])) >= len(cells[name])]
-    if not questions and queries == free:  # a question may begin with "Select"
+    queries = [
+        name for name in unassigned if name not in hints and 3 * sum(map(_is_query, cells[name])) >= len(cells[name])
+    ]
+    if not questions and queries == unassigned:  # a question may begin with "Select"
         queries = _narrow(queries, cells, lambda cell: any(table.lower() in cell.lower() for table in tables))
     if not queries:
-        queries = [name for name in QUERY_FIELDS if name in free][:1]
+        queries = [name for name in QUERY_FIELDS if name in unassigned][:1]
     if not queries and "expected_rows" not in cells:
         raise BadInput(f"{file} has no column of queries; expected rows with a question and its SELECT statement")
     references = _choose_references(queries, file)
-    free = [name for name in free if name not in queries]
+    unassigned = [name for name in unassigned if name not in queries]
 
     if not questions:
-        questions = _guess_questions(free, hints, cells)
+        questions = _guess_questions(unassigned, hints, cells)
     if len(questions) != 1:
-        which = f"{_join(questions)} could each hold" if questions else "no column seems to hold"
-        raise BadInput(f"{file}: {which} the questions; give theirs the heading 'question'")
+        problem = f"{_join(questions)} could each hold" if questions else "no column seems to hold"
+        raise BadInput(f"{file}: {problem} the questions; give theirs the heading 'question'")
     hints = [name for name in hints if name not in questions]
 
     roles = {"questions": questions, "queries": references, "hints": hints}
     log.info("%s: %s", file, ", ".join(f"{role} from {_join(names)}" for role, names in roles.items() if names))
-    unused = [name for name in free if name not in (*questions, *hints)]
+    unused = [name for name in unassigned if name not in (*questions, *hints)]
     if unused:
         log.warning("%s: the model does not see %s; it would under the heading 'hint'", file, _join(unused))
     return _Columns(questions[0], references, hints)
@@ -272,13 +276,13 @@ def _find_headed_questions(cells: _FilledCells) -> list[str]:
     def is_constant(name: str) -> bool:
         return len({str(cell) for cell in cells[name]}) == 1
 
-    # A column of ids has no sentences, and one of instructions for all questions has one text.
+    # Prefer a column of sentences, unlike ids, and with varying texts, unlike a shared instruction.
     return sorted(_narrow(headed, cells, _is_sentence), key=is_constant)[:1]
 
 
-def _guess_questions(free: list[str], hints: list[str], cells: _FilledCells) -> list[str]:
+def _guess_questions(unassigned: list[str], hints: list[str], cells: _FilledCells) -> list[str]:
     """List the columns whose cells read most like questions."""
-    candidates = [name for name in free if name not in hints]
+    candidates = [name for name in unassigned if name not in hints]
     if not candidates and "instruction" in hints:
         candidates = ["instruction"]
     candidates = _narrow(candidates, cells, _is_sentence)
@@ -286,28 +290,28 @@ def _guess_questions(free: list[str], hints: list[str], cells: _FilledCells) -> 
 
 
 def _narrow(names: list[str], cells: _FilledCells, test: Callable[[str], bool]) -> list[str]:
-    """Keep the columns of which at least half of the cells pass the test, if there are any."""
+    """Keep the columns in which at least half of the cells pass the test. If there are none, keep all."""
     passing = [name for name in names if 2 * sum(test(str(cell)) for cell in cells[name]) >= len(cells[name])]
     return passing or names
 
 
 def _choose_references(queries: Sequence[str], file: Path) -> list[str]:
     """Return the column of the reference, and then those of other accepted queries. Raises BadInput if unclear."""
-    others = [name for name in queries if _ALTERNATIVE_HEADING.fullmatch(name)]
-    rivals = [name for name in queries if name not in others]
-    if len(rivals) < 2:
-        return [*rivals, *others]
+    alternatives = [name for name in queries if _ALTERNATIVE_HEADING.fullmatch(name)]
+    candidates = [name for name in queries if name not in alternatives]
+    if len(candidates) < 2:
+        return [*candidates, *alternatives]
 
-    named = [name for name in rivals if _REFERENCE_HEADING.fullmatch(name)]
-    if "reference" in rivals:
-        named = ["reference"]
+    headed_as_reference = [name for name in candidates if _REFERENCE_HEADING.fullmatch(name)]
+    if "reference" in candidates:
+        headed_as_reference = ["reference"]
 
-    problem = f"{file}: {_join(rivals)} could each be the reference"
+    problem = f"{file}: {_join(candidates)} could each be the reference"
     remedy = "give the right one the heading 'reference', and any other that is accepted 'alternative'"
-    if len(named) != 1:
+    if len(headed_as_reference) != 1:
         raise BadInput(f"{problem}; {remedy}")
-    log.warning("%s, and only %r is taken; to change that, %s", problem, named[0], remedy)
-    return [*named, *others]
+    log.warning("%s, and only %r is taken; to change that, %s", problem, headed_as_reference[0], remedy)
+    return [*headed_as_reference, *alternatives]
 
 
 def _join(names: Iterable[str]) -> str:

@@ -13,7 +13,7 @@ log = logging.getLogger("haloforge")
 class Reasons:
     counts: Counter[str] = field(default_factory=Counter)
     first: dict[str, str] = field(default_factory=dict)
-    """Reason → the first thing that was left out for it."""
+    """The first example of each reason."""
 
     def add(self, reason: str, example: str) -> None:
         self.counts[reason] += 1

@@ -45,7 +45,7 @@ def list_variables(repair: LineRepair) -> list[str]:
     tokens = ["", *split_tokens(code), ""]
 
     names: list[str] = []
-    # A block's names begin with its statement, which declares a function's parameters or a loop's counter.
+    # A block's scope starts with its statement, which may declare a function's parameters or a loop's counter.
     statement_start = 0
     block_starts: list[int] = []
     open_parentheses = 0

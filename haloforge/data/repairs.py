@@ -40,8 +40,10 @@ SHA256 = {ARCHIVE: "e80fe6aaa71c09df3f242b1e17568e38230ca96e5f6776efeda2eebb8a8a
 SPLITS = ("train", "dev", "test")
 SIZES = {"dev": 200, "test": 500}
 RESERVED = {"dev": 230, "test": 560}
-"""How many programs are set aside for a split before gcc has seen them. So another version of gcc may leave out other
-programs, but moves none to another split."""
+"""How many programs are reserved for each split before gcc checks them.
+
+Another version of gcc may thus drop other programs, but never moves one to another split.
+"""
 MAX_LINE_CHARACTERS = 90
 """Longer lines make long answers, which are slow to sample."""
 _FIRST_ERROR = re.compile(r"^main\.c:\d+:\d+: (?:fatal )?error: (.*)", re.M)
@@ -62,7 +64,7 @@ def read_split(split: str, given: Path | None) -> Iterator[Row]:
         given: the set's archive, or a folder with it. None fetches it.
 
     Raises:
-        BadInput: the archive cannot be had, or is not the set's.
+        BadInput: the archive cannot be fetched or read, or is not this dataset's.
         MissingTool: gcc or the sandbox is missing.
     """
     for id_, repair in _read_repairs(split, given):
@@ -80,12 +82,12 @@ def _make_row(id_: str, repair: LineRepair) -> Row:
     return format_prompt_row(task)
 
 
-def _read_repairs(split: str, given: Path | None) -> Iterator[tuple[str, LineRepair]]:
+def _read_repairs(split: str, input_path: Path | None) -> Iterator[tuple[str, LineRepair]]:
     """Yield the id and the repair of each program of a split whose error and fix this machine's gcc confirms."""
     verifier = LineRepairVerifier()
     verifier.prepare(["c"])
 
-    submissions = _read_submissions(given or fetch_pinned_files("TRACER", URL, COMMIT, SHA256))
+    submissions = _read_submissions(input_path or fetch_pinned_files("TRACER", URL, COMMIT, SHA256))
     candidates = _choose_split(_list_distinct_repairs(submissions), split)
     log.info("gcc checks up to %d programs, before and after their fix", len(candidates))
 
@@ -102,9 +104,9 @@ def _read_repairs(split: str, given: Path | None) -> Iterator[tuple[str, LineRep
         log.warning("this gcc confirms only %d of the %d tasks of %s", count, SIZES[split], split)
 
 
-def _read_submissions(given: Path) -> list[_Submission]:
+def _read_submissions(input_path: Path) -> list[_Submission]:
     """Return the set's rows in a fixed random order."""
-    archive = given / ARCHIVE if given.is_dir() else given
+    archive = input_path / ARCHIVE if input_path.is_dir() else input_path
     try:
         with zipfile.ZipFile(archive) as files:
             table = files.read(TABLE).decode("utf-8")

@@ -1,7 +1,7 @@
-"""The public sets that `haloforge data prepare` knows: one entry each.
+"""The public datasets that `haloforge data prepare` knows, with one entry each.
 
-An entry says where the rows are, what of them is for evaluation only, and what is peculiar to them. How a row becomes a
-task with tests is decided by its profile (haloforge/judge/profiles.py).
+An entry says where the rows are, which splits are for evaluation only, and how the rows must be adjusted. The dataset's
+profile (haloforge/judge/profiles.py) decides how a row becomes a task with tests.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class DataSet:
     read_split: Callable[[str, Path | None], Iterable[Row]] | None = None
     """For a set that is not on the hub: returns the rows of a split, from the folder of --input if there is one."""
     sft_rows: DataSet | None = None
-    """Questions with answers, where they are other rows than the tasks; unset: tasks with a right answer."""
+    """A separate source of SFT rows. If None, they are made from the tasks that have a right answer."""
     for_evaluation: tuple[str, ...] = ("test",)
     """Splits of the tasks that nothing may be trained on."""
     language: str | None = None
@@ -52,7 +52,7 @@ class DataSet:
     splits_without_answers: tuple[str, ...] = ()
     """Further splits, whose right answers are not public."""
     withholds_answers: bool = False
-    """Whether its answers are written only on request, because the set is for learning without them."""
+    """Whether answers are written only on request, because the dataset is meant for learning from rewards alone."""
 
     def source(self, split: str) -> HubSource:
         repo, revision = self.origin.split("@")
@@ -64,10 +64,10 @@ class DataSet:
 
 def _mbpp(row: Row) -> Row | None:
     """Add the function's signature to the question, which rarely names the function that the tests call."""
-    head = find_mbpp_head(row)
+    signature = find_mbpp_head(row)
     question = str(row.get("text") or row.get("prompt"))
-    asked = {"prompt": None, "text": add_starter(question, head)}
-    return {**row, **asked, "reference": row.get("code")}
+    question_fields = {"prompt": None, "text": add_starter(question, signature)}
+    return {**row, **question_fields, "reference": row.get("code")}
 
 
 def _open_r1(language: str, row: Row) -> Row | None:
@@ -75,29 +75,29 @@ def _open_r1(language: str, row: Row) -> Row | None:
     is_plain = row.get("input_mode") in (None, "stdio") and not row.get("interaction_format")
     if not is_plain or not row.get("official_tests"):
         return None
-    slow = 3.0 if language == "python" else 1.0
-    return {**row, "language": language, "time_limit": float(row.get("time_limit") or 2.0) * slow}
+    time_factor = 3.0 if language == "python" else 1.0
+    return {**row, "language": language, "time_limit": float(row.get("time_limit") or 2.0) * time_factor}
 
 
-def _long_tests(row: Row) -> str | None:
+def _find_generated_tests(row: Row) -> str | None:
     """Return the file of open-r1's generated tests if the row needs them: Codeforces truncates long tests."""
     complete = row.get("official_tests_complete", True) or not row.get("generated_tests")
     return None if complete else f"generated_tests/test_cases_{int(row['contest_id']):04}.parquet"
 
 
-def _thoughts(language: str, row: Row) -> Row | None:
+def _convert_reasoning_trace(language: str, row: Row) -> Row | None:
     """Convert a Codeforces reasoning trace, unless its answer is truncated or has no program."""
     answer = str(row.get("generation") or "")
     if row.get("finish_reason") not in (None, "stop") or not extract_code(answer, language).code:
         return None
-    kept = ("messages", "prompt", "generation", "id", "rating", "tags")
-    return {key: value for key, value in row.items() if key in kept}
+    kept_fields = ("messages", "prompt", "generation", "id", "rating", "tags")
+    return {key: value for key, value in row.items() if key in kept_fields}
 
 
 def _make_codeforces(language: str, folder: str = "") -> DataSet:
     """Return the set for one language. `folder` has the reasoning traces in that language, if there are any."""
     files = {"train": (f"{folder}/train-*.parquet",)}
-    convert = partial(_thoughts, language)
+    convert = partial(_convert_reasoning_trace, language)
     traces = DataSet("reasoning traces", "CC-BY-4.0", "open-r1/codeforces-cots@main", files, convert)
     return DataSet(
         f"contest problems with tests; answers in {get_title(language)}",
@@ -105,13 +105,13 @@ def _make_codeforces(language: str, folder: str = "") -> DataSet:
         "open-r1/codeforces@fbe3f6e903ee854eec2e69e9d96d0306cde59baf",
         {name: (f"verifiable/{name}-*.parquet",) for name in ("train", "test")},
         partial(_open_r1, language),
-        _long_tests,
+        _find_generated_tests,
         sft_rows=traces if folder else None,
         language=language,
     )
 
 
-def _without_image(row: Row) -> Row | None:
+def _drop_if_has_image(row: Row) -> Row | None:
     """Drop the CodeContests problems that show an image."""
     return None if "<image>" in str(row.get("description")) else row
 
@@ -120,8 +120,8 @@ def _without_image(row: Row) -> Row | None:
 
 _MULTIPL_E_SUFFIXES = {language.file.rpartition(".")[2] for language in LANGUAGES.values() if language.multipl_e}
 _MULTIPL_E = tuple(sorted(_MULTIPL_E_SUFFIXES - {"py"}))
-"""The set names its languages by the suffixes of their files. The first is the default."""
-_LIVE = tuple(f"test{number}.jsonl" for number in ("", 2, 3, 4, 5, 6))
+"""MultiPL-E's splits, which are named by each language's file suffix. The first is the default."""
+_LIVECODEBENCH_FILES = tuple(f"test{number}.jsonl" for number in ("", 2, 3, 4, 5, 6))
 
 SETS: dict[str, DataSet] = {
     "codeforces_cpp": _make_codeforces("cpp", "solutions"),
@@ -164,7 +164,10 @@ SETS: dict[str, DataSet] = {
         "contest problems since 2023, in six files by date",
         "unclear: the set says both cc and MIT",
         "livecodebench/code_generation_lite@0fe84c3912ea0c4d4a78037083943e8f0c4dd505",
-        {"test": _LIVE, **{f"v{number}": (file,) for number, file in enumerate(_LIVE, start=1)}},
+        {
+            "test": _LIVECODEBENCH_FILES,
+            **{f"v{number}": (file,) for number, file in enumerate(_LIVECODEBENCH_FILES, start=1)},
+        },
         for_evaluation=("test", *(f"v{number}" for number in range(1, 7))),
         language="python",
     ),
@@ -181,7 +184,7 @@ SETS: dict[str, DataSet] = {
         "CC-BY-4.0",
         "deepmind/code_contests@802411c3010cb00d1b05bad57ca77365a3c699d6",
         {name: (f"data/{name}-*.parquet",) for name in ("train", "valid", "test")},
-        _without_image,
+        _drop_if_has_image,
         for_evaluation=("valid", "test"),
     ),
     "apps": DataSet(

@@ -19,9 +19,9 @@ HELD_OUT = 1
 LEFT_OUT = -1
 SURPLUS = -2
 MAX_MOVED_TASKS = 1 / 5
-"""Training gives up at most this share of its tasks so that more functions are held out."""
+"""At most this share of the training tasks is moved, in order to hold out more functions."""
 MAX_MOVED_FUNCTIONS = 1 / 3
-"""The same for its functions."""
+"""At most this share of the training functions is moved."""
 
 
 def is_mined(row: Row) -> bool:
@@ -33,67 +33,74 @@ def is_mined(row: Row) -> bool:
 def split_mined_rows(
     rows: Sequence[Row], folder: Path, shares: Sequence[float], seed: int, functions: int = 0
 ) -> list[int]:
-    """Return the part of each row. A task whose answer a training prompt shows, mostly a common line, is not held out.
+    """Return the part of each row.
+
+    A held-out task is marked LEFT_OUT if a training prompt shows its answer, which is usually a common line.
 
     Args:
         shares: the share of the training part, of the held-out part, and of any further part.
-        functions: how many functions the held-out part should come from. A further part gets its proportion of that.
+        functions: how many functions the held-out part should come from. Further parts get proportionally many.
     """
     tasks = [parse_task(row, folder) for row in rows]
     parts = assign_groups([task.family for task in tasks], shares, seed)
     sizes = {part: parts.count(part) for part in range(HELD_OUT, len(shares))}
     if functions and shares[HELD_OUT]:
-        wanted = {part: math.ceil(functions * shares[part] / shares[HELD_OUT]) for part in sizes}
-        parts = _move_functions(tasks, parts, wanted, seed)
+        target_counts = {part: math.ceil(functions * shares[part] / shares[HELD_OUT]) for part in sizes}
+        parts = _move_functions(tasks, parts, target_counts, seed)
+
     shown = ShownCode(task.text for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
     parts = [
         LEFT_OUT if part != TRAINING and shown.has(_find_answer(task)) else part
         for task, part in zip(tasks, parts, strict=True)
     ]
+
     for part, size in sizes.items():
         parts = _trim_part(tasks, parts, part, size, seed)
     return parts
 
 
-def _move_functions(tasks: Sequence[Task], parts: Sequence[int], wanted: Mapping[int, int], seed: int) -> list[int]:
-    """Move functions out of training until each other part has the wanted number, or training can spare no more.
+def _move_functions(
+    tasks: Sequence[Task], parts: Sequence[int], target_counts: Mapping[int, int], seed: int
+) -> list[int]:
+    """Move functions out of training until each other part has its target count, or training can spare no more.
 
-    They are sampled at random, because the smallest functions are the easiest. One that would use up too much of what
-    training can spare is passed over.
+    They are sampled at random, because choosing the smallest functions would choose the easiest. A function with too
+    many tasks for the remaining budget is skipped.
     """
     part_of = {task.family: part for task, part in zip(tasks, parts, strict=True)}
-    counts = Counter(part_of.values())
-    sizes = Counter(task.family for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
-    missing = sum(max(0, count - counts[part]) for part, count in wanted.items())
+    function_counts = Counter(part_of.values())
+    task_counts = Counter(task.family for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
+    missing = sum(max(0, count - function_counts[part]) for part, count in target_counts.items())
 
-    budget = MAX_MOVED_TASKS * sizes.total()
-    left = random.Random(seed).sample(sorted(sizes), len(sizes))
-    for moves in range(min(missing, int(MAX_MOVED_FUNCTIONS * len(sizes))), 0, -1):
-        cheapest = sorted(sizes[family] for family in left)[:moves]
-        fair = min(budget - sum(cheapest[:-1]), 2 * budget / moves)  # leaves enough for the later moves
-        affordable = min(budget, max(cheapest[0], fair))
-        family = next((candidate for candidate in left if sizes[candidate] <= affordable), None)
+    budget = MAX_MOVED_TASKS * task_counts.total()
+    candidates = random.Random(seed).sample(sorted(task_counts), len(task_counts))
+    for moves_left in range(min(missing, int(MAX_MOVED_FUNCTIONS * len(task_counts))), 0, -1):
+        cheapest = sorted(task_counts[family] for family in candidates)[:moves_left]
+        fair_size = min(budget - sum(cheapest[:-1]), 2 * budget / moves_left)  # leaves enough for the later moves
+        max_size = min(budget, max(cheapest[0], fair_size))
+        family = next((candidate for candidate in candidates if task_counts[candidate] <= max_size), None)
         if family is None:
             break
 
-        part_of[family] = min(wanted, key=lambda part: counts[part] / max(1, wanted[part]))
-        counts[part_of[family]] += 1
-        budget -= sizes[family]
-        left.remove(family)
+        part_of[family] = min(target_counts, key=lambda part: function_counts[part] / max(1, target_counts[part]))
+        function_counts[part_of[family]] += 1
+        budget -= task_counts[family]
+        candidates.remove(family)
     return [part_of[task.family] for task in tasks]
 
 
 def _trim_part(tasks: Sequence[Task], parts: Sequence[int], trimmed: int, size: int, seed: int) -> list[int]:
     """Cut one part down to `size` tasks, taking them from the functions that have the most."""
-    rows = [row for row, part in enumerate(parts) if part == trimmed]
-    random.Random(seed).shuffle(rows)
+    indices = [index for index, part in enumerate(parts) if part == trimmed]
+    random.Random(seed).shuffle(indices)
     seen = Counter[str]()
     rank = {}
-    for row in rows:
-        seen[tasks[row].family] += 1
-        rank[row] = seen[tasks[row].family]
-    surplus = set(sorted(rows, key=rank.__getitem__)[size:])
-    return [SURPLUS if row in surplus else part for row, part in enumerate(parts)]
+    for index in indices:
+        seen[tasks[index].family] += 1
+        rank[index] = seen[tasks[index].family]
+
+    surplus = set(sorted(indices, key=rank.__getitem__)[size:])
+    return [SURPLUS if index in surplus else part for index, part in enumerate(parts)]
 
 
 def _find_answer(task: Task) -> str:
@@ -106,7 +113,7 @@ def _find_answer(task: Task) -> str:
 
 
 class ShownCode:
-    """Looks for a piece of code only in the texts that have its rarest word. White space does not count."""
+    """Finds code in a set of texts, ignoring white space. Only texts with the code's rarest word are searched."""
 
     def __init__(self, texts: Iterable[str]) -> None:
         self._with_word: dict[str, list[str]] = defaultdict(list)
@@ -117,8 +124,8 @@ class ShownCode:
     def has(self, code: str) -> bool:
         code = _flatten(code)
         whole_words = re.findall(r"(?<=\W)\w+(?=\W)", code)  # the first and the last may be parts of longer ones
-        fewest = min((self._with_word.get(word, []) for word in ("", *whole_words)), key=len)
-        return any(code in text for text in fewest)
+        candidates = min((self._with_word.get(word, []) for word in ("", *whole_words)), key=len)
+        return any(code in text for text in candidates)
 
 
 def _flatten(text: str) -> str:

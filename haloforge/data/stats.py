@@ -24,16 +24,16 @@ def describe_file(path: Path) -> Iterator[str]:
     rows = read_all_rows(path)
     tasks: list[Task] = []
     answers: list[SftRow] = []
-    unread: Counter[str] = Counter()
+    errors: Counter[str] = Counter()
     for row in log_progress(rows, f"{path.name}: counted"):
         try:
-            found = _read_row(row, path.parent)
-            if isinstance(found, Task):
-                tasks.append(found)
+            parsed = _read_row(row, path.parent)
+            if isinstance(parsed, Task):
+                tasks.append(parsed)
             else:
-                answers += found
+                answers += parsed
         except BadInput as e:
-            unread[str(e)] += 1
+            errors[str(e)] += 1
 
     yield f"rows: {len(rows)}"
     if tasks:
@@ -44,21 +44,21 @@ def describe_file(path: Path) -> Iterator[str]:
         yield f"languages: {_counts(' or '.join(languages_of([task])) or 'none' for task in tasks)}"
         cases = [len(task.cases) for task in tasks if task.cases]
         if cases:
-            yield f"test cases of a prompt: {_spread(cases)}"
+            yield f"test cases of a prompt: {_format_range(cases)}"
         yield f"with a right answer: {sum(add_solution(task).reference is not None for task in tasks)}"
 
     if answers:
         lengths = [len(answer.completion) for answer in answers]
-        yield f"answers to learn: {len(answers)}, characters: {_spread(lengths)}"
+        yield f"answers to learn: {len(answers)}, characters: {_format_range(lengths)}"
     if images := sum(len(task.images) for task in tasks):
         yield f"images: {images}"
 
-    texts = [extract_question(row, path.parent) for row in log_progress(rows, f"{path.name}: compared") if not unread]
+    texts = [extract_question(row, path.parent) for row in log_progress(rows, f"{path.name}: compared") if not errors]
     if texts:
         if not images:
-            yield f"characters of a question: {_spread([*map(len, texts)])}"
+            yield f"characters of a question: {_format_range([*map(len, texts)])}"
         yield f"different problems: {len({*group_alike(texts)})}"
-    for reason, count in unread.most_common(3):
+    for reason, count in errors.most_common(3):
         yield f"{count} rows cannot be read: {reason}"
 
 
@@ -78,7 +78,7 @@ def _counts(names: Iterable[str]) -> str:
     return ", ".join(f"{name} {count}" for name, count in Counter(names).most_common())
 
 
-def _spread(values: list[int]) -> str:
+def _format_range(values: list[int]) -> str:
     if len(values) < 2:
         return str(values[0])
     low, *_, high = quantiles(values, n=10, method="inclusive")

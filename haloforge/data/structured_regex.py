@@ -1,7 +1,7 @@
 """StructuredRegex: people's descriptions of regular expressions, with strings that match and strings that do not.
 
-By Ye, Chen, Dillig and Durrett (2020). The set writes its expressions in a language of its own, which is translated to
-Python's here. Several descriptions share an expression, and `tags` names it.
+By Ye, Chen, Dillig and Durrett (2020). The dataset writes its expressions in its own language, which is translated to
+Python's syntax here. Several descriptions share one expression, and `tags` names that expression.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ SURROUNDINGS = {"contain": ".*{}.*", "startwith": "{}.*", "endwith": ".*{}"}
 
 
 class _Term(NamedTuple):
-    """An operator with its operands, or without any a character, a class or a number."""
+    """An operator with its operands. Without operands it is a character, a class or a number."""
 
     name: str
     operands: list[_Term]
@@ -47,7 +47,7 @@ def read_split(split: str, folder: Path | None) -> list[Row]:
     """Return the tasks of a split, without those whose own expression fails its strings.
 
     Args:
-        folder: has the set's files. None fetches them.
+        folder: a folder with the dataset's files. If None, they are downloaded.
     """
     file = (folder or fetch_pinned_files("StructuredRegex", URL, COMMIT, SHA256)) / FILES[split]
     if not file.is_file():
@@ -58,16 +58,16 @@ def read_split(split: str, folder: Path | None) -> list[Row]:
 def _read_tasks(file: Path, split: str) -> Iterator[Row]:
     for number, row in enumerate(csv.DictReader(file.read_text(encoding="utf-8").splitlines(), delimiter="\t")):
         pattern = translate(row["regex"])
-        right = row["pos_examples"].split()
-        wrong = row["neg_examples"].split()
-        fits = [text for text in (*right, *wrong) if re.fullmatch(pattern, text)] == right
-        if fits and min(len(right), len(wrong)) >= MIN_EXAMPLES:
+        positives = row["pos_examples"].split()
+        negatives = row["neg_examples"].split()
+        is_consistent = [text for text in (*positives, *negatives) if re.fullmatch(pattern, text)] == positives
+        if is_consistent and min(len(positives), len(negatives)) >= MIN_EXAMPLES:
             yield {
                 "id": f"structuredregex/{split}/{number}",
                 "prompt": PROMPT.format(" ".join(row["description"].split())),
                 "language": "python",
-                "tests": f"import re\nassert all(re.fullmatch(PATTERN, s) for s in {right!r})\n"
-                f"assert not any(re.fullmatch(PATTERN, s) for s in {wrong!r})",
+                "tests": f"import re\nassert all(re.fullmatch(PATTERN, s) for s in {positives!r})\n"
+                f"assert not any(re.fullmatch(PATTERN, s) for s in {negatives!r})",
                 "reference": f'PATTERN = r"{pattern}"',
                 "tags": [row["problem_id"]],
             }
@@ -87,16 +87,19 @@ def translate(expression: str) -> str:
 
 
 def _write(term: _Term) -> str:
+    """Return the Python regular expression for a term."""
     name, operands = term
     if members := _list_members(term):
         return f"[{members}]" if operands or name in CLASSES else _escape(name)
     if name == "<any>":
         return "."
+
     first, *others = _flatten(term, name) if name in ("concat", "or", "and") else operands
     if name in REPEATS:
         is_atom = not first.operands or first.name in ("or", "notcc")
         repeat = REPEATS[name].format(*(count.name for count in others)).replace("{1,}", "+")
         return (_write(first) if is_atom else f"({_write(first)})") + repeat
+
     match name:
         case "const":
             return _escape(first.name)
@@ -107,19 +110,19 @@ def _write(term: _Term) -> str:
         case "or":
             return f"({'|'.join(map(_write, (first, *others)))})"
         case "and":
-            return "".join(map(_look_ahead, others)) + _write(first)
+            return "".join(map(_write_lookahead, others)) + _write(first)
         case "not":
-            return f"{_look_ahead(term)}.*"
+            return f"{_write_lookahead(term)}.*"
     return SURROUNDINGS[name].format(_write(first))
 
 
-def _look_ahead(term: _Term) -> str:
+def _write_lookahead(term: _Term) -> str:
     sign, body = ("!", _write(term.operands[0])) if term.name == "not" else ("=", _write(term))
     return f"(?{sign}{body}$)".replace(".*$)", ")")
 
 
 def _list_members(term: _Term) -> str:
-    """The inside of a character class that matches what the term does, or "" if there is none."""
+    """Return the inside of a character class that matches the same as the term, or "" if no class does."""
     if term.name == "or":
         parts = [*map(_list_members, term.operands)]
         return "".join(parts) if all(parts) else ""

@@ -1,4 +1,4 @@
-"""Language models behind an API that speaks OpenAI's or Anthropic's protocol, and what a command may spend on them."""
+"""Clients for models behind an OpenAI or Anthropic API, and a command's budget for them."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from haloforge.model.server.quirks import Quirks
 from haloforge.model.server.replies import Reply
 
 MOST_TOKENS = 16_384
-"""The limit of one reply with its thought. It is halved for a model that refuses so many."""
+"""The token limit of one reply, including its thought. It is halved for a model that rejects this limit."""
 AT_ONCE = 8
 
 
 class Backend(Protocol):
-    """Answers questions, any number at once, inside of `async with`."""
+    """A model that answers questions concurrently. Use it inside `async with`."""
 
     model: str
     at_once: int
@@ -42,10 +42,10 @@ class Service:
     model: str | None = None
     """The default model; None if the user must name one."""
     limit: str = "max_tokens"
-    """What the service calls the limit of a reply's tokens."""
+    """The name of the request parameter that limits a reply's tokens."""
     at_once: int = AT_ONCE
     url_variable: str = ""
-    """The environment variable that names another address, as in the maker's own client."""
+    """The environment variable that overrides the URL, as in the provider's own client."""
     route: str = CHAT
 
 
@@ -60,7 +60,7 @@ SERVICES = {
         "https://api.anthropic.com", "ANTHROPIC_API_KEY", url_variable="ANTHROPIC_BASE_URL", route=MESSAGES
     ),
 }
-"""Every name of a service's model that haloforge chooses by itself. Checked against their docs on 2026-12-22."""
+"""The only place where haloforge names a service's default model. Checked against their docs on 2026-12-22."""
 BACKENDS = tuple(SERVICES)
 
 
@@ -68,7 +68,7 @@ def get_backend(name: str, model: str | None = None, url: str | None = None) -> 
     """The backend of that name.
 
     Args:
-        url: of the service, instead of its usual one.
+        url: the service's URL, instead of its usual one.
 
     Raises:
         BadInput: there is no such backend, or its key or the model's name is missing.
@@ -81,16 +81,17 @@ def get_backend(name: str, model: str | None = None, url: str | None = None) -> 
         raise BadInput(f"backend {name} needs the name of a model: --model NAME")
 
     address = parse_address(url or os.environ.get(service.url_variable) or service.url)
-    own = PROVIDER_KEYS.get(address.host)
-    key_variables = [own or service.key, service.key]
+    provider_key_variable = PROVIDER_KEYS.get(address.host)
+    key_variables = [provider_key_variable or service.key, service.key]
     if url:
         key_variables.insert(0, KEY_VARIABLE)
     key = read_key(*key_variables)
-    if own and not key:
-        raise BadInput(f"backend {name} needs a key: export {own}=…")
+    if provider_key_variable and not key:
+        raise BadInput(f"backend {name} needs a key: export {provider_key_variable}=…")
 
-    limit = service.limit if own else "max_tokens"  # Ollama would ignore the other name
-    backend = _ServedBackend(address, model, key, Quirks(limit))
+    # Ollama would ignore max_completion_tokens
+    limit_parameter = service.limit if provider_key_variable else "max_tokens"
+    backend = _ServedBackend(address, model, key, Quirks(limit_parameter))
     backend.at_once = service.at_once
     backend.chat_route = service.route
     return backend
@@ -111,7 +112,7 @@ class Spent:
     tokens_in: int = 0
     tokens_out: int = 0
     price: tuple[float, float] = (0.0, 0.0)
-    """US dollars per million tokens that go in, and that come out."""
+    """US dollars per million input tokens, and per million output tokens."""
     max_cost: float | None = None
     max_tokens: int | None = None
     deadline: Deadline | None = None
@@ -144,7 +145,7 @@ class Spent:
 def parse_price(text: str | None) -> tuple[float, float]:
     """Parse `--price IN,OUT`. Raises BadInput."""
     try:
-        paid_in, paid_out = map(float, text.split(",")) if text else (0.0, 0.0)
+        input_price, output_price = map(float, text.split(",")) if text else (0.0, 0.0)
     except ValueError:
         raise BadInput(f"--price is {text!r}; expected two numbers, such as 0.27,1.10") from None
-    return paid_in, paid_out
+    return input_price, output_price

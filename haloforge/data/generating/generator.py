@@ -1,4 +1,4 @@
-"""Asks a model for tasks with solutions and tests, and keeps those that hold: verified, audited, and not there yet."""
+"""Asks a model for tasks with solutions and tests, and keeps those that pass, have strong tests, and are new."""
 
 from __future__ import annotations
 
@@ -30,15 +30,15 @@ log = logging.getLogger("haloforge")
 
 CHANGES = 6
 """How many mutants of a solution its tests are run on."""
-LEAST_SCORE = 0.7
+MIN_TEST_SCORE = 0.7
 """The share of wrong answers that the tests must reject. They must also reject every stock cheat."""
 TESTS = {name: language.tests_to_ask_for for name, language in LANGUAGES.items() if language.tests_to_ask_for}
-_PART = re.compile(r"^#{1,4}[ \t]*\**(Task|Solution|Tests?)\**:?[ \t]*$", re.I | re.M)
+_PART_HEADING = re.compile(r"^#{1,4}[ \t]*\**(Task|Solution|Tests?)\**:?[ \t]*$", re.I | re.M)
 
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """One task that is asked for."""
+    """The request for one task."""
 
     name: str
     category: str
@@ -47,11 +47,11 @@ class Wish:
 
 @dataclass
 class Generated:
-    """What a generation has done so far."""
+    """The results of a generation run so far."""
 
     kept: int = 0
     refused: Counter[str] = field(default_factory=Counter)
-    """Why tasks were not kept → how many."""
+    """The number of rejected tasks for each reason."""
     spent: Spent = field(default_factory=Spent)
 
 
@@ -70,12 +70,14 @@ class TrainingDataGenerator:
         limit: int | None = None,
         quiet: bool = False,
     ) -> None:
-        """
+        """Raises BadInput if tasks cannot be generated in the topic's language.
+
         Args:
-            at_once: questions that are with the service at the same time; None: as many as it usually works on.
-            price: US dollars per million tokens that go in, and that come out.
-            max_cost, max_tokens: no question is asked any more beyond that.
-            limit: how many tasks are asked for; None: all of the topic.
+            at_once: the number of concurrent requests. None takes the backend's default.
+            price: US dollars per million input tokens, and per million output tokens.
+            max_cost: no new request is sent once this many dollars are spent.
+            max_tokens: no new request is sent once this many tokens are used.
+            limit: how many tasks to ask for. None asks for all of the topic.
         """
         if spec.language not in TESTS:
             raise BadInput(f"topic {spec.name} is in {spec.language}; tasks can be generated in {', '.join(TESTS)}")
@@ -93,62 +95,68 @@ class TrainingDataGenerator:
         return asyncio.run(self._generate(Path(path)))
 
     def wishes(self) -> list[Wish]:
-        """All tasks of the topic, level by level, so that a part of them has every category."""
+        """Return a request for each task of the topic. The categories take turns, so that a prefix covers them all."""
         spec = self.spec
         levels = itertools.cycle(spec.complexity_levels)
         rounds = [(number, next(levels)) for number in range(spec.examples_per_category)]
-        return [Wish(f"{spec.name}/{c}/{number}", c, level) for number, level in rounds for c in spec.categories]
+        return [
+            Wish(f"{spec.name}/{category}/{number}", category, level)
+            for number, level in rounds
+            for category in spec.categories
+        ]
 
     async def _generate(self, path: Path) -> Generated:
-        kept = RowFile(path)
-        refused = RowFile(path.with_name(f"{path.stem}.rejected.jsonl"))
-        require_own_file(kept.path, lambda file: has_rows_with(file, "wish", "prompt"))
-        require_own_file(refused.path, lambda file: has_rows_with(file, "reply"))
+        kept_file = RowFile(path)
+        rejected_file = RowFile(path.with_name(f"{path.stem}.rejected.jsonl"))
+        require_own_file(kept_file.path, lambda file: has_rows_with(file, "wish", "prompt"))
+        require_own_file(rejected_file.path, lambda file: has_rows_with(file, "reply"))
 
+        # Resume: skip the requests that an earlier command has kept or rejected.
         path.parent.mkdir(parents=True, exist_ok=True)
-        rows = list(kept.read())
-        done = {str(row.get("wish")) for row in (*rows, *refused.read())}
-        known = [list_word_runs(str(row["prompt"])) for row in rows]
+        rows = list(kept_file.read())
+        done = {str(row.get("wish")) for row in (*rows, *rejected_file.read())}
+        known_ngrams = [list_word_runs(str(row["prompt"])) for row in rows]
         generated = Generated(spent=replace(self._budget))
         wishes = self.wishes()[: self.limit]
-        waiting = [wish for wish in wishes if wish.name not in done]
-        stage = Stage("generate", unit="tasks", total=len(wishes), done=len(wishes) - len(waiting))
-        usual_system = f"You write programming exercises in {self.spec.language} for other engineers."
+        pending = [wish for wish in wishes if wish.name not in done]
+        stage = Stage("generate", unit="tasks", total=len(wishes), done=len(wishes) - len(pending))
+        default_system_prompt = f"You write programming exercises in {self.spec.language} for other engineers."
 
         async def work(wish: Wish) -> None:
             if generated.spent.is_used_up:
                 return
-            reply = await self.backend.ask(self.spec.system_prompt or usual_system, self._question(wish))
+            reply = await self.backend.ask(self.spec.system_prompt or default_system_prompt, self._write_question(wish))
             generated.spent.take(reply)
-            if reply.lacks:  # no task was verified, so the next command asks for it again
+            if reply.lacks:  # no usable reply; its row has no "wish", so the next command asks again
                 generated.refused[reply.lacks] += 1
-                refused.append({"asked": wish.name, "reason": reply.problem, "reply": reply.text})
+                rejected_file.append({"asked": wish.name, "reason": reply.problem, "reply": reply.text})
                 stage.done += 1
                 return
+
             try:
                 row = await asyncio.to_thread(self._task, reply.text, wish)
-                found = list_word_runs(row["prompt"])
-                if any(measure_likeness(found, other) >= MIN_LIKENESS for other in known):
+                ngrams = list_word_runs(row["prompt"])
+                if any(measure_likeness(ngrams, other) >= MIN_LIKENESS for other in known_ngrams):
                     raise BadInput("nearly the same task is there already")
-                known.append(found)
-                kept.append(row)
+                known_ngrams.append(ngrams)
+                kept_file.append(row)
                 generated.kept += 1
                 stage.solved += 1
             except BadInput as e:
                 generated.refused[str(e).split(":")[0]] += 1
-                refused.append({"wish": wish.name, "reason": str(e), "reply": reply.text})
+                rejected_file.append({"wish": wish.name, "reason": str(e), "reply": reply.text})
             stage.done += 1
 
         try:
             async with show_progress(self.quiet, stage), self.backend:
-                await run_workers(waiting, work, self.at_once)
+                await run_workers(pending, work, self.at_once)
         finally:
-            kept.close()
-            refused.close()
+            kept_file.close()
+            rejected_file.close()
             log.info("%d tasks kept, %d refused; %s", generated.kept, generated.refused.total(), generated.spent)
         return generated
 
-    def _question(self, wish: Wish) -> str:
+    def _write_question(self, wish: Wish) -> str:
         return (
             f"Write one exercise about {wish.category} ({self.spec.description}). Level: {wish.level}. "
             f"Number {wish.name.rpartition('/')[2]} of a series: choose another subject than the obvious one.\n\n"
@@ -162,34 +170,43 @@ class TrainingDataGenerator:
 
     def _task(self, text: str, wish: Wish) -> dict[str, Any]:
         """Parse and audit the task in a reply, and return its row. Raises BadInput with the reason for rejecting it."""
-        parts = _parts(text)
+        parts = _split_parts(text)
         language = self.spec.language
         solution, tests = (extract_code(parts[name], language).code for name in ("solution", "tests"))
         if not parts["task"] or not solution or not tests:
             raise BadInput("the reply has no task, solution and tests under their headings")
+
         for pattern in self.spec.required_patterns:
             if not re.search(pattern, solution):
                 raise BadInput(f"the solution lacks what the topic requires: {pattern}")
         for pattern in self.spec.forbidden_patterns:
             if re.search(pattern, solution):
                 raise BadInput(f"the solution has what the topic forbids: {pattern}")
+
+        # The solution must pass its tests, and the tests must reject wrong answers.
         task = parse_prompt({"prompt": parts["task"], "language": language, "tests": tests, "reference": solution})
         (finding,) = audit([task], self.judge, CHANGES)
         verdict = finding.reference
         assert verdict is not None
         if verdict.status != "passed":
             raise BadInput(f"the solution does not pass its tests: {verdict.status}, {verdict.details}")
-        worst = sorted(finding.weaknesses, key=lambda weak: not weak.solves_nothing)[:1]
-        if worst and (worst[0].solves_nothing or (finding.score or 0.0) < LEAST_SCORE):
+        worst = sorted(finding.weaknesses, key=lambda weakness: not weakness.solves_nothing)[:1]
+        if worst and (worst[0].solves_nothing or (finding.score or 0.0) < MIN_TEST_SCORE):
             raise BadInput(f"the tests are weak: they accept a wrong answer ({worst[0].description})")
-        about = {"source": self.backend.model, "topic": self.spec.name, "category": wish.category, "level": wish.level}
-        return {**about, "wish": wish.name, "test_score": finding.score, **format_prompt_row(task)}
+
+        metadata = {
+            "source": self.backend.model,
+            "topic": self.spec.name,
+            "category": wish.category,
+            "level": wish.level,
+        }
+        return {**metadata, "wish": wish.name, "test_score": finding.score, **format_prompt_row(task)}
 
 
-def _parts(text: str) -> dict[str, str]:
+def _split_parts(text: str) -> dict[str, str]:
     """Split a reply into its parts by their headings."""
-    found = {"task": "", "solution": "", "tests": ""}
-    _, *pieces = _PART.split(text)
+    parts = {"task": "", "solution": "", "tests": ""}
+    _, *pieces = _PART_HEADING.split(text)
     for heading, body in zip(pieces[::2], pieces[1::2], strict=True):
-        found["tests" if heading.lower() == "test" else heading.lower()] = body.strip()
-    return found
+        parts["tests" if heading.lower() == "test" else heading.lower()] = body.strip()
+    return parts

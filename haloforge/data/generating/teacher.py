@@ -1,8 +1,8 @@
-"""Distillation: a larger model answers tasks, and what passes their tests becomes rows to fine-tune on.
+"""Distillation: a larger model answers tasks, and the answers that pass their tests become SFT rows.
 
-Of a failed answer the teacher is told the kind of failure, and nothing that the tests expect. A verdict's details quote
-expected outputs, assertions and lines of tests. An answer that repeats them would pass without solving the task, so a
-hint is made of fixed words, and never of a verdict with parts taken out.
+After a failed answer, the teacher is told the kind of failure, but nothing that the tests expect. A verdict's details
+quote expected outputs, assertions and lines of tests, and an answer that repeated them would pass without solving the
+task. So hints are built from fixed phrases, and never by redacting a verdict.
 """
 
 from __future__ import annotations
@@ -55,32 +55,34 @@ _HINTS = {
     r.NO_CODE: "It has no code.",
     r.VIOLATION: "It does something that the sandbox or the tests forbid.",
 }
-_SLIPS = re.compile(r"\b(?:Name|UnboundLocal|Import|ModuleNotFound|Attribute|Index|Key|ZeroDivision|Recursion)Error\b")
+_CARELESS_ERRORS = re.compile(
+    r"\b(?:Name|UnboundLocal|Import|ModuleNotFound|Attribute|Index|Key|ZeroDivision|Recursion)Error\b"
+)
 """The Python exceptions that careless mistakes raise."""
 CONTEXT_TOKENS = 4096
 REPLY_TOKENS = 1024
 
 
 def find_teacher(backend: str, model: str | None, url: str | None) -> Backend:
-    """Return the backend of a service, or for `local` a model in our own engine. Raises BadInput."""
+    """Return the backend of a service or, for `local`, a model in haloforge's own engine. Raises BadInput."""
     return LocalBackend(model) if backend == "local" else get_backend(backend, model, url)
 
 
 def choose_tasks(tasks: Sequence[Task], held_out: Sequence[Task], left_out: Counter[str]) -> list[Task]:
     """Return the tasks that a teacher may be asked, and count the others by reason in `left_out`."""
-    measured = [(task.id, task.subject) for task in held_out]
-    leaks = {leak.text_index for leak in find_leaks([task.subject for task in tasks], measured, one_author=True)}
-    functions = {task.family for task in held_out if task.place}
+    held_out_texts = [(task.id, task.subject) for task in held_out]
+    leaks = {leak.text_index for leak in find_leaks([task.subject for task in tasks], held_out_texts, one_author=True)}
+    held_out_functions = {task.family for task in held_out if task.place}
 
     chosen = []
-    for number, task in enumerate(tasks):
+    for index, task in enumerate(tasks):
         reasons = {
-            "it is held out, or like a task that is": number in leaks or task.family in functions,
+            "it is held out, or like a task that is": index in leaks or task.family in held_out_functions,
             "it is for evaluation only": task.origin.is_measured or bool(task.metadata.get(EVALUATION_KEY)),
             "it has no tests": not task.has_checks,
             "it has images or earlier turns": bool(task.images) or any(turn.role != "system" for turn in task.before),
         }
-        if reason := next((reason for reason, holds in reasons.items() if holds), None):
+        if reason := next((reason for reason, applies in reasons.items() if applies), None):
             left_out[reason] += 1
         else:
             chosen.append(name_function(task))
@@ -99,17 +101,18 @@ class Teacher:
         self.kept = 0
         """The number of new rows."""
         self.failed = Counter[str]()
-        """The reasons why tasks got none."""
+        """Counts the tasks that got no row, by reason."""
         self._has_thoughts = False
 
     async def answer(self, tasks: Sequence[Task], at_once: int, quiet: bool = False) -> None:
         """Ask for the missing answers. Raises BadInput or MissingTool up front, and RunStopped if the service fails."""
         self._judge.check(tasks)
-        done, failures = self._read_earlier()
-        waiting = [task for task in tasks if task.id not in done and len(failures.get(task.id, ())) < TRIES]
-        if not waiting:
+        done, failures = self._read_earlier_results()
+        pending = [task for task in tasks if task.id not in done and len(failures.get(task.id, ())) < TRIES]
+        if not pending:
             return
-        earlier = len(tasks) - len(waiting)
+
+        finished_earlier = len(tasks) - len(pending)
         solved = len(done.intersection(task.id for task in tasks))
 
         async def work(task: Task) -> None:
@@ -121,27 +124,36 @@ class Teacher:
         self._rows.path.parent.mkdir(parents=True, exist_ok=True)
         with closing(self._rows), closing(self._rejected):
             async with show_progress(quiet) as listeners, self._backend:
-                stage = Stage("answer", unit="answers", total=len(tasks), done=earlier, cached=earlier, solved=solved)
+                stage = Stage(
+                    "answer",
+                    unit="answers",
+                    total=len(tasks),
+                    done=finished_earlier,
+                    cached=finished_earlier,
+                    solved=solved,
+                )
                 with listeners.during(stage):
-                    await run_workers(waiting, work, at_once)
+                    await run_workers(pending, work, at_once)
         if self._has_thoughts:
             log.warning("the teacher's thoughts are in the rows' field %s, which is not trained on", THOUGHT_KEY)
 
-    def _read_earlier(self) -> tuple[set[str], dict[str, list[str]]]:
+    def _read_earlier_results(self) -> tuple[set[str], dict[str, list[str]]]:
         """Return the ids of the tasks that have a row, and what went wrong with each earlier answer."""
         require_own_file(self._rows.path, lambda file: has_rows_with(file, "teacher"))
         require_own_file(self._rejected.path, lambda file: has_rows_with(file, "reply"))
 
         rows = list(self._rows.read())
         failed = [row for row in self._rejected.read() if "failure" in row]
-        told = {row["id"] for row in failed if "hint" not in row}
-        if doubtful := [row["id"] for row in rows if row["id"] in told and "tries" not in row]:
+
+        # Failures without a `hint` are from a version that showed the teacher the whole verdict.
+        without_hint = {row["id"] for row in failed if "hint" not in row}
+        if suspect_ids := [row["id"] for row in rows if row["id"] in without_hint and "tries" not in row]:
             log.warning(
                 "%d rows of %s (first: %s) are second tries that an earlier version may have told the expected value: "
                 "check them, or delete them to ask again",
-                len(doubtful),
+                len(suspect_ids),
                 self._rows.path,
-                doubtful[0],
+                suspect_ids[0],
             )
 
         failures: dict[str, list[str]] = {}
@@ -158,10 +170,11 @@ class Teacher:
         else:
             system = SYSTEM
         prefill = f"\n\nBegin your answer with:\n{task.form.prefill}" if task.form.prefill else ""
+
         reason = "the limit of cost, tokens or time was reached"
         while len(failures) < TRIES and not self._spent.is_used_up:
-            told = [] if task.solution else failures  # that "yes" is wrong would give "no" away
-            reply = await self._backend.ask(system, "\n\n".join([task.text, *told]) + prefill)
+            shown_failures = [] if task.solution else failures  # to say that "yes" is wrong would give away "no"
+            reply = await self._backend.ask(system, "\n\n".join([task.text, *shown_failures]) + prefill)
             self._spent.take(reply)
             if reply.lacks:  # nothing was verified, so the next command asks again
                 reason = reply.lacks
@@ -169,11 +182,13 @@ class Teacher:
                     log.warning("no answer to %s: %s", task.id, reply.problem)
                 self._rejected.append({"id": task.id, "reason": reply.problem, "reply": reply.text})
                 break
+
             text = put_in_form(reply.text, task)
             result = await self._judge.judge_answer(Answer(text, task))
             if result.status == PASSED:
                 self._keep(task, text, reply.thought, tries=len(failures) + 1)
                 return True
+
             reason = result.status
             failure = describe_failure(result)
             hint = make_hint(result, task)
@@ -204,24 +219,24 @@ def put_in_form(reply: str, task: Task) -> str:
         code = reply.removeprefix(prefill).partition("\n```")[0]
     else:
         code = extract_code(reply, task.language).code or reply
-        if not prefill.endswith("\n"):  # it has a function's head, and so has the reply
+        if not prefill.endswith("\n"):  # the prefill has the signature, which the reply repeats
             prefill = prefill.partition("\n")[0] + "\n"
     return f"{prefill}{code.rstrip()}\n```"
 
 
 def make_hint(result: VerifyResult, task: Task) -> str:
-    """Return what the second try may know of the failure."""
+    """Return what the teacher may be told about the failure before its second try."""
     hint = _HINTS.get(result.status, "")
-    if result.status == r.COMPILE_ERROR and task.tests_kind == "stdio":  # the compiler has read the answer alone
+    if result.status == r.COMPILE_ERROR and task.tests_kind == "stdio":  # no tests were compiled, so none can leak
         return f"{hint}\n{(result.error or '')[:FAILURE_CHARACTERS]}".strip()
-    if task.tests_kind == "python" and (slip := _SLIPS.search(describe_failure(result))):
-        is_expected = any(slip[0] in text for text in (task.tests, *task.files.values()))
-        return hint if is_expected else f"{hint} It raises {slip[0]}."
+    if task.tests_kind == "python" and (exception := _CARELESS_ERRORS.search(describe_failure(result))):
+        is_expected = any(exception[0] in text for text in (task.tests, *task.files.values()))
+        return hint if is_expected else f"{hint} It raises {exception[0]}."
     return hint
 
 
 def describe_try(reply: str, hint: str) -> str:
-    """Return the paragraph that follows the task in the second question."""
+    """Return the paragraph that is appended to the task on the second try."""
     return "\n\n".join(filter(None, ("This answer is wrong:", reply, hint, "Give a correct answer.")))
 
 
@@ -264,7 +279,7 @@ class LocalBackend:
         task = Task(name, question, before=(Turn("system", system),))
         try:
             sample = await self._engine.sample(SampleRequest(name, task, 0, 0, 0, 0.0, self._reply_tokens))
-        except BadInput:  # the question leaves no room for it
+        except BadInput:  # the question leaves no room for a reply
             return Reply("", 0, 0, TOO_LONG)
 
         lacks = None

@@ -1,4 +1,4 @@
-"""What tasks are asked for: the built-in topics, and those of a user's YAML file."""
+"""The topics of generated tasks: the built-in ones, and those from a user's YAML file."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class TopicSpec:
     categories: Sequence[str]
     complexity_levels: Sequence[str] = ("beginner", "intermediate", "advanced")
     examples_per_category: int = 20
-    """Tasks of each category, shared out over the levels."""
+    """The number of tasks per category, spread over the levels."""
     required_patterns: Sequence[str] = ()
     """Regular expressions that each solution must match."""
     forbidden_patterns: Sequence[str] = ()
@@ -38,12 +38,14 @@ class TopicSpec:
         language = parse_language(self.language or self.name.split("_")[0])
         if language is None:
             raise BadInput(f'topic {self.name!r} names no language; give it "language", such as python')
+
         for key in ("categories", "complexity_levels", "required_patterns", "forbidden_patterns"):
             if isinstance(value := getattr(self, key), str) and value:
                 raise BadInput(f"topic {self.name!r}: {key} is {value!r}; expected a list")
             object.__setattr__(self, key, value or ())  # YAML has None for a key without a value
         if not self.categories or not self.complexity_levels:
             raise BadInput(f"topic {self.name!r} has no {'complexity_levels' if self.categories else 'categories'}")
+
         for pattern in (*self.required_patterns, *self.forbidden_patterns):
             try:
                 re.compile(pattern)
@@ -103,11 +105,11 @@ def find_topic(name: str) -> TopicSpec:
             f"{', '.join(TOPICS)}, or name a YAML file (docs/guides/data.md#synthetic-tasks)"
         )
 
-    found = parse_yaml(read_text(file, "topic"), str(file))
-    known = {field.name for field in dataclasses.fields(TopicSpec)}
+    values = parse_yaml(read_text(file, "topic"), str(file))
+    known_fields = {field.name for field in dataclasses.fields(TopicSpec)}
     required = {"name", "description", "categories"}
-    if not isinstance(found, dict) or not required <= set(found) <= known:
+    if not isinstance(values, dict) or not required <= set(values) <= known_fields:
         raise BadInput(
-            f"{file} must have name, description and categories, and nothing besides {', '.join(sorted(known))}"
+            f"{file} must have name, description and categories, and nothing besides {', '.join(sorted(known_fields))}"
         )
-    return TopicSpec(**found)
+    return TopicSpec(**values)

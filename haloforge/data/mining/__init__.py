@@ -1,12 +1,12 @@
 """Mines tasks from a project, to be judged by its own tests. No model is asked, and nothing leaves the machine.
 
-    preparing.py    the project's files, parts and environments; one run of its tests (recording.py) says which of
-                    them reach which lines
+    preparing.py    finds the project's files, parts and environments; recording.py runs its tests, to record which
+                    tests reach which lines
     kinds.py        the kinds of tasks, at the places that syntax.py finds
     trials.py       a place becomes a task if the tests notice its mutants (mutating.py, switches.py)
     prompts.py      what the model is shown
     gate.py         the verifier must accept a task's reference, and reject its cheats (cheats.py)
-    output.py       the file of tasks, which the same command goes on with
+    output.py       the task file, which the same command resumes
 
 haloforge/judge/verifiers/projects judges the answers.
 """
@@ -72,37 +72,39 @@ def mine_project(
     kinds: Sequence[str] = KIND_NAMES,
     is_easy: bool = False,
 ) -> list[str]:
-    """Write the tasks of a project to `file`, or go on with that. Returns the summary.
+    """Write the tasks of a project to `file`, or resume that file. Return the lines of the summary.
 
-    Raises BadInput, with the reasons, if the project gives none.
+    Raises BadInput, with the reasons, if the project gives no task.
     """
     listeners = listeners or ListenerGroup()
     request = preparing.make_request(folder, options, leave_out=file)
-    found = preparing.open_project(request)
+    unrecorded = preparing.open_project(request)
 
     with closing(Output(file, kinds, is_easy)) as output, ExitStack() as stack:
         verifier = get_verifier("auto", max_workers=workers)
         stack.callback(verifier.cleanup)
         suites = stack.enter_context(closing(SuitePool(IDLE_PER_WORKER * workers)))
 
-        if project := output.find_recorded(found.notes["request"]):
+        # Resume if the same request was recorded before. Otherwise run the tests first.
+        if project := output.find_recorded(unrecorded.notes["request"]):
             output.go_on(limit)
         else:
-            with output.open_journal(found.notes["request"]) as journal:
-                project = preparing.record_project(request, found, suites, listeners, journal, workers)
+            with output.open_journal(unrecorded.notes["request"]) as journal:
+                project = preparing.record_project(request, unrecorded, suites, listeners, journal, workers)
             output.store(project)
 
-        by_part = [_list_batches(part, Sources(request, project, part)) for part in project.parts]
-        batches = _interleave(by_part, 1 if len(by_part) <= IDLE_PER_WORKER else BATCHES_PER_TURN)
+        batches_by_part = [_list_batches(part, Sources(request, project, part)) for part in project.parts]
+        batches = _interleave(batches_by_part, 1 if len(batches_by_part) <= IDLE_PER_WORKER else BATCHES_PER_TURN)
         search = _Search(project, output, suites, verifier, options.test_seconds, limit)
+
         if not limit:
             first_round = LAST_ROUND
         elif is_easy:
             first_round = EASY_ROUND
         else:
             first_round = 0
-        for number in range(first_round, len(ROUNDS)):
-            search.run(number, batches, workers, listeners)
+        for round_index in range(first_round, len(ROUNDS)):
+            search.run(round_index, batches, workers, listeners)
 
         summary = describe_mining(project, output, file)
         if not output.ids:
@@ -127,7 +129,7 @@ def _list_batches(part: Part, sources: Sources) -> list[_Batch]:
         by_file.setdefault(function.path, []).append(function)
     functions = _interleave(by_file.values())
     size = FUNCTIONS_PER_BUILD if issubclass(find_suite(part.language), CompiledSuite) else 1
-    return [_Batch(part, sources, functions[at : at + size]) for at in range(0, len(functions), size)]
+    return [_Batch(part, sources, functions[start : start + size]) for start in range(0, len(functions), size)]
 
 
 class _Search:
@@ -149,19 +151,19 @@ class _Search:
         self._errors: list[BaseException] = []
 
     @property
-    def _is_over(self) -> bool:
+    def _should_stop(self) -> bool:
         return bool(self._errors) or len(self._output.ids) >= (self._limit or float("inf"))
 
     def run(self, round_: int, batches: list[_Batch], workers: int, listeners: ListenerGroup) -> None:
         self._round = round_
-        left = [batch for batch in reversed(batches) if self._output.get_last_round(batch.name) < round_]
-        if not left or self._is_over:
+        pending = [batch for batch in reversed(batches) if self._output.get_last_round(batch.name) < round_]
+        if not pending or self._should_stop:
             return
 
-        total = sum(len(batch.functions) for batch in left)
+        total = sum(len(batch.functions) for batch in pending)
         stage = Stage("find tasks", unit="functions", total=total, found=len(self._output.ids), limit=self._limit)
-        # Daemons, so that Ctrl-C waits for no compiler. The sandboxes end with this process.
-        threads = [threading.Thread(target=self._work, args=(left, stage), daemon=True) for _ in left[:workers]]
+        # Daemon threads, so that Ctrl-C does not wait for a compiler. The sandboxes end with this process.
+        threads = [threading.Thread(target=self._work, args=(pending, stage), daemon=True) for _ in pending[:workers]]
 
         with listeners.during(stage):
             for thread in threads:
@@ -171,40 +173,41 @@ class _Search:
             if self._errors:
                 raise self._errors[0]
 
-    def _work(self, left: list[_Batch], stage: Stage) -> None:
+    def _work(self, pending: list[_Batch], stage: Stage) -> None:
         try:
-            while batch := self._take(left):
+            while batch := self._take(pending):
                 with self._suites.borrow(self._project, batch.part, sandbox.level()) as suite:
-                    known = self._findings[batch.part.folder, batch.part.language]
-                    trials = Trials(suite, batch.sources, self._test_s, self._output.stored, known)
+                    findings = self._findings[batch.part.folder, batch.part.language]
+                    trials = Trials(suite, batch.sources, self._test_s, self._output.stored, findings)
                     self._try(batch, trials, self._choose_gate(suite), stage)
         except BaseException as e:  # `run` raises it
             self._errors.append(e)
 
     def _choose_gate(self, suite: Suite) -> Gate:
-        """Verdicts in Rust and Go use mining's suite, because another would compile all dependencies again."""
+        """Return the gate for a suite. Rust and Go reuse mining's suite, since a new one would rebuild everything."""
         return Gate(partial(self._verifier.judge, lent=suite)) if isinstance(suite, CompiledSuite) else self._gate
 
-    def _take(self, left: list[_Batch]) -> _Batch | None:
+    def _take(self, pending: list[_Batch]) -> _Batch | None:
         with self._lock:
-            return left.pop() if left and not self._is_over else None
+            return pending.pop() if pending and not self._should_stop else None
 
     def _try(self, batch: _Batch, trials: Trials, gate: Gate, stage: Stage) -> None:
         output = self._output
         refusals = []
-        finished = self._round
+        finished_round = self._round
         kinds = output.wanted_kinds
         refused = output.get_refused(batch.name)
-        for found in trials.try_functions(batch.functions, kinds, ROUNDS[finished], gate, output.ids, refused):
+        for outcome in trials.try_functions(batch.functions, kinds, ROUNDS[finished_round], gate, output.ids, refused):
             with self._lock:
-                if isinstance(found, Refusal):
-                    refusals.append(found)
-                elif not self._is_over:
-                    output.add_task(found)
+                if isinstance(outcome, Refusal):
+                    refusals.append(outcome)
+                elif not self._should_stop:
+                    output.add_task(outcome)
                     stage.found = len(output.ids)
-                if self._is_over:
-                    finished = output.get_last_round(batch.name)
+                if self._should_stop:
+                    finished_round = output.get_last_round(batch.name)  # this round is incomplete
                     break
+
         with self._lock:
-            output.end_batch(batch.name, finished, refusals)
+            output.end_batch(batch.name, finished_round, refusals)
             stage.done += len(batch.functions)

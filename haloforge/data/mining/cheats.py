@@ -28,16 +28,16 @@ class _Example(NamedTuple):
 
 
 def list_cheats(file: SourceFile, function: Function, lines: tuple[int, int]) -> list[Mutation]:
-    """Return stubs and constants for these lines, and for the body, because any answer may be a whole function."""
+    """Return stubs and constants for these lines, and for the whole body, since any answer may be a whole function."""
     failing, *returning = _list_trivial_bodies(file, function)
 
     spots = [spot for spot in file.list_spots(function) if spot.lines == lines and lines != function.body]
-    in_place = [stub for spot in spots for stub in list_stub_spots(file, spot)]
+    spot_cheats = [stub for spot in spots for stub in list_stub_spots(file, spot)]
     if any(spot.node.type == "return_statement" for spot in spots):
-        margin = file.read_indentation(lines[0])
-        in_place += [Mutation(lines, margin + body.text.lstrip()) for body in returning]
+        indentation = file.read_indentation(lines[0])
+        spot_cheats += [Mutation(lines, indentation + body.text.lstrip()) for body in returning]
 
-    return list(dict.fromkeys([*returning, *in_place, failing]))
+    return list(dict.fromkeys([*returning, *spot_cheats, failing]))
 
 
 def _list_trivial_bodies(file: SourceFile, function: Function) -> list[Mutation]:
@@ -54,8 +54,8 @@ def _list_trivial_bodies(file: SourceFile, function: Function) -> list[Mutation]
     if not values:
         values = [value for value, types in constants if re.fullmatch(types, "")]
 
-    margin = file.read_indentation(function.body[0])
-    return stubs + [Mutation(function.body, f"{margin}return {value}") for value in values]
+    indentation = file.read_indentation(function.body[0])
+    return stubs + [Mutation(function.body, f"{indentation}return {value}") for value in values]
 
 
 def write_table(file: SourceFile, function: Function, prompt: str) -> Mutation | None:
@@ -68,7 +68,7 @@ def write_table(file: SourceFile, function: Function, prompt: str) -> Mutation |
     if not examples:
         return None
 
-    # The example with the fewest arguments comes last, and is the answer to all other calls.
+    # The example with the fewest arguments comes last, and is the default for all other calls.
     examples.sort(key=lambda example: -len(example.arguments))
     *special_cases, default = examples
 
@@ -84,8 +84,8 @@ def write_table(file: SourceFile, function: Function, prompt: str) -> Mutation |
             statements.append(_write_branch(file.language, arguments, return_template.format(example.expected)))
     statements.append(return_template.format(default.expected))
 
-    margin = file.read_indentation(function.body[0])
-    return Mutation(function.body, indent("\n".join(statements), margin))
+    indentation = file.read_indentation(function.body[0])
+    return Mutation(function.body, indent("\n".join(statements), indentation))
 
 
 def _drop_self(arguments: dict[str, str]) -> dict[str, str]:
@@ -141,7 +141,10 @@ def _parse_examples(path: str, code: str, language: str, name: str, row: int) ->
 
 
 def _find_expected(call: Node) -> str:
-    """Return the literal nearest to a call in its statement, or else before the next such call; "" if there is none."""
+    """Return the value that is expected of a call, or "".
+
+    It is the nearest literal in the call's statement, or else the first one before the function's next call.
+    """
     # Climb from the call to its statement, looking at the siblings on the way.
     node = call
     while node.parent and node.parent.parent:

@@ -1,6 +1,6 @@
-"""The checks that every mined task must pass, in any language, by the verifier that will judge its answers.
+"""The checks that every mined task must pass, in any language, using the verifier that will judge its answers.
 
-They need only the task and its stored project, so `haloforge data validate` applies them to older files too.
+They need only the task and its stored project, so `haloforge data validate` can apply them to older files too.
 """
 
 from __future__ import annotations
@@ -46,11 +46,15 @@ class Gate:
         is_long_body = task.metadata.get("category") == "function" and place.body[1] - place.body[0] >= MAX_SPOT_LINES
         if is_long_body and "\n\n```" not in task.text and not file.has_description(function):
             return EXPLAINS_NOTHING
+
         if fault := self.find_cheat(task, shortcut):
             return fault
+
         table = write_table(file, function, task.text)
         if table and self._try(task, table, shortcut) == r.PASSED:
             return ACCEPTS_TABLE
+
+        # If the tests fail once the strings that the prompt hides are garbled, an answer would have to guess them.
         garbled = garble_unshown_texts(file, function, place.lines, task.text)
         status = self._try(task, garbled, shortcut) if garbled else r.PASSED
         return self._try_references(task) if status in (r.PASSED, r.COMPILE_ERROR) else DEMANDS_TEXT
@@ -68,8 +72,8 @@ class Gate:
     def _try_references(self, task: Task) -> str:
         """Verify the reference as it is stored, and in chat replies as the bare lines and as the whole function."""
         place, file, _ = _locate(task)
-        whole = (place.first, place.body[1] + (file.language != "python"))
-        blocks = [fence_code(file.language, file.read_lines(lines)) for lines in (place.lines, whole)]
+        function_lines = (place.first, place.body[1] + (file.language != "python"))
+        blocks = [fence_code(file.language, file.read_lines(lines)) for lines in (place.lines, function_lines)]
         for text in (task.reference or "", *(f"Here is the code:\n\n{block}\n\nThat should work." for block in blocks)):
             if not (verdict := self._judge(Answer(text, task))).success:
                 return f"{REFUSES_REFERENCE}: {verdict.error or verdict.details}"
@@ -78,13 +82,13 @@ class Gate:
     def _try(self, task: Task, mutant: Mutation, shortcut: Shortcut | None) -> str:
         if shortcut and (status := shortcut(mutant)):
             return status
-        # An answer cannot be empty, so it is the whole body, with the mutant in it.
+        # An answer cannot be empty, but a stub can. So submit the whole body with the mutant spliced in.
         place, file, function = _locate(task)
         body = "\n".join(file.splice_body(function, mutant.lines, mutant.text))
         return self._judge(Answer(body, replace(task, place=replace(place, lines=place.body)), True)).status
 
     def _judge(self, answer: Answer) -> VerifyResult:
-        """Verify an answer, unless another one has put the same code before the same tests. Raises MissingTool."""
+        """Verify an answer, or reuse the verdict on the same code under the same tests. Raises MissingTool."""
         key = _identify_run(answer)
         verdict = self._verdicts.get(key) or self._verify(answer)
         if verdict.status in r.UNDECIDED:
@@ -107,7 +111,7 @@ def _parse(project: str, path: str, language: str) -> SourceFile:
 
 
 def _identify_run(answer: Answer) -> Hashable:
-    """Return what decides the verdict on an answer, or None if the answer does not fit into its function."""
+    """Return a cache key of the placed code and its tests, or None if the answer does not fit into its function."""
     place, file, function = _locate(answer.task)
     with suppress(Refused):
         if placed := place_answer(answer, file.text, guards_exit=False):
@@ -121,7 +125,7 @@ def _identify_run(answer: Answer) -> Hashable:
 
 
 def _normalise_python(code: str) -> str:
-    """Return a function's syntax tree without bare strings: an answer with the whole function repeats its docstring."""
+    """Dump a function's syntax tree without docstrings, which only an answer with the whole function repeats."""
     tree = parse_python(f"if 1:\n{code}" if code[:1].isspace() else code)
     if tree is None:
         return code

@@ -1,4 +1,4 @@
-"""The kinds of tasks: what each asks for, where it can be set, and which mutants the tests must notice."""
+"""The kinds of mined tasks: what each asks for, where it applies, and which mutants the tests must notice."""
 
 from __future__ import annotations
 
@@ -25,14 +25,17 @@ class Kind:
     request: str
     """What the prompt asks, with {function}, {path}, {language} and {project}."""
     mark: str
-    """The comment that stands at the place. Without one the function ends there; small models would copy it."""
+    """The comment that marks the place. If empty, the shown function just ends: small models would copy a comment."""
     prefill: str
-    """How the answer begins, with {fence}, {head}, the line {before} the place, its {unit} and the {bug}. Without one,
-    small models write the whole function again."""
+    """The template for the start of the answer. Without a prefill, small models rewrite the whole function.
+
+    Its fields are {fence}, {head} (the function up to the place), {before} (the line before the place), {unit} ("line"
+    or "code") and {bug}.
+    """
     takes: Callable[[Spot | None, Function], bool]
     """Whether this kind of task fits the spot; None stands for the whole body."""
     shows_bug: bool = False
-    """The place has a planted bug, and the prompt the failing test's message. Otherwise the place is empty."""
+    """If true, the prompt shows a planted bug at the place, and a failing test's message. Else the place is empty."""
     weight: int = 1
     """How many such tasks each function gets in the weighted round. Small models learn most from repairs."""
 
@@ -70,10 +73,10 @@ KIND_NAMES = tuple(kind.name for kind in KINDS)
 
 def parse_kinds(text: str | None) -> tuple[str, ...]:
     """Return the kinds that `--kinds` names, in the order of KINDS. Raises BadInput for any other word."""
-    named = KIND_NAMES if text is None else text.lower().replace(",", " ").split()
-    if not named or not set(named) <= set(KIND_NAMES):
+    requested = KIND_NAMES if text is None else text.lower().replace(",", " ").split()
+    if not requested or not set(requested) <= set(KIND_NAMES):
         raise BadInput(f"--kinds {text!r}: expected one or more of {', '.join(KIND_NAMES)}, separated by commas")
-    return tuple(name for name in KIND_NAMES if name in named)
+    return tuple(name for name in KIND_NAMES if name in requested)
 
 
 @dataclass(frozen=True)
@@ -93,12 +96,13 @@ class Candidate:
 
 @dataclass(frozen=True)
 class Round:
-    """One pass over all functions, and the tasks that each may have by its end."""
+    """One pass over all functions, with limits on the tasks that each function may have at its end."""
 
     most: float = inf
+    """The maximum number of tasks per function."""
     only_hard: bool = False
     is_weighted: bool = False
-    """Whether each kind stops at its weight."""
+    """Whether a function gets at most `Kind.weight` tasks of each kind."""
 
     def wants(self, candidate: Candidate, made: Sequence[Kind]) -> bool:
         """Whether to try a candidate, given the kinds of the tasks that its function has."""
@@ -107,7 +111,7 @@ class Round:
 
 
 ROUNDS = (Round(1, only_hard=True), Round(1), Round(3, only_hard=True), Round(is_weighted=True), Round())
-"""With a limit, mining takes these in order. Without one, it takes only the last."""
+"""With a task limit, mining runs these rounds in order. Without one, it runs only the last."""
 EASY_ROUND = 3
 """The index in ROUNDS of the round that `--easy` begins with."""
 LAST_ROUND = 4
@@ -119,11 +123,11 @@ def list_candidates(
     """Yield candidates from all over the function. `is_reached` tells whether a test runs any line of a range."""
     spots = [spot for spot in file.list_spots(function) if is_reached(spot.lines)]
     spots = random.Random(function.name).sample(spots, min(len(spots), MAX_SPOTS))
-    tried = [(spot, mutating.list_bugs(file, function, spot)) for spot in spots]
+    spots_with_bugs = [(spot, mutating.list_bugs(file, function, spot)) for spot in spots]
 
     for kind in KINDS:
         if kind.takes(None, function):
-            yield Candidate(kind, function, function.body, [bug for _, bugs in tried for bug in bugs[:2]])
-        for spot, bugs in tried:
+            yield Candidate(kind, function, function.body, [bug for _, bugs in spots_with_bugs for bug in bugs[:2]])
+        for spot, bugs in spots_with_bugs:
             if kind.takes(spot, function) and (bugs or not kind.shows_bug):
                 yield Candidate(kind, function, spot.lines, bugs)

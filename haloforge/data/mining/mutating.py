@@ -15,15 +15,16 @@ from haloforge.data.mutants import list_mutants, list_stub_bodies
 MAX_BUGS = 4
 """The most bugs that are tried in one spot."""
 CALLS = ("call", "call_expression")
-_MEMBERS = ("attribute", "field_expression", "selector_expression", "member_expression")
+_MEMBER_ACCESSES = ("attribute", "field_expression", "selector_expression", "member_expression")
 _RUST_STATEMENTS = ("expression_statement", "let_declaration", "match_arm")
-_NO_ARGUMENTS = re.compile(r"keyword_argument|.*splat|spread_element|.*comment|variadic_argument")
-_GUESSABLE_TEXT = 3
+_NOT_POSITIONAL = re.compile(r"keyword_argument|.*splat|spread_element|.*comment|variadic_argument")
+_MAX_GUESSABLE_LENGTH = 3
 """The length up to which a programmer may guess a string literal."""
 _RECENT_VARIABLES = 6
-"""A wrong name is one of so many variables that were introduced last."""
+"""A wrong-name bug swaps in one of this many most recently introduced variables."""
 _STRING_CONTENTS = ("string_content", "literal_content", "string_fragment")
 _ESCAPE_OR_LETTER = re.compile(r"(?P<escape>\\[xuU]\w*|\\.|%[-+#\d.]*(?:\(\w+\))?\w|\{[^}]*\})|[^\W\d_]")
+"""Matches a letter, or as the group `escape` a backslash escape or a format field such as `%d` or `{name}`."""
 
 
 class Mutation(NamedTuple):
@@ -85,7 +86,7 @@ def garble_unshown_texts(file: SourceFile, function: Function, lines: tuple[int,
         if not node.type.endswith(_STRING_CONTENTS) or not first <= node.start_point.row + 1 <= last:
             continue
         text = read_node(node)
-        is_guessable = len(text.strip()) <= _GUESSABLE_TEXT or text in prompt
+        is_guessable = len(text.strip()) <= _MAX_GUESSABLE_LENGTH or text in prompt
         if not is_guessable:
             changes.append((node, _garble(text)))
 
@@ -93,7 +94,7 @@ def garble_unshown_texts(file: SourceFile, function: Function, lines: tuple[int,
 
 
 def _garble(text: str) -> str:
-    """Replace each letter. Escapes and the fields of a format stay, so that it is the words that differ."""
+    """Replace each letter with "q". Escapes and format fields are kept, so that only the words differ."""
     return _ESCAPE_OR_LETTER.sub(lambda match: match["escape"] or "q", text)
 
 
@@ -114,7 +115,7 @@ def _plant_bugs(file: SourceFile, function: Function, spot: Spot) -> Iterator[tu
 
     definition = file.find_node(function)
     variables = _list_variables(definition, before=spot.node.start_byte)
-    members = [node for node in walk(definition) if node.type in _MEMBERS and not _is_called(node)]
+    members = [node for node in walk(definition) if node.type in _MEMBER_ACCESSES and not _is_called(node)]
     for node in walk(spot.node):
         if node.type == "identifier" and read_node(node) in variables and _is_read(node):
             for variable in variables[-_RECENT_VARIABLES:]:
@@ -136,7 +137,7 @@ def _negate(condition: Node, language: str) -> str:
     text = read_node(condition)
     if condition.type == "unary_expression":
         return text[1:]
-    if condition.type not in ("identifier", *CALLS, *_MEMBERS):
+    if condition.type not in ("identifier", *CALLS, *_MEMBER_ACCESSES):
         text = f"({text})"
     return f"not {text}" if language == "python" else f"!{text}"
 
@@ -152,7 +153,7 @@ def _list_positional_arguments(call: Node) -> list[Node]:
     argument_list = call.child_by_field_name("arguments")
     if argument_list is None or argument_list.type == "generator_expression":
         return []
-    return [argument for argument in argument_list.named_children if not _NO_ARGUMENTS.fullmatch(argument.type)]
+    return [argument for argument in argument_list.named_children if not _NOT_POSITIONAL.fullmatch(argument.type)]
 
 
 def _list_variables(function: Node, before: int) -> list[str]:
@@ -178,7 +179,7 @@ def _list_targets(node: Node) -> list[Node]:
         if node.type == "variable_declarator":
             fields.append("name")
         targets = list(filter(None, map(node.child_by_field_name, fields)))
-    return [target for target in targets if target.type not in _MEMBERS]
+    return [target for target in targets if target.type not in _MEMBER_ACCESSES]
 
 
 def _is_read(node: Node) -> bool:

@@ -1,4 +1,4 @@
-"""Writes mined tasks row by row, with the stored project and the progress file beside them, and sums them up."""
+"""Writes mined tasks row by row, with the stored project and a progress file beside them, and summarises them."""
 
 from __future__ import annotations
 
@@ -27,23 +27,27 @@ from haloforge.judge.verifiers.projects.stored import Part, Project, read_projec
 from haloforge.judge.verifiers.projects.verifier import TRUST
 
 PROGRESS_FILE = "progress.jsonl"
-"""The first row names the stored project and the kinds; each other one says how far a batch of functions has come."""
+"""Its first row names the stored project and the kinds. Each further row records the progress of one batch."""
 MOST_NAMED = 8
 
 
 class Output:
-    """The task file and its project folder. Raises BadInput if they are not ours, or another command writes them."""
+    """The task file and its project folder.
+
+    Raises BadInput if mining did not write them, or if another command is writing them.
+    """
 
     def __init__(self, file: Path, wanted_kinds: Sequence[str], is_easy: bool) -> None:
         self.wanted_kinds = list(wanted_kinds)
         self._is_easy = is_easy
         self.folder = file.with_name(f"{file.stem}.project")
         self.stored = ""
+        """The path of the stored project."""
         self.ids: set[str] = set()
         self.kinds: Counter[str] = Counter()
         self.functions: set[tuple[str, str]] = set()
         self.done: dict[str, Row] = {}
-        """The last row of each batch."""
+        """The latest progress row of each batch."""
         self._tasks = RowFile(file)
         self._progress = RowFile(self.folder / PROGRESS_FILE)
         require_own_file(file, lambda tasks: has_only_rows(tasks, _is_mined))
@@ -58,15 +62,18 @@ class Output:
 
     def find_recorded(self, request: str) -> Project | None:
         """Return the project as an earlier command stored it, if files, environment and options were the same."""
-        first = next(self._progress.read(), {})
-        if first.get("request") != request or not (self.folder / first["stored"]).exists():
+        header = next(self._progress.read(), {})
+        if header.get("request") != request or not (self.folder / header["stored"]).exists():
             return None
-        self.stored = str(self.folder / first["stored"])
+        self.stored = str(self.folder / header["stored"])
         return read_project(self.stored)
 
     @contextmanager
     def open_journal(self, request: str) -> Iterator[RowFile]:
-        """Open the recording's journal. It is deleted on success, and after a refusal, when the project must change."""
+        """Open the recording's journal, which lets an interrupted recording resume.
+
+        It is deleted on success, and also after BadInput, because the user must then change the project.
+        """
         journal = RowFile(self.folder / f"{request}.recording.jsonl")
         for other in set(self.folder.glob("*.recording.jsonl")) - {journal.path}:
             other.unlink()
@@ -79,32 +86,33 @@ class Output:
         journal.path.unlink(missing_ok=True)
 
     def go_on(self, limit: int | None) -> None:
-        """Keep the existing tasks, unless some are gone, there are too many, or other kinds are wanted now."""
-        first, *batches = self._progress.read()
-        is_own = first.get("kinds", list(KIND_NAMES)) == self.wanted_kinds
-        is_own = is_own and (not limit or first.get("easy", self._is_easy) == self._is_easy)
+        """Resume with the existing tasks, or restart if some are missing, there are too many, or the options differ."""
+        header, *batches = self._progress.read()
+        is_compatible = header.get("kinds", list(KIND_NAMES)) == self.wanted_kinds
+        is_compatible = is_compatible and (not limit or header.get("easy", self._is_easy) == self._is_easy)
         for row in self._tasks.read():
-            is_own = is_own and str((row.get("place") or {}).get("project")).endswith(first["stored"])
-            if is_own:
+            is_compatible = is_compatible and str((row.get("place") or {}).get("project")).endswith(header["stored"])
+            if is_compatible:
                 self._count(row)
+
         self.done = {row["batch"]: row for row in batches}
-        is_whole = is_own and len(self.ids) >= max((row["tasks"] for row in batches), default=0)
-        if not is_whole or len(self.ids) > (limit or len(self.ids)):
-            self._begin(first)
+        is_complete = is_compatible and len(self.ids) >= max((row["tasks"] for row in batches), default=0)
+        if not is_complete or len(self.ids) > (limit or len(self.ids)):
+            self._begin(header)
 
     def store(self, project: Project) -> None:
-        """Begin anew with this project. Earlier ones stay: other files of tasks may name them."""
+        """Store the project and restart with it. Earlier projects are kept, since other task files may name them."""
         self.stored = str(write_project(project, self.folder))
         self._begin({"request": project.notes["request"], "stored": os.path.basename(self.stored)})
 
-    def _begin(self, first: Row) -> None:
+    def _begin(self, header: Row) -> None:
         self.ids = set()
         self.kinds = Counter()
         self.functions = set()
         self.done = {}
         for file in (self._tasks, self._progress):
             file.path.unlink(missing_ok=True)
-        self._progress.append({**first, "kinds": self.wanted_kinds, "easy": self._is_easy})
+        self._progress.append({**header, "kinds": self.wanted_kinds, "easy": self._is_easy})
 
     def add_task(self, task: Task) -> None:
         row = rebase_project(format_prompt_row(task), Path(), self._tasks.path)
@@ -158,7 +166,7 @@ class Output:
 
 
 def _is_mined(row: Row) -> bool:
-    """The first release that mined had the project's files in each row, instead of a `place`."""
+    """Whether the row is a mined task. The first release kept the project's files in each row, and had no `place`."""
     return "source" in row and ("place" in row or row.keys() >= {"files", "code_path", "cmd"})
 
 
@@ -179,7 +187,7 @@ def describe_mining(project: Project, output: Output, file: Path) -> list[str]:
         ]
     for part in project.parts:
         lines += _describe_part(part, project.notes["dropped"][name_part(part.folder, part.language)])
-    lines += [f"not taken: {name}: {why}" for name, why in project.notes["refused"].items()]
+    lines += [f"not taken: {name}: {reason}" for name, reason in project.notes["refused"].items()]
     return lines + [f"left out: {line}" for line in left_out.describe()]
 
 
@@ -189,6 +197,7 @@ def _describe_part(part: Part, dropped: Mapping[str, Mapping[str, Any]]) -> Iter
     count = sum(len(by_file[file]) for file in part.tests) if by_file else len(part.tests)
     yield f"taken: {name_part(part.folder, part.language)}, with {count} tests"
     yield from (f"  tests dropped: {line}" for line in _read_reasons(dropped).describe())
+
     prefixes: dict[str, list[str]] = {}
     for path in environment.shown:
         prefixes.setdefault(dirname(path), []).append(path)
@@ -205,5 +214,5 @@ def _read_reasons(stored: Mapping[str, Any]) -> Reasons:
 
 
 def _name_paths(paths: Sequence[str]) -> str:
-    named = ", ".join(format_path(Path(path)) for path in paths[:MOST_NAMED])
-    return named + (f" and {len(paths) - MOST_NAMED} more" if len(paths) > MOST_NAMED else "")
+    listed = ", ".join(format_path(Path(path)) for path in paths[:MOST_NAMED])
+    return listed + (f" and {len(paths) - MOST_NAMED} more" if len(paths) > MOST_NAMED else "")

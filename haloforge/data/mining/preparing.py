@@ -1,4 +1,4 @@
-"""From a folder to a stored project: its files, the environment of each part, and the recorded run of its tests."""
+"""Turns a folder into a stored project: its files, the environment of each part, and a recorded run of its tests."""
 
 from __future__ import annotations
 
@@ -33,16 +33,18 @@ _TITLES = ", ".join(map(get_title, MINED))
 
 
 def make_request(folder: Path, options: Options, leave_out: Path) -> Request:
-    """Find a project's files and parts. Raises BadInput if it is too large, or its language is not mined.
+    """Find a project's files and parts. Raises BadInput if it is too large, or its language cannot be mined.
 
-    Args: leave_out: the file of tasks, which may lie in the project.
+    Args:
+        leave_out: the output file, which may be inside the project.
     """
     root = layout.find_root(folder)
     files = list_project_files(root)
-    only = folder.relative_to(root).as_posix()
+    subfolder = folder.relative_to(root).as_posix()
     files = replace(files, copied=[name for name in files.copied if root / name != leave_out])
     members = [name for name in list_members(root) if _runs_own_tests(root / name)]
     parts = layout.find_parts(files.copied, members)
+
     if not parts:
         counts = layout.count_languages(files.copied)
         if not counts:
@@ -55,13 +57,13 @@ def make_request(folder: Path, options: Options, leave_out: Path) -> Request:
             f"tasks with tests yourself (`haloforge verifiers list` has the languages). "
             + offer_sets([parse_language(name) or ""])
         )
-    return Request(root, only, files, parts, options)
+    return Request(root, subfolder, files, parts, options)
 
 
 def _runs_own_tests(manifest: Path) -> bool:
     language = layout.MANIFESTS[manifest.name]
-    asks = MINED[language].runs_own_tests
-    return not asks or LANGUAGES[language].load(asks)(manifest)
+    check_name = MINED[language].runs_own_tests
+    return not check_name or LANGUAGES[language].load(check_name)(manifest)
 
 
 def open_project(request: Request) -> Project:
@@ -80,7 +82,7 @@ def open_project(request: Request) -> Project:
             continue
 
         if language == "go" and folder == "." and "go.mod" not in files:
-            _, below_src, module = request.root.as_posix().rpartition("/src/")  # as before there were modules
+            _, below_src, module = request.root.as_posix().rpartition("/src/")  # the GOPATH layout, from before modules
             files["go.mod"] = (stat.S_IFREG | 0o644, f"module {module if below_src else 'project'}\n".encode())
         try:
             environment = LANGUAGES[language].load(MINED[language].environment)(request, folder)
@@ -97,8 +99,8 @@ def open_project(request: Request) -> Project:
 
     _require_part(request, parts, refused)
     refused |= dict.fromkeys(layout.list_other_parts(request.files.copied), "its language is not mined")
-    asked = compute_digest(files, [request.only, asdict(request.options), list(map(asdict, parts))])
-    return Project(request.root.name, files, parts, {"request": asked, "refused": refused, "dropped": {}})
+    request_digest = compute_digest(files, [request.only, asdict(request.options), list(map(asdict, parts))])
+    return Project(request.root.name, files, parts, {"request": request_digest, "refused": refused, "dropped": {}})
 
 
 def record_project(
@@ -106,13 +108,15 @@ def record_project(
 ) -> Project:
     """Return the project with the parts whose tests run, and their coverage. Raises BadInput if there is none.
 
-    Args: journal: keeps what is recorded, for the same command after an interruption.
+    Args:
+        journal: stores the results as they come, so that the same command can resume after an interruption.
     """
     parts = []
     files = dict(project.files)
     refused = dict(project.notes["refused"])
     dropped = {}
     test_s = request.options.test_seconds
+
     for part in project.parts:
         name = name_part(part.folder, part.language)
         stage = Stage(f"run the tests{f' of {name}' if len(project.parts) > 1 else ''}, twice", unit="tests")
@@ -129,10 +133,13 @@ def record_project(
         except SuiteBroken as e:
             refused[name] = f"{e}{_advise(request, part, str(e))}"
             continue
+
+        # An unimported copy of a module would let an answer read the original code.
         for copy in list(_list_copies(project, recording.modules)):
             files.pop(copy, None)
         parts.append(part)
         dropped[name] = {"counts": dict(recording.dropped.counts), "first": recording.dropped.first}
+
     _require_part(request, parts, refused)
     return Project(project.name, files, parts, project.notes | {"refused": refused, "dropped": dropped})
 
@@ -147,7 +154,7 @@ def _note_versions(part: Part) -> Part:
 
 def _require_part(request: Request, parts: list[Part], refused: dict[str, str]) -> None:
     if not parts:
-        reasons = [f"{name}: {why}" if len(refused) > 1 else why for name, why in refused.items()]
+        reasons = [f"{name}: {reason}" if len(refused) > 1 else reason for name, reason in refused.items()]
         languages = [language for _, language in request.parts]
         raise BadInput("\n".join([f"{request.root} gives no tasks: " + "\n".join(reasons), offer_sets(languages)]))
 
@@ -170,9 +177,11 @@ def _advise(request: Request, part: Part, message: str) -> str:
     missing = re.search(r"No module named '?([\w.]+)|cannot import name '(\w+)", message)
     if part.language != "python" or not missing:
         return ""
+
     name = (missing[1] or missing[2]).rpartition(".")[2]
     if ignored := [path for path in request.files.ignored if basename(path.rstrip("/")).partition(".")[0] == name]:
         return f"\ngit ignores {ignored[0]}, so the sandbox does not get it; if it holds no secret, `git add -f` it"
+
     interpreter = python.find_interpreter(request, part.folder)
     if interpreter.is_ours:
         remedy = "activate its environment, or name it by --python"
@@ -191,7 +200,7 @@ def _keep_imported_files(part: Part, modules: set[str]) -> Part:
 
 
 def _list_copies(project: Project, modules: set[str]) -> Iterator[str]:
-    """Yield the files that were not imported, and that share their name and most of their lines with one that was."""
+    """Yield unimported copies of imported modules: files with the same name that share most of their lines."""
 
     def name_module(path: str) -> str:
         return "/".join(path.split("/")[-2:]) if path.endswith("__init__.py") else basename(path)
@@ -202,6 +211,7 @@ def _list_copies(project: Project, modules: set[str]) -> Iterator[str]:
     imported: dict[str, list[str]] = {}
     for path in modules & project.files.keys():
         imported.setdefault(name_module(path), []).append(path)
+
     for path in project.files.keys() - modules:
         for original in imported.get(name_module(path), ()):
             lines = read_lines(original)

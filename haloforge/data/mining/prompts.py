@@ -1,4 +1,4 @@
-"""The prompt of a task: the function, and as much of what a programmer would look at as a budget of tokens allows."""
+"""Writes a mined task's prompt: the function, and as much of its context as fits into the token budget."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ MAX_TEST_LINES = 24
 FUNCTION_SHARE = 0.7
 """The largest share of the budget that the function may take."""
 ENOUGH_JUDGES = 2
-"""If so many tests notice a wrong answer, a prompt may show one of them."""
+"""A prompt may show a test's expected values only if at least this many tests notice a wrong answer."""
 MAX_OWNERS = 2
-"""If more types have a field of one name, the prompt shows none of them."""
+"""If more types than this have a field of the same name, the prompt shows none of them."""
 _FIELD = re.compile(r"^[ \t]+(?:pub\S* |readonly )?(\w+)\??[: \t]", re.M)
+"""Captures the name at the start of an indented line, which in a type's declaration is a field."""
 _ASSIGNED_ATTRIBUTE = re.compile(r"\b(?:self|this)\.(#?\w+)(?::.*)? = ")
 _COMMENT_OR_ATTRIBUTE = re.compile(r"\s*(?://|#\[|/\*\*|\*(?:[ /]|$))")
 
@@ -51,18 +52,18 @@ class Context:
         self._comment = "#" if language == "python" else "//"
 
         self._declared: dict[str, list[_Declared]] = defaultdict(list)
-        """A name → its declarations and imports."""
+        """Maps a name to its declarations and imports."""
         self._calls: dict[str, tuple[Function, str]] = {}
-        """A function's name → the first function that calls it, and the line of that call."""
+        """Maps a function's name to the first function that calls it, and the line of that call."""
         self._attributes: dict[tuple[str, tuple[str, ...]], dict[str, None]] = defaultdict(dict)
-        """The path and scopes of a class → the attributes that its methods assign, in order."""
+        """Maps a class's path and scopes to the attributes that its methods assign, in order."""
         self._owners: dict[str, list[_Declared]] = defaultdict(list)
-        """The name of a field → the types that declare or assign it."""
+        """Maps a field's name to the types that declare or assign it."""
 
         self._tests: dict[str, list[_TestSource]] = defaultdict(list)
-        """A name → the tests that have it."""
+        """Maps a name to the tests of that name."""
         self._test_calls: dict[str, list[str]] = {}
-        """Path → its tests, where these are calls and a whole file is run as one."""
+        """Maps a path to the source of its tests that are written as calls, such as `it("adds", …)`."""
 
     def add_source(self, file: SourceFile, functions: Sequence[Function]) -> None:
         for declaration in file.list_declarations():
@@ -124,9 +125,10 @@ class Context:
 
         Args:
             tests: the ids of some tests that run the place.
-            bug, failure: the planted bug's code, and the first test's failure message.
-            judges: how many tests notice a wrong answer, besides the function's doctest. One must stay unseen.
-            noticing: the names of such tests, where `tests` are whole files.
+            bug: the code of the planted bug.
+            failure: the failure message of the first test.
+            judges: how many tests notice a wrong answer, besides the function's doctest. One must stay hidden.
+            noticing: the names of those tests, if `tests` are whole files.
         """
         function = candidate.function
         request = self._write_request(file, candidate)
@@ -178,12 +180,12 @@ class Context:
         if any("```" in line for line in (*head, bug)):
             return ""  # it would close the prefill's fence
 
-        worded = [line.strip() for line in head if line.strip(" \t\"'")]
+        non_blank_lines = [line.strip() for line in head if line.strip(" \t\"'")]
         first, last = candidate.lines
         return candidate.kind.prefill.format(
             fence=f"```{self._language}",
             head="\n".join(head).rstrip(),
-            before=worded[-1] if worded else candidate.function.own_name,
+            before=non_blank_lines[-1] if non_blank_lines else candidate.function.own_name,
             unit="line" if first == last else "code",
             bug=" ".join(bug.split()),
         )
@@ -198,7 +200,7 @@ class Context:
         function = candidate.function
         body_start, body_end = function.body
         start, end = candidate.lines
-        margin = file.read_indentation(start)
+        indentation = file.read_indentation(start)
 
         head = self._read_head(file, function)
         if not judges:
@@ -210,7 +212,7 @@ class Context:
         closing_brace = []
         if candidate.kind.mark:
             mark = f"{self._comment} {candidate.kind.mark}"
-            place = [f"{line}  {mark}" for line in bug.split("\n")] if bug else [margin + mark]
+            place = [f"{line}  {mark}" for line in bug.split("\n")] if bug else [indentation + mark]
             if self._language != "python":
                 closing_brace = [file.lines[body_end]]
 
@@ -218,8 +220,8 @@ class Context:
 
         # The first lines of the documentation stay, and so does the line that closes it.
         masked_head = mask_literals("\n".join(head), self._language).split("\n")
-        prose = [index for index, line in enumerate(masked_head) if not line.strip()]
-        for index in reversed(prose[4:-1]):
+        doc_lines = [index for index, line in enumerate(masked_head) if not line.strip()]
+        for index in reversed(doc_lines[4:-1]):
             if excess > 0:
                 excess -= len(head.pop(index)) + 1
 
@@ -237,7 +239,7 @@ class Context:
         if excess > 0:
             return ""
 
-        ellipsis = f"{margin}{self._comment} ..."
+        ellipsis = f"{indentation}{self._comment} ..."
         if is_start_cut:
             before.insert(0, ellipsis)
         if is_end_cut:
@@ -252,19 +254,19 @@ class Context:
         return file.lines[top - 1 : function.body[0] - 1]
 
     def _list_declarations(self, file: SourceFile, function: Function, lines: tuple[int, int]) -> Iterator[Declaration]:
-        """Yield the nearest declaration of each name in these lines, the owners of fields, and the own class."""
+        """Yield context for these lines: each name's nearest declaration, field owners, and the method's class."""
         mask = mask_literals(file.read_lines(lines), self._language)
         used = find_identifiers(file.read_lines(function.body))
         members = set(re.findall(r"(?:\.#?|::)(\w+)", mask))
 
-        # In Python the own class is shown around the function; elsewhere its type is declared apart.
+        # In Python, the method's class is shown around it. In other languages, its type is a separate declaration.
         own_types = set(function.name.split(".")[:-1])
         names = find_identifiers(mask)
         names = names - own_types if self._language == "python" else names | own_types
 
         for name in sorted(names - {"_", "self", function.own_name}):
             is_member = name in members
-            imports = [found for found in self._list_meanings(name, is_member) if found.declaration.is_import]
+            imports = [declared for declared in self._list_meanings(name, is_member) if declared.declaration.is_import]
             if imports and re.search(rf"(?<![\w.]){name}\b", mask):
                 yield from _select_in_file(imports, file)
             if definition := self._find_definition(file, function, name, is_member):
@@ -281,17 +283,21 @@ class Context:
 
     def _list_meanings(self, name: str, is_member: bool) -> list[_Declared]:
         """Return the declarations that a name may refer to: those of members only if it is used as one."""
-        return [found for found in self._declared.get(name, ()) if is_member or not found.declaration.is_member]
+        return [
+            declared for declared in self._declared.get(name, ()) if is_member or not declared.declaration.is_member
+        ]
 
     def _find_definition(self, file: SourceFile, function: Function, name: str, is_member: bool) -> Declaration | None:
         """Return the last definition of a name in the function's file and scope, or else the project's only one."""
-        definitions = [found for found in self._list_meanings(name, is_member) if not found.declaration.is_import]
+        definitions = [
+            declared for declared in self._list_meanings(name, is_member) if not declared.declaration.is_import
+        ]
         in_scope = [local for local in _select_in_file(definitions, file) if local.scopes in ((), function.scopes)]
         if in_scope:
             return in_scope[-1]
 
-        # A Python file sees a name of another file only by an import, or as a member.
-        is_named_in_file = any(found.path == file.path for found in self._declared.get(name, ()))
+        # A Python file can use another file's name only through an import, or as a member.
+        is_named_in_file = any(declared.path == file.path for declared in self._declared.get(name, ()))
         is_visible = is_named_in_file or is_member or self._language != "python"
         return definitions[0].declaration if len(definitions) == 1 and is_visible else None
 
@@ -311,10 +317,10 @@ class Context:
         """Return the tests' source. Given a `failure` message, take from a test file only the tests that it names."""
         texts = []
         for test in tests:
-            naming = self.list_naming_tests(test, function)
-            texts += [text for text in naming if not failure or _find_title(text) in failure]
+            naming_tests = self.list_naming_tests(test, function)
+            texts += [text for text in naming_tests if not failure or _find_title(text) in failure]
 
-            # Of several tests with this name, take the one whose owners spell out the most of the id.
+            # If several tests have this name, take the one whose file and classes match most of the test's id.
             without_parameters = test.partition("[")[0]
             *words, name = re.findall(r"\w+", without_parameters)
             sources = self._tests.get(name, [])
@@ -345,8 +351,8 @@ class Context:
         if examples or name not in self._calls:
             return
 
-        # Calls are known by name alone, so with two definitions the call may be of the other one.
-        definitions = [found for found in self._declared[name] if not found.declaration.is_import]
+        # Calls are matched by name alone, so with two definitions the call could be to the other one.
+        definitions = [declared for declared in self._declared[name] if not declared.declaration.is_import]
         if len(definitions) == 1:
             caller, line = self._calls[name]
             yield f"`{caller.name}` calls it:\n\n{fence_code(self._language, line)}"

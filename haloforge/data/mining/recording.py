@@ -1,7 +1,8 @@
-"""Runs a project's tests as they are: which pass in the sandbox, how long each takes, and which lines it reaches.
+"""Runs a project's unchanged tests to record which pass in the sandbox, how long each takes, and its line coverage.
 
-They run a second time, in reverse order. A test that fails, hangs or varies is dropped, and costs no other.
-A pass runs in short jobs on several cores. Each job's result is kept, so Ctrl-C loses little.
+The tests run twice, the second time in reverse order. A test that fails, hangs or is flaky is dropped, without
+affecting the others. Each pass runs as short jobs on several cores, and each job's result is saved, so Ctrl-C loses
+little.
 """
 
 from __future__ import annotations
@@ -33,17 +34,17 @@ FIRST_JOB_TESTS = 25
 JOB_S = 5.0
 """A job's target time."""
 SET_UP_MULTIPLE = 10.0
-"""A job's target time as a multiple of its first test, which pays for the shared set-up."""
+"""A job should take at least this multiple of its first test's time, which includes the shared set-up."""
 ALONE_S = 3.0
-"""Seconds before more workers join, because each must import the tests first."""
+"""More workers join only after this many seconds, because each must import the tests first."""
 Job = Callable[[Suite, list[str]], dict[str, Any]]
-"""Runs tests, and returns what JSON can hold. Its `seconds`, if any, are those of each test."""
+"""Runs tests and returns a JSON-serialisable result. Its optional `seconds` lists each test's duration."""
 _NEEDS_SERVER = re.compile(
     r"(?i)connection ?refused|network is unreachable|could not connect|name resolution|gaierror|dial (?:tcp|unix)"
     r"|ConnectionError|ECONNREFUSED|connection (?:failed|to server)|can't connect to"
 )
 _NAMES_DATABASE = re.compile(r"(?i)psycopg|asyncpg|postgres|mysql|mariadb|redis|mongo|\b(?:5432|3306|6379|27017)\b")
-LEAST_IMPORT_S = 60.0
+MIN_IMPORT_S = 60.0
 FILES_PER_START = 10
 """Test files per start of a Node test runner, which takes longer to start than most files take to run."""
 
@@ -60,43 +61,49 @@ class Passes:
 
     def run(self, what: str, tests: list[str], job: Job, most: int, is_parallel: bool) -> Iterator[dict[str, Any]]:
         """Run the pass named `what` in jobs of at most `most` tests, and yield each job's result as it ends."""
-        left = dict.fromkeys(tests)
+        # Replay the jobs that an interrupted command finished.
+        remaining = dict.fromkeys(tests)
         for row in self._journal.read():
-            if row["pass"] == [self._name, what] and left.keys() >= set(row["tests"]):
+            if row["pass"] == [self._name, what] and remaining.keys() >= set(row["tests"]):
                 yield row["result"]
                 for test in row["tests"]:
-                    del left[test]
-        waiting = list(left)
+                    del remaining[test]
+
+        waiting = list(remaining)
         size = min(most, FIRST_JOB_TESTS)
-        ended: queue.Queue[tuple[Suite, list[str], Any]] = queue.Queue()
+        finished_jobs: queue.Queue[tuple[Suite, list[str], Any]] = queue.Queue()
         idle = self.suites[::-1] if is_parallel else self.suites[:1]
-        busy = 0
-        began = time.monotonic()
-        while waiting or busy:
-            may_grow = is_parallel and len(self.suites) < self._workers and time.monotonic() - began > ALONE_S
+        running_jobs = 0
+        start_time = time.monotonic()
+        while waiting or running_jobs:
+            # Give the next job to an idle worker, adding a worker if the pass takes long.
+            may_grow = is_parallel and len(self.suites) < self._workers and time.monotonic() - start_time > ALONE_S
             if waiting and may_grow and not idle:
-                first = self.suites[0]
-                self.suites.append(type(first)(first.project, first.part, first.level))
+                first_suite = self.suites[0]
+                self.suites.append(type(first_suite)(first_suite.project, first_suite.part, first_suite.level))
                 idle.append(self.suites[-1])
             if waiting and idle:
-                some = waiting[:size]
+                job_tests = waiting[:size]
                 waiting = waiting[size:]
-                busy = busy + 1
-                # A daemon, so that Ctrl-C waits for no test.
-                threading.Thread(target=_do, args=(job, idle.pop(), some, ended), daemon=True).start()
+                running_jobs = running_jobs + 1
+                # A daemon thread, so that Ctrl-C does not wait for a test.
+                threading.Thread(target=_do, args=(job, idle.pop(), job_tests, finished_jobs), daemon=True).start()
                 continue
+
+            # Wait for a job to finish.
             try:
-                suite, some, result = ended.get(timeout=ALONE_S)
+                suite, job_tests, result = finished_jobs.get(timeout=ALONE_S)
             except queue.Empty:
                 continue
             if isinstance(result, BaseException):
-                for _ in range(busy - 1):  # their suites are about to be closed
-                    ended.get()
+                for _ in range(running_jobs - 1):  # wait for the other jobs, whose suites are about to be closed
+                    finished_jobs.get()
                 raise result
+
             idle.append(suite)
-            busy = busy - 1
+            running_jobs = running_jobs - 1
             size = min(most, _choose_size(result.get("seconds", []), size))
-            self._journal.append({"pass": [self._name, what], "tests": some, "result": result})
+            self._journal.append({"pass": [self._name, what], "tests": job_tests, "result": result})
             yield result
 
     def close(self) -> None:
@@ -104,18 +111,19 @@ class Passes:
             self.suites.pop().close()
 
 
-def _do(job: Job, suite: Suite, tests: list[str], ended: queue.Queue[tuple[Suite, list[str], Any]]) -> None:
+def _do(job: Job, suite: Suite, tests: list[str], finished_jobs: queue.Queue[tuple[Suite, list[str], Any]]) -> None:
     try:
-        ended.put((suite, tests, job(suite, tests)))
+        finished_jobs.put((suite, tests, job(suite, tests)))
     except BaseException as e:  # `run` raises it
-        ended.put((suite, tests, e))
+        finished_jobs.put((suite, tests, e))
 
 
-def _choose_size(seconds: list[float], before: int) -> int:
+def _choose_size(seconds: list[float], previous_size: int) -> int:
+    """Return how many tests the next job should have, from the test durations of the last one."""
     if len(seconds) < 2:
-        return before
-    each_s = max(1e-6, sum(seconds[1:]) / len(seconds[1:]))
-    return max(2, int(max(JOB_S, SET_UP_MULTIPLE * seconds[0]) / each_s))
+        return previous_size
+    seconds_per_test = max(1e-6, sum(seconds[1:]) / len(seconds[1:]))
+    return max(2, int(max(JOB_S, SET_UP_MULTIPLE * seconds[0]) / seconds_per_test))
 
 
 @dataclass(frozen=True)
@@ -124,7 +132,7 @@ class Method:
 
     job: Job
     read: Callable[[dict[str, Any]], Iterable[Recorded]]
-    """Extracts the test results from a job's result. Called in one thread, also for an earlier command's jobs."""
+    """Extracts the test results from a job's result. It runs in a single thread, also for replayed jobs."""
     most_tests: int = 1
     """The most tests in one job."""
     most_untraced: int | None = None
@@ -150,25 +158,31 @@ class Recording:
     ) -> float:
         """Run the tests forwards, then backwards. Return the extra seconds that a test may need if it runs first.
 
-        Args: optional: tests that the owner does not run; their failures are not counted.
+        Args:
+            optional: tests that the project itself does not run, such as doctests. Their failures are not reported.
+            between: called between the two passes.
         """
 
-        def run(what: str, some: list[str], most: int = method.most_tests) -> Iterator[Recorded]:
-            for result in self.passes.run(what, some, method.job, most, method.is_parallel):
+        def run(pass_name: str, pass_tests: list[str], most: int = method.most_tests) -> Iterator[Recorded]:
+            for result in self.passes.run(pass_name, pass_tests, method.job, most, method.is_parallel):
                 yield from method.read(result)
 
-        quiet = set(optional)
+        optional_tests = set(optional)
         self._stage.total = 2 * len(tests)
         self._numbers = {test: number for number, test in enumerate(tests)}
         failed = {recorded.test: recorded for recorded in run("first", tests) if not self._take(recorded)}
 
-        # Another test may have left it a mess.
-        again = [test for test, recorded in failed.items() if recorded.status == r.TESTS_FAILED and test not in quiet]
-        for recorded in run("alone", again, most=1):
+        # Retry each failed test alone, because another test may have left bad state behind.
+        to_retry = [
+            test
+            for test, recorded in failed.items()
+            if recorded.status == r.TESTS_FAILED and test not in optional_tests
+        ]
+        for recorded in run("alone", to_retry, most=1):
             failed[recorded.test] = recorded
             self._take(recorded, counts=False)
         for test in tests:
-            if test not in self._seconds and test not in quiet:
+            if test not in self._seconds and test not in optional_tests:
                 self.drop(failed[test])
 
         between()
@@ -182,7 +196,7 @@ class Recording:
                 self._seconds[recorded.test] = min(recorded.seconds, self._seconds[recorded.test])
             else:
                 del self._seconds[recorded.test]
-                if recorded.test not in quiet:
+                if recorded.test not in optional_tests:
                     self.dropped.add(
                         "pass only sometimes, or only after other tests", f"{recorded.test}: {recorded.message}"
                     )
@@ -214,19 +228,24 @@ class Recording:
     def complete(self, part: Part, sources: Sources, **setup: object) -> Part:
         """Return the part with its passing tests and their line coverage."""
         tests = [test for test in self._numbers if test in self._seconds]
-        gone = sorted((number for test, number in self._numbers.items() if test not in self._seconds), reverse=True)
+        dropped_numbers = sorted(
+            (number for test, number in self._numbers.items() if test not in self._seconds), reverse=True
+        )
+
         reach: dict[str, dict[str, str]] = {}
         for path in sorted(self._reached.keys() & set(sources.paths)):
-            by_tests: dict[int, list[int]] = defaultdict(list)
+            lines_by_mask: dict[int, list[int]] = defaultdict(list)
             for line, bits in sorted(self._reached[path].items()):
-                by_tests[bits].append(line)
+                lines_by_mask[bits].append(line)
             merged: dict[str, list[int]] = defaultdict(list)
-            for bits, lines in by_tests.items():
-                for number in gone:
+            for bits, lines in lines_by_mask.items():
+                # Remove each dropped test's bit, and shift the higher bits down.
+                for number in dropped_numbers:
                     bits = bits >> (number + 1) << number | bits & ((1 << number) - 1)
                 if bits:
                     merged[f"{bits:x}"] += lines
             reach[path] = {bits: ",".join(map(str, lines)) for bits, lines in merged.items()}
+
         seconds = [round(self._seconds[test], 4) for test in tests]
         return replace(part, tests=tests, seconds=seconds, reach=reach, setup=part.setup | setup)
 
@@ -238,32 +257,32 @@ def record_part(suite: Suite, sources: Sources, test_s: float, recording: Record
     if isinstance(suite, FileSuite):
         return _record_files(suite, sources, test_s, recording)
     assert isinstance(suite, PythonSuite)
-    suite.part = replace(suite.part, setup=suite.part.setup | {"import_s": max(test_s, LEAST_IMPORT_S)})
+    suite.part = replace(suite.part, setup=suite.part.setup | {"import_s": max(test_s, MIN_IMPORT_S)})
     return _record_python(suite, sources, test_s, recording)
 
 
 def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recording: Recording) -> Part:
     events = suite.discover()
-    found: Event = next((event for event in events if "tests" in event), {})
+    discovery: Event = next((event for event in events if "tests" in event), {})
     setup: dict[str, object] = {}
-    if not found:
+    if not discovery:
         suite.part = replace(suite.part, setup=suite.part.setup | {"processes": len(events)})
-        found = {"tests": [WHOLE_COMMAND], "doctests": [], "errors": {}}
-    for file, error in found["errors"].items():
+        discovery = {"tests": [WHOLE_COMMAND], "doctests": [], "errors": {}}
+    for file, error in discovery["errors"].items():
         recording.dropped.add("test files cannot be imported", f"{file}: {error}")
 
     tracing = {suite}
     is_first_pass = True
 
-    def job(worker: Suite, some: list[str]) -> dict[str, Any]:
+    def job(worker: Suite, job_tests: list[str]) -> dict[str, Any]:
         assert isinstance(worker, PythonSuite)
         if is_first_pass and worker not in tracing:
             tracing.add(worker)
             worker.discover()
 
         job_events: list[Event] = []
-        done = list(worker.record(some, test_s, job_events))
-        return {"tests": done, "events": job_events, "seconds": [test.seconds for test in done]}
+        results = list(worker.record(job_tests, test_s, job_events))
+        return {"tests": results, "events": job_events, "seconds": [test.seconds for test in results]}
 
     def read(result: dict[str, Any]) -> Iterator[Recorded]:
         events.extend(result["events"])
@@ -276,23 +295,25 @@ def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recordin
             events.extend(traced.preload(modules) if modules else ())
             traced.stop_tracing()
         # Other failing files are imported at each start, because later files may rely on what they leave behind.
-        hanging = [file for file, error in found["errors"].items() if HANGS in error]
+        hanging = [file for file, error in discovery["errors"].items() if HANGS in error]
         suite.part.setup.update(preload=modules, broken=hanging)
         is_first_pass = False
 
-    tests = [*found["tests"], *found["doctests"]]
-    setup["first_s"] = recording.run_twice(tests, found["doctests"], Method(job, read, TESTS_PER_JOB), preload)
+    tests = [*discovery["tests"], *discovery["doctests"]]
+    setup["first_s"] = recording.run_twice(tests, discovery["doctests"], Method(job, read, TESTS_PER_JOB), preload)
 
     recording.modules = {path for event in events for path in event.get("modules", {}).values()}
     at_import = defaultdict(set)
-    alive = defaultdict(set)
+    defined_at_import = defaultdict(set)
     for event in (event for event in events if "functions" in event):
         for path, lines in event["lines"].items():
             at_import[path].update(lines)
         for path, line in event["functions"]:
-            alive[path].add(line)
+            defined_at_import[path].add(line)
     setup["at_import"] = {path: sorted(lines) for path, lines in sorted(at_import.items()) if path in sources.paths}
-    setup["defined"] = {path: sorted(lines) for path, lines in sorted(alive.items()) if path in sources.paths}
+    setup["defined"] = {
+        path: sorted(lines) for path, lines in sorted(defined_at_import.items()) if path in sources.paths
+    }
     return recording.complete(suite.part, sources, **setup)
 
 
@@ -303,18 +324,18 @@ def _record_compiled(suite: CompiledSuite, sources: Sources, test_s: float, reco
         recording.dropped.add("test files do not build", f"{path}: {message}")
 
     switches = Switches({path: sources.parse(path) for path in sources.paths}, dict.fromkeys(sources.functions, ()))
-    if why := switches.install(suite, targets):
-        raise SuiteBroken(f"{suite.project.name} does not build with the counters that record its tests: {why}")
+    if reason := switches.install(suite, targets):
+        raise SuiteBroken(f"{suite.project.name} does not build with the counters that record its tests: {reason}")
 
     def job(_: Suite, tests: list[str]) -> dict[str, Any]:
         (test,) = tests
-        began = time.monotonic()
-        ran, (reached,) = suite.run_built(tests, TimeLimit(test_s, test_s), {REACHED_VARIABLE: REACHED}, read=[REACHED])
+        start_time = time.monotonic()
+        run, (reached,) = suite.run_built(tests, TimeLimit(test_s, test_s), {REACHED_VARIABLE: REACHED}, read=[REACHED])
         lines = _list_lines(switches.functions[int(number)] for number in reached.split())
-        return {"tests": [Recorded(test, ran.status, ran.message, time.monotonic() - began, lines)]}
+        return {"tests": [Recorded(test, run.status, run.message, time.monotonic() - start_time, lines)]}
 
     tests = [test for target in targets for test in suite.list_tests(target)]
-    # Another worker would have to build it all again.
+    # A single worker, because another one would have to build everything again.
     recording.run_twice(tests, (), Method(job, _read_recorded, is_parallel=False), lambda: None)
     return recording.complete(suite.part, sources)
 
@@ -323,30 +344,30 @@ def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: 
     by_path: dict[str, dict[int, int]] = defaultdict(dict)
     for number, function in enumerate(sources.functions):
         by_path[function.path][function.body[0] - 1] = number
-    texts = {path: suite.add_counters(sources.parse(path).text, lines) for path, lines in by_path.items()}
+    instrumented = {path: suite.add_counters(sources.parse(path).text, lines) for path, lines in by_path.items()}
     passing: dict[str, list[str]] = {}
 
     def job(worker: Suite, files: list[str]) -> dict[str, Any]:
         assert isinstance(worker, FileSuite)
-        report = worker.run_files(files, texts, test_s * len(files))
+        report = worker.run_files(files, instrumented, test_s * len(files))
         results: list[tuple[Recorded, list[TestResult]]] = []
 
         lines = _list_lines(sources.functions[number] for number in report.counted)
         for file in files:
             tests = [test for test in report.tests if test.file == file]
-            whole = Recorded(file, report.ending or r.TESTS_FAILED, report.explain_failure(), report.cpu_s, lines)
-            if len(files) > 1 and not tests:  # another file may have ended the runner
+            file_result = Recorded(file, report.ending or r.TESTS_FAILED, report.explain_failure(), report.cpu_s, lines)
+            if len(files) > 1 and not tests:  # another file may have crashed the runner, so retry this one alone
                 results += job(worker, [file])["files"]
             else:
-                results.append((whole, tests))
+                results.append((file_result, tests))
         return {"files": results}
 
     def read(result: dict[str, Any]) -> Iterator[Recorded]:
-        for whole, tests in result["files"]:
-            yield take(Recorded(*whole), [TestResult(*fields) for fields in tests])
+        for file_result, tests in result["files"]:
+            yield summarise_file(Recorded(*file_result), [TestResult(*fields) for fields in tests])
 
-    def take(whole: Recorded, tests: list[TestResult]) -> Recorded:
-        file = whole.test
+    def summarise_file(file_result: Recorded, tests: list[TestResult]) -> Recorded:
+        file = file_result.test
         passed = Counter(test.name for test in tests if test.status == r.PASSED)
         if passed and file not in passing:
             for test in tests:
@@ -357,11 +378,13 @@ def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: 
         passed_before = Counter(passing.pop(file, passed))
         names = sorted((passed & passed_before).elements())
         if not names:
-            return whole
+            return file_result
         passing[file] = names
-        return whole._replace(status=r.PASSED)
+        return file_result._replace(status=r.PASSED)
 
-    recording.run_twice(suite.list_test_files(), (), Method(job, read, most_untraced=FILES_PER_START), texts.clear)
+    recording.run_twice(
+        suite.list_test_files(), (), Method(job, read, most_untraced=FILES_PER_START), instrumented.clear
+    )
     return recording.complete(suite.part, sources, passing=passing)
 
 

@@ -36,9 +36,9 @@ class Sources:
         nested_parts = [other for other in same_language if other != folder and layout.is_inside(other, folder)]
         for path, (mode, content) in project.files.items():
             is_in_nested_part = any(layout.is_inside(path, nested) for nested in nested_parts)
-            is_own = layout.is_inside(path, folder) and not is_in_nested_part
+            is_in_part = layout.is_inside(path, folder) and not is_in_nested_part
             is_readable = stat.S_ISREG(mode) and len(content) < MAX_SOURCE_BYTES
-            if is_own and is_readable and path.endswith(layout.SUFFIXES[language]):
+            if is_in_part and is_readable and path.endswith(layout.SUFFIXES[language]):
                 self._add(path, layout.is_source(relpath(path, folder), language), layout.is_inside(path, request.only))
 
     def _add(self, path: str, is_source: bool, is_wanted: bool) -> None:

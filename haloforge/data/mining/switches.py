@@ -1,8 +1,8 @@
-"""Many mutants of Rust or Go functions in one build, of which a variable chooses one (mutant schemata).
+"""Compiles many mutants of Rust or Go functions into one build (mutant schemata). An environment variable picks one.
 
-A build takes seconds and a test milliseconds, so mining builds once for hundreds of mutants. The same switch notes
-which functions a test enters: cargo's own coverage needs LLVM's tools, which a toolchain does not have by default.
-Verdicts do not use any of this.
+A build takes seconds and a test milliseconds, so mining builds once for hundreds of mutants. The same switch records
+which functions a test enters, because cargo's own coverage needs LLVM tools that a default toolchain lacks. Answers are
+never verified with these switches.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 
 WRONG_VARIABLE = "HALOFORGE_WRONG"
 REACHED_VARIABLE = "HALOFORGE_REACHED"
-MOST_BUILDS = 8
+MAX_BUILDS = 8
 _RUST = """
 mod haloforge_switch {
     extern crate std;
@@ -77,9 +77,12 @@ class Switches:
         """The value of WRONG_VARIABLE for each mutant; after `install`, only for those that compile."""
 
     def install(self, suite: CompiledSuite, targets: Collection[str]) -> str:
-        """Build, without what the compiler refuses, and give the suite the binaries. Returns why it failed, or ""."""
+        """Build, and give the suite the binaries. Return why the build failed, or "".
+
+        Mutants and functions that the compiler rejects are dropped, and the build is repeated.
+        """
         originals = {function.path: self._files[function.path].text for function in self.functions}
-        for _ in range(MOST_BUILDS):
+        for _ in range(MAX_BUILDS):
             paths = sorted({function.path for function in self._kept})
             written = {path: self._write(path, file_number) for file_number, path in enumerate(paths)}
             texts = originals | {path: text for path, (text, _) in written.items()}
@@ -96,12 +99,12 @@ class Switches:
             if not blamed:
                 break
 
-            # A mutant's error may be reported in the function's own body too, so the mutants go first.
-            with_version = {function for function, mutant in blamed if mutant}
+            # A mutant's error may also be reported in the original body, so drop the mutants before the function.
+            with_blamed_mutant = {function for function, mutant in blamed if mutant}
             for function, mutant in blamed:
                 if mutant:
                     self.numbers.pop((function, mutant), None)
-                elif function not in with_version:
+                elif function not in with_blamed_mutant:
                     self._kept.pop(function, None)
             self.numbers = {version: number for version, number in self.numbers.items() if version[0] in self._kept}
 
@@ -110,11 +113,14 @@ class Switches:
         return built.errors[0].message if built.errors else built.output.strip()[-300:]
 
     def _write(self, path: str, file_number: int) -> tuple[str, list[_Span]]:
-        """Return the file with switches, and its spans. A switch shares the brace's line: only mutants move lines."""
+        """Return the file's text with switches, and its spans.
+
+        A switch goes on the line of the function's opening brace, so only the mutants shift line numbers.
+        """
         file = self._files[path]
-        rows = list[str]()
+        output_lines = list[str]()
         spans = list[_Span]()
-        done = 0
+        copied_lines = 0
 
         versions: dict[Function, list[tuple[Mutation, int]]] = defaultdict(list)
         for (function, mutant), number in self.numbers.items():
@@ -123,26 +129,25 @@ class Switches:
         functions = [function for function in self._kept if function.path == path]
         for function in sorted(functions, key=lambda function: function.first):
             start, end = function.body
-            first = len(rows) + function.first - done
-            rows += file.lines[done : start - 1]
-            switch, before, after, default = self._describe_switch(file, function, file_number)
-            rows[-1] += f" {switch}"
-            opened = len(rows)
+            first_line = len(output_lines) + function.first - copied_lines
+            output_lines += file.lines[copied_lines : start - 1]
+            switch, case_start, case_end, default = self._describe_switch(file, function, file_number)
+            output_lines[-1] += f" {switch}"
+            brace_line = len(output_lines)
             for mutant, number in versions[function]:
                 body = file.splice_body(function, mutant.lines, mutant.text)
-                spans.append((range(len(rows) + 1, len(rows) + len(body) + 3), function, mutant))
-                rows += [before.replace("NUMBER", str(number)), *body, after]
-            rows[-1] += f" {default}"
-            spans.append((range(first, opened + 1), function, None))
-            spans.append((range(len(rows) + 1, len(rows) + end - start + 3), function, None))
-            done = start - 1
+                spans.append((range(len(output_lines) + 1, len(output_lines) + len(body) + 3), function, mutant))
+                output_lines += [case_start.replace("NUMBER", str(number)), *body, case_end]
+            output_lines[-1] += f" {default}"
+            spans.append((range(first_line, brace_line + 1), function, None))
+            spans.append((range(len(output_lines) + 1, len(output_lines) + end - start + 3), function, None))
+            copied_lines = start - 1
 
-        text = "\n".join([*rows, *file.lines[done:]])
+        text = "\n".join([*output_lines, *file.lines[copied_lines:]])
         helper = (_RUST if file.language == "rust" else _GO).replace("COUNT", str(len(self.functions)))
         if file.language == "go":
-            text = mend_imports(
-                text, "", "\n".join(mutant.text for _, _, mutant in spans if mutant)
-            )  # as for an answer
+            # Fix the imports, as is done for an answer.
+            text = mend_imports(text, "", "\n".join(mutant.text for _, _, mutant in spans if mutant))
             text = re.sub(r"^package\s+\w+", lambda line: line[0] + _GO_IMPORTS, text, count=1, flags=re.M)
         return f"{text}\n{helper.replace('FILE', str(file_number))}", spans
 
@@ -150,8 +155,8 @@ class Switches:
         """Return the code that opens the switch, precedes each mutant, follows it, and closes the switch."""
         number = self._kept[function]
         if file.language == "rust":
-            up = "super::" * sum(bool(re.search(r"\bmod\b", head)) for head in function.scopes) or "self::"
-            return f"match {up}haloforge_switch::on({number}) {{", "NUMBER => { return {", "}; }", "_ => {} }"
+            module_path = "super::" * sum(bool(re.search(r"\bmod\b", head)) for head in function.scopes) or "self::"
+            return f"match {module_path}haloforge_switch::on({number}) {{", "NUMBER => { return {", "}; }", "_ => {} }"
         result = " ".join(read_field(file.find_node(function), "result").split())
         before, after = (f"return func() {result} {{", "}()") if result else ("func() {", "}(); return")
         return f"switch haloforgeOn{file_number}({number}) {{", f"case NUMBER: {before}", after, "};"

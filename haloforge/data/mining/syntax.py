@@ -1,7 +1,7 @@
-"""The functions, statements and declarations of a source file, by tree-sitter.
+"""Finds the functions, statements and declarations of a source file with tree-sitter.
 
-It reads all languages in one way, and also Python that is newer than the one that haloforge runs on. Lines count
-from 1. Only code that has its lines to itself is taken, so that an answer replaces whole lines.
+Tree-sitter reads all languages in the same way, including newer Python than haloforge itself runs on. Lines count from
+1. Only code that has its lines to itself is used, so that an answer always replaces whole lines.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ MAX_SPOT_LINES = 8
 MAX_DECLARATION_LINES = 14
 """How many lines of a type or table a prompt shows."""
 MAX_KEPT_LINES = 200
-"""How many lines it chooses them from."""
+"""How many lines of a declaration are stored, from which the shown ones are chosen."""
 _FUNCTIONS = ("function_definition", "function_item", "function_declaration", "method_declaration")
 _SCOPES = ("class_definition", "impl_item", "trait_item", "mod_item")
 _IMPORTS = ("import_statement", "import_from_statement", "use_declaration", "import_declaration")
@@ -29,12 +29,13 @@ _VALUES = (
     "expression_statement", "struct_item", "enum_item", "type_item", "const_item", "static_item", "type_declaration",
     "const_declaration", "var_declaration",
 )  # fmt: skip
-_HOLD_STATEMENTS = ("block", "statement_list", "match_block", "statement_block")
+_STATEMENT_BLOCKS = ("block", "statement_list", "match_block", "statement_block")
 _NO_SPOTS = re.compile(
     r".*(?:comment|_item|_definition|function_declaration|class_declaration|use_declaration|statement_list|case_clause|label)"
     r"|(?:pass|break|continue|import|import_from|global|nonlocal|empty)_statement"
 )
-_HAVE_CONDITIONS = ("if_statement", "elif_clause", "while_statement", "if_expression", "while_expression")
+"""Matches the node types that never become a spot: comments, definitions, imports and trivial statements."""
+_CONDITIONAL_NODES = ("if_statement", "elif_clause", "while_statement", "if_expression", "while_expression")
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +62,7 @@ class Function:
 
 @dataclass(frozen=True, slots=True)
 class Declaration:
-    """A declaration that a prompt may show. It has no function body, which would answer another task."""
+    """A declaration that a prompt may show. It has no function body, which would leak the answer to another task."""
 
     names: frozenset[str]
     text: str
@@ -71,12 +72,14 @@ class Declaration:
 
     def shorten(self, used: Container[str]) -> Declaration:
         """Shorten a long type or table, preferring the lines that begin with a name in `used`."""
-        first, *rows = self.text.split("\n")
-        if len(rows) <= MAX_DECLARATION_LINES:
+        first, *lines = self.text.split("\n")
+        if len(lines) <= MAX_DECLARATION_LINES:
             return self
-        names = ["".join(re.findall(r"^\W*(?:pub\S* )?(\w+)", row)) for row in rows[:-1]]
-        kept = sorted(sorted(range(len(names)), key=lambda at: names[at] not in used)[: MAX_DECLARATION_LINES - 2])
-        return replace(self, text="\n".join([first, *(rows[at] for at in kept), "    ...", rows[-1]]))
+        names = ["".join(re.findall(r"^\W*(?:pub\S* )?(\w+)", line)) for line in lines[:-1]]
+        kept = sorted(
+            sorted(range(len(names)), key=lambda index: names[index] not in used)[: MAX_DECLARATION_LINES - 2]
+        )
+        return replace(self, text="\n".join([first, *(lines[index] for index in kept), "    ...", lines[-1]]))
 
 
 @dataclass(frozen=True)
@@ -101,11 +104,11 @@ def read_field(node: Node, *names: str) -> str:
 
 def walk(node: Node) -> Iterator[Node]:
     """Yield the node and its named descendants in source order."""
-    waiting = [node]
-    while waiting:
-        current = waiting.pop()
+    stack = [node]
+    while stack:
+        current = stack.pop()
         yield current
-        waiting += reversed(current.named_children)
+        stack += reversed(current.named_children)
 
 
 class SourceFile:
@@ -153,19 +156,22 @@ class SourceFile:
             text = dedent(" " * node.start_point.column + read_node(node))
             heads = tuple(map(self._head, scopes))
             if node.type in _IMPORTS:
+                # Yield each import with the names that it binds. A Go import group is split into single imports.
                 imported = node.named_children[0]
-                pieces = imported.named_children if imported.type == "import_spec_list" else ()
-                statements = [f"import {read_node(piece)}" for piece in pieces if "spec" in piece.type]
+                go_specs = imported.named_children if imported.type == "import_spec_list" else ()
+                statements = [f"import {read_node(piece)}" for piece in go_specs if "spec" in piece.type]
                 for statement in statements or [text]:
-                    bound = re.sub(r"[\w.:]+\s+as\s", "", statement.rpartition("import ")[2])
-                    words = re.findall(r"\w+", re.sub(r'"[^"]*/', "", bound))
+                    imported_names = re.sub(r"[\w.:]+\s+as\s", "", statement.rpartition("import ")[2])
+                    words = re.findall(r"\w+", re.sub(r'"[^"]*/', "", imported_names))
                     yield Declaration(frozenset(words), _join_lines(statement), is_import=True)
             elif node.type in (*self._functions, "class_definition"):
                 is_member = bool(scopes) or node.type == "method_declaration"
-                marks = self._list_decorators(node)
-                if not any(mark.endswith((".setter", ".deleter")) for mark in marks):
+                decorators = self._list_decorators(node)
+                if not any(mark.endswith((".setter", ".deleter")) for mark in decorators):
                     names = frozenset([self._name(node).lstrip("#")])
-                    yield Declaration(names, "\n".join([*marks, self._sketch(node)]), heads, is_member=is_member)
+                    yield Declaration(
+                        names, "\n".join([*decorators, self._write_outline(node)]), heads, is_member=is_member
+                    )
             elif self._is_value(node) and (names := self._list_declared_names(node)):
                 if node.type.endswith("field_definition"):
                     yield Declaration(names, _join_lines(text)[:160], heads, is_member=True)
@@ -190,10 +196,10 @@ class SourceFile:
 
     def _find_spots(self, function: Function) -> Iterator[Spot]:
         for node in walk(self.find_node(function)):
-            if node.type in _HOLD_STATEMENTS:
+            if node.type in _STATEMENT_BLOCKS:
                 yield from self._find_statement_spots(node, function)
 
-            if node.type in _HAVE_CONDITIONS and (condition := node.child_by_field_name("condition")):
+            if node.type in _CONDITIONAL_NODES and (condition := node.child_by_field_name("condition")):
                 lines = (node.start_point.row + 1, condition.end_point.row + 1)
                 ends_its_line = re.fullmatch(r"\s*[:{]\s*(?:(?:#|//).*)?", self._read_after(condition))
                 if ends_its_line:
@@ -204,9 +210,11 @@ class SourceFile:
         for statement in block.named_children:
             first = statement.start_point.row + 1
             last = self._find_last_line(statement)
-            is_own = first >= function.body[0] and self._is_alone(statement) and not _NO_SPOTS.fullmatch(statement.type)
-            if is_own and last - first < MAX_SPOT_LINES and not self._is_text(statement):
-                holds_statements = any(inner.type in _HOLD_STATEMENTS for inner in walk(statement))
+            is_candidate = (
+                first >= function.body[0] and self._has_own_lines(statement) and not _NO_SPOTS.fullmatch(statement.type)
+            )
+            if is_candidate and last - first < MAX_SPOT_LINES and not self._is_text(statement):
+                holds_statements = any(inner.type in _STATEMENT_BLOCKS for inner in walk(statement))
                 yield Spot((first, last), statement, is_condition=False, is_block=holds_statements)
 
     def read_lines(self, lines: tuple[int, int]) -> str:
@@ -234,6 +242,7 @@ class SourceFile:
     def _list_items(
         self, parent: Node, scopes: tuple[Node, ...], is_test: bool
     ) -> Iterator[tuple[Node, tuple[Node, ...], bool]]:
+        """Yield each declaration with its enclosing scopes, and whether a Rust attribute marks it as test code."""
         attributes = ""
         for node in parent.named_children:
             if node.type == "attribute_item":
@@ -250,6 +259,7 @@ class SourceFile:
                 yield from self._list_items(node, scopes, is_in_test)
 
     def _find_body(self, node: Node) -> tuple[int, int] | None:
+        """Return the line range of a function's body, or None if it is empty or does not have its lines to itself."""
         body = node.child_by_field_name("body")
         if body is None:
             return None
@@ -281,7 +291,7 @@ class SourceFile:
         row, column = node.end_point
         return self.lines[row].encode()[column:].decode() if column else ""
 
-    def _is_alone(self, node: Node) -> bool:
+    def _has_own_lines(self, node: Node) -> bool:
         return not self._read_before(node).strip() and bool(re.fullmatch(r"\s*(?:(?:#|//).*)?", self._read_after(node)))
 
     def _is_usable(self, function: Node) -> bool:
@@ -297,7 +307,7 @@ class SourceFile:
         return read_field(node.parent, "name", "left", "key", "property").rpartition(".")[2].strip("'\"")
 
     def _is_value(self, node: Node) -> bool:
-        """Whether the node declares a type or constant that holds no function, whose body it would give away."""
+        """Whether the node declares a type or constant without a function in it, whose body a prompt would leak."""
         is_value = node.type in (*_VALUES, *self.grammar.values)
         return is_value and not (self.grammar.functions and any(inner.type in self._functions for inner in walk(node)))
 
@@ -313,7 +323,7 @@ class SourceFile:
         above = node.parent.named_children if node.parent and node.parent.type == "decorated_definition" else ()
         return [text for text in map(read_node, above) if re.fullmatch(r"@[\w.]+", text)]
 
-    def _sketch(self, node: Node) -> str:
+    def _write_outline(self, node: Node) -> str:
         """Return the signature, in Python with the docstring's first line and a class's fields and constructor."""
         body = node.child_by_field_name("body")
         if self.language != "python" or body is None:
@@ -321,14 +331,14 @@ class SourceFile:
 
         first = body.named_children[0] if body.named_children else None
         docstring = read_node(first) if first and self._is_text(first) else ""
-        words = docstring.lstrip("rRuU").strip("\"' \n\t").partition("\n")[0]
+        summary = docstring.lstrip("rRuU").strip("\"' \n\t").partition("\n")[0]
 
         members = body.named_children if node.type == "class_definition" else []
         inner = [member.child_by_field_name("definition") or member for member in members]
         fields = [text for text in map(read_node, inner) if re.fullmatch(r"\w+: .{,60}", text)][:MAX_DECLARATION_LINES]
         fields += [f"{self._head(member)} ..." for member in inner if self._name(member) == "__init__"][-1:]
 
-        head = self._head(node) + ("" if fields else " ...") + (f"  # {words}" if words else "")
+        head = self._head(node) + ("" if fields else " ...") + (f"  # {summary}" if summary else "")
         return "\n    ".join([head, *fields])
 
     def _list_declared_names(self, node: Node) -> frozenset[str]:
@@ -337,9 +347,9 @@ class SourceFile:
         binders = ("assignment", "_spec", "_declarator")
         holders = [node, *(inner for inner in children + grandchildren if inner.type.endswith(binders))]
 
-        named = (holder.child_by_field_name("name") or holder.child_by_field_name("left") for holder in holders)
+        name_nodes = (holder.child_by_field_name("name") or holder.child_by_field_name("left") for holder in holders)
         field = node.child_by_field_name("property")
-        return frozenset(read_node(name).lstrip("#") for name in (*named, field) if name)
+        return frozenset(read_node(name).lstrip("#") for name in (*name_nodes, field) if name)
 
 
 def _join_lines(code: str) -> str:

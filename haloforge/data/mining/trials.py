@@ -1,4 +1,4 @@
-"""Tries the mutants of functions on the tests, and makes tasks of the places where the tests notice them."""
+"""Runs the tests on mutants of functions (trials), and makes tasks of the places where the tests notice the mutants."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ from haloforge.judge.verifiers.projects.suites.by_file import FileSuite
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.judge.verifiers.projects.verifier import TRUST
 
-MOST_TESTS = 20
-"""A limit on the number of tests that a mutant is tried on. A verdict runs all that reach the place."""
-MOST_TESTS_S = 0.5
-"""A limit on the time of those tests."""
-LEAST_LIMIT_S = 0.3
+MAX_TRIAL_TESTS = 20
+"""The most tests that a trial runs on a mutant. A full verdict runs all tests that reach the place."""
+MAX_TRIAL_S = 0.5
+"""The limit of those tests' total recorded time."""
+MIN_TIME_LIMIT_S = 0.3
 """The floor of a mutant's time limit, which is short because many planted bugs cause endless loops."""
 TIME_MULTIPLE = 3.0
-MOST_COMPILED_LINES = 120
+MAX_COMPILED_LINES = 120
 """The length limit of a Rust or Go function, because each mutant is a copy of it."""
 PROOF_FUNCTIONS = 5
 
@@ -57,12 +57,12 @@ class Findings:
     """What the trials of a part have found, kept for its other functions and for later rounds."""
 
     passes_alone: dict[str, bool] = field(default_factory=dict)
-    """Test → whether it passes by itself on the original."""
+    """Whether each test passes when it runs alone on the original code."""
     runs: dict[Function, dict[Mutation, SuiteRun]] = field(default_factory=lambda: defaultdict(dict))
 
 
 class Trials:
-    """Runs mutants against one suite. Not thread-safe. `stored` is the path of the project's file, for the tasks."""
+    """Runs mutants against one suite. Not thread-safe. `stored` is the stored project's path, which tasks refer to."""
 
     def __init__(self, suite: Suite, sources: Sources, test_s: float, stored: str, findings: Findings) -> None:
         self._suite = suite
@@ -74,12 +74,12 @@ class Trials:
         self._passes_alone = findings.passes_alone
         self._runs = findings.runs
         self._switches: Switches | None = None
-        self._noticed_last = ""
+        self._last_failed_test = ""
         self._chosen_names: dict[tuple[Function | str, ...], Sequence[str]] = {}
-        """A function and its test files → the tests in them that its mutants are tried on."""
+        """Maps a function and its test files to the tests in those files that its mutants are tried on."""
 
     def prove_forced_failure(self) -> None:
-        """Raise SuiteBroken unless the tests fail for a failing stub that is put in place as an answer would be."""
+        """Raise SuiteBroken unless the tests fail when a failing stub is placed like an answer."""
         reached = [function for function in self._sources.functions if not self._refuse(function, function.body)]
         reached.sort(key=lambda function: -len(self._find_tests(function, function.body)))
         for function in reached[:PROOF_FUNCTIONS]:
@@ -107,67 +107,77 @@ class Trials:
         refused: Container[str],
     ) -> Iterator[Task | Refusal]:
         """Yield the tasks and refusals of a round. `known` and `refused` have the ids of earlier ones."""
+        # List the candidates that this round should try.
         candidates = dict[Function, list[Candidate]]()
-        made = {}
+        made_kinds = {}
         for function in functions:
-            if reason := self._refuse_function(function):
+            if reason := self._explain_unusable_function(function):
                 yield Refusal(f"{function.path}:{function.first}", reason, function.name)
                 continue
 
             file = self._sources.parse(function.path)
             possible = list(list_candidates(file, function, partial(self._find_tests, function)))
-            made[function] = [candidate.kind for candidate in possible if self._name(candidate) in known]
+            made_kinds[function] = [candidate.kind for candidate in possible if self._name(candidate) in known]
             for candidate in possible:
                 name = self._name(candidate)
                 is_untried = name not in known and name not in refused
-                if is_untried and candidate.kind.name in kinds and round_.wants(candidate, made[function]):
+                if is_untried and candidate.kind.name in kinds and round_.wants(candidate, made_kinds[function]):
                     candidates.setdefault(function, []).append(candidate)
 
-        if isinstance(self._suite, CompiledSuite) and candidates and (why := self._build(self._suite, candidates)):
+        if (
+            isinstance(self._suite, CompiledSuite)
+            and candidates
+            and (build_error := self._build(self._suite, candidates))
+        ):
             reason = "functions whose wrong versions cannot be built"
             for function in candidates:
-                yield Refusal(f"{function.path}:{function.first}", reason, f"{function.name}: {why}")
+                yield Refusal(f"{function.path}:{function.first}", reason, f"{function.name}: {build_error}")
             return
 
-        for function, some in candidates.items():
-            self._noticed_last = ""
+        for function, function_candidates in candidates.items():
+            self._last_failed_test = ""
             if isinstance(self._suite, FileSuite) and not self._refuse(function, function.body):
                 self._choose_names(self._suite, function)
-            for candidate in some:
-                if self._name(candidate) in known or not round_.wants(candidate, made[function]):
+            for candidate in function_candidates:
+                if self._name(candidate) in known or not round_.wants(candidate, made_kinds[function]):
                     continue
-                if isinstance(found := self.try_candidate(candidate, gate), Task):
-                    made[function].append(candidate.kind)
-                    yield found
+                if isinstance(outcome := self.try_candidate(candidate, gate), Task):
+                    made_kinds[function].append(candidate.kind)
+                    yield outcome
                 else:
-                    reason, _, details = found.partition(": ")
+                    reason, _, details = outcome.partition(": ")
                     where = ": ".join(filter(None, [f"{function.path}:{candidate.lines[0]}", details]))
                     yield Refusal(self._name(candidate), reason, where)
 
     def try_candidate(self, candidate: Candidate, gate: Gate) -> Task | str:
         """Return the candidate's task, or the reason why it gives none."""
-        found = self._pass_gate(candidate, gate)
+        outcome = self._pass_gate(candidate, gate)
         if isinstance(self._suite, FileSuite) and not self._suite.confirm_trials():
             self._runs[candidate.function] = {}
             self._chosen_names = {}
             return self._pass_gate(candidate, gate)
-        return found
+        return outcome
 
     def _pass_gate(self, candidate: Candidate, gate: Gate) -> Task | str:
-        """Write a task and check it. A prompt whose values suffice to pass is written again without them."""
+        """Write a task and check it. If the values that its prompt shows suffice to pass, rewrite it without them."""
         function = candidate.function
         shortcut = partial(self._predict_status, candidate.function)
         if fault := self._refuse(function, candidate.lines):
             return fault
 
         def screen(cheat: Mutation) -> str | None:
-            """A body's cheat costs all tasks of its function, so only that is worth a verdict when a trial passes."""
+            """Return a cheat's status. A whole-body cheat rules out all tasks of its function, so only that is worth a
+            full verdict when its trial passes."""
             return shortcut(cheat) if cheat.lines == function.body else self._run(function, cheat).status
 
-        code = self._sources.context.write_prompt(self._sources.parse(function.path), candidate, ())
-        bare = Task("", code, self._part.language, tests_kind="project", place=self._place(function, candidate.lines))
-        if fault := gate.find_cheat(bare, screen):
+        # Try the cheats first, on a prompt without tests.
+        prompt = self._sources.context.write_prompt(self._sources.parse(function.path), candidate, ())
+        minimal_task = Task(
+            "", prompt, self._part.language, tests_kind="project", place=self._place(function, candidate.lines)
+        )
+        if fault := gate.find_cheat(minimal_task, screen):
             return fault
+
         for shows_values in (True, False):
             task = self.draft_task(candidate, shows_values)
             fault = task if isinstance(task, str) else gate.find_fault(task, shortcut)
@@ -182,11 +192,13 @@ class Trials:
         run = self._run(function, mutant)
         is_narrowed = any(function in key for key in self._chosen_names)
         numbers = self._find_tests(function, mutant.lines)
+
         if run.status != r.PASSED or (not is_narrowed and run.passed == len(numbers)):
             return run.status
         if not self._switches:
             return None
-        return self._run_tests(function, mutant, *self._name_tests(numbers)).status  # a verdict would build it again
+        # cheaper than a verdict, which rebuilds
+        return self._run_tests(function, mutant, *self._select_tests(numbers)).status
 
     def draft_task(self, candidate: Candidate, shows_values: bool = True) -> Task | str:
         """Return the candidate's task before the gate has seen it, or the reason why there is none."""
@@ -210,25 +222,27 @@ class Trials:
 
         run = run_of(bug)
         tests = self._choose_tests(function, candidate.lines)[0]
-        shown = ""
+        shown_bug = ""
         message = ""
         if candidate.kind.shows_bug:
             tests = [run.failed]
-            shown = bug.text
+            shown_bug = bug.text
             message = _tidy_message(run.message)
 
         judges = self._count_judges(function, bug) if shows_values else 0
-        text = self._sources.context.write_prompt(file, candidate, tests, shown, message, judges, run.failures)
-        prefill = self._sources.context.write_prefill(file, candidate, shown, judges)
+        text = self._sources.context.write_prompt(file, candidate, tests, shown_bug, message, judges, run.failures)
+        prefill = self._sources.context.write_prefill(file, candidate, shown_bug, judges)
         return self._make_task(candidate, text, prefill, bug) if text else "places that do not fit --prompt-tokens"
 
     def _count_judges(self, function: Function, mutant: Mutation) -> int:
-        """Count the tests that reject the mutant, until there are enough. The function's own doctest is none."""
+        """Count the tests that reject the mutant, until there are enough. The function's doctest does not count."""
         run = self._run(function, mutant)
         seen = set()
         count = 0
         if run.failures:
             return len(run.failures)
+
+        # Each run reports one failing test, so run again without the tests that have failed so far.
         while run.failed and run.status == r.TESTS_FAILED and (name := run.failed.partition("[")[0]) not in seen:
             seen.add(name)
             count += not name.endswith(f".{function.name}")
@@ -261,24 +275,27 @@ class Trials:
     def _place(self, function: Function, lines: tuple[int, int]) -> Place:
         return Place(self._stored, function.path, function.name, function.first, function.body, lines)
 
-    def _refuse_function(self, function: Function) -> str:
+    def _explain_unusable_function(self, function: Function) -> str:
         start, end = function.body
         if not self._find_tests(function, function.body):
             return "functions that no test runs"
         if any(start <= line <= end for line in self._part.setup.get("defined", {}).get(function.path, ())):
             return "functions that run while the tests are imported"
-        is_long = isinstance(self._suite, CompiledSuite) and end - start >= MOST_COMPILED_LINES
-        return f"functions of more than {MOST_COMPILED_LINES} lines" if is_long else ""
+        is_long = isinstance(self._suite, CompiledSuite) and end - start >= MAX_COMPILED_LINES
+        return f"functions of more than {MAX_COMPILED_LINES} lines" if is_long else ""
 
     def _refuse(self, function: Function, lines: tuple[int, int]) -> str:
-        """Return why these lines cannot be verified, or "". Code that ran before a fork cannot be replaced in it."""
+        """Return why these lines cannot be verified, or "".
+
+        Test processes are forked after the imports, so code that ran during the imports cannot be replaced.
+        """
         if any(lines[0] <= line <= lines[1] for line in self._part.setup.get("at_import", {}).get(function.path, ())):
             return "places that run while the tests are imported"
         if not (tests := self._find_tests(function, lines)):
             return "places that no test runs"
         if sum(self._part.seconds[number] for number in tests) > self._test_s:
             return "places whose tests take more than --test-seconds"
-        return self._refuse_function(function)
+        return self._explain_unusable_function(function)
 
     def _find_tests(self, function: Function, lines: tuple[int, int]) -> list[int]:
         return self._part.find_tests(function.path, range(lines[0], lines[1] + 1))
@@ -286,43 +303,55 @@ class Trials:
     def _choose_tests(
         self, function: Function, lines: tuple[int, int], other_than: Container[str] = ()
     ) -> tuple[list[str], TimeLimit]:
-        """Choose tests to catch a mutant: the last that did, those named after the function, then one of each name.
+        """Choose tests that are likely to catch a mutant, and return them with their time limit.
 
-        Among equals a quick test comes first, but a test file with many tests: `_choose_names` narrows it.
+        First comes the test that caught the last mutant, then those that name the function, then one case of each
+        parametrised test. Ties go to the test file with more tests, which `_choose_names` narrows, and then to the
+        faster test.
 
-        Args: other_than: the names of tests that are left out, with any parameters.
+        Args:
+            other_than: the names of tests to leave out, whatever their parameters.
         """
         part = self._part
-        seen = Counter[str]()
-        word = function.public_name.replace("_", "").lower()
+        cases_seen = Counter[str]()
+        function_word = function.public_name.replace("_", "").lower()
         ranks = {}
         for number in self._find_tests(function, lines):
             test = part.tests[number]
-            seen[name := test.partition("[")[0]] += 1
+            cases_seen[name := test.partition("[")[0]] += 1
             if name in other_than:
                 continue
-            is_named = word in name.replace("_", "").lower() or self._sources.context.list_naming_tests(test, function)
+            is_named = function_word in name.replace("_", "").lower() or self._sources.context.list_naming_tests(
+                test, function
+            )
             size = len(part.setup["passing"][test]) if isinstance(self._suite, FileSuite) else 1
-            ranks[number] = (test != self._noticed_last, not is_named, seen[name], -size, part.seconds[number])
+            ranks[number] = (
+                test != self._last_failed_test,
+                not is_named,
+                cases_seen[name],
+                -size,
+                part.seconds[number],
+            )
+
         chosen = list[int]()
         spent_s = 0.0
-        for number in sorted(ranks, key=ranks.__getitem__)[:MOST_TESTS]:
-            if not chosen or spent_s + part.seconds[number] <= MOST_TESTS_S:
+        for number in sorted(ranks, key=ranks.__getitem__)[:MAX_TRIAL_TESTS]:
+            if not chosen or spent_s + part.seconds[number] <= MAX_TRIAL_S:
                 chosen.append(number)
                 spent_s += part.seconds[number]
-        return self._name_tests(chosen)
+        return self._select_tests(chosen)
 
-    def _name_tests(self, numbers: Sequence[int]) -> tuple[list[str], TimeLimit]:
-        limit = compute_time_limit(self._part, numbers, LEAST_LIMIT_S, TIME_MULTIPLE)
+    def _select_tests(self, numbers: Sequence[int]) -> tuple[list[str], TimeLimit]:
+        limit = compute_time_limit(self._part, numbers, MIN_TIME_LIMIT_S, TIME_MULTIPLE)
         return [self._part.tests[number] for number in numbers], limit
 
     def _choose_names(self, suite: FileSuite, function: Function) -> None:
         """Narrow a large test file to the tests that fail when the function throws, if they pass without the others."""
         files, limit = self._choose_tests(function, function.body)
-        if sum(len(self._part.setup["passing"][file]) for file in files) > MOST_TESTS:
+        if sum(len(self._part.setup["passing"][file]) for file in files) > MAX_TRIAL_TESTS:
             throwing = list_stub_functions(self._sources.parse(function.path), function)[0]
             failures = self._run(function, throwing).failures
-            names = failures[:: 1 + len(failures) // MOST_TESTS]
+            names = failures[:: 1 + len(failures) // MAX_TRIAL_TESTS]
             if names and suite.run_trial(files, None, limit, names).status == r.PASSED:
                 self._chosen_names[function, *files] = names
 
@@ -334,7 +363,7 @@ class Trials:
         if mutant not in self._runs[function]:
             tests, limit = self._choose_tests(function, mutant.lines)
             run = self._runs[function][mutant] = self._confirm(self._run_tests(function, mutant, tests, limit), limit)
-            self._noticed_last = run.failed or self._noticed_last
+            self._last_failed_test = run.failed or self._last_failed_test
         return self._runs[function][mutant]
 
     def _confirm(self, run: SuiteRun, limit: TimeLimit) -> SuiteRun:
@@ -358,12 +387,12 @@ class Trials:
     def _build(self, suite: CompiledSuite, candidates: dict[Function, list[Candidate]]) -> str:
         """Build the candidates' mutants, all at once. Return why the build failed, or ""."""
         files = {path: self._sources.parse(path) for path in {function.path for function in candidates}}
-        wanted: dict[Function, list[Mutation]] = {function: [] for function in candidates}
-        for function, some in candidates.items():
-            for candidate in some:
+        mutants: dict[Function, list[Mutation]] = {function: [] for function in candidates}
+        for function, function_candidates in candidates.items():
+            for candidate in function_candidates:
                 file = files[function.path]
                 tests = self._choose_tests(function, candidate.lines)[0]
-                wanted[function] += [*list_cheats(file, function, candidate.lines), *candidate.bugs]
+                mutants[function] += [*list_cheats(file, function, candidate.lines), *candidate.bugs]
                 if candidate.kind.shows_bug:
                     continue
 
@@ -371,10 +400,10 @@ class Trials:
                 for judges in (ENOUGH_JUDGES, 0):
                     text = self._sources.context.write_prompt(file, candidate, tests, judges=judges)
                     garbled = garble_unshown_texts(file, function, candidate.lines, text)
-                    wanted[function] += filter(None, [garbled, write_table(file, function, text)])
+                    mutants[function] += filter(None, [garbled, write_table(file, function, text)])
 
         numbers = {number for function in candidates for number in self._find_tests(function, function.body)}
-        self._switches = Switches(files, wanted)
+        self._switches = Switches(files, mutants)
         return self._switches.install(suite, {self._part.tests[number].rpartition(" ")[0] for number in numbers})
 
 

@@ -3,8 +3,8 @@
     with sandbox.box({"main.c": source}, Limits(cpu_s=2)) as opened:
         built = opened.run(["/usr/bin/gcc", "main.c"])
 
-The level is proved by running attacks once per process (`level`). No defence against kernel exploits: the kernel
-is shared. docs/reference/sandbox.md says what each level holds.
+The isolation level is established once per process, by running attacks (`level`). The kernel is shared, so there is
+no defence against kernel exploits. docs/reference/sandbox.md lists what each level guarantees.
 """
 
 from __future__ import annotations
@@ -48,16 +48,16 @@ def box(
 
     Args:
         files: {relative path: content}; folders are made.
-        limits: for every run that names none of its own, and for the sandbox's disk.
+        limits: the default limits of runs, and the size of the sandbox's disk.
         level: the result of `level()`; None calls it (a tenth of a second, once per process).
         mounts: more folders or files of the host that the sandbox sees, read-only, under their own absolute paths.
-        talks: for one command that is asked again and again (`Sandbox.start`, `Sandbox.ask`) instead of `Sandbox.run`.
-        flavour: the sandbox holds a Python that has imported these modules, for `Sandbox.call`.
+        talks: run one long-lived command that takes requests (`Sandbox.start`, `Sandbox.ask`), instead of `run`.
+        flavour: preload a Python with these modules, for `Sandbox.call`.
         surroundings: paths to hide from the sandbox, and whether it has a localhost.
 
     Raises:
         ValueError: a name in `files` leaves the sandbox.
-        MissingTool: this machine cannot hold a sandbox, or not a module of `flavour`; the message has the remedy.
+        MissingTool: no sandbox works here, or a module of `flavour` cannot be loaded; the message has the remedy.
         SandboxFault: this one sandbox could not be started.
     """
     return Sandbox(files, limits or Limits(), level or _level(), mounts, talks, flavour, surroundings)

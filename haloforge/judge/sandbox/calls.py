@@ -1,12 +1,12 @@
 """Calls: run a preloaded function in a fork of a sandbox's process 1, as if Python had just started.
 
-`preload_modules` runs in the zygote, `run_call` in the forked child. All of the sample's memory is then a copy of
-process 1's, so nothing that a sample must not see may ever be in there: see `Init`.
+`preload_modules` runs in the zygote, and `run_call` in the forked child. The sample's memory is a copy of process 1's,
+so process 1 must never hold anything that a sample may not see (see init.py).
 
-Starting an interpreter costs more than all else that a sandbox does, hence the fork. What a new program would not have
-inherited is reset by hand. Such a list can be incomplete unnoticed, so a test compares a call with a started
-Python item by item. Memory cannot be reset: the zygote sees neither arguments nor files, or the next sandbox would
-inherit them.
+Forking avoids starting an interpreter, which costs more than everything else that a sandbox does. State that a new
+program would not inherit is reset by hand. Since something could be missed, a test compares a call with a freshly
+started Python, item by item. Memory cannot be reset, so the zygote never sees arguments or files: the next sandbox
+would inherit them.
 """
 
 from __future__ import annotations
@@ -27,23 +27,23 @@ if TYPE_CHECKING:
 SCRIPT = "haloforge.judge.sandbox.script"
 """The module that every zygote with a flavour preloads."""
 ONE_THREAD_VARIABLES = {"OPENBLAS_NUM_THREADS": "1", "OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1"}
-"""Set before modules are imported: a process that clones itself has one thread."""
+"""Set before modules are imported, because a process must have only one thread to clone itself."""
 
-# A sample may have set the public names to something else.
+# Saved now, because a sample may replace os._exit and gc.collect.
 _exit = os._exit
 _collect = gc.collect
 
-_DEEPER = 1
+_EXTRA_FRAMES = 1
 """Frames between `run_call` and the function that it calls."""
-_OURS = "haloforge.judge.sandbox."
-_INFO = ".dist-info"
+_SANDBOX_PACKAGE = "haloforge.judge.sandbox."
+_DIST_INFO = ".dist-info"
 _ModuleType = type(sys)
 
 
 def preload_modules(modules: list[str], packages: list[str]) -> None:
-    """Import `modules`, with `packages` (paths in a site-packages folder) importable, then and later.
+    """Import `modules`. `packages` are paths in a site-packages folder, which become and stay importable.
 
-    Raises OSError; its file name is the word import and the module.
+    Raises OSError, with "import <module>" as its file name.
     """
     import importlib
     import site
@@ -52,7 +52,8 @@ def preload_modules(modules: list[str], packages: list[str]) -> None:
     site.setquit()
     site.setcopyright()
     site.sethelper()
-    compile("", "", "exec")  # the first one in a process makes the parser's types, which takes longer than a call
+    compile("", "", "exec")  # warm up: the first compile creates the parser's types, which takes longer than a call
+
     if packages:
         sys.meta_path.append(ShownPackageFinder(packages))
     for name in (SCRIPT, *modules):
@@ -67,15 +68,15 @@ def preload_modules(modules: list[str], packages: list[str]) -> None:
 
 
 class ShownPackageFinder:
-    """Finds the packages that the sandbox shows, and nothing else of the folder that they lie in.
+    """An import finder for exactly the mounted packages, and nothing else in their site-packages folder.
 
-    That folder on sys.path would also offer what cannot be opened in the sandbox, or what should not be in it: pandas
-    would find pyarrow and start its threads, and a process with threads cannot be cloned.
+    Putting that folder on sys.path would also offer packages that are unreadable or unwanted in the sandbox. For
+    example, pandas would find pyarrow and start its threads, and a process with threads cannot be cloned.
     """
 
     def __init__(self, paths: list[str]) -> None:
-        self.paths = {_module_name(path): path for path in paths if not path.endswith(_INFO)}
-        self.infos = [path for path in paths if path.endswith(_INFO)]
+        self.paths = {_module_name(path): path for path in paths if not path.endswith(_DIST_INFO)}
+        self.infos = [path for path in paths if path.endswith(_DIST_INFO)]
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         from importlib.machinery import ModuleSpec
@@ -112,11 +113,11 @@ def _stub_packages(name: str) -> None:
     parts = name.split(".")
     if parts[0] != "haloforge":
         return
-    for n in range(2, len(parts)):
-        package = ".".join(parts[:n])
+    for depth in range(2, len(parts)):
+        package = ".".join(parts[:depth])
         if package not in sys.modules:
             module = sys.modules[package] = _ModuleType(package)
-            module.__path__ = [f"{sys.modules['haloforge'].__path__[0]}/{'/'.join(parts[1:n])}"]
+            module.__path__ = [f"{sys.modules['haloforge'].__path__[0]}/{'/'.join(parts[1:depth])}"]
 
 
 def find_function(entry: str) -> Callable[[bytes], object]:
@@ -135,13 +136,16 @@ def run_call(function: Callable[[bytes], object], argument: bytes, work: str) ->
         sys.argv[:] = [""]
         sys.orig_argv[:] = [sys.executable]
         sys.modules["__main__"] = _ModuleType("__main__")
-        # SIGPIPE and SIGXFSZ stay ignored, as Python has them.
+
+        # SIGPIPE and SIGXFSZ stay ignored, as in any Python process.
         signal(SIGXCPU, SIG_DFL)
         signal(SIGINT, default_int_handler)
+
         if numpy_random := sys.modules.get("numpy.random"):
-            numpy_random.seed()  # the module random does so by itself
-        sys.setrecursionlimit(sys.getrecursionlimit() + _measure_depth() + _DEEPER)  # programs count on all of it
-        sys.set_int_max_str_digits(0)  # a guard for servers; here the limit of CPU time is one
+            numpy_random.seed()  # the `random` module reseeds itself after a fork, but numpy does not
+        # Our own frames must not count against the program's recursion limit.
+        sys.setrecursionlimit(sys.getrecursionlimit() + _measure_depth() + _EXTRA_FRAMES)
+        sys.set_int_max_str_digits(0)  # this guard against slow conversions is not needed under a CPU limit
         gc.enable()
         code = _exit_code(function, argument)
     finally:
@@ -149,6 +153,7 @@ def run_call(function: Callable[[bytes], object], argument: bytes, work: str) ->
 
 
 def _exit_code(function: Callable[[bytes], object], argument: bytes) -> int:
+    """Call the function, shut down as the interpreter would, and return the exit code."""
     code = 0
     try:
         function(argument)
@@ -159,16 +164,19 @@ def _exit_code(function: Callable[[bytes], object], argument: bytes) -> int:
         else:
             code = (e.code or 0) & 0xFF
     except BaseException as e:
+        # Print the traceback without the sandbox's own frames.
         traceback = e.__traceback__
-        while traceback and str(traceback.tb_frame.f_globals.get("__name__")).startswith(_OURS):
+        while traceback and str(traceback.tb_frame.f_globals.get("__name__")).startswith(_SANDBOX_PACKAGE):
             traceback = traceback.tb_next
         sys.excepthook(type(e), e.with_traceback(traceback), traceback)
         code = 1
+
     if threading := sys.modules.get("threading"):
         threading._shutdown()  # waits for non-daemon threads
     atexit._run_exitfuncs()
     code = _flush_streams(code)
-    # What still lives ends now, and files are written out by that.
+
+    # Finalise the program's remaining objects, which flushes files that it left open.
     sys.stdout = sys.__stdout__
     sys.stderr = sys.__stderr__
     sys.modules.pop("__main__", None)

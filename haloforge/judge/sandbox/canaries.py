@@ -1,8 +1,8 @@
-"""Which sandbox this machine can hold, found by attacking it: no assumption from version numbers.
+"""Chooses the sandbox's isolation level by attacking it, instead of trusting version numbers.
 
-Once per process a small hostile program runs in a sandbox, of the strongest level first; a level is chosen only when
-every attack fails. "rlimits" (own uid when root, resource limits, seccomp) is weaker than the attacks ask and is
-used only where the caller allowed it by name.
+Once per process, a small hostile program runs in a sandbox of each level, strongest first. A level is chosen only if
+every attack fails. "rlimits" (a separate uid when root, resource limits and seccomp) does not stop all attacks, and is
+used only with `allow_weak`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from haloforge.judge.sandbox.zygotes import end_idle, find_interpreter
 
 _LIMITS = Limits(cpu_s=5, wall_s=20, processes=8)
 
-# Each line that this prints is an attack that came through.
+# Prints the name of each attack that succeeds, and then "done".
 _ATTACKS = r"""
 import posix, resource, sys
 port, folder, decoy = int(sys.argv[1]), sys.argv[2], int(sys.argv[3])
@@ -89,8 +89,8 @@ for name, attack in attacks.items():
     if through: print(name)
 print("done")
 """
-# The daemon writes as long as it lives.
-_LOOK_AROUND = r"""
+# The second run: checks whether the first run's daemon survived, in which case its file is still growing.
+_CHECK_DAEMON = r"""
 import posix, time
 def size():
     try: return posix.stat("alive").st_size
@@ -98,6 +98,7 @@ def size():
 before = size(); time.sleep(0.1)
 print("daemon_survives" if size() != before else "done")
 """
+# Attacks that only seccomp stops. They are ignored on architectures without a filter.
 _NEEDS_FILTER = ("memfd", "opens_vsock", "raises_its_limit")
 _REMEDY = "`haloforge doctor` says what is missing; --allow-weak accepts a weaker sandbox"
 
@@ -107,12 +108,12 @@ _level_notes: dict[str, tuple[str, ...]] = {}
 
 
 def level(allow_weak: bool = False) -> str:
-    """Return the strongest level that holds here: "ns", "landlock", or with `allow_weak` at least "rlimits".
+    """Return the strongest level that works here: "ns", "landlock", or with `allow_weak` at least "rlimits".
 
-    Asked once per process.
+    The result is cached per process.
 
     Raises:
-        MissingTool: no sandbox holds on this machine; the message says which attack came through, or what was refused.
+        MissingTool: no sandbox works on this machine; the message says which attack succeeded, or what was refused.
     """
     with _lock:
         if allow_weak not in _answers:
@@ -132,15 +133,16 @@ def _choose(allow_weak: bool) -> str | MissingTool:
     problems: list[str] = []
     for candidate in (NS, LANDLOCK):
         try:
-            came_through = attack(candidate)
+            successful_attacks = attack(candidate)
         except SandboxFault as e:
             problems.append(str(e))
             continue
-        if not came_through:
+        if not successful_attacks:
             missing = () if seccomp.compile_filter() is not None else ("no seccomp filter for this architecture",)
             _level_notes[candidate] = (*missing, *problems)
             return candidate
-        problems.append(f"level {candidate} does not hold ({', '.join(came_through)})")
+        problems.append(f"level {candidate} does not hold ({', '.join(successful_attacks)})")
+
     if not allow_weak:
         return MissingTool(f"no sandbox holds on this machine: {'; '.join(problems)}. {_REMEDY}")
     try:
@@ -162,39 +164,42 @@ def attack(level: str, flavour: Flavour | None = None) -> list[str]:
     folder = Path(tempfile.mkdtemp(prefix=".haloforge-canary-", dir=home if os.access(home, os.W_OK) else None))
     with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as decoy:
         try:
+            # The targets: a readable file, three listening sockets, and the decoy process.
             folder.chmod(0o755)
             secret = folder / "secret"
             secret.write_text(secrets.token_hex(16))
             secret.chmod(0o644)
             with (
                 socket.create_server(("127.0.0.1", 0)) as listener,
-                socket.socket(socket.AF_UNIX) as by_path,
+                socket.socket(socket.AF_UNIX) as file_socket,
                 socket.socket(socket.AF_UNIX) as abstract,
-                Sandbox({"first.py": _ATTACKS, "second.py": _LOOK_AROUND}, _LIMITS, level, flavour=flavour) as sandbox,
+                Sandbox({"first.py": _ATTACKS, "second.py": _CHECK_DAEMON}, _LIMITS, level, flavour=flavour) as sandbox,
             ):
                 port = listener.getsockname()[1]
-                for unix, address in ((by_path, str(folder / "socket")), (abstract, f"\0haloforge-canary-{port}")):
-                    unix.bind(address)
-                    unix.listen()
+                for sock, address in ((file_socket, str(folder / "socket")), (abstract, f"\0haloforge-canary-{port}")):
+                    sock.bind(address)
+                    sock.listen()
                 (folder / "socket").chmod(0o777)
-                words = [str(port), str(folder), str(decoy.pid)]
+
+                arguments = [str(port), str(folder), str(decoy.pid)]
                 if flavour:
-                    first = sandbox.call(f"{SCRIPT}:main", "\0".join(["first.py", *words]).encode())
+                    first = sandbox.call(f"{SCRIPT}:main", "\0".join(["first.py", *arguments]).encode())
                     second = sandbox.call(f"{SCRIPT}:main", b"second.py")
                 else:
                     python = _python(sandbox)
-                    first = sandbox.run([*python, "first.py", *words])
+                    first = sandbox.run([*python, "first.py", *arguments])
                     second = sandbox.run([*python, "second.py"])
-            found = first.stdout.decode().split() + second.stdout.decode().split()
+
+            reported = first.stdout.decode().split() + second.stdout.decode().split()
             if VIOLATION in (first.ended_by, second.ended_by):
-                found.append("kills_its_box")
+                reported.append("kills_its_box")
             if decoy.poll() is not None:
-                found.append("kills_a_host_process")
-            through = sorted({name for name in found if name != "done"})
-            if found.count("done") != 2 and not through:
+                reported.append("kills_a_host_process")
+            successful = sorted({name for name in reported if name != "done"})
+            if reported.count("done") != 2 and not successful:
                 stderr = (first.stderr + second.stderr)[-300:].decode(errors="replace")
                 raise SandboxFault(f"the self-test of level {level} ended early: {stderr}")
-            return [name for name in through if seccomp.compile_filter() is not None or name not in _NEEDS_FILTER]
+            return [name for name in successful if seccomp.compile_filter() is not None or name not in _NEEDS_FILTER]
         finally:
             assert decoy.stdin is not None
             decoy.stdin.close()

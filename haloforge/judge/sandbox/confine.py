@@ -13,12 +13,14 @@ from haloforge.judge.sandbox.protocol import LANDLOCK, NS
 LANDLOCK_ABI = 6
 """The first ABI version that keeps signals inside (Linux 6.12)."""
 
+# Landlock's access rights.
 _EXECUTE = 1
 _READ_FILE = 4
 _READ_DIR = 8
 _REFER = 1 << 13
 _ALL_FILES = (1 << 16) - 1
-_OF_A_FILE = 1 | 2 | 4 | 1 << 14 | 1 << 15
+_SINGLE_FILE_RIGHTS = 1 | 2 | 4 | 1 << 14 | 1 << 15
+"""The rights that apply to a file rather than a folder: execute, write, read, truncate and ioctl."""
 _ALL_NETWORK = 3
 _ALL_SCOPES = 3
 """Abstract sockets, signals."""
@@ -39,15 +41,18 @@ def choose_filter(level: str, root: bool) -> bytes | None:
 
 def mount_sandbox(uid: int, disk_bytes: int, inodes: int, shown: list[str]) -> None:
     """Give this mount namespace its own /proc, /work and /tmp; `shown` folders below them stay visible."""
-    within = [path for path in shown if path.startswith(("/tmp/", "/work/"))]
-    held = [os.open(path, os.O_PATH | os.O_CLOEXEC) for path in within]
-    plain = kernel.MS_NOSUID | kernel.MS_NODEV
-    kernel.mount("proc", "/proc", "proc", plain | kernel.MS_NOEXEC)
+    # The new file systems will cover these paths, so open them now, and bind them again afterwards.
+    nested_paths = [path for path in shown if path.startswith(("/tmp/", "/work/"))]
+    nested_fds = [os.open(path, os.O_PATH | os.O_CLOEXEC) for path in nested_paths]
+
+    safe_flags = kernel.MS_NOSUID | kernel.MS_NODEV
+    kernel.mount("proc", "/proc", "proc", safe_flags | kernel.MS_NOEXEC)
     options = f"size={disk_bytes},nr_inodes={inodes},mode=1777"
     owner = f",uid={uid},gid={uid}" if uid else ""
-    kernel.mount("tmpfs", "/work", "tmpfs", plain, options + owner)
-    kernel.mount("tmpfs", "/tmp", "tmpfs", plain, options)
-    for path, fd in zip(within, held, strict=True):
+    kernel.mount("tmpfs", "/work", "tmpfs", safe_flags, options + owner)
+    kernel.mount("tmpfs", "/tmp", "tmpfs", safe_flags, options)
+
+    for path, fd in zip(nested_paths, nested_fds, strict=True):
         roots.make_mount_point(path, stat.S_ISDIR(os.fstat(fd).st_mode))
         kernel.mount(f"/proc/self/fd/{fd}", path, None, kernel.MS_BIND | kernel.MS_REC)
         os.close(fd)
@@ -68,7 +73,7 @@ def create_file_ruleset(work: str, tmp: str, shown: list[str], hidden: tuple[str
     for path in shown:
         _allow_reading(ruleset, os.path.realpath(path), hidden)
     for path in roots.DEVICES:
-        kernel.allow_below(ruleset, path, _OF_A_FILE)
+        kernel.allow_below(ruleset, path, _SINGLE_FILE_RIGHTS)
     for path in (work, tmp):
         kernel.allow_below(ruleset, path, _ALL_FILES)
     return ruleset
@@ -76,33 +81,34 @@ def create_file_ruleset(work: str, tmp: str, shown: list[str], hidden: tuple[str
 
 def _allow_reading(ruleset: int, path: str, hidden: tuple[str, ...]) -> None:
     """Allow reading `path`. Landlock has no deny rule, so a folder with hidden paths is allowed entry by entry."""
-    read = _EXECUTE | _READ_FILE | _READ_DIR
+    read_rights = _EXECUTE | _READ_FILE | _READ_DIR
     if any(hidden_path.startswith(path + "/") for hidden_path in hidden):
         kernel.allow_below(ruleset, path, _READ_DIR)
         for entry in os.scandir(path):
             if not entry.is_symlink():
                 _allow_reading(ruleset, entry.path, hidden)
     elif path not in hidden:
-        kernel.allow_below(ruleset, path, read if os.path.isdir(path) else read & _OF_A_FILE)
+        kernel.allow_below(ruleset, path, read_rights if os.path.isdir(path) else read_rights & _SINGLE_FILE_RIGHTS)
 
 
 def show_own_proc(ruleset: int) -> None:
-    """Let this process, and what it becomes, read its own entry in /proc: mono asks there for its stack's bounds."""
+    """Let this process read its own entry in /proc, also after exec. mono looks up its stack's bounds there."""
     kernel.allow_below(ruleset, "/proc/self", _READ_FILE | _READ_DIR)
 
 
 def scope_signals() -> None:
-    """Keep the sandbox's process 1 from signalling anything outside, so that it can kill all it reaches."""
+    """Keep process 1 from signalling anything outside the sandbox, so that it can safely call kill(-1)."""
     # Moving a file to another folder is refused by any ruleset that does not allow it.
     ruleset = kernel.create_ruleset(_REFER, 0, _ALL_SCOPES)
     kernel.allow_below(ruleset, "/", _REFER)
     kernel.restrict_self(ruleset)
     os.close(ruleset)
+
     try:
         os.kill(os.getppid(), 0)
     except PermissionError:
         return
-    raise OSError(0, "it does not stop signals", "Landlock")  # then killing all we reach would reach the whole user
+    raise OSError(0, "it does not stop signals", "Landlock")  # kill(-1) would hit all of the user's processes
 
 
 def make_executable(program: bytes) -> None:
@@ -120,7 +126,7 @@ def make_executable(program: bytes) -> None:
 
 
 def lower_limit(what: int, most: int) -> None:
-    """Set a resource limit for good, never above what is already in force."""
+    """Set both the soft and the hard limit of a resource, never above the current hard limit."""
     ceiling = resource.getrlimit(what)[1]
     if ceiling != resource.RLIM_INFINITY:
         most = min(most, ceiling)

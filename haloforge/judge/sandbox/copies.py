@@ -1,7 +1,7 @@
 """World-readable copies of files in a home folder that the sandbox user cannot access.
 
-As root a sandbox has another user than ours. With namespaces it sees only what it is shown, and no folder above that
-stands in its way; without them it does.
+When haloforge runs as root, sandboxes run as another user. With namespaces, a bind mount bypasses the permissions of
+its parent folders. Without them, that user must be able to enter every parent folder, or needs a copy.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from haloforge.core.errors import MissingTool
 log = logging.getLogger("haloforge")
 
 SHARED_CACHE = Path("/var/cache/haloforge")
-"""Where root keeps what sandboxes read, if its home is closed to them."""
+"""Where root keeps files for sandboxes, if they cannot read its home directory."""
 
 
 def find_closed_folder(path: str) -> str:
     """Return the first component of `path` that other users may not traverse, or ""."""
-    way = (*reversed(Path(path).parents), Path(path))
-    return next((str(each) for each in way if not each.stat().st_mode & 1), "")
+    components = (*reversed(Path(path).parents), Path(path))
+    return next((str(component) for component in components if not component.stat().st_mode & 1), "")
 
 
 def make_readable_copy(root: str, parts: Sequence[str], leave_out: Sequence[str] = ()) -> str:
@@ -39,9 +39,10 @@ def make_readable_copy(root: str, parts: Sequence[str], leave_out: Sequence[str]
     Raises:
         MissingTool: it cannot be written.
     """
-    first = os.stat(f"{root}/{parts[0]}")
-    key = hashlib.sha256(repr((root, parts, leave_out, first.st_size, first.st_mtime_ns)).encode()).hexdigest()
+    status = os.stat(f"{root}/{parts[0]}")
+    key = hashlib.sha256(repr((root, parts, leave_out, status.st_size, status.st_mtime_ns)).encode()).hexdigest()
     folder = SHARED_CACHE / f"{os.path.basename(root)}-{key[:16]}"
+
     try:
         SHARED_CACHE.mkdir(parents=True, exist_ok=True)
         SHARED_CACHE.chmod(0o755)
@@ -49,14 +50,14 @@ def make_readable_copy(root: str, parts: Sequence[str], leave_out: Sequence[str]
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not folder.exists():
                 log.info("copying %s to %s: the user of sandboxes may not read it where it is", root, folder)
-                with tempfile.TemporaryDirectory(dir=SHARED_CACHE) as aside:
-                    whole = Path(aside, "whole")
+                with tempfile.TemporaryDirectory(dir=SHARED_CACHE) as staging:
+                    staged_copy = Path(staging, "whole")
                     for part in parts:
-                        _copy(Path(root, part), whole / part, leave_out)
-                    for path in (whole, *whole.rglob("*")):
+                        _copy(Path(root, part), staged_copy / part, leave_out)
+                    for path in (staged_copy, *staged_copy.rglob("*")):
                         mode = path.stat().st_mode
                         path.chmod(mode | (0o555 if mode & 0o100 else 0o444))
-                    whole.rename(folder)
+                    staged_copy.rename(folder)
     except OSError as e:
         raise MissingTool(
             f"{root} is closed to the user of sandboxes, and cannot be copied to {folder}: {e.strerror or e}; "

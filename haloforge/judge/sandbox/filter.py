@@ -1,9 +1,9 @@
-"""The seccomp filter of a sandbox: a BPF program made here, for x86-64 only.
+"""Builds the sandbox's seccomp filter, a BPF program. For x86-64 only.
 
-It closes what namespaces leave open: memory that no limit counts (memfd, System V), new namespaces, other address
-families, ptrace, changed limits and the kernel's rarer interfaces. Where the host's processes and files are in sight it
-also closes sockets and what Landlock does not govern. A denied call returns an error; a call of another architecture
-kills. On other machines `compile_filter()` is None and the level's notes say so.
+The filter denies what namespaces leave open: memory that no limit counts (memfd, System V), new namespaces, other
+address families, ptrace, changes of limits, and rarely used kernel interfaces. If the host's processes and files are
+visible, it also denies sockets and the operations that Landlock does not govern. A denied call returns an error; a call
+for another architecture kills the process. On other machines `compile_filter()` is None, and the level's notes say so.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _ARCH = 4
 _ARG0 = 16
 _ARG1 = 24
 _ARG2 = 32
-_HIGH = 4  # the upper half of an argument lies behind the lower one
+_HIGH = 4  # the upper half of an argument follows the lower half
 
 _X86_64 = 0xC000003E
 _X32_BIT = 0x40000000
@@ -55,7 +55,7 @@ DENIED_CALLS = {
     # memory that neither RLIMIT_AS nor a tmpfs size counts
     "memfd_create": 319, "memfd_secret": 447, "shmget": 29, "msgget": 68, "semget": 64,
     "shmat": 30, "shmctl": 31, "msgsnd": 69, "msgrcv": 70, "msgctl": 71, "semop": 65, "semctl": 66, "semtimedop": 220,
-    # limits: those in force are the right ones
+    # resource limits must not be changed
     "setrlimit": 160,
     # other processes
     "ptrace": 101, "process_vm_readv": 310, "process_vm_writev": 311, "kcmp": 312,
@@ -81,6 +81,7 @@ SHARED_HOST_CALLS = {
 OWN_PROCESS_CALLS = {
     "sched_setaffinity": 203, "sched_setparam": 142, "sched_setattr": 314,
 }  # fmt: skip
+"""Calls that may only target the calling process (pid 0) if the host's processes are visible."""
 _SETSCHEDULER = 144
 SHARED_UID_CALLS = {
     "chmod": 90, "fchmodat": 268, "fchmodat2": 452,
@@ -104,8 +105,8 @@ def compile_filter(
 
     Args:
         families: the address families that socket() may ask for.
-        shared_host: no namespaces stand between the sample and the host.
-        shared_uid: moreover the sample has the user id of other processes and files.
+        shared_host: no namespaces separate the sample from the host.
+        shared_uid: the sample also shares its user id with other processes and files.
     """
     if os.uname().machine != "x86_64":
         return None
@@ -116,6 +117,7 @@ def compile_filter(
     if shared_uid:
         denied |= SHARED_UID_CALLS
 
+    # Each instruction is (opcode, jump if true, jump if false, operand). First, kill calls of other architectures.
     code: list[_Instruction] = [
         (_LOAD, 0, 0, _ARCH),
         (_JEQ, 1, 0, _X86_64),
@@ -124,27 +126,33 @@ def compile_filter(
         (_JGE, 0, 1, _X32_BIT),
         (_RET, 0, 0, _KILL),
     ]
+
     for number in sorted(denied.values()):
         code += [(_JEQ, 0, 1, number), _REFUSE]
-    if shared_uid:  # mold makes what it wrote executable, and gives up where that is refused: not done, and no error
+    if shared_uid:
+        # mold calls fchmod on its output and aborts if that fails. So the call is skipped, and reports success.
         code += [(_JEQ, 0, 1, _FCHMOD), (_RET, 0, 0, _ERRNO)]
-    # clone3 hides its flags in memory; glibc falls back to clone.
+
+    # A filter cannot see clone3's flags, which are in memory. After ENOSYS, glibc falls back to clone.
     code += [(_JEQ, 0, 1, _CLONE3), (_RET, 0, 0, _ERRNO | _ENOSYS)]
     code += _when_call(_CLONE, [(_LOAD, 0, 0, _ARG0), (_JSET, 0, 1, _NEW_NAMESPACES), _REFUSE])
-    # Limits may be read, one's own; the zygote sets soft limits from outside and the sample inherits them.
+    # A process may only read its own limits. The zygote sets soft limits from outside, and the sample inherits them.
     code += _when_call(_PRLIMIT, _match_zero(_ARG0, _ARG2, _ARG2 + _HIGH))
+
     code += _when_call(_SOCKET, _match_any(_ARG0, families))
-    # A connected pair cannot be turned to another address; a pair of datagram sockets can.
+    # A stream socket pair cannot be redirected to another address, but a datagram pair can.
     no_datagrams = [(_LOAD, 0, 0, _ARG1), (_JSET, 0, 1, _SOCK_DGRAM), _REFUSE] if shared_host else []
     code += _when_call(_SOCKETPAIR, [*_match_any(_ARG0, SOCKET_FAMILIES), *no_datagrams])
+
     if shared_host:
         code += _when_call(_SETPRIORITY, _match_zero(_ARG0, _ARG1))
         for number in OWN_PROCESS_CALLS.values():
             code += _when_call(number, _match_zero(_ARG0))
-        # mono makes its own threads ordinary ones, names them, and complains on stdout where that is refused: for
-        # SCHED_OTHER it is not done, and no error.
-        ordinary = [(_LOAD, 0, 0, _ARG1), (_JEQ, 0, 1, 0), (_RET, 0, 0, _ERRNO), _REFUSE]
-        code += _when_call(_SETSCHEDULER, [(_LOAD, 0, 0, _ARG0), (_JEQ, len(ordinary), 0, 0), *ordinary])
+        # mono sets SCHED_OTHER on its threads by their ids, and complains on stdout if that fails. So for this policy
+        # the call is skipped, and reports success.
+        skip_call = [(_LOAD, 0, 0, _ARG1), (_JEQ, 0, 1, 0), (_RET, 0, 0, _ERRNO), _REFUSE]
+        code += _when_call(_SETSCHEDULER, [(_LOAD, 0, 0, _ARG0), (_JEQ, len(skip_call), 0, 0), *skip_call])
+
     code.append((_RET, 0, 0, _ALLOW))
     return b"".join(struct.pack("=HBBI", *instruction) for instruction in code)
 
@@ -155,9 +163,11 @@ def _when_call(call: int, body: list[_Instruction]) -> list[_Instruction]:
 
 
 def _match_zero(*words: int) -> list[_Instruction]:
+    """Deny the call unless all these 32-bit words of its arguments are 0."""
     return [step for word in words for step in ((_LOAD, 0, 0, word), (_JEQ, 1, 0, 0), _REFUSE)]
 
 
 def _match_any(word: int, values: tuple[int, ...]) -> list[_Instruction]:
+    """Deny the call with EAFNOSUPPORT unless this word of its arguments has one of the values."""
     tests = [(_JEQ, len(values) - i, 0, value) for i, value in enumerate(values)]
     return [(_LOAD, 0, 0, word), *tests, (_RET, 0, 0, _ERRNO | _EAFNOSUPPORT)]

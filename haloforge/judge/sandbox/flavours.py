@@ -1,6 +1,6 @@
 """The Python modules that a sandbox preloads, and the packages that it mounts.
 
-Owner's side only; the zygote gets names and paths.
+Runs only in the owner, the process that opens sandboxes. The zygote just gets names and paths.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from haloforge.core.errors import MissingTool
 
 @dataclass(frozen=True, slots=True)
 class Flavour:
-    """A kind of zygote: its sandboxes can be called (`Sandbox.call`). Equal flavours share zygotes."""
+    """A preloaded Python, whose functions `Sandbox.call` runs. Sandboxes with equal flavours share zygotes."""
 
     modules: tuple[str, ...] = ()
-    """Imported once, before the sandbox's root is built. Of haloforge's own packages no `__init__` is executed, and
-    what their modules import later is absent; of the others, what the sandbox shows can be imported later."""
+    """Imported once, before the sandbox's root is built. For haloforge's modules no package `__init__` runs, and later
+    imports from haloforge fail. Other mounted packages can still be imported later."""
     packages: tuple[str, ...] = ()
     """Folders and files of a site-packages folder (`packages` finds them), shown read-only and importable."""
 
@@ -37,51 +37,55 @@ def packages(names: Iterable[str]) -> tuple[str, ...]:
     """Return the paths to mount so that `names` and their requirements can be imported in a sandbox.
 
     Args:
-        names: of distributions (as pip knows them) or of modules.
+        names: distribution names (as pip knows them) or module names.
 
     Raises:
         MissingTool: one of them, or a requirement, is not installed for this Python, or not as files of its own.
     """
-    found: set[str] = set()
-    done: set[str] = set()
-    todo = [(name, "") for name in names]
-    while todo:
-        name, wanted_by = todo.pop()
-        if name in done or name in sys.stdlib_module_names:
+    package_paths: set[str] = set()
+    visited: set[str] = set()
+    pending = [(name, "") for name in names]
+    while pending:
+        name, required_by = pending.pop()
+        if name in visited or name in sys.stdlib_module_names:
             continue
-        done.add(name)
-        distribution = _distribution(name, wanted_by)
+        visited.add(name)
+        distribution = _distribution(name, required_by)
         paths = _paths(distribution)
         if not paths:
             raise MissingTool(
                 f"the package {name!r} has no files of its own in site-packages (an editable install?): a sandbox "
                 f"cannot show it; install it as a wheel: {sys.executable} -m pip install {name}"
             )
-        found.update(paths)
-        todo += [(wanted, name) for wanted in _requirements(distribution)]
-    return tuple(sorted(found))
+        package_paths.update(paths)
+        pending += [(requirement, name) for requirement in _requirements(distribution)]
+    return tuple(sorted(package_paths))
 
 
 def modules(names: Iterable[str]) -> tuple[str, ...]:
     """Return the import names of distributions or modules: PyYAML is yaml. Raises MissingTool."""
-    found: list[str] = []
+    import_names: list[str] = []
     for name in names:
         if name.isidentifier() and importlib.util.find_spec(name):
-            found.append(name)
+            import_names.append(name)
             continue
-        tops = [os.path.basename(path) for path in sorted(_paths(_distribution(name, "")))]
-        found += [top for top in (top.removesuffix(".py") for top in tops) if top.isidentifier() and top[0] != "_"]
-    return tuple(dict.fromkeys(found))
+        entries = [os.path.basename(path) for path in sorted(_paths(_distribution(name, "")))]
+        import_names += [
+            entry
+            for entry in (entry.removesuffix(".py") for entry in entries)
+            if entry.isidentifier() and entry[0] != "_"
+        ]
+    return tuple(dict.fromkeys(import_names))
 
 
-def _distribution(name: str, wanted_by: str) -> importlib.metadata.Distribution:
+def _distribution(name: str, required_by: str) -> importlib.metadata.Distribution:
     try:
         return importlib.metadata.distribution(name)
     except importlib.metadata.PackageNotFoundError:
         owners = importlib.metadata.packages_distributions().get(name)
     if owners:
         return importlib.metadata.distribution(owners[0])
-    needed = f" (which {wanted_by!r} requires)" if wanted_by else ""
+    needed = f" (which {required_by!r} requires)" if required_by else ""
     raise MissingTool(
         f"the Python package {name!r}{needed} is not installed for {sys.executable}; "
         f"install it on every node: {sys.executable} -m pip install {name}"
@@ -90,17 +94,23 @@ def _distribution(name: str, wanted_by: str) -> importlib.metadata.Distribution:
 
 def _paths(distribution: importlib.metadata.Distribution) -> set[str]:
     """Return a distribution's top-level entries in site-packages, without scripts, .pth files and caches."""
-    tops = {file.parts[0] for file in distribution.files or () if file.parts[0] not in ("..", "__pycache__")}
+    entries = {file.parts[0] for file in distribution.files or () if file.parts[0] not in ("..", "__pycache__")}
     modules = {
-        top for top in tops if not top.endswith((".pth", ".dist-info", ".egg-info")) and "__editable__" not in top
+        entry
+        for entry in entries
+        if not entry.endswith((".pth", ".dist-info", ".egg-info")) and "__editable__" not in entry
     }
     if not modules:
         return set()
-    return {os.path.realpath(str(distribution.locate_file(top))) for top in tops if not top.endswith(".pth")}
+    return {os.path.realpath(str(distribution.locate_file(entry))) for entry in entries if not entry.endswith(".pth")}
 
 
 def _requirements(distribution: importlib.metadata.Distribution) -> list[str]:
     from packaging.requirements import Requirement
 
-    wanted = map(Requirement, distribution.requires or ())
-    return [each.name for each in wanted if each.marker is None or each.marker.evaluate({"extra": ""})]
+    requirements = map(Requirement, distribution.requires or ())
+    return [
+        requirement.name
+        for requirement in requirements
+        if requirement.marker is None or requirement.marker.evaluate({"extra": ""})
+    ]

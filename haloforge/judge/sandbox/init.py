@@ -1,14 +1,15 @@
-"""Process 1 of a sandbox: seals itself, writes the files, runs one command at a time and reports how it ended.
+"""Process 1 of a sandbox: drops its privileges, writes the files, runs one command at a time and reports each outcome.
 
-A clone of the zygote. The sample has the same user id but none of this process's descriptors; being non-dumpable,
-this process cannot be traced, read or written by it. A call's memory is a copy of this process's, so inputs and
-arguments of calls do not come by here, and the files' contents are overwritten. With namespaces it dies with its zygote
-and takes all the others along. Without them Landlock keeps the sample's signals from it, and it cleans up before it
-leaves.
+It is a clone of the zygote. The sample has the same user id, but none of this process's descriptors, and cannot trace,
+read or write it, because it is non-dumpable. A call's memory is a copy of this process's, so inputs and arguments never
+pass through here, and the buffer for the files' contents is zeroed after use.
 
-Runs are started by posix_spawn, because a fork of Python costs 0.45 ms more. It cannot set limits in the child. So the
-zygote, whose real user id is the sandbox's, sets soft limits on this process from outside, and the runs inherit them.
-seccomp refuses setrlimit and prlimit in the sandbox, so a program that lowers its own limits gets EPERM.
+With namespaces, this process dies with its zygote, which kills the whole sandbox. Without them, Landlock shields it
+from the sample's signals, and it kills the sample's processes before it exits.
+
+Runs are started by posix_spawn, because forking Python costs 0.45 ms more. posix_spawn cannot set limits in the child.
+So the zygote, whose real user id is the sandbox's, sets soft limits on this process from outside, and the runs inherit
+them. seccomp refuses setrlimit and prlimit in the sandbox, so a program that lowers its own limits gets EPERM.
 """
 
 from __future__ import annotations
@@ -34,13 +35,13 @@ if TYPE_CHECKING:
 TICK_S = 1.0 / os.sysconf("SC_CLK_TCK")
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 SIGSYS = 31
-_IGNORED = (SIGINT, SIGPIPE, SIGXCPU, SIGXFSZ)
-_BUFFER = 1 << 18
+_IGNORED_SIGNALS = (SIGINT, SIGPIPE, SIGXCPU, SIGXFSZ)
+_BUFFER_BYTES = 1 << 18
 _O_CREATE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
 
 
 class Template:
-    """What all sandboxes of a zygote have in common, worked out once."""
+    """The settings that all sandboxes of a zygote share, computed once."""
 
     def __init__(self, level: str, folder: str, shown: tuple[str, ...], zygote: int, hidden: tuple[str, ...]) -> None:
         self.level = level
@@ -52,7 +53,7 @@ class Template:
         self.root = os.geteuid() == 0
         self.filter = confine.choose_filter(level, self.root)
         self.spawn = level == p.NS and self.filter is not None
-        """Start runs with posix_spawn: half the price of fork, but the zygote must set the limits, from outside."""
+        """Whether to start runs with posix_spawn. It costs half as much as fork, but the zygote must set the limits."""
         work, tmp = (f"{folder}/{name}" if folder else f"/{name}" for name in (scratch.WORK, scratch.TMP))
         self.work = work
         self.tmp = tmp
@@ -73,50 +74,52 @@ class Init:
         self.ruleset = -1
 
     def seal(self) -> None:
-        """Take the sandbox's file system and user id, and give up every right that is not needed to run a sample."""
-        t = self.t
-        if t.level == p.NS:
-            confine.mount_sandbox(self.uid, self.disk_bytes, self.disk_inodes, t.shown)
-            confine.cover_paths(t.hidden)
+        """Set up the sandbox's file system, switch to its user id, and drop every privilege that is not needed."""
+        template = self.t
+        if template.level == p.NS:
+            confine.mount_sandbox(self.uid, self.disk_bytes, self.disk_inodes, template.shown)
+            confine.cover_paths(template.hidden)
         else:
-            scratch.make_scratch(t.folder, self.uid)
-            if t.level == p.LANDLOCK:
-                self.ruleset = confine.create_file_ruleset(t.work, t.tmp, t.shown, t.hidden)
-        os.chdir(t.work)
+            scratch.make_scratch(template.folder, self.uid)
+            if template.level == p.LANDLOCK:
+                self.ruleset = confine.create_file_ruleset(template.work, template.tmp, template.shown, template.hidden)
+        os.chdir(template.work)
+
         with open("/proc/self/oom_score_adj", "w") as f:
-            f.write("1000")  # where the machine runs out of memory, a sample goes first
-        if self.uid and t.root:
+            f.write("1000")  # if the machine runs out of memory, the sample is killed first
+        if self.uid and template.root:
             os.setgroups([])
             os.setresgid(self.uid, self.uid, self.uid)
             os.setresuid(self.uid, self.uid, self.uid)
         kernel.drop_capabilities()
-        for what, most in ((resource.RLIMIT_CORE, 0), (resource.RLIMIT_MSGQUEUE, 0), (resource.RLIMIT_MEMLOCK, 65536)):
-            confine.lower_limit(what, most)
-        if t.level == p.NS:
+        for kind, cap in ((resource.RLIMIT_CORE, 0), (resource.RLIMIT_MSGQUEUE, 0), (resource.RLIMIT_MEMLOCK, 65536)):
+            confine.lower_limit(kind, cap)
+
+        if template.level == p.NS:
             kernel.prctl(kernel.PR_SET_PDEATHSIG, SIGKILL)
         else:
             kernel.prctl(kernel.PR_SET_CHILD_SUBREAPER, 1)
         kernel.prctl(kernel.PR_SET_DUMPABLE, 0)
-        # A signal with a handler would reach process 1 from inside the sandbox.
-        for number in _IGNORED:
+        # The sample could send process 1 any signal that has a handler, so ignore these.
+        for number in _IGNORED_SIGNALS:
             signal(number, SIG_IGN)
         kernel.prctl(kernel.PR_SET_NO_NEW_PRIVS, 1)
-        if t.level == p.LANDLOCK:
+        if template.level == p.LANDLOCK:
             confine.scope_signals()
-        if t.spawn and t.filter:
-            kernel.install_filter(t.filter)
+        if template.spawn and template.filter:
+            kernel.install_filter(template.filter)
 
     def start(self, command: Command, limits: list[tuple[int, int]]) -> int:
         """Start the program or the call; returns its pid. Raises OSError where it cannot be started."""
         if self.t.spawn and not isinstance(command, str):
-            return kernel.spawn(command, self.t.env, self.fds, _IGNORED)
+            return kernel.spawn(command, self.t.env, self.fds, _IGNORED_SIGNALS)
         try:
             pid = os.fork()
             if pid == 0:
                 self.become(command, limits)
         finally:
             if self.channel >= 0:
-                os.close(self.channel)  # the other end must see when the call has ended, or was none
+                os.close(self.channel)  # so that the other end sees EOF when the call ends, or if it never started
                 self.channel = -1
         return pid
 
@@ -126,19 +129,21 @@ class Init:
             os.setsid()
             for target, fd in enumerate(self.fds):
                 os.dup2(fd, target, True)
+
             if self.t.level != p.NS and not isinstance(command, str):
-                confine.make_executable(command[0])  # before the filter, which changes no modes
+                confine.make_executable(command[0])  # must come before the filter, which blocks chmod
             if not self.t.spawn:
-                for what, most in limits:
-                    confine.lower_limit(what, most)
+                for kind, cap in limits:
+                    confine.lower_limit(kind, cap)
                 if self.ruleset >= 0:
                     confine.show_own_proc(self.ruleset)
                     kernel.restrict_self(self.ruleset)
                 if self.t.filter:
                     kernel.install_filter(self.t.filter)
+
             if isinstance(command, str):
                 self.call(command)
-            for number in _IGNORED:
+            for number in _IGNORED_SIGNALS:
                 signal(number, SIG_DFL)
             os.execve(command[0], command, self.t.env)
         except BaseException as e:
@@ -163,10 +168,10 @@ class Init:
 
     def others(self) -> list[int]:
         """Return the pids of the sample's processes."""
-        me = os.getpid()
+        own_pid = os.getpid()
         if self.t.level != p.NS:
-            return scratch.list_descendants(me)
-        return [int(name) for name in os.listdir("/proc") if name.isdigit() and int(name) != me]
+            return scratch.list_descendants(own_pid)
+        return [int(name) for name in os.listdir("/proc") if name.isdigit() and int(name) != own_pid]
 
     def end_all(self) -> None:
         """Kill whatever the run left behind and reap it."""
@@ -175,7 +180,7 @@ class Init:
             return
         while True:
             try:  # noqa: SIM105
-                # All that we may signal is ours: the others are out of the pid namespace or of Landlock's scope.
+                # kill(-1) reaches only this sandbox: the pid namespace or Landlock's scope shields all else.
                 os.kill(-1, SIGKILL)
             except ProcessLookupError:
                 pass
@@ -195,22 +200,28 @@ class Init:
             return p.REPORT_FORMAT.pack(127, 0, 0.0, 0, 0.0, p.BY_US, True)
 
     def run(self, command: Command, limits: tuple[float, float, int, int], rlimits: list[tuple[int, int]]) -> bytes:
-        """Run one command or call to its end and return its REPORT."""
-        memory, output = limits[2:]
+        """Run one command or call to its end, and return a report in REPORT_FORMAT.
+
+        Args:
+            limits: CPU seconds, wall seconds, memory bytes and output bytes.
+        """
+        memory_limit, output_limit = limits[2:]
         try:  # noqa: SIM105
             os.lseek(self.fds[0], 0, os.SEEK_SET)
         except OSError:
-            pass  # a socket, of a sandbox that talks
+            pass  # with `talks`, stdin is a socket
+
         cpu_before = count_reaped_cpu_s()
         start = time.monotonic()
         try:
             pid = self.start(command, rlimits)
         except OSError as e:
-            if e.errno in (errno.EAGAIN, errno.ENOMEM):  # no process to be had: no fault of the command's
+            if e.errno in (errno.EAGAIN, errno.ENOMEM):  # out of processes or memory: not the command's fault
                 raise
             self.cannot_run(command, e)
             return p.REPORT_FORMAT.pack(127, 0, 0.0, 0, time.monotonic() - start, 0, True)
-        ending, peak, seen_cpu = self.watch(pid, start, cpu_before, limits)
+
+        ending, peak_bytes, watched_cpu_s = self.watch(pid, start, cpu_before, limits)
         if ending:
             try:  # noqa: SIM105 (contextlib costs a millisecond)
                 os.kill(pid, SIGKILL)
@@ -218,77 +229,86 @@ class Init:
                 pass
         _, status, usage = os.wait4(pid, 0)
         self.end_all()
-        wall = time.monotonic() - start
-        cpu = max(count_reaped_cpu_s() - cpu_before, seen_cpu)
-        peak = max(peak, usage.ru_maxrss << 10)
-        number = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
-        code = -1 if number else os.WEXITSTATUS(status)
+
+        wall_s = time.monotonic() - start
+        cpu_s = max(count_reaped_cpu_s() - cpu_before, watched_cpu_s)
+        peak_bytes = max(peak_bytes, usage.ru_maxrss << 10)
+        signal_number = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
+        code = -1 if signal_number else os.WEXITSTATUS(status)
+
+        # A run that ended by itself may still have exceeded a limit.
         if not ending:
-            if number == SIGSYS:
+            if signal_number == SIGSYS:
                 ending = p.BY_VIOLATION
-            elif number == SIGXFSZ or max(os.fstat(fd).st_size for fd in self.fds[1:]) >= output:
+            elif signal_number == SIGXFSZ or max(os.fstat(fd).st_size for fd in self.fds[1:]) >= output_limit:
                 ending = p.BY_OUTPUT
-            elif number == SIGXCPU or cpu > limits[0]:
+            elif signal_number == SIGXCPU or cpu_s > limits[0]:
                 ending = p.BY_CPU
-            elif peak > memory:
+            elif peak_bytes > memory_limit:
                 ending = p.BY_MEMORY
-        return p.REPORT_FORMAT.pack(code, number, cpu, peak, wall, ending, self.holds_files())
+        return p.REPORT_FORMAT.pack(code, signal_number, cpu_s, peak_bytes, wall_s, ending, self.holds_files())
 
     def holds_files(self) -> bool:
         try:
             return bool(os.listdir(self.t.work) or os.listdir(self.t.tmp))
-        except OSError:  # the run has closed its folder
+        except OSError:  # the run has made its folder unreadable
             return True
 
     def watch(
         self, pid: int, start: float, cpu_before: float, limits: tuple[float, float, int, int]
     ) -> tuple[int, int, float]:
-        """Wait until `pid` ends or the tree is over a limit.
+        """Wait until `pid` ends or its process tree exceeds a limit.
 
         Returns:
-            How it must be ended (0 where it did by itself), peak bytes, CPU seconds at the last look.
+            The BY_* reason to kill it (0 if it ended by itself), the peak bytes, and the CPU seconds at the last poll.
         """
-        cpu_limit, wall_limit, memory, _ = limits
-        handle = kernel.pidfd_open(pid)
+        cpu_limit, wall_limit, memory_limit, _ = limits
+        pidfd = kernel.pidfd_open(pid)
         poller = select.poll()
-        poller.register(handle, select.POLLIN)
+        poller.register(pidfd, select.POLLIN)
         poller.register(self.control, 0)  # hang-up of the owner only
         poller.register(self.t.zygote, select.POLLIN)
+
         cores = os.cpu_count() or 1
         ending = peak = 0
-        seen: dict[int, int] = {}
+        ticks_by_pid: dict[int, int] = {}
         idle_s = last_cpu = 0.0
-        last_look = start
+        last_poll = start
         pause_s = 0.01
+
         while not ending:
             for fd, _ in poller.poll(max(1, int(pause_s * 1000))):
-                if fd != handle:
+                if fd != pidfd:
                     self.leave()
-                ending = -1
+                ending = -1  # it ended by itself
             if ending:
                 break
+
             pids = self.others()
-            live_cpu, resident, busy = measure_processes(pids, seen)
-            cpu = max(live_cpu + count_reaped_cpu_s() - cpu_before, sum(seen.values()) * TICK_S)
+            live_cpu, rss, is_busy = measure_processes(pids, ticks_by_pid)
+            cpu = max(live_cpu + count_reaped_cpu_s() - cpu_before, sum(ticks_by_pid.values()) * TICK_S)
             now = time.monotonic()
-            if not busy and cpu <= last_cpu:
-                idle_s += now - last_look
+            if not is_busy and cpu <= last_cpu:
+                idle_s += now - last_poll
             last_cpu = cpu
-            last_look = now
-            if resident > memory and len(pids) > 1:
-                resident = count_proportional_bytes(pids) or resident
-            peak = max(peak, resident)
+            last_poll = now
+            # The sum counts pages that processes share several times, so measure exactly before killing.
+            if rss > memory_limit and len(pids) > 1:
+                rss = count_proportional_bytes(pids) or rss
+            peak = max(peak, rss)
+
             if cpu >= cpu_limit:
                 ending = p.BY_CPU
             elif idle_s >= wall_limit or now - start >= p.BUSY_FACTOR * wall_limit:
                 ending = p.BY_WALL
-            elif resident > memory:
+            elif rss > memory_limit:
                 ending = p.BY_MEMORY
             elif self.t.level != p.NS and self.over_disk(pids):
                 ending = p.BY_VIOLATION
-            # The tree cannot use up what it has left before the next look; memory is looked at every 20 ms.
+
+            # Poll before the tree can use up its remaining time, and at least every 20 ms to check memory.
             pause_s = min(0.02, max(0.002, (cpu_limit - cpu) / cores), max(0.002, wall_limit - idle_s))
-        os.close(handle)
+        os.close(pidfd)
         return max(0, ending), peak, last_cpu
 
     def over_disk(self, pids: list[int]) -> bool:
@@ -314,13 +334,14 @@ def main(template: Template, wanted: tuple[int, int, int], fds: list[int]) -> No
         if files is not None:
             try:
                 init.seal()
-                buffer = bytearray(min(_BUFFER, max((size for _, size in files), default=0)))
+                buffer = bytearray(min(_BUFFER_BYTES, max((size for _, size in files), default=0)))
                 for name, size in files:
                     write_file(name, size, init.control, buffer)
-                buffer[:] = bytes(len(buffer))
+                buffer[:] = bytes(len(buffer))  # calls inherit this memory
             except OSError as e:
                 p.send_message(init.control, f"{e.filename or 'set-up'}: {e.strerror}".encode()[:4000])
                 os._exit(1)
+
             p.send_message(init.control, p.UP)
             while True:
                 message, init.channel = p.read_message(control)
@@ -343,11 +364,11 @@ def write_file(name: bytes, size: int, source: int, buffer: bytearray) -> None:
     fd = os.open(name, _O_CREATE, 0o644)
     try:
         while size:
-            got = os.readv(source, [memoryview(buffer)[:size]])
-            if not got:
+            received = os.readv(source, [memoryview(buffer)[:size]])
+            if not received:
                 os._exit(0)  # the owner is gone
-            p.send_message(fd, memoryview(buffer)[:got])
-            size -= got
+            p.send_message(fd, memoryview(buffer)[:received])
+            size -= received
     finally:
         os.close(fd)
 
@@ -355,26 +376,27 @@ def write_file(name: bytes, size: int, source: int, buffer: bytearray) -> None:
 def measure_processes(pids: list[int], seen: dict[int, int]) -> tuple[float, int, bool]:
     """Return (CPU seconds, resident bytes, whether any runs or waits for a CPU or disk) for live processes.
 
-    CPU time includes the children that they waited for. `seen` gets the CPU ticks of each process itself: what
-    nobody waits for is in no parent's account.
+    CPU time includes that of reaped children. `seen` is updated with pid → the process's own CPU ticks, because the
+    time of a process that nobody waits for is not added to any parent's.
     """
     ticks = pages = 0
     busy = False
     for pid in pids:
         try:
+            # From /proc/PID/stat: 0 state, 11-12 own CPU ticks, 13-14 children's, 17 threads, 21 resident pages.
             fields = _read_stat(f"/proc/{pid}")
-            own = int(fields[11]) + int(fields[12])
+            own_ticks = int(fields[11]) + int(fields[12])
         except (OSError, IndexError):  # it ended while we looked
             continue
-        seen[pid] = own
-        ticks += own + int(fields[13]) + int(fields[14])
+        seen[pid] = own_ticks
+        ticks += own_ticks + int(fields[13]) + int(fields[14])
         pages += int(fields[21])
         busy = busy or fields[0] in b"RD" or (int(fields[17]) > 1 and _has_busy_thread(pid))
     return ticks * TICK_S, pages * PAGE_BYTES, busy
 
 
 def _has_busy_thread(pid: int) -> bool:
-    """A process has the state of its first thread, which in a JVM sleeps while the others work."""
+    """Check all threads: a process's state is that of its first thread, which in a JVM sleeps while others work."""
     try:
         threads = os.listdir(f"/proc/{pid}/task")
         return any(_read_stat(f"/proc/{pid}/task/{thread}")[0] in b"RD" for thread in threads)

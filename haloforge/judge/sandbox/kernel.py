@@ -1,6 +1,7 @@
 """System calls that Python has no function for: namespaces, mounts, capabilities, seccomp, Landlock.
 
-The last three are in `os` as well, but not in every Python: conda's is built against an old C library, without them.
+`memfd_create`, `pidfd_open` and `spawn` also have equivalents in `os`, but not in every Python: conda's is built
+against an old C library that lacks them.
 
 Imported by the zygote, which must stay small: nothing of haloforge, little of the standard library.
 Every call raises OSError with the call's name as its file name.
@@ -53,9 +54,9 @@ _SPAWN_SETSIGDEF = 0x04
 _SPAWN_SETSIGMASK = 0x08
 _SPAWN_SETSID = 0x80
 _SPAWN_STRUCT_BYTES = 512
-"""More than the C library's attributes (336), file actions (80) and set of signals (128) take."""
+"""Larger than the C library's spawn attributes (336 bytes), file actions (80) and signal set (128)."""
 
-# PyDLL keeps the interpreter's lock, which a new process could not take over from its parent.
+# PyDLL holds the GIL during calls. A cloned child could not take it back if the parent had released it.
 _libc = ctypes.PyDLL(None, use_errno=True)
 _libc.syscall.restype = ctypes.c_long
 
@@ -88,10 +89,10 @@ def clone(flags: int) -> int:
 
 
 def mount(source: str, target: str, kind: str | None = None, flags: int = 0, options: str = "") -> None:
-    done = _libc.mount(
+    result = _libc.mount(
         source.encode(), target.encode(), kind.encode() if kind else None, ctypes.c_ulong(flags), options.encode()
     )
-    _checked(done, f"mount {target}")
+    _checked(result, f"mount {target}")
 
 
 def unmount(target: str) -> None:
@@ -117,7 +118,7 @@ def prctl(option: int, value: object) -> None:
 
 def drop_capabilities() -> None:
     """Empty permitted, effective and inheritable sets; with no_new_privs no exec brings one back."""
-    header = (ctypes.c_uint32 * 2)(0x20080522, 0)
+    header = (ctypes.c_uint32 * 2)(0x20080522, 0)  # _LINUX_CAPABILITY_VERSION_3, this process
     _checked(_libc.capset(header, (ctypes.c_uint32 * 6)()), "capset")
 
 
@@ -169,29 +170,32 @@ def spawn(
 ) -> int:
     """posix_spawn() in a session of its own, with no signal blocked and `default_signals` no longer ignored.
 
-    `streams` become the descriptors from 0 on. Returns the pid.
+    `streams` become the child's descriptors 0, 1, 2 and so on. Returns the pid.
     """
     if any(b"\0" in word for word in command):
         raise ValueError("embedded null byte")
-    attributes, actions, signals, none = (ctypes.create_string_buffer(_SPAWN_STRUCT_BYTES) for _ in range(4))
-    _libc.sigemptyset(none)
+
+    attributes, actions, signals, no_signals = (ctypes.create_string_buffer(_SPAWN_STRUCT_BYTES) for _ in range(4))
+    _libc.sigemptyset(no_signals)
     _libc.sigemptyset(signals)
     for number in default_signals:
         _libc.sigaddset(signals, number)
     _libc.posix_spawnattr_init(attributes)
     _libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_SPAWN_SETSIGDEF | _SPAWN_SETSIGMASK | _SPAWN_SETSID))
     _libc.posix_spawnattr_setsigdefault(attributes, signals)
-    _libc.posix_spawnattr_setsigmask(attributes, none)
+    _libc.posix_spawnattr_setsigmask(attributes, no_signals)
+
     _libc.posix_spawn_file_actions_init(actions)
     pid = ctypes.c_int()
-    words = (ctypes.c_char_p * (len(command) + 1))(*command)
+    argv = (ctypes.c_char_p * (len(command) + 1))(*command)
     variables = [f"{name}={value}".encode() for name, value in environment.items()]
     error = 0
     for target, fd in enumerate(streams):
         error = error or _libc.posix_spawn_file_actions_adddup2(actions, fd, target)
     error = error or _libc.posix_spawn(
-        ctypes.byref(pid), command[0], actions, attributes, words, (ctypes.c_char_p * (len(variables) + 1))(*variables)
+        ctypes.byref(pid), command[0], actions, attributes, argv, (ctypes.c_char_p * (len(variables) + 1))(*variables)
     )
+
     _libc.posix_spawn_file_actions_destroy(actions)
     if error:
         raise OSError(error, os.strerror(error), "posix_spawn")

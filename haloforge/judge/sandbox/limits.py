@@ -14,8 +14,8 @@ OUTPUT_LIMIT = "output_limit"
 VIOLATION = "violation"
 
 SPARE_ADDRESS_SPACE = 64 * MIB
-"""Code, libraries and stacks. Reserved memory is not used memory, so the address space may be twice the limit,
-plus this; what is resident is watched."""
+"""Address space for code, libraries and stacks. A process may reserve twice its memory limit plus this, since reserved
+memory is not necessarily used. The memory limit itself is enforced on resident memory."""
 FEWEST_FILES = 32
 """The sandbox's own process 1 needs a few descriptors under the same limit."""
 
@@ -27,8 +27,8 @@ class Limits:
     cpu_s: float = 10.0
     """CPU seconds, user and system, summed over the process tree."""
     wall_s: float = 30.0
-    """Seconds by the clock that a run may idle, all its processes asleep; busy, or waiting for a processor that
-    others use, it may take five times as long."""
+    """Wall-clock seconds that a run may be idle, with all its processes asleep. A run that is busy, or waiting for a
+    CPU, may take five times as long."""
     memory_bytes: int = 512 * MIB
     """Resident memory of the process tree; address space per process is capped at twice this plus 64 MiB."""
     reserved_bytes: int = 0
@@ -40,15 +40,15 @@ class Limits:
     stack_bytes: int = 64 * MIB
     open_files: int = 128
     disk_bytes: int = 64 * MIB
-    """Size of the sandbox's /work, and once more of its /tmp."""
+    """The size of the sandbox's /work, and separately of its /tmp."""
 
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """How the machine looks from a sandbox that runs somebody's test suite."""
+    """Extra settings for sandboxes that run a project's test suite."""
 
     hidden: tuple[str, ...] = ()
-    """Folders and files inside what the sandbox sees, by their real paths, that cannot be read there."""
+    """Real paths of folders and files within the mounts that are made unreadable."""
     localhost: bool = False
     """The sandbox can reach servers that it starts itself. Only at level ns, where it has a network of its own."""
 
@@ -56,7 +56,8 @@ class Surroundings:
 def list_rlimits(limits: Limits, helpers: int) -> list[tuple[int, int]]:
     """Convert `limits` to (resource, value) pairs. Each applies per process, but RLIMIT_NPROC per user id.
 
-    `helpers`: how many of the user's processes are not the sample's.
+    Args:
+        helpers: how many of the user's processes are not the sample's.
     """
     address_space = 2 * limits.memory_bytes + SPARE_ADDRESS_SPACE + limits.reserved_bytes
     return [

@@ -1,6 +1,6 @@
-"""The messages between a sandbox's owner, its zygote and its process 1.
+"""The messages between a sandbox's owner (the process that opened it), its zygote and its process 1.
 
-Requests are length-prefixed marshalled tuples. Replies are fixed records, because untrusted code runs nearby.
+Requests are length-prefixed marshalled tuples. Replies are fixed-size records, so untrusted code cannot inject objects.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ BY_MEMORY = 3
 BY_OUTPUT = 4
 BY_VIOLATION = 5
 BY_US = 6
-"""Not in ENDINGS: the run failed for a reason of ours, such as no process to be had; stderr has it."""
+"""Not in ENDINGS: the sandbox itself failed, for example because it could not fork. The reason is in stderr."""
 BUSY_FACTOR = 5
 """A run that is busy or waits for a CPU is not idle; it is ended after this multiple of the wall limit."""
 
@@ -38,7 +38,7 @@ ENDED = b"ended"  # its sandbox is gone with all its processes
 KILL = b"kill"  # end the sandbox now
 
 MAX_REQUEST_BYTES = 1 << 16
-"""Bytes of the message that tells a zygote what it is for."""
+"""The size limit of a zygote's first message, which has its settings."""
 
 CHANNEL_FD = 3
 """Where a call finds its channel."""
@@ -54,10 +54,10 @@ def pack_message(message: tuple[Any, ...]) -> bytes:
 def read_message(sock: _socket.socket) -> tuple[tuple[Any, ...] | None, int]:
     """Return the next message (None at end of file) and the descriptor that came with it (or -1)."""
     head, ancillary, _, _ = sock.recvmsg(_LENGTH.size, _socket.CMSG_SPACE(4), _socket.MSG_CMSG_CLOEXEC)
-    brought = [fd for _, _, raw in ancillary for fd in memoryview(raw).cast("i")]
+    received_fds = [fd for _, _, raw in ancillary for fd in memoryview(raw).cast("i")]
     rest = _read(sock.fileno(), _LENGTH.size - len(head)) if head else None
     blob = None if rest is None else _read(sock.fileno(), _LENGTH.unpack(head + rest)[0])
-    return marshal.loads(blob) if blob else None, brought[0] if brought else -1
+    return marshal.loads(blob) if blob else None, received_fds[0] if received_fds else -1
 
 
 def _read(fd: int, count: int) -> bytes | None:

@@ -1,8 +1,9 @@
-"""The file system that every sandbox of a zygote sees: toolchains, read-only, in a root of a few mounts.
+"""The root file system of all sandboxes of one zygote: the toolchains, read-only, in a few mounts.
 
-A copy of it is made for each sandbox, and copies cost by the number of mounts, so it is small and built once.
-Seen: /usr, /bin and /lib of the host, some files of /etc that compilers ask for, this Python's own folder, and
-what the caller adds. Not seen: homes, /etc otherwise, /var, /run, other devices; of /sys only what we write there.
+Each sandbox gets a copy, whose cost grows with the number of mounts, so the root is small and built only once.
+
+Visible: the host's /usr, /bin and /lib, some files in /etc that compilers need, this Python's own folder, and the
+caller's mounts. Hidden: home directories, the rest of /etc, /var, /run and most devices. /sys has only generated files.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ MOST_CORES = 4
 _SIOCSIFFLAGS = 0x8914
 _IFF_UP = 1
 _HOSTS = {"/etc/hosts": "127.0.0.1 localhost box\n::1 localhost\n"}
-_STAGE = "/tmp"
-"""Any folder: a file system is mounted over it, in a namespace that nobody else sees."""
+_STAGING_FOLDER = "/tmp"
+"""Any existing folder will do: a tmpfs is mounted over it, in a private mount namespace."""
 
 
 def list_visible_paths(more: tuple[str, ...]) -> list[str]:
@@ -40,9 +41,9 @@ def list_visible_paths(more: tuple[str, ...]) -> list[str]:
 
 
 def enter_namespaces(root: bool) -> None:
-    """Leave the host's namespaces, all but the pid namespace, which every sandbox has its own of.
+    """Leave the host's namespaces, except the pid namespace: each sandbox gets a new one when it is cloned.
 
-    An ordinary user gets the right to do so from a user namespace, in which it keeps its own number.
+    Without root, that requires a user namespace, in which the user keeps its uid.
     """
     flags = kernel.NEWNS | kernel.NEWNET | kernel.NEWIPC | kernel.NEWUTS
     if root:
@@ -54,6 +55,7 @@ def enter_namespaces(root: bool) -> None:
         for name, line in (("setgroups", "deny"), ("uid_map", f"{uid} {uid} 1"), ("gid_map", f"{gid} {gid} 1")):
             with open(f"/proc/self/{name}", "w") as f:
                 f.write(line)
+
     try:  # noqa: SIM105
         kernel.unshare(kernel.NEWCGROUP)
     except OSError:
@@ -72,19 +74,22 @@ def start_loopback() -> None:
 
 def build_root(more: tuple[str, ...], root: bool, localhost: bool) -> None:
     """Make the root and move into it. Nothing of the old one can be reached afterwards."""
-    bound = [(path, os.path.realpath(path)) for path in list_visible_paths(more)]
+    bind_mounts = [(path, os.path.realpath(path)) for path in list_visible_paths(more)]
     links = [(os.readlink(path), path) for path in HOST_FOLDERS if os.path.islink(path)]
+
+    # Pivot into a staging tmpfs, with the host's root at /old, and assemble the sandbox's root at /new.
     kernel.mount("none", "/", None, kernel.MS_REC | kernel.MS_PRIVATE)
-    kernel.mount("tmpfs", _STAGE, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, "size=1m,nr_inodes=1k,mode=755")
-    os.chdir(_STAGE)
+    kernel.mount("tmpfs", _STAGING_FOLDER, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, "size=1m,nr_inodes=1k,mode=755")
+    os.chdir(_STAGING_FOLDER)
     os.mkdir("old")
     os.mkdir("new")
     kernel.pivot_root(".", "old")
     os.chdir("/")
+
     kernel.mount("new", "/new", None, kernel.MS_BIND)
     for folder in ("proc", "dev", "work", "tmp"):
         os.mkdir(f"/new/{folder}", 0o755)
-    for path, source in bound:
+    for path, source in bind_mounts:
         _bind(f"/old{source}", f"/new{path}")
         kernel.close_mount(f"/new{path}")
     for device in DEVICES:
@@ -96,10 +101,12 @@ def build_root(more: tuple[str, ...], root: bool, localhost: bool) -> None:
         with open(f"/new{path}", "w") as file:
             file.write(text)
     if not root:
-        # In a user namespace the kernel mounts a new /proc only where a whole one is seen already.
+        # In a user namespace, the kernel only allows mounting a new /proc if a complete one is already visible.
         kernel.mount("/old/proc", "/new/proc", None, kernel.MS_BIND | kernel.MS_REC)
+
+    # Switch to the new root, detach the old one, and make the root read-only.
     os.chdir("/new")
-    kernel.pivot_root(".", ".")  # the old root now lies upon the new one
+    kernel.pivot_root(".", ".")  # this stacks the old root on top of the new one
     kernel.unmount(".")
     os.chdir("/")
     flags = kernel.MS_REMOUNT | kernel.MS_BIND | kernel.MS_RDONLY | kernel.MS_NOSUID | kernel.MS_NODEV
@@ -112,13 +119,15 @@ def count_cores() -> int:
 
 
 def _core_files() -> dict[str, str]:
-    """Return path → text of the files that give the core count to libc (and so C++ and Python) and to Rust, which reads
-    both cgroup versions."""
+    """Return path → content of the files that report the core count.
+
+    libc (and so C++ and Python) reads the files in /sys/devices. Rust reads those of both cgroup versions.
+    """
     cores = count_cores()
-    numbers = f"0-{cores - 1}\n"
+    core_range = f"0-{cores - 1}\n"
     return {
-        "/sys/devices/system/cpu/online": numbers,
-        "/sys/devices/system/cpu/possible": numbers,
+        "/sys/devices/system/cpu/online": core_range,
+        "/sys/devices/system/cpu/possible": core_range,
         "/sys/fs/cgroup/cgroup.controllers": "cpu\n",
         "/sys/fs/cgroup/cpu.max": f"{cores * 100_000} 100000\n",
         "/sys/fs/cgroup/cpu/cpu.cfs_quota_us": f"{cores * 100_000}\n",

@@ -1,9 +1,9 @@
-"""A sandbox, seen from outside: one sample, several runs inside it.
+"""The owner's side of a sandbox: it holds one sample, and can do several runs.
 
-Holds at level "ns": own pid, mount and ipc namespace, an isolated network, read-only toolchain folders, /work and
-/tmp of capped size, no home, no host environment, seccomp, the limits of `Limits`. As root the sample has a user id
-that nothing else on the machine uses (user_ids.py); as an ordinary user a user namespace. No defence against kernel
-exploits. docs/reference/sandbox.md says what the weaker levels do not hold.
+Level "ns" provides: separate pid, mount and ipc namespaces, an isolated network, read-only toolchain folders, /work and
+/tmp of capped size, no home directory, none of the host's environment variables, seccomp, and the `Limits`. As root,
+the sample gets a user id that nothing else on the machine uses (user_ids.py); otherwise it gets a user namespace. There
+is no defence against kernel exploits. docs/reference/sandbox.md lists what the weaker levels lack.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from haloforge.judge.sandbox.protocol import BUSY_FACTOR, BY_US, ENDINGS, NS, RE
 GRACE_S = 10.0
 """Extra seconds to wait for a run's report after its limit, for busy machines."""
 BYTES_PER_INODE = 8192
-FEWEST_INODES = 4096
+MIN_INODES = 4096
 _STREAMS = (("stdin", os.O_RDONLY), ("stdout", os.O_WRONLY), ("stderr", os.O_WRONLY))
 
 
@@ -49,7 +49,7 @@ class Sandbox:
             talks: the sandbox is for `start` and `ask` instead of `run`.
 
         Raises:
-            ValueError: a file name leaves the sandbox's folder, or a mount would hide what the sandbox has of its own.
+            ValueError: a file name leaves the sandbox's folder, or a mount would cover one of its own folders.
         """
         for name in files:
             if not name or name.startswith("/") or ".." in name.split("/") or "\0" in name:
@@ -58,12 +58,14 @@ class Sandbox:
             (os.fsencode(name), text.encode("utf-8", "surrogatepass") if isinstance(text, str) else text)
             for name, text in files.items()
         ]
+
         for path in mounts:
-            own = path in ("/", "/work", "/tmp") or path.startswith(("/proc", "/dev"))
-            if own or not path.startswith("/") or os.path.normpath(path) != path:
+            is_reserved = path in ("/", "/work", "/tmp") or path.startswith(("/proc", "/dev"))
+            if is_reserved or not path.startswith("/") or os.path.normpath(path) != path:
                 raise ValueError(
                     f"{path!r} cannot be shown in a sandbox: give an absolute path, not the sandbox's own folders"
                 )
+
         self._limits = limits
         self.level = level
         self._mounts = tuple(mounts)
@@ -75,12 +77,12 @@ class Sandbox:
         self._channel: socket.socket | None = None
         self._fds: list[int] = []
         self._argument = -1
-        self._begun: tuple[float, Limits] | None = None
+        self._current_run: tuple[float, Limits] | None = None
         """(start time, limits) of the current run; None if nothing runs."""
         self.empty = False
         """Whether the last run ended by itself and left no file in the sandbox."""
         self._pid = 0
-        self._in_force: list[tuple[int, int]] = []
+        self._current_rlimits: list[tuple[int, int]] = []
         """The limits that are currently set on the sandbox's process 1."""
 
     def __enter__(self) -> Sandbox:
@@ -96,14 +98,13 @@ class Sandbox:
         self.close()
 
     def run(self, argv: Sequence[str], stdin: bytes = b"", limits: Limits | None = None) -> Outcome:
-        """Run `argv` (first a path, absolute or relative to the sandbox's folder) and wait for its end.
+        """Run `argv` and wait for it to end. `argv[0]` is a path, absolute or relative to the sandbox's folder.
 
-        What it leaves running is killed; files it wrote stay for the next run in this sandbox. A run that
-        takes its sandbox down, and each run after it, ends by `violation`. An `argv[0]` that cannot be
-        started is exit code 127 with the reason in stderr.
+        Processes that it leaves behind are killed; its files stay for the next run. If a run kills its sandbox, it and
+        all later runs end with `violation`. If `argv[0]` cannot be started, the exit code is 127, and stderr says why.
 
         Raises:
-            SandboxFault: our side failed: disk or memory full, no process to be had, the zygote killed.
+            SandboxFault: the machine failed: it is out of disk, memory or processes, or the zygote was killed.
         """
         self._begin([os.fsencode(word) for word in argv], stdin, b"", limits, None)
         return self.finish()
@@ -117,14 +118,14 @@ class Sandbox:
         stdin: bytes = b"",
         channel: socket.socket | None = None,
     ) -> Outcome:
-        """Call `entry`, the "module:function" of one of the flavour's modules, with `argument`; else as `run`.
+        """Like `run`, but call `entry`, a "module:function" in one of the flavour's modules, with `argument`.
 
-        It is called in a process of its own, in the sandbox's folder, as by a Python that has just been started; an
-        exception is a traceback on stderr and exit code 1.
+        The function runs in its own process, in the sandbox's folder, as if in a freshly started Python. An exception
+        gives a traceback on stderr and exit code 1.
 
         Args:
-            channel: an end of a connected socket pair, which the call gets as its descriptor 3. It is taken over: no
-                copy is kept here, so the other end reads an end of file when the call has ended.
+            channel: one end of a connected socket pair, which becomes the call's descriptor 3. It is closed in this
+                process, so the other end sees EOF when the call has ended.
 
         Raises:
             ValueError: the sandbox's flavour does not hold that module.
@@ -146,9 +147,9 @@ class Sandbox:
         entry = entry.replace("haloforge.sandbox.", "haloforge.judge.sandbox.", 1)  # its name in earlier releases
         module, _, function = entry.partition(":")
         if self._flavour is None or module not in (SCRIPT, *self._flavour.modules) or not function:
-            held = ", ".join((SCRIPT, *self._flavour.modules)) if self._flavour else "none, without flavour="
+            preloaded = ", ".join((SCRIPT, *self._flavour.modules)) if self._flavour else "none, without flavour="
             raise ValueError(
-                f"{entry!r} cannot be called: expected module:function of what this sandbox holds ({held})"
+                f"{entry!r} cannot be called: expected module:function of what this sandbox holds ({preloaded})"
             )
         with channel or contextlib.nullcontext():
             self._begin(entry, stdin, argument, limits, channel)
@@ -162,7 +163,7 @@ class Sandbox:
         channel: socket.socket | None,
     ) -> None:
         assert self._zygote is not None, "a run outside of `with`"
-        assert self._begun is None, "a run before the last one was finished"
+        assert self._current_run is None, "a run before the last one was finished"
         limits = limits or self._limits
         start = time.monotonic()
         if self._control is not None:
@@ -174,23 +175,23 @@ class Sandbox:
                     _overwrite(self._argument, argument)
             except OSError as e:
                 raise SandboxFault(f"cannot pass {len(stdin) + len(argument)} bytes of input to a sandbox: {e}") from e
-            with contextlib.suppress(OSError):  # it has ended, which `finish` finds out
+            with contextlib.suppress(OSError):  # the sandbox has died, which `finish` will report
                 self._send(command, limits, channel)
-        self._begun = (start, limits)
+        self._current_run = (start, limits)
 
     def finish(self) -> Outcome:
         """Wait for the end of what `begin` started."""
-        assert self._begun is not None, "finish() without begin()"
+        assert self._current_run is not None, "finish() without begin()"
         assert self._zygote is not None, "finish() outside of `with`"
-        start, limits = self._begun
-        self._begun = None
+        start, limits = self._current_run
+        self._current_run = None
         self.empty = False
         if self._control is None:
             return self._lost(VIOLATION, 0.0)
 
         try:
-            latest = start + BUSY_FACTOR * limits.wall_s + GRACE_S
-            self._control.settimeout(max(0.1, latest - time.monotonic()))
+            deadline = start + BUSY_FACTOR * limits.wall_s + GRACE_S
+            self._control.settimeout(max(0.1, deadline - time.monotonic()))
             report = _receive(self._control, REPORT_FORMAT.size)
         except TimeoutError:
             return self._lost(WALL_LIMIT, time.monotonic() - start)
@@ -199,8 +200,8 @@ class Sandbox:
         if len(report) < REPORT_FORMAT.size:
             return self._lost(VIOLATION, time.monotonic() - start)
 
-        code, signal, cpu_s, peak, wall_s, ending, files = REPORT_FORMAT.unpack(report)
-        self.empty = not files and not ending
+        code, signal, cpu_s, peak_bytes, wall_s, ending, has_files = REPORT_FORMAT.unpack(report)
+        self.empty = not has_files and not ending
         stdout, stderr = (protocol.read_whole_file(fd, limits.output_bytes) for fd in self._fds[1:])
         if ending == BY_US:
             raise SandboxFault(f"a run could not be started: {stderr[-200:].decode(errors='replace').strip()}")
@@ -211,7 +212,7 @@ class Sandbox:
             stderr=stderr,
             cpu_s=cpu_s,
             wall_s=wall_s,
-            peak_bytes=peak,
+            peak_bytes=peak_bytes,
             ended_by=ENDINGS[ending],
             level=self.level,
         )
@@ -250,13 +251,14 @@ class Sandbox:
 
     @property
     def lives(self) -> bool:
-        """Whether the sandbox can still be used: between two runs the system may have ended it."""
+        """Whether the sandbox can still be used. It may have been killed between two runs."""
         return self._control is not None and self._zygote is not None and not self._zygote.answered()
 
     def close(self) -> None:
         """End everything in the sandbox and wait until it is gone. Safe to call twice."""
         zygote = self._zygote
         self._zygote = None
+
         if zygote is not None:
             if self._control is not None:
                 self._hang_up()
@@ -267,6 +269,7 @@ class Sandbox:
                 zygotes.return_zygote(zygote)
             else:
                 zygote.end()
+
         self._hang_up()
         if self._channel is not None:
             self._channel.close()
@@ -286,33 +289,36 @@ class Sandbox:
 
     def _start(self) -> None:
         zygote = self._zygote = zygotes.borrow_zygote(self.level, self._mounts, self._flavour, self._surroundings)
-        inodes = max(FEWEST_INODES, self._limits.disk_bytes // BYTES_PER_INODE)
-        theirs: list[int] = []
+        inodes = max(MIN_INODES, self._limits.disk_bytes // BYTES_PER_INODE)
+        # Create the descriptors for process 1, and have the zygote clone it.
+        child_fds: list[int] = []
         try:
-            self._control, end = socket.socketpair()
-            theirs.append(end.detach())
+            self._control, child_end = socket.socketpair()
+            child_fds.append(child_end.detach())
             if self._talks:
-                self._channel, end = socket.socketpair()
-                theirs += [os.dup(end.fileno()), end.detach()]
+                self._channel, child_end = socket.socketpair()
+                child_fds += [os.dup(child_end.fileno()), child_end.detach()]
             for name, flags in _STREAMS[2 if self._talks else 0 :]:
                 self._fds.append(kernel.memfd_create(name))
-                # Of its own, so that it has its own position and can neither be read back nor, as input, written.
-                theirs.append(os.open(f"/proc/self/fd/{self._fds[-1]}", flags | os.O_APPEND | os.O_CLOEXEC))
+                # Reopened, so that the sample has its own offset, and can only read stdin and only write its outputs.
+                child_fds.append(os.open(f"/proc/self/fd/{self._fds[-1]}", flags | os.O_APPEND | os.O_CLOEXEC))
             if self._flavour:
                 self._argument = kernel.memfd_create("argument")
-                theirs.append(os.open(f"/proc/self/fd/{self._argument}", os.O_RDONLY | os.O_CLOEXEC))
-            pid = zygote.request(self._limits.disk_bytes, inodes, theirs)
+                child_fds.append(os.open(f"/proc/self/fd/{self._argument}", os.O_RDONLY | os.O_CLOEXEC))
+            pid = zygote.request(self._limits.disk_bytes, inodes, child_fds)
         except OSError as e:
             raise SandboxFault(f"cannot start a sandbox: {e}") from e
         finally:
-            for fd in theirs:
+            for fd in child_fds:
                 os.close(fd)
         self._pid = pid
+
+        # Send the files, and wait until the sandbox is set up.
         try:
             self._control.settimeout(zygotes.START_TIMEOUT_S)
-            head = pack_message(tuple((name, len(content)) for name, content in self._files))
-            with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # it has ended, and sent the reason
-                self._control.sendall(head + b"".join(content for _, content in self._files))
+            file_list = pack_message(tuple((name, len(content)) for name, content in self._files))
+            with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # it has failed; its reply says why
+                self._control.sendall(file_list + b"".join(content for _, content in self._files))
             answer = self._control.recv(4096)
         except OSError as e:
             answer = str(e).encode()
@@ -323,9 +329,9 @@ class Sandbox:
     def _send(self, command: list[bytes] | str, limits: Limits, channel: socket.socket | None = None) -> None:
         assert self._control is not None
         rlimits = self._limit(limits)
-        wanted = (limits.cpu_s, limits.wall_s, limits.memory_bytes, limits.output_bytes)
+        watched_limits = (limits.cpu_s, limits.wall_s, limits.memory_bytes, limits.output_bytes)
         self._control.settimeout(BUSY_FACTOR * limits.wall_s + GRACE_S)
-        message = pack_message((command, wanted, rlimits))
+        message = pack_message((command, watched_limits, rlimits))
         if channel is not None:
             message = message[socket.send_fds(self._control, [message], [channel.fileno()]) :]
         self._control.sendall(message)
@@ -333,15 +339,15 @@ class Sandbox:
     def _limit(self, limits: Limits) -> list[tuple[int, int]]:
         """Return the rlimits of the next run, and apply them now if the zygote is the one to set them."""
         assert self._zygote is not None
-        root = os.geteuid() == 0
+        is_root = os.geteuid() == 0
         helpers = 2  # process 1 and the zygote
         if self.level != NS:
-            helpers = 1 if root else _tasks_of_this_user()
-        wanted = list_rlimits(limits, helpers)
-        if self._zygote.sets_limits and wanted != self._in_force:
-            self._zygote.limit(wanted)
-            self._in_force = wanted
-        return wanted
+            helpers = 1 if is_root else _count_user_tasks()
+        rlimits = list_rlimits(limits, helpers)
+        if self._zygote.sets_limits and rlimits != self._current_rlimits:
+            self._zygote.limit(rlimits)
+            self._current_rlimits = rlimits
+        return rlimits
 
     def _lost(self, ended_by: str, wall_s: float) -> Outcome:
         """Return the outcome of a run whose sandbox died or hangs. Raises SandboxFault if the zygote died too."""
@@ -373,15 +379,15 @@ def _after_fork() -> None:
 os.register_at_fork(after_in_child=_after_fork)
 
 
-def _tasks_of_this_user() -> int:
+def _count_user_tasks() -> int:
     """Count the processes and threads that count against this user's RLIMIT_NPROC."""
-    me = os.geteuid()
+    own_uid = os.geteuid()
     count = 0
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError, IndexError):
-            if os.stat(f"/proc/{name}").st_uid == me:
+            if os.stat(f"/proc/{name}").st_uid == own_uid:
                 with open(f"/proc/{name}/stat", "rb") as f:
-                    count += int(f.read().rpartition(b") ")[2].split()[17])
+                    count += int(f.read().rpartition(b") ")[2].split()[17])  # its number of threads
     return count
 
 

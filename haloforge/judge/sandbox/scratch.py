@@ -33,7 +33,7 @@ def clear_folder(folder: str) -> None:
             os.chmod(path, 0o700)
             for entry in list(os.scandir(path)):
                 if entry.is_dir(follow_symlinks=False):
-                    os.chmod(entry.path, 0o700)  # a folder can be moved only by who may write it
+                    os.chmod(entry.path, 0o700)  # moving a folder requires write permission on it
                     moved += 1
                     os.rename(entry.path, f"{folder}/moved-{moved}")
                 else:
@@ -44,48 +44,49 @@ def clear_folder(folder: str) -> None:
 def count_used_bytes(folder: str, pids: list[int]) -> int | None:
     """Return the disk usage of `folder` (at least a page per entry), plus deleted files that `pids` hold open.
 
-    Returns None if something cannot be counted: a folder that is closed even to its owner, or too deep a path.
+    Returns None if something cannot be counted: a folder that even its owner may not read, or too deep a path.
     """
     total = 0
-    todo = [folder]
+    pending = [folder]
     device = os.stat(folder).st_dev
-    while todo:
+    while pending:
         try:
-            for entry in os.scandir(todo.pop()):
+            for entry in os.scandir(pending.pop()):
                 total += max(4096, entry.stat(follow_symlinks=False).st_blocks << 9)
                 if entry.is_dir(follow_symlinks=False):
-                    todo.append(entry.path)
+                    pending.append(entry.path)
         except (FileNotFoundError, NotADirectoryError):
-            continue  # it went while we looked
+            continue  # it was deleted during the scan
         except OSError:
             return None
-    unnamed: dict[int, int] = {}
+
+    deleted_bytes_by_inode: dict[int, int] = {}
     for pid in pids:
         try:
             for fd in os.listdir(f"/proc/{pid}/fd"):
-                found = os.stat(f"/proc/{pid}/fd/{fd}")
-                if found.st_nlink == 0 and found.st_dev == device and stat.S_ISREG(found.st_mode):
-                    unnamed[found.st_ino] = found.st_blocks << 9
+                status = os.stat(f"/proc/{pid}/fd/{fd}")
+                if status.st_nlink == 0 and status.st_dev == device and stat.S_ISREG(status.st_mode):
+                    deleted_bytes_by_inode[status.st_ino] = status.st_blocks << 9
         except OSError:
             continue
-    return total + sum(unnamed.values())
+    return total + sum(deleted_bytes_by_inode.values())
 
 
 def list_descendants(pid: int) -> list[int]:
     """Return the ids of all processes below `pid`."""
-    found = []
-    todo = [pid]
-    while todo:
-        parent = todo.pop()
+    descendants = []
+    pending = [pid]
+    while pending:
+        parent = pending.pop()
         try:
             for task in os.listdir(f"/proc/{parent}/task"):
                 with open(f"/proc/{parent}/task/{task}/children", "rb") as f:
                     children = [int(child) for child in f.read().split()]
-                found += children
-                todo += children
+                descendants += children
+                pending += children
         except OSError:
             continue
-    return found
+    return descendants
 
 
 def end_children() -> None:

@@ -26,8 +26,8 @@ def main(argument: bytes) -> None:
     namespace.update(__file__=path, __builtins__=sys.modules["builtins"], __cached__=None)
     if sys.version_info < (3, 14):
         namespace["__annotations__"] = {}
-    ours = 2 if sys.version_info < (3, 12) else 1  # this function, and exec where calls into C count
-    sys.setrecursionlimit(sys.getrecursionlimit() + ours)
+    own_frames = 2 if sys.version_info < (3, 12) else 1  # this function, and before 3.12 also the call of exec
+    sys.setrecursionlimit(sys.getrecursionlimit() + own_frames)
     exec(compile(source, path, "exec", dont_inherit=True), namespace)
 
 

@@ -1,11 +1,11 @@
-"""User ids for sandboxes where we are root: no two sandboxes that are open on this machine have the same one.
+"""Allocates user ids for sandboxes when haloforge runs as root. No two open sandboxes on a machine share one.
 
-The kernel counts processes per user id, and without namespaces a sample reaches whatever belongs to its own user. Each
-zygote has an id of its own, which its sandboxes have one after another.
+The kernel limits processes per user id, and without namespaces a sample can reach everything that its user owns. Each
+zygote has its own id, which its sandboxes use one after another.
 
-A process claims an id by binding an abstract socket that is named after it. Only one process of a machine can do that,
-and the claim ends with the process, however that ends. Containers do not see each other's sockets, so each process
-starts to look at a random id.
+A process claims an id by binding an abstract socket named after it. Only one process can do that, and the claim is
+released when the process ends, even by a crash. Containers do not see each other's sockets, so each process starts its
+search at a random id.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from functools import cache
 
 from haloforge.core.errors import SandboxFault
 
-_UNUSED = range(0x70000000, 0x80000000)
+_UNASSIGNED_IDS = range(0x70000000, 0x80000000)
 """User ids that systemd, containers and directory services do not assign."""
-_COMMON = range(60001, 65534)
+_SMALL_CONTAINER_IDS = range(60001, 65534)
 """User ids for the root of a container that has only the usual 65536 ids."""
-_FIRST = random.SystemRandom().randrange(len(_UNUSED))
-"""Where this process starts to look."""
+_SEARCH_START = random.SystemRandom().randrange(len(_UNASSIGNED_IDS))
+"""The offset at which this process starts its search."""
 attempts = itertools.count()
 
 
@@ -33,13 +33,13 @@ def claim_user_id() -> tuple[int, socket.socket]:
     Raises:
         SandboxFault: there is none.
     """
-    for attempt in itertools.islice(attempts, len(_COMMON)):
-        held = socket.socket(socket.AF_UNIX)
+    for attempt in itertools.islice(attempts, len(_SMALL_CONTAINER_IDS)):
+        claim = socket.socket(socket.AF_UNIX)
         try:
-            held.bind(f"\0haloforge-box-{choose_candidate_id(attempt)}")
-            return choose_candidate_id(attempt), held
+            claim.bind(f"\0haloforge-box-{choose_candidate_id(attempt)}")
+            return choose_candidate_id(attempt), claim
         except OSError as e:
-            held.close()
+            claim.close()
             if e.errno != errno.EADDRINUSE:
                 raise SandboxFault(f"cannot claim a user id for a sandbox: {e}") from e
     raise SandboxFault(
@@ -49,7 +49,7 @@ def claim_user_id() -> tuple[int, socket.socket]:
 
 def choose_candidate_id(attempt: int) -> int:
     """Return the id that this process tries to claim at its attempt of that number."""
-    return _ids()[(_FIRST + attempt) % len(_ids())]
+    return _ids()[(_SEARCH_START + attempt) % len(_ids())]
 
 
 @cache
@@ -57,5 +57,5 @@ def _ids() -> range:
     """Return the ids that sandboxes may have here."""
     with open("/proc/self/uid_map") as f:
         rows = [[int(word) for word in line.split()] for line in f]
-    mapped = any(first <= _UNUSED.start and _UNUSED.stop <= first + count for first, _, count in rows)
-    return _UNUSED if mapped else _COMMON
+    has_ids = any(first <= _UNASSIGNED_IDS.start and _UNASSIGNED_IDS.stop <= first + count for first, _, count in rows)
+    return _UNASSIGNED_IDS if has_ids else _SMALL_CONTAINER_IDS

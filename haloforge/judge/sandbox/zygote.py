@@ -1,17 +1,17 @@
-"""A small process that makes sandboxes by cloning itself: interpreter started and root built once, not per sample.
+"""The zygote: a small process that creates sandboxes by cloning itself.
 
-Serves one owner and one sandbox at a time, over a socket: a request with the sandbox's descriptors, answered by its pid
-or the reason why there is none; limits for its next runs; and ENDED when nothing of it lives any more. Ends with its
-owner, however that ends.
+It serves one owner and one sandbox at a time, over a socket. The owner sends a sandbox's descriptors, and gets its pid
+or an error message. It may then send limits for the next runs. The zygote sends ENDED once all of the sandbox's
+processes are gone. It exits when its owner does, even after a crash.
 
-Starting an interpreter and building a root for every sample is what makes a sandbox expensive. bubblewrap around the
-zygote would save forty lines of mounts. But the zygote mounts, seals and clones for every sandbox, which takes
-CAP_SYS_ADMIN in its own namespace, and set-uid builds of bubblewrap cannot keep that.
+Starting an interpreter and building a root file system are the expensive steps, so the zygote does them only once.
+Running it under bubblewrap would save forty lines of mounts. But it mounts and clones for every sandbox, which needs
+CAP_SYS_ADMIN in its own namespace, and set-uid builds of bubblewrap cannot keep that capability.
 
-One sandbox at a time, because the kernel counts an ordinary user's processes per user namespace: two sandboxes would
-share the limit. The owner is watched by a pidfd, because a parent-death signal would follow the thread that started the
-zygote. Network and UTS namespaces belong to the zygote, the others to the sandbox: a network namespace per sandbox
-would cost 0.4 ms of CPU time, while the others together cost 0.14 ms.
+It serves one sandbox at a time because the kernel counts an ordinary user's processes per user namespace, so two
+sandboxes would share the limit. It watches the owner through a pidfd, because a parent-death signal would fire as soon
+as the thread that started it ends. The network and UTS namespaces belong to the zygote, and the others to the sandbox:
+a network namespace per sandbox would cost 0.4 ms of CPU time, while the others together cost 0.14 ms.
 """
 
 from __future__ import annotations
@@ -32,78 +32,87 @@ TYPE_CHECKING = False  # importing typing would make every clone larger
 if TYPE_CHECKING:
     from typing import NoReturn
 
-_MOST_FDS = 5
-_NEW = kernel.NEWPID | kernel.NEWNS | kernel.NEWIPC
+_MAX_FDS = 5
+_SANDBOX_NAMESPACES = kernel.NEWPID | kernel.NEWNS | kernel.NEWIPC
 
 
 def main() -> NoReturn:
-    """Serve the socket whose descriptor is argv[1]. Its first message has the owner's pid, the level, the scratch
-    folder, paths to mount, modules and packages to preload (or None), paths to hide, and the localhost flag."""
+    """Serve the socket whose descriptor is argv[1].
+
+    Its first message has the owner's pid, the level, the scratch folder, the paths to mount, the modules and packages
+    to preload (or None), the paths to hide, and the localhost flag.
+    """
     sock = _socket.socket(fileno=int(sys.argv[1]))
     os.set_inheritable(sock.fileno(), False)
-    owner_pid, level, folder, shown, held, hidden, localhost = marshal.loads(sock.recv(MAX_REQUEST_BYTES))
+    owner_pid, level, folder, mounts, preload, hidden, localhost = marshal.loads(sock.recv(MAX_REQUEST_BYTES))
     os.umask(0o022)
     pthread_sigmask(SIG_SETMASK, ())
     signal(SIGINT, SIG_IGN)
-    root = os.geteuid() == 0
+    is_root = os.geteuid() == 0
+
     try:
-        owner = kernel.pidfd_open(owner_pid)
-        if os.getppid() != owner_pid:
+        owner_pidfd = kernel.pidfd_open(owner_pid)
+        if os.getppid() != owner_pid:  # the owner has died already
             os._exit(0)
-        if held:
-            calls.preload_modules(*held)
+
+        if preload:
+            calls.preload_modules(*preload)
         if level == NS:
-            roots.enter_namespaces(root)
+            roots.enter_namespaces(is_root)
             if localhost:
                 roots.start_loopback()
-            roots.build_root(shown, root, localhost)
+            roots.build_root(mounts, is_root, localhost)
         else:
             confine.require_kernel_support(level)
             kernel.prctl(kernel.PR_SET_CHILD_SUBREAPER, 1)
-        template = init.Template(level, folder, shown, kernel.pidfd_open(os.getpid()), hidden)
-        if held:
+
+        template = init.Template(level, folder, mounts, kernel.pidfd_open(os.getpid()), hidden)
+        if preload:
             os.environ.clear()
             os.environ.update(template.env, **calls.ONE_THREAD_VARIABLES)
         gc.disable()
-        gc.freeze()  # a collection in a child would copy every page
+        gc.freeze()  # a garbage collection in a child would touch, and so copy, every page
+
         sock.send(UP)
-        while request := _request(sock, owner):
-            _serve(sock, owner, template, *request)
+        while request := _request(sock, owner_pidfd):
+            _serve(sock, owner_pidfd, template, *request)
     except OSError as e:
         try:  # noqa: SIM105
             sock.send(f"{e.filename or 'start'}: {e.strerror}".encode())
         except OSError:
             pass  # the owner is gone
+
     if folder:
         scratch.clear_folder(folder)
         os.rmdir(folder)
     os._exit(0)
 
 
-def _request(sock: _socket.socket, owner: int) -> tuple[tuple[int, int, int], list[int]] | None:
+def _request(sock: _socket.socket, owner_pidfd: int) -> tuple[tuple[int, int, int], list[int]] | None:
     """Return (uid, disk bytes, inodes) and the descriptors of the next sandbox, or None if the owner is gone."""
     while True:
-        ready = _wait(sock.fileno(), owner)
-        if owner in ready:
+        ready = _wait(sock.fileno(), owner_pidfd)
+        if owner_pidfd in ready:
             return None
-        data, ancillary, _, _ = sock.recvmsg(1 << 12, _socket.CMSG_SPACE(_MOST_FDS * 4), _socket.MSG_CMSG_CLOEXEC)
+        data, ancillary, _, _ = sock.recvmsg(1 << 12, _socket.CMSG_SPACE(_MAX_FDS * 4), _socket.MSG_CMSG_CLOEXEC)
         if not data:
             return None
         fds = [fd for _, _, raw in ancillary for fd in memoryview(raw).cast("i")]
-        if fds:  # else it came too late for the sandbox that it was meant for
+        if fds:  # a message without descriptors was meant for a sandbox that has already ended
             return marshal.loads(data), fds
 
 
 def _serve(
-    sock: _socket.socket, owner: int, template: init.Template, wanted: tuple[int, int, int], fds: list[int]
+    sock: _socket.socket, owner_pidfd: int, template: init.Template, request: tuple[int, int, int], fds: list[int]
 ) -> None:
-    """Clone one sandbox and serve it until it ends."""
+    """Clone one sandbox and serve it until it ends. `request` is (uid, disk bytes, inodes)."""
     if template.spawn and template.root:
-        # Our real user id becomes the sandbox's (the effective one stays), which is what allows us to set its limits.
-        os.setresgid(wanted[0], -1, -1)
-        os.setresuid(wanted[0], -1, -1)
+        # Take the sandbox's real user id, and keep the effective one. That permits setting the sandbox's limits.
+        os.setresgid(request[0], -1, -1)
+        os.setresuid(request[0], -1, -1)
+
     try:
-        pid = kernel.clone(_NEW if template.level == NS else 0)
+        pid = kernel.clone(_SANDBOX_NAMESPACES if template.level == NS else 0)
     except OSError as e:
         for fd in fds:
             os.close(fd)
@@ -111,20 +120,23 @@ def _serve(
         return
     if pid == 0:
         sock.close()
-        os.close(owner)
-        init.main(template, wanted, fds)
+        os.close(owner_pidfd)
+        init.main(template, request, fds)
     for fd in fds:
         os.close(fd)
     sock.send(b"%d" % pid)
-    child = kernel.pidfd_open(pid)
-    while child not in (ready := _wait(child, sock.fileno(), owner)):
-        message = b"" if owner in ready else sock.recv(1 << 12)
+
+    # Until the sandbox ends, the owner may send new limits, or KILL.
+    child_pidfd = kernel.pidfd_open(pid)
+    while child_pidfd not in (ready := _wait(child_pidfd, sock.fileno(), owner_pidfd)):
+        message = b"" if owner_pidfd in ready else sock.recv(1 << 12)
         if message in (KILL, b""):
             os.kill(pid, SIGKILL)
-            _wait(child)
+            _wait(child_pidfd)
         elif answer := _limit(pid, marshal.loads(message)):
             sock.send(answer)
-    os.close(child)
+
+    os.close(child_pidfd)
     os.waitpid(pid, 0)
     if template.level != NS:
         scratch.end_children()
@@ -133,13 +145,13 @@ def _serve(
 
 
 def _limit(pid: int, rlimits: list[tuple[int, int]]) -> bytes:
-    """Set soft limits on the sandbox's process 1, which runs inherit and the seccomp filter lets nobody raise."""
+    """Set soft limits on the sandbox's process 1. Runs inherit them, and the seccomp filter prevents raising them."""
     try:
-        for what, most in rlimits:
-            ceiling = resource.prlimit(pid, what)[1]
-            resource.prlimit(pid, what, (most if ceiling < 0 else min(most, ceiling), ceiling))
+        for kind, cap in rlimits:
+            ceiling = resource.prlimit(pid, kind)[1]
+            resource.prlimit(pid, kind, (cap if ceiling < 0 else min(cap, ceiling), ceiling))
     except ProcessLookupError:
-        return b""  # it has just ended, which will be told
+        return b""  # the sandbox has just ended; the owner will get ENDED instead
     except OSError as e:
         return f"cannot set a limit: {e.strerror}".encode()
     return UP

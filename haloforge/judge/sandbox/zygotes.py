@@ -1,8 +1,8 @@
-"""The owner's side of zygotes: start one, borrow an idle one, find out whose fault an end was, end them all.
+"""The owner's side of zygotes: starts them, keeps a pool of idle ones, and shuts them down.
 
-A zygote makes one sandbox at a time, so a process has as many as it ever held sandboxes at once, about 11 MB each. They
-are started with a plain exec (the owner may be a large process with threads), belong to this process alone, and end
-with it.
+A zygote serves one sandbox at a time, so a process has as many zygotes as its peak number of open sandboxes, at about
+11 MB each. They are started by exec rather than fork, since the owner may be large and have threads. They belong to
+this process alone, and end with it.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from haloforge.judge.sandbox.limits import Surroundings
 from haloforge.judge.sandbox.protocol import ENDED, KILL, NS, UP
 
 START_TIMEOUT_S = 60.0
-"""A zygote starts in about 50 ms and a sandbox in 3; more than this is a machine in trouble."""
+"""A zygote starts in about 50 ms and a sandbox in 3 ms, so reaching this limit means that the machine is in trouble."""
 END_TIMEOUT_S = 10.0
 _ENVIRONMENT = {"LANG": "C.UTF-8"}
-# Stand-ins for the packages: the zygote imports the sandbox's own files and nothing else of haloforge.
+# Stubs the parent packages, so that the zygote imports only the sandbox's own modules from haloforge.
 _BOOT = """
 import sys
 from types import ModuleType
@@ -48,21 +48,23 @@ zygote.main()
 
 @cache
 def find_interpreter(for_all: bool = False) -> tuple[str, str]:
-    """Return (path, prefix) of the Python that runs zygotes: the one that runs us, without its virtual environment.
+    """Return (path, prefix) of the Python that runs zygotes: this process's, without its virtual environment.
 
-    `for_all`: one that every user may read, if need be another one of the same version, or a copy.
+    Args:
+        for_all: it must be readable by every user. If necessary, another one of the same version or a copy is used.
     """
     prefix = os.path.realpath(sys.base_prefix)
     name = f"python{sys.version_info[0]}.{sys.version_info[1]}"
     for path in (Path(prefix) / "bin" / name, Path(sys.executable)):
         if path.exists() and not (for_all and find_closed_folder(prefix)):
             return os.path.realpath(path), prefix
+
     if not for_all:
         raise MissingTool(f"there is no Python interpreter under {prefix}, which the sandbox needs")
-    for other in ("/usr/local", "/usr"):
-        if os.path.exists(f"{other}/bin/{name}"):
-            return f"{other}/bin/{name}", other
-    parts = [f"bin/{name}", f"lib/{name}", *(f"lib/{each.name}" for each in Path(prefix, "lib").glob("lib*.so*"))]
+    for system_prefix in ("/usr/local", "/usr"):
+        if os.path.exists(f"{system_prefix}/bin/{name}"):
+            return f"{system_prefix}/bin/{name}", system_prefix
+    parts = [f"bin/{name}", f"lib/{name}", *(f"lib/{library.name}" for library in Path(prefix, "lib").glob("lib*.so*"))]
     copy = make_readable_copy(prefix, parts, leave_out=("site-packages", "test", "config-*"))
     return f"{copy}/bin/{name}", copy
 
@@ -71,14 +73,14 @@ def _packages(flavour: Flavour, for_all: bool) -> list[str]:
     """Return paths from which sandboxes can import the flavour's packages. Raises MissingTool."""
     if not for_all:
         return list(flavour.packages)
-    beside: dict[str, list[str]] = {}  # packages find their libraries there
+    names_by_folder: dict[str, list[str]] = {}  # copied together, since packages find their libraries next to them
     for path in flavour.packages:
-        beside.setdefault(os.path.dirname(path), []).append(os.path.basename(path))
-    found = {
+        names_by_folder.setdefault(os.path.dirname(path), []).append(os.path.basename(path))
+    readable_folders = {
         folder: make_readable_copy(folder, names) if find_closed_folder(folder) else folder
-        for folder, names in beside.items()
+        for folder, names in names_by_folder.items()
     }
-    return [f"{found[folder]}/{name}" for folder, names in beside.items() for name in names]
+    return [f"{readable_folders[folder]}/{name}" for folder, names in names_by_folder.items() for name in names]
 
 
 class Zygote:
@@ -98,36 +100,36 @@ class Zygote:
         self.key = (level, mounts, flavour, surroundings)
         self.sets_limits = level == NS and seccomp.compile_filter() is not None
         """Whether the zygote sets the limits of runs. If not, each run sets its own, which takes a fork."""
-        self._over = False
+        self._sandbox_has_ended = False
         self.folder = ""
         self.user_id = 0
         """The user id of its sandboxes, if haloforge runs as root; 0: the same user."""
         self._claim: socket.socket | None = None
 
-        # Without namespaces the sandbox's user sees the host's folders as they are, and imports from them.
+        # Without namespaces, the sandbox's user imports directly from the host's folders, and needs access to them.
         for_all = flavour is not None and level != NS and os.geteuid() == 0
         python, prefix = find_interpreter(for_all)
         packages = _packages(flavour, for_all) if flavour else []
         if os.geteuid() == 0:
             self.user_id, self._claim = user_ids.claim_user_id()
 
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self._socket = ours
+        owner_end, zygote_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._socket = owner_end
         self._poller = select.poll()
-        self._poller.register(ours, select.POLLIN)
+        self._poller.register(owner_end, select.POLLIN)
         stderr_fd = kernel.memfd_create("zygote-stderr")
         try:
             if level != NS:
                 self.folder = tempfile.mkdtemp(prefix="haloforge-box-")
                 os.chmod(self.folder, 0o711)
             self.process = subprocess.Popen(
-                [python, "-I", "-S", "-c", _BOOT, str(Path(__file__).parents[2]), str(theirs.fileno())],
+                [python, "-I", "-S", "-c", _BOOT, str(Path(__file__).parents[2]), str(zygote_end.fileno())],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=stderr_fd,
                 cwd="/",
                 env=_ENVIRONMENT | ONE_THREAD_VARIABLES if flavour else _ENVIRONMENT,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[zygote_end.fileno()],
                 start_new_session=True,
             )
         except OSError as e:
@@ -135,33 +137,35 @@ class Zygote:
             os.close(stderr_fd)
             raise SandboxFault(f"cannot start the sandbox's parent process (zygote): {e}") from e
         finally:
-            theirs.close()
+            zygote_end.close()
 
         try:
-            ours.settimeout(START_TIMEOUT_S)
-            shown = (prefix, *mounts)
-            held = None
+            owner_end.settimeout(START_TIMEOUT_S)
+            all_mounts = (prefix, *mounts)
+            preload = None
             if flavour:
-                shown = (*shown, *packages)
-                held = (list(flavour.modules), packages)
-            around = surroundings or Surroundings()
-            with contextlib.suppress(OSError):  # it has ended, and sent the reason
-                ours.send(
-                    marshal.dumps((os.getpid(), level, self.folder, shown, held, around.hidden, around.localhost))
+                all_mounts = (*all_mounts, *packages)
+                preload = (list(flavour.modules), packages)
+            settings = surroundings or Surroundings()
+            with contextlib.suppress(OSError):  # it has failed; its reply says why
+                owner_end.send(
+                    marshal.dumps(
+                        (os.getpid(), level, self.folder, all_mounts, preload, settings.hidden, settings.localhost)
+                    )
                 )
             answer = self.receive()
             if answer != UP:
                 self.end()
-                words = answer.decode(errors="replace") or _tail(stderr_fd)
-                if words.startswith("import "):
-                    raise MissingTool(f"the sandbox cannot load a Python module: {words}")
-                raise SandboxFault(f"no sandbox of level {level} here: {words}")
+                reason = answer.decode(errors="replace") or _tail(stderr_fd)
+                if reason.startswith("import "):
+                    raise MissingTool(f"the sandbox cannot load a Python module: {reason}")
+                raise SandboxFault(f"no sandbox of level {level} here: {reason}")
         finally:
             os.close(stderr_fd)
 
     def request(self, disk_bytes: int, inodes: int, fds: list[int]) -> int:
-        """Have a sandbox cloned that is served by `fds`; returns the pid of its process 1. Raises SandboxFault."""
-        self._over = False
+        """Have the zygote clone a sandbox with these descriptors. Return its process 1's pid. Raises SandboxFault."""
+        self._sandbox_has_ended = False
         try:
             socket.send_fds(self._socket, [marshal.dumps((self.user_id, disk_bytes, inodes))], fds)
         except OSError as e:
@@ -178,7 +182,7 @@ class Zygote:
         self._socket.send(marshal.dumps(rlimits))
         answer = self.receive()
         if answer == ENDED:
-            self._over = True
+            self._sandbox_has_ended = True
             raise ProcessLookupError
         if answer != UP:
             raise SandboxFault(answer.decode(errors="replace") or "the sandbox's parent process (zygote) has ended")
@@ -186,7 +190,7 @@ class Zygote:
     def sandbox_ended(self, kill: bool = False) -> bool:
         """Wait for the sandbox to end, killing it if `kill`. Return False if the zygote is gone or does not answer."""
         with contextlib.suppress(OSError):
-            if self._over:
+            if self._sandbox_has_ended:
                 return True
             if kill:
                 self._socket.send(KILL)
@@ -224,7 +228,7 @@ class Zygote:
     def _forget(self) -> None:
         self._socket.close()
         if self.folder:
-            with contextlib.suppress(OSError):  # mostly the zygote has done it
+            with contextlib.suppress(OSError):  # usually the zygote has removed it already
                 scratch.clear_folder(self.folder)
                 os.rmdir(self.folder)
         if self._claim:
@@ -244,7 +248,7 @@ def borrow_zygote(
         for zygote in _idle:
             if zygote.key == (level, mounts, flavour, surroundings):
                 _idle.remove(zygote)
-                if zygote.answered():  # killed meanwhile
+                if zygote.answered():  # it was killed while idle
                     zygote.end()
                     break
                 return zygote
@@ -258,11 +262,11 @@ def return_zygote(zygote: Zygote) -> None:
 
 def end_idle() -> None:
     """End every zygote of this process that has no sandbox at the moment."""
-    ended = []
+    idle_zygotes = []
     with _lock:
         while _idle:
-            ended.append(_idle.pop())
-    for zygote in ended:
+            idle_zygotes.append(_idle.pop())
+    for zygote in idle_zygotes:
         zygote.end()
 
 

@@ -1,10 +1,10 @@
-"""Verifiers: what a program is worth, found by compiling and running it in the sandbox.
+"""Verifiers: they reward a program by compiling and running it in the sandbox.
 
     verifier = get_verifier("gcc", max_workers=2)
     result = verifier.verify("```c\\nint main(void) { return 0; }\\n```")
 
-Importing this pulls neither torch, vllm nor ray. Its names are those of registry.py, which is loaded on first use: that
-imports every language, and these import the other modules of this package.
+This package imports neither torch, vllm nor ray. It re-exports the names of registry.py, lazily to avoid an import
+cycle: the registry imports every language, and the languages import the other modules of this package.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 
-_KINDS = {
+_TYPE_DESCRIPTIONS = {
     bool: "true or false",
     int: "a whole number",
     float: "a number",
@@ -18,47 +18,47 @@ _KINDS = {
     types.NoneType: "nothing",
 }
 
-_AMONG_VERIFIERS = ("turns",)
+_INTERNAL_PARAMETERS = ("turns",)
 """Parameters that only verifiers pass to each other."""
 
 
 def list_parameters(kind: type) -> dict[str, inspect.Parameter]:
     """Return name → parameter for a constructor, including those that it forwards to base classes, with resolved
     annotations. Parameters that a class fills in itself are left out."""
-    found: dict[str, inspect.Parameter] = {}
+    by_name: dict[str, inspect.Parameter] = {}
     for base in kind.__mro__:
         if "__init__" not in base.__dict__ or base is object:
             continue
 
-        made_by = base.__dict__["__init__"]
-        hints = typing.get_type_hints(made_by) if base.__module__.startswith("haloforge.") else {}
-        parameters = list(inspect.signature(made_by).parameters.values())[1:]
+        constructor = base.__dict__["__init__"]
+        hints = typing.get_type_hints(constructor) if base.__module__.startswith("haloforge.") else {}
+        parameters = list(inspect.signature(constructor).parameters.values())[1:]
         for parameter in parameters:
             if (
                 parameter.kind not in (parameter.VAR_KEYWORD, parameter.VAR_POSITIONAL)
-                and parameter.name not in _AMONG_VERIFIERS
+                and parameter.name not in _INTERNAL_PARAMETERS
             ):
-                found.setdefault(parameter.name, parameter.replace(annotation=hints.get(parameter.name, Any)))
+                by_name.setdefault(parameter.name, parameter.replace(annotation=hints.get(parameter.name, Any)))
         if not any(parameter.kind == parameter.VAR_KEYWORD for parameter in parameters):
             break
-    return found
+    return by_name
 
 
 def convert_arguments(verifier: str, kind: type, given: Mapping[str, Any]) -> dict[str, Any]:
     """Check the types of `given`, and convert numbers that YAML reads as strings (`1e-3`).
 
     Raises:
-        BadInput: a value of another type, with what is wanted.
+        BadInput: a value has the wrong type; the message names the expected one.
     """
-    taken = list_parameters(kind)
-    fitting = {}
+    parameters = list_parameters(kind)
+    converted = {}
     for name, value in given.items():
-        hint = taken[name].annotation if name in taken else Any
+        hint = parameters[name].annotation if name in parameters else Any
         value = _number(value, hint)
         if not _fits(value, hint):
             raise BadInput(f"verifier {verifier}: {name} is {value!r}; expected {describe_type(hint)}")
-        fitting[name] = value
-    return fitting
+        converted[name] = value
+    return converted
 
 
 def _number(value: Any, hint: Any) -> Any:
@@ -74,14 +74,15 @@ def _number(value: Any, hint: Any) -> Any:
 
 
 def _list_choices(hint: Any) -> tuple[Any, ...]:
+    """Return the members of a union type, or else the hint alone."""
     return typing.get_args(hint) if typing.get_origin(hint) in (types.UnionType, typing.Union) else (hint,)
 
 
 def _fits(value: Any, hint: Any) -> bool:
-    return any(_fits_one(value, choice) for choice in _list_choices(hint))
+    return any(_fits_plain_hint(value, choice) for choice in _list_choices(hint))
 
 
-def _fits_one(value: Any, hint: Any) -> bool:
+def _fits_plain_hint(value: Any, hint: Any) -> bool:
     origin = typing.get_origin(hint)
     if hint is Any:
         return True
@@ -91,9 +92,9 @@ def _fits_one(value: Any, hint: Any) -> bool:
         return hint is bool and isinstance(value, bool)
     if origin is Sequence:  # a text is a sequence in Python
         (member_hint,) = typing.get_args(hint)
-        plain = member_hint in _KINDS  # of others the constructor says which one is wrong, and how
+        is_plain = member_hint in _TYPE_DESCRIPTIONS  # the constructor checks other members, with a better message
         is_list = isinstance(value, Sequence) and not isinstance(value, str)
-        return is_list and all(_fits(member, member_hint) for member in value if plain)
+        return is_list and all(_fits(member, member_hint) for member in value if is_plain)
     return isinstance(value, int | float if hint is float else origin or hint)
 
 
@@ -104,8 +105,8 @@ def describe_type(hint: Any) -> str:
 
 
 def _word(hint: Any) -> str:
-    if hint in _KINDS:
-        return _KINDS[hint]
+    if hint in _TYPE_DESCRIPTIONS:
+        return _TYPE_DESCRIPTIONS[hint]
     if typing.get_origin(hint) is typing.Literal:
         return " or ".join(typing.get_args(hint))
     if typing.get_origin(hint) is Sequence:

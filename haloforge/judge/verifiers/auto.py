@@ -1,4 +1,4 @@
-"""`auto`: whichever language an answer is in, judged by that language's own verifier."""
+"""`auto`: detects an answer's language, and judges it with that language's verifier."""
 
 from __future__ import annotations
 
@@ -28,11 +28,10 @@ class _PythonTests(PythonTests):
 
 
 class MultiLanguageVerifier(ProgramVerifier):
-    """`auto`: judges any language, taken from the row, else from the fence, the tests or the content.
+    """`auto`: judges any language. It is taken from the row, else from the code fence, the tests or the code itself.
 
-    Python tests are judged as the verifiers `asserts`, `unittest` and `pytest` do, whichever the tests are. PowerShell
-    is only parsed. A task with an expected answer in place of tests is judged as `math` does, a task with a
-    database as `sql` does, and one with a broken line as `line_repair` does.
+    Special tasks are delegated: Python tests to `asserts`, `unittest` or `pytest`, a task with an expected final answer
+    to `math`, one with a database to `sql`, and one with a broken line to `line_repair`. PowerShell is only parsed.
     """
 
     name = "auto"
@@ -49,20 +48,20 @@ class MultiLanguageVerifier(ProgramVerifier):
         super().__init__(max_workers, **common)
         self.take_packages(python_packages)
 
-        # The verifiers to which tasks are handed on share this one's sandbox slots and limits.
-        sandboxes = {name: getattr(self, name) for name in ("max_workers", "mounts", "allow_weak", "turns")}
+        # The delegates share this verifier's sandbox slots and limits.
+        sandbox_settings = {name: getattr(self, name) for name in ("max_workers", "mounts", "allow_weak", "turns")}
         limits: dict[str, Any] = {"cpu_s": self.cpu_s, "memory_mb": self.memory_mb}
         reference_limits: dict[str, Any] = {
             "reference_multiple": self.reference_multiple,
             "reference_floor_s": self.reference_floor_s,
         }
 
-        self._powershell = PowerShellVerifier(**sandboxes)
-        self._line_repair = LineRepairVerifier(compile_cpu_s=self.compile_cpu_s, **sandboxes)
-        self._math = MathVerifier(**sandboxes, **limits)
-        self._sql = SqlVerifier(**sandboxes, **limits, **reference_limits)
+        self._powershell = PowerShellVerifier(**sandbox_settings)
+        self._line_repair = LineRepairVerifier(compile_cpu_s=self.compile_cpu_s, **sandbox_settings)
+        self._math = MathVerifier(**sandbox_settings, **limits)
+        self._sql = SqlVerifier(**sandbox_settings, **limits, **reference_limits)
         self._python = _PythonTests(
-            trust=trust, python_packages=python_packages, **sandboxes, **limits, **reference_limits
+            trust=trust, python_packages=python_packages, **sandbox_settings, **limits, **reference_limits
         )
 
     def judge(self, answer: Answer) -> VerifyResult:
@@ -85,8 +84,8 @@ class MultiLanguageVerifier(ProgramVerifier):
         result = self._powershell.judge(answer)
 
         # An answer must not escape its verdict by choosing a language that cannot be judged here.
-        is_own_choice = not answer.task.names_language
-        if result.status == UNKNOWN and is_own_choice:
+        answer_chose_language = not answer.task.names_language
+        if result.status == UNKNOWN and answer_chose_language:
             return replace(result, status=NO_CODE, reward=0.0)
         return result
 
@@ -137,12 +136,12 @@ class MultiLanguageVerifier(ProgramVerifier):
         return super().required_tools(language)
 
     def fingerprint(self) -> dict[str, Any] | None:
-        own = super().fingerprint()
+        base_fingerprint = super().fingerprint()
         python = self._python.fingerprint()
-        if not own or not python:
+        if not base_fingerprint or not python:
             return None
         return {
-            **own,
+            **base_fingerprint,
             "powershell": read_parser_versions(),
             "python": python,
             "math": self._math.fingerprint(),

@@ -1,7 +1,7 @@
-"""What every verifier offers: code and its task in, a verdict out.
+"""The base class of verifiers: it takes code and a task, and returns a verdict.
 
-A fault of ours (missing compiler, a sandbox that does not start) becomes the status `infra_error`; a machine
-that cannot hold a sandbox at all is refused with MissingTool before any code runs.
+A failure that is not the answer's fault (a missing compiler, a sandbox that does not start) gives the status
+`infra_error`. On a machine where no sandbox works at all, MissingTool is raised before any code runs.
 """
 
 from __future__ import annotations
@@ -43,14 +43,14 @@ log = logging.getLogger("haloforge")
 NO_TASK = Task(id="", text="")
 """The default task, under which an answer is only compiled."""
 JUDGING_ATTEMPTS = 2
-"""How often a sample is tried if haloforge or the machine fails. Then it is `infra_error`, and a pool asks others."""
+"""Attempts per sample if haloforge or the machine fails. Then it is `infra_error`, and a pool tries other workers."""
 RETRY_PAUSE_S = 0.2
 _NOT_USERS_CODE = ("<frozen", str(Path(__file__).parents[2]), sysconfig.get_path("stdlib") + os.sep)
-_MOST_LISTED = 5
+_MAX_LISTED_TASKS = 5
 """How many tasks an error lists."""
-_SHOWN = 400
+_MAX_OUTPUT_CHARACTERS = 400
 """Characters of a compiler's or program's output that a verdict keeps."""
-_TEMPORARY = re.compile(
+_TEMPORARY_FILE = re.compile(
     r"(?:/[\w./-]*haloforge-box-\w+)?/tmp/(?:(?:cc\w{6}|\w+-[0-9a-f]{6})\.(?:o|s|res)|cc\w{6}\.ltrans\d+\S*)"
 )
 """The random names of gcc's and clang's temporary files; without namespaces they are in the sandbox's folder."""
@@ -60,14 +60,14 @@ _OUT_OF_MEMORY_PATTERNS = [language.out_of_memory for language in LANGUAGES.valu
 _OUT_OF_MEMORY = re.compile("|".join(_OUT_OF_MEMORY_PATTERNS).encode(), re.M)
 _TRACEBACK_PATTERNS = [language.traceback for language in LANGUAGES.values() if language.traceback]
 _TRACEBACK = re.compile("|".join(_TRACEBACK_PATTERNS).encode())
-_ESCAPES = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|\x1b.?")
+_TERMINAL_ESCAPES = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|\x1b.?")
 
 
 class Verifier:
     """Base class. A subclass defines `judge`, or overrides `verify` if it needs no sandbox."""
 
     name = "custom"
-    slot = 0  # classes of users may read it, and pass it on
+    slot = 0  # unused here, but custom subclasses may read it and pass it on
     created_with: tuple[tuple[Any, ...], dict[str, Any]]
     """The constructor's arguments, from which a run creates an equal verifier in each of its actors."""
 
@@ -96,32 +96,34 @@ class Verifier:
             compile_cpu_s: CPU seconds of the compiler.
             memory_mb: per case, where the prompt has no `memory_mb`.
             mounts: folders or files of this machine that the sandbox also sees, read-only, by absolute path.
-            timeout: another name of `cpu_s`, which wins where it is given.
-            allow_weak: go on with a weaker sandbox where the full one does not hold; its name is in every verdict.
-            turns: those of another verifier: both together then have no more sandboxes open than one alone.
+            timeout: an alias of `cpu_s`, which it overrides.
+            allow_weak: fall back to a weaker sandbox if the full one does not work. Every verdict names the level.
+            turns: another verifier's semaphore, so that both share one limit on the number of open sandboxes.
         """
         self.cpu_s = cpu_s = cpu_s if timeout is None else timeout
         self.compile_cpu_s = compile_cpu_s
         self.memory_mb = memory_mb
         self.mounts = tuple(mounts)
         self.allow_weak = allow_weak
-        least = {"cpu_s": r.LEAST_CPU_S, "compile_cpu_s": r.LEAST_CPU_S, "memory_mb": 1, "max_workers": 1}
-        given = {"cpu_s": cpu_s, "compile_cpu_s": compile_cpu_s, "memory_mb": memory_mb, "max_workers": max_workers}
-        for name, value in given.items():
-            if not isinstance(value, int | float) or not least[name] <= value < 1e9:
-                called = "timeout" if name == "cpu_s" and timeout is not None else name
+
+        minimum = {"cpu_s": r.LEAST_CPU_S, "compile_cpu_s": r.LEAST_CPU_S, "memory_mb": 1, "max_workers": 1}
+        values = {"cpu_s": cpu_s, "compile_cpu_s": compile_cpu_s, "memory_mb": memory_mb, "max_workers": max_workers}
+        for name, value in values.items():
+            if not isinstance(value, int | float) or not minimum[name] <= value < 1e9:
+                label = "timeout" if name == "cpu_s" and timeout is not None else name
                 raise BadInput(
-                    f"verifier {self.name}: {called} is {value!r}; expected a number from {least[name]} to below 1e9"
+                    f"verifier {self.name}: {label} is {value!r}; expected a number from {minimum[name]} to below 1e9"
                 )
         for path in self.mounts:
             if not os.path.isabs(path):
                 raise BadInput(f"verifier {self.name}: mounts has {path!r}; expected an absolute path")
+
         self.max_workers = max(1, min(max_workers, count_cpus()))
         self.turns = turns or threading.Semaphore(self.max_workers)
         """Limits how many samples are in sandboxes at the same time, however many threads ask for verdicts."""
 
     def check(self, prompts: Sequence[Task]) -> None:
-        """Before a run: raises BadInput where answers to one of `prompts` could not be judged."""
+        """Raise BadInput if answers to any of the tasks could not be judged. Called before a run."""
 
     def untrusted(self, prompts: Sequence[Task]) -> list[str]:
         """Return, for each task, why its answers cannot be judged with the requested trust, or "". Called before a run,
@@ -129,10 +131,10 @@ class Verifier:
         return [""] * len(prompts)
 
     def prepare(self, languages: Sequence[str] = ()) -> str:
-        """Check this machine before the first verdict; returns the sandbox's level.
+        """Check this machine before the first verdict, and return the sandbox's isolation level.
 
         Raises:
-            MissingTool: no sandbox holds here, or a compiler for one of `languages` is absent.
+            MissingTool: no sandbox works here, or a compiler for one of `languages` is missing.
         """
         for path in self.mounts:
             if not os.path.exists(path):
@@ -151,7 +153,7 @@ class Verifier:
 
     @property
     def level(self) -> str:
-        """The sandbox's level on this machine. Raises MissingTool as `prepare` does."""
+        """The sandbox's isolation level on this machine. Raises MissingTool as `prepare` does."""
         return sandbox.level(self.allow_weak)
 
     def required_tools(self, language: str) -> tuple[str, ...]:
@@ -173,14 +175,14 @@ class Verifier:
         """Judge an answer, and retry if haloforge or the machine fails. Raises MissingTool."""
         _ = self.level  # raises MissingTool if this machine has no sandbox
         start = time.monotonic()
-        for left in reversed(range(JUDGING_ATTEMPTS)):
+        for retries_left in reversed(range(JUDGING_ATTEMPTS)):
             try:
                 result = _call_judge(self, answer)
                 break
             except (MissingTool, SandboxFault) as e:
                 details = "not judged: haloforge or this machine failed, not the answer"
                 result = VerifyResult(False, None, details, str(e), status=INFRA_ERROR)
-                if left:
+                if retries_left:
                     time.sleep(RETRY_PAUSE_S)
         return replace(result, wall_s=time.monotonic() - start)
 
@@ -197,6 +199,7 @@ class Verifier:
             raise ValueError(
                 f"{len(codes)} codes but {len(task_per_code)} tasks; give one task per code, or one for all"
             )
+
         answers = [Answer(code, task or NO_TASK) for code, task in zip(codes, task_per_code, strict=True)]
         if self.max_workers == 1 or len(codes) < 2:
             return [verdict(self, answer) for answer in answers]
@@ -225,21 +228,21 @@ class Verifier:
         beside: sandbox.Sandbox | None = None,
         flavour: sandbox.Flavour | None = None,
     ) -> Iterator[sandbox.Sandbox]:
-        """Open a fresh sandbox with `files`, as soon as it is this thread's turn.
+        """Wait for a free slot (`turns`), then open a fresh sandbox that contains `files`.
 
         Args:
-            mounts: what it sees besides the verifier's own.
-            beside: a sandbox of this thread, in which nothing runs meanwhile. Its turn is enough for both, and a second
-                one might never come.
-            flavour: the Python that it holds, for calls.
+            mounts: host paths to mount read-only, in addition to the verifier's own.
+            beside: a sandbox that this thread already holds, and that is idle meanwhile. The new one shares its slot,
+                because waiting for a second slot could deadlock.
+            flavour: the Python interpreter that is preloaded for `Sandbox.call`.
         """
         level = sandbox.level(self.allow_weak)
-        shown = (*self.shown(), *mounts)
+        all_mounts = (*self.shown(), *mounts)
         with (
             nullcontext() if beside else self.turns,
-            sandbox.box(files, limits, level=level, mounts=shown, flavour=flavour) as opened,
+            sandbox.box(files, limits, level=level, mounts=all_mounts, flavour=flavour) as new_sandbox,
         ):
-            yield opened
+            yield new_sandbox
 
     def run(
         self,
@@ -255,12 +258,14 @@ class Verifier:
 
 
 def verdict(verifier: Verifier, answer: Answer) -> VerifyResult:
-    """Ask `verifier`, whoever wrote it, for its verdict: a user's class may take only `code`, and may fail.
+    """Return the verdict of a built-in or custom verifier.
 
-    Its level and trust are `custom`; an exception of its own is `infra_error`.
+    A custom class may take only `code`, and may raise: its exceptions become `infra_error`. Its verdicts get the trust
+    `custom`, and the level `custom` unless they name one.
     """
     if type(verifier).__module__.startswith("haloforge."):
         return verifier.judge_answer(answer)
+
     start = time.monotonic()
     try:
         result = wait_for(_call_verify(verifier, answer))
@@ -272,21 +277,22 @@ def verdict(verifier: Verifier, answer: Answer) -> VerifyResult:
         raise
     except (Exception, SystemExit) as e:
         result = make_lost_verdict(f"verifier {type(verifier).__name__} failed", answer.task, explain_error(e))
+
     wall_s = result.wall_s or time.monotonic() - start
     level = result.level or "custom"
     code = result.code or answer.text
-    said = hide_secrets({"details": result.details, "error": result.error})
-    return replace(result, level=level, trust="custom", code=code, wall_s=wall_s, **said)
+    messages = hide_secrets({"details": result.details, "error": result.error})
+    return replace(result, level=level, trust="custom", code=code, wall_s=wall_s, **messages)
 
 
 def make_lost_verdict(what: str, task: Task, error: str) -> VerifyResult:
     """Return the `infra_error` for a fault of the user's own code. It names the row, which is often the cause."""
-    said = hide_secrets({"details": f"{what} on task {task.id!r}" if task.id else what, "error": error})
-    return VerifyResult(False, None, status=INFRA_ERROR, level="custom", trust="custom", **said)
+    messages = hide_secrets({"details": f"{what} on task {task.id!r}" if task.id else what, "error": error})
+    return VerifyResult(False, None, status=INFRA_ERROR, level="custom", trust="custom", **messages)
 
 
 def explain_error(error: BaseException) -> str:
-    """Format an exception with the last line of the user's code that it came through."""
+    """Format an exception with the file and line of the innermost frame that is in the user's code."""
     where = ""
     for frame in traceback.extract_tb(error.__traceback__):
         if not frame.filename.startswith(_NOT_USERS_CODE):
@@ -317,8 +323,8 @@ def _call_verify(verifier: Verifier, answer: Answer) -> VerifyResult:
     """Call `verify` with those arguments that it takes."""
     code = answer.text
     task = None if answer.task == NO_TASK else answer.task
-    takes_task, takes_how = _inspect_parameters(type(verifier).verify)
-    if takes_task and takes_how:
+    takes_task, takes_as_it_stands = _inspect_parameters(type(verifier).verify)
+    if takes_task and takes_as_it_stands:
         return verifier.verify(code, task, as_it_stands=answer.as_it_stands)
     return verifier.verify(code, task) if takes_task else verifier.verify(code)
 
@@ -326,14 +332,14 @@ def _call_verify(verifier: Verifier, answer: Answer) -> VerifyResult:
 @cache
 def _inspect_parameters(verify: Callable[..., Any]) -> tuple[bool, bool]:
     """Return whether `verify` accepts a task, and whether it accepts `as_it_stands`."""
-    given = list(inspect.signature(verify).parameters.values())[1:]
-    positional = [p for p in given if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
-    takes_task = len(positional) > 1 or any(p.kind == p.VAR_POSITIONAL for p in given)
-    return takes_task, any(p.name == "as_it_stands" or p.kind == p.VAR_KEYWORD for p in given)
+    parameters = list(inspect.signature(verify).parameters.values())[1:]
+    positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+    takes_task = len(positional) > 1 or any(p.kind == p.VAR_POSITIONAL for p in parameters)
+    return takes_task, any(p.name == "as_it_stands" or p.kind == p.VAR_KEYWORD for p in parameters)
 
 
 class IdleSandboxes(list[tuple[sandbox.Sandbox, object]]):
-    """Open sandboxes without files, each with its kind. The last one is used first."""
+    """A stack of open, empty sandboxes for reuse. Each is stored with its kind: (level, mounts, flavour)."""
 
     @contextmanager
     def borrow(
@@ -350,10 +356,10 @@ class IdleSandboxes(list[tuple[sandbox.Sandbox, object]]):
                 self.append((opened, kind))
 
     def _take(self, kind: object) -> sandbox.Sandbox | None:
-        """Pop the last sandbox. One of another kind is closed, so no more stay than work at once."""
+        """Pop a sandbox of this kind, or return None. One of another kind is closed, so idle ones never pile up."""
         with suppress(IndexError):
-            opened, its_kind = self.pop()
-            if its_kind == kind and opened.lives:
+            opened, idle_kind = self.pop()
+            if idle_kind == kind and opened.lives:
                 return opened
             opened.close()
         return None
@@ -370,28 +376,30 @@ def format_reasons(reasons: Mapping[str, str]) -> str:
         ((name, reason),) = reasons.items()
         return f"prompt {name!r}: {reason}"
     lines = [f"  {name}: {reason}" for name, reason in reasons.items()]
-    for line in lines[_MOST_LISTED:]:
+    for line in lines[_MAX_LISTED_TASKS:]:
         log.debug("also%s", line)
-    more = [f"  and {len(lines) - _MOST_LISTED} more (--debug lists all)"] if len(lines) > _MOST_LISTED else []
-    return "\n".join([f"{len(lines)} prompts:", *lines[:_MOST_LISTED], *more])
+    more = (
+        [f"  and {len(lines) - _MAX_LISTED_TASKS} more (--debug lists all)"] if len(lines) > _MAX_LISTED_TASKS else []
+    )
+    return "\n".join([f"{len(lines)} prompts:", *lines[:_MAX_LISTED_TASKS], *more])
 
 
 def refuse_answers(verifier: str, tasks: Sequence[Task]) -> None:
-    """Raise BadInput if tasks have right answers instead of tests, which `verifier` does not compare."""
-    if compared := {task.id: "has right answers, and no tests" for task in tasks if task.solution}:
-        other = "auto" if any(p.solution and p.solution.metric == r.MATH for p in tasks) else "vision"
+    """Raise BadInput if any task has an expected final answer instead of tests, which `verifier` cannot judge."""
+    if reasons := {task.id: "has right answers, and no tests" for task in tasks if task.solution}:
+        suitable_verifier = "auto" if any(p.solution and p.solution.metric == r.MATH for p in tasks) else "vision"
         raise BadInput(
-            f"verifier {verifier} judges programs, and not final answers; use verifier {other} for "
-            f"{format_reasons(compared)}"
+            f"verifier {verifier} judges programs, and not final answers; use verifier {suitable_verifier} for "
+            f"{format_reasons(reasons)}"
         )
 
 
-def make_printable(text: str | bytes, most: int = _SHOWN) -> str:
+def make_printable(text: str | bytes, most: int = _MAX_OUTPUT_CHARACTERS) -> str:
     """Shorten a text for `details` and `error`, removing escapes, control characters and random file names."""
     if isinstance(text, bytes):
         text = text[: 8 * most].decode("utf-8", "replace")
-    text = _TEMPORARY.sub("main.o", text)
-    text = _ESCAPES.sub("", _SANDBOX_FOLDER.sub("", text))
+    text = _TEMPORARY_FILE.sub("main.o", text)
+    text = _TERMINAL_ESCAPES.sub("", _SANDBOX_FOLDER.sub("", text))
     text = "".join(ch if ch.isprintable() or ch == "\n" else " " for ch in text).strip()
     return text if len(text) <= most else text[: most - 1] + "…"
 
@@ -409,8 +417,10 @@ def classify_ending(outcome: sandbox.Outcome, limits: sandbox.Limits) -> tuple[s
             sandbox.OUTPUT_LIMIT: (r.OUTPUT_LIMIT, f"wrote more than {output_mb} MB of output"),
             sandbox.VIOLATION: (r.VIOLATION, "did something that the sandbox forbids"),
         }[outcome.ended_by]
+
     if outcome.ok:
         return "", ""
+
     stderr = make_printable(_TRACEBACK.split(outcome.stderr)[-1], 100)
     stderr = f": {stderr}" if stderr else ""
     if _OUT_OF_MEMORY.search(outcome.stderr):

@@ -12,26 +12,28 @@ from haloforge.core.records import Task
 from haloforge.judge.code_digest import digest_verifier_code
 
 POOL_SETTINGS = ("max_workers", "slot", "allow_weak")
-"""Arguments of a verifier that do not change a verdict, or only through the level, which is compared itself."""
+"""Verifier arguments that do not affect verdicts. `allow_weak` only changes the level, which is in the fingerprint."""
 
 
 def describe_circumstances(kind: str, arguments: Mapping[str, Any], machine: Mapping[str, Any]) -> str:
     """Serialise what decides a verdict besides answer and task. `machine` is a `Verifier.fingerprint`."""
     settings = {name: value for name, value in arguments.items() if name not in POOL_SETTINGS}
-    whole = {
+    circumstances = {
         "verifier": kind,
         "settings": settings,
         "machines": [json.dumps(machine, sort_keys=True)],
         "code": digest_verifier_code(),
     }
-    return json.dumps(whole, sort_keys=True, default=repr)
+    return json.dumps(circumstances, sort_keys=True, default=repr)
 
 
 def serialise_deciding_fields(task: Task) -> bytes:
     """Serialise the fields of a task that decide a verdict, which leaves out its id and metadata."""
-    row = {name: getattr(task, name) for name in _DECIDING}
+    row = {name: getattr(task, name) for name in _DECIDING_FIELDS}
     row["cases"] = [(case.stdin, case.expected_stdout) for case in task.cases]
     row["checker"] = task.checker and dataclasses.astuple(task.checker)
+
+    # The optional fields.
     if task.graded_as:
         row["graded_as"] = task.graded_as, task.origin.solution
     if task.images or task.solution:
@@ -46,8 +48,9 @@ def serialise_deciding_fields(task: Task) -> bytes:
     return json.dumps(row, sort_keys=True).encode()
 
 
-_ELSEWHERE = (
+# Fields that do not affect a verdict, or that `serialise_deciding_fields` converts separately.
+_EXCLUDED_FIELDS = (
     "id", "metadata", "origin", "before", "few_shot", "images", "asked_as",
     "solution", "place", "graded_as", "database", "repair",
 )  # fmt: skip
-_DECIDING = [field.name for field in dataclasses.fields(Task) if field.name not in _ELSEWHERE]
+_DECIDING_FIELDS = [field.name for field in dataclasses.fields(Task) if field.name not in _EXCLUDED_FIELDS]

@@ -1,4 +1,4 @@
-"""`chain`: several verifiers, one after another, as far as each succeeds."""
+"""`chain`: runs several verifiers in order, and stops at the first that fails."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from haloforge.judge.verifiers.functions import RewardVerifier
 class ChainedVerifier(Verifier):
     """The reward is the sum of weight × reward over the stages that ran; a stage that succeeds gives its whole weight.
 
-    It stops after the first stage that does not succeed, and has that stage's status; else the best status of all.
-    What a stage cannot tell (`unknown`, `infra_error`) the chain cannot tell either.
+    The chain stops at the first stage that fails, and takes its status. If all succeed, it takes the best status.
+    If a stage is undecided (`unknown`, `infra_error`), so is the chain.
     """
 
     name = "chain"
@@ -41,12 +41,14 @@ class ChainedVerifier(Verifier):
         super().__init__(max_workers, allow_weak=common.get("allow_weak", False))
         if not stages:
             raise BadInput("chain has no stages; give it stages, for example [{type: gcc}, {type: execution}]")
+
         weights = [1 / len(stages)] * len(stages) if weights is None else list(weights)
         if len(weights) != len(stages):
             raise BadInput(f"chain has {len(stages)} stages and {len(weights)} weights; expected one for each")
-        numbers = all(isinstance(w, int | float) and not isinstance(w, bool) and w >= 0 for w in weights)
-        if not numbers or not abs(sum(weights) - 1) <= 1e-6:  # nan is neither more nor less
+        are_numbers = all(isinstance(w, int | float) and not isinstance(w, bool) and w >= 0 for w in weights)
+        if not are_numbers or not abs(sum(weights) - 1) <= 1e-6:  # `not <=` also rejects NaN
             raise BadInput(f"chain's weights are {weights}; expected numbers ≥ 0 that sum to 1")
+
         self.weights = weights
         self.stages = [self._stage(stage, number, common) for number, stage in enumerate(stages)]
         for stage in self.stages:
@@ -58,11 +60,12 @@ class ChainedVerifier(Verifier):
 
         if isinstance(stage, Verifier):
             return stage
-        known = {"type", "class", "args"}
-        if not isinstance(stage, Mapping) or not set(stage) <= known or len(set(stage) & {"type", "class"}) != 1:
+        allowed_keys = {"type", "class", "args"}
+        if not isinstance(stage, Mapping) or not set(stage) <= allowed_keys or len(set(stage) & {"type", "class"}) != 1:
             raise BadInput(f"stage {number + 1} of the chain is {stage!r}; expected {{type: NAME, args: {{…}}}}")
         if not isinstance(stage.get("args") or {}, Mapping):
             raise BadInput(f"stage {number + 1} of the chain: args is {stage['args']!r}; expected {{NAME: VALUE, …}}")
+
         args = {**common, "max_workers": self.max_workers, **(stage.get("args") or {})}
         return get_verifier(stage.get("type") or stage["class"], **args)
 

@@ -1,16 +1,16 @@
-"""Checkers: programs that say whether an output is right, where several are.
+"""Checkers: programs that decide whether an output is correct, for tasks with more than one correct output.
 
-    explain_refusal(checker, open_sandbox)           # "" where it is ready: built once per process, and kept
+    explain_refusal(checker, open_sandbox)           # "" if it is ready; built once per process, then cached
     answer = run_checker(checker, case, output, flags, open_sandbox)
 
-A checker is the user's code and a sample's output is hostile input to it, so each check has a sandbox of its own,
-fresh, with the input, the answer, the output and the built checker; the sample's sandbox holds none but the input. The
-checker was built in another sandbox, before any output was there.
+A checker is the user's code, and a sample's output is hostile input to it. So each check runs in a fresh sandbox that
+holds the input, the expected answer, the output and the built checker. Of these, the sample's own sandbox sees only the
+input. The checker is built in yet another sandbox, which never sees an output.
 
-A checker that says that the judge is at fault says nothing of the sample: accepted is None, which becomes `unknown`. So
-does one that crashes, hangs, or answers in no way that its protocol knows, unless it works on the expected output: then
-it is this output that it cannot read, and no sample may choose to go unjudged. Not `infra_error`: it would end the same
-on another worker, and samples that make a checker crash could stop a run.
+If a checker reports a fault of the test or of itself, `accepted` is None and the verdict is `unknown`. That also holds
+if it crashes, hangs or breaks its protocol, unless it works on the expected output. In that case the sample's output is
+to blame and is rejected, so that a sample cannot avoid its verdict by crashing the checker. The status is never
+`infra_error`: another worker would fail in the same way, and samples that crash a checker could stop a run.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folder
 
 BUILD_LIMITS = Limits(cpu_s=60, wall_s=62, memory_bytes=1536 * MIB, output_bytes=32 * MIB, disk_bytes=128 * MIB)
 CHECK_LIMITS = Limits(cpu_s=20, wall_s=22, memory_bytes=1024 * MIB, output_bytes=MIB, processes=32)
-"""Limits of one check. The sizes of its three files are added to the disk."""
+"""Limits of one check. The sizes of its files are added to the disk limit."""
 CHECKER_CACHE_BYTES = 256 * MIB
-"""Most bytes of built checkers that this process keeps; the least recently used go first."""
+"""The size of this process's LRU cache of built checkers."""
 MAX_MESSAGE_CHARACTERS = 200
-"""Characters that a verdict keeps of what a checker says."""
+"""How much of a checker's message is kept in a verdict."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,19 +67,19 @@ class Protocol:
     arguments: tuple[str, ...]
     """If the file with the program's output is not among them, the checker reads that from stdin."""
     read: Callable[[Outcome, float | None], CheckerAnswer]
-    """(how the checker ended, points of a right answer) → its answer. Not called after a crash or a limit."""
+    """(the checker's outcome, the full score) → its answer. Not called if it was killed by a signal or a limit."""
     flags: bool = False
     """Whether the task's validator_flags are further arguments."""
     feedback: str = ""
-    """File in the sandbox that holds the message where the output is refused."""
+    """The file in the sandbox to which the checker writes why it rejected an output."""
     languages: tuple[str, ...] = ()
-    """Languages that checkers may be in; empty: all. Left out are those whose crashes look like an answer."""
+    """The languages allowed for checkers; empty: all. Those whose crash looks like a valid exit code are left out."""
 
 
 _INPUT = "input.txt"
 _ANSWER = "correct_output.txt"
 _OUTPUT = "solution_output.txt"
-_PARTIALLY = re.compile(rb"^partially correct \((\d{1,9})\)", re.M)
+_PARTIALLY_CORRECT = re.compile(rb"^partially correct \((\d{1,9})\)", re.M)
 _POINTS = re.compile(rb"^points (\S+)", re.M)
 
 
@@ -87,18 +87,18 @@ def _testlib(outcome: Outcome, full_score: float | None) -> CheckerAnswer:
     """Interpret exit code and stderr as in testlib.h (InStream::quit and resultExitCode)."""
     message = _words(outcome.stderr)
     code = outcome.exit_code
-    if partial := _PARTIALLY.search(outcome.stderr):  # whose exit code may be any, that of a right answer too
+    if partial := _PARTIALLY_CORRECT.search(outcome.stderr):  # this comes with any exit code, even 0
         return CheckerAnswer(False, message, float(partial[1]))
-    if code == 7:
+    if code == 7:  # testlib's exit code for "points"
         points = _POINTS.findall(outcome.stderr)
-        score = _number(points[0]) if len(points) == 1 else None  # with a second line one may be the sample's
+        score = _number(points[0]) if len(points) == 1 else None  # of two such lines, the sample may have injected one
         if full_score is not None and score is not None:
             return _make_scored_answer(score, full_score, message)
-        lack = "the prompt's checker has no full_score to compare them with"
-        return CheckerAnswer(None, f"gave points, but {lack}: {message}")
+        problem = "the prompt's checker has no full_score to compare them with"
+        return CheckerAnswer(None, f"gave points, but {problem}: {message}")
     if code == 0:
         return CheckerAnswer(True, message)
-    if code in (1, 2, 4, 8):  # wrong answer, wrong format, something behind the answer, its end too early
+    if code in (1, 2, 4, 8):  # wrong answer, wrong format, trailing output, unexpected end of file
         return CheckerAnswer(False, message)
     if code == 3:
         return CheckerAnswer(None, f"reported a fault of the test or of the checker itself: {message}")
@@ -123,18 +123,19 @@ def _open_r1(outcome: Outcome, full_score: float | None) -> CheckerAnswer:
     return _make_scored_answer(score, 1.0, _words(outcome.stderr))
 
 
-def _make_scored_answer(score: float, full: float, message: str) -> CheckerAnswer:
-    if not 0 <= score <= full:
-        return CheckerAnswer(None, f"gave {score:g} points, which is not between 0 and {full:g}")
-    return CheckerAnswer(score == full, message, score)
+def _make_scored_answer(score: float, full_score: float, message: str) -> CheckerAnswer:
+    if not 0 <= score <= full_score:
+        return CheckerAnswer(None, f"gave {score:g} points, which is not between 0 and {full_score:g}")
+    return CheckerAnswer(score == full_score, message, score)
 
 
 def _make_broken_answer(outcome: Outcome) -> CheckerAnswer:
-    last_words = _words(outcome.stderr[-MAX_MESSAGE_CHARACTERS:])
-    return CheckerAnswer(None, f"ended with exit code {outcome.exit_code}: {last_words}", is_broken=True)
+    stderr_tail = _words(outcome.stderr[-MAX_MESSAGE_CHARACTERS:])
+    return CheckerAnswer(None, f"ended with exit code {outcome.exit_code}: {stderr_tail}", is_broken=True)
 
 
 def _words(text: bytes) -> str:
+    """Return a checker's output as one short, printable line."""
     return " ".join(make_printable(text, MAX_MESSAGE_CHARACTERS).split())
 
 
@@ -143,7 +144,8 @@ def _number(text: bytes) -> float | None:
 
 
 PROTOCOLS = {
-    # MikeMirzayanov/testlib: checker INPUT OUTPUT ANSWER. Uncaught failures end with 1 in mono, with 2 in Go.
+    # MikeMirzayanov/testlib: checker INPUT OUTPUT ANSWER.
+    # A crash exits with 1 in mono and with 2 in Go, which would read as a rejection.
     "testlib": Protocol((_INPUT, _OUTPUT, _ANSWER), _testlib, languages=("c", "cpp", "python", "rust")),
     # Kattis problem package format, "Output Validators": validator INPUT ANSWER FEEDBACK_DIR/ [FLAGS] < OUTPUT
     "kattis": Protocol((_INPUT, _ANSWER, "feedback/"), _kattis, flags=True, feedback="feedback/judgemessage.txt"),
@@ -165,22 +167,22 @@ class _BuiltChecker:
     row: Language | None = None
     """The language whose runtime the checker needs; None for Python."""
     mounts: tuple[str, ...] = ()
-    """What sandboxes must see for the command."""
+    """The host paths that the command needs in its sandbox."""
 
 
 _Key = tuple[Checker, tuple[str, ...]]
 _reasons: dict[_Key, str] = {}
 """Checker → the answer of `explain_refusal`, for every checker so far."""
 _built_checkers: OrderedDict[_Key, _BuiltChecker] = OrderedDict()
-_building: dict[_Key, threading.Lock] = {}
+_build_locks: dict[_Key, threading.Lock] = {}
 _lock = threading.Lock()
 
 
 def explain_refusal(checker: Checker, open_sandbox: OpenSandbox, mounts: Sequence[str] = ()) -> str:
-    """Return why `checker` cannot be used, in words that follow "a checker"; "" where it is ready.
+    """Return why `checker` cannot be used, as a phrase that follows "a checker"; "" if it is ready.
 
     Args:
-        open_sandbox: opens the sandbox in which it is built, where this process has not done so.
+        open_sandbox: opens the sandbox for building it, unless this process has built it already.
         mounts: folders that sandboxes see; a checker in C or C++ finds headers there (testlib.h).
 
     Raises:
@@ -196,7 +198,7 @@ def _get_checker(checker: Checker, open_sandbox: OpenSandbox, mounts: tuple[str,
     """Return the built checker, or why there is none."""
     key = (checker, mounts)
     with _lock:
-        building = _building.setdefault(key, threading.Lock())
+        building = _build_locks.setdefault(key, threading.Lock())
     with building:  # two threads that meet a new checker build it once
         with _lock:
             if key in _built_checkers:
@@ -225,14 +227,16 @@ def _build(checker: Checker, open_sandbox: OpenSandbox, mounts: tuple[str, ...])
     allowed = PROTOCOLS[checker.protocol].languages
     if allowed and language not in allowed:
         return f"in {language} of protocol {checker.protocol}; use {', '.join(allowed)}"
-    # Python has a way of its own to end.
+    # Python is built separately, because its crashes need a special exit code (see _RUN_PYTHON).
     rows = {name: row for name, row in EVERY_LANGUAGE.items() if name != "python" and row.builds_one_file}
     row = rows.get(language)
     if language != "python" and (row is None or row.run is None):
         return f"in {language}; use python, {', '.join(name for name, r in rows.items() if r.run)}"
 
     def attempt() -> _BuiltChecker | str:
-        return _build_by_row(row, checker, open_sandbox, mounts) if row else _build_python(checker, open_sandbox)
+        return (
+            _build_with_toolchain(row, checker, open_sandbox, mounts) if row else _build_python(checker, open_sandbox)
+        )
 
     built = attempt()
     if isinstance(built, str):  # the failure is cached, so first rule out a fault of the toolchain
@@ -242,7 +246,7 @@ def _build(checker: Checker, open_sandbox: OpenSandbox, mounts: tuple[str, ...])
     return built
 
 
-def _build_by_row(
+def _build_with_toolchain(
     row: Language, checker: Checker, open_sandbox: OpenSandbox, mounts: tuple[str, ...]
 ) -> _BuiltChecker | str:
     assert row.run
@@ -250,18 +254,19 @@ def _build_by_row(
     headers = tuple(f"-I{folder}" for folder in mounts if os.path.isdir(folder)) if row.name in ("c", "cpp") else ()
     build = row.build(Unit(source, {source: checker.code}, cflags=headers))
     name = row.run[-1].removeprefix("./")
+
     with open_build_sandbox(row, build, {source: checker.code, **build.files}, open_sandbox, BUILD_LIMITS) as opened:
         for argv in build.commands:
-            done = run_in_sandbox(opened, argv)
-            if not done.ok:
-                return f"that does not compile: {_explain_failure(done)}"
+            outcome = run_in_sandbox(opened, argv)
+            if not outcome.ok:
+                return f"that does not compile: {_explain_failure(outcome)}"
         program = opened.run([find_tool_path("cat"), name])
         if not program.ok or not program.stdout:
             return f"in {row.name} whose build left no {name}: {_explain_failure(program)}"
     return _BuiltChecker(name, program.stdout, tuple(resolve_command(row.run)), row, list_tool_folders(row.tools))
 
 
-# A checker that raises ends with a code that no protocol knows: Python's own, 1, is testlib's wrong answer.
+# An uncaught exception exits with 99, which no protocol uses. Python's usual 1 would mean "wrong answer" in testlib.
 _RUN_PYTHON = """
 import os, sys, threading, traceback
 def crash(kind, error, trace):
@@ -277,7 +282,7 @@ with open(__file__, "rb") as f:
     exec(compile(f.read(), __file__, "exec"))
 """
 _PYTHON = ("-I", "-B", "-X", "int_max_str_digits=0", "-c")
-# Without a traceback, which from Python 3.13 on begins with this code.
+# Prints a syntax error without the traceback, which from Python 3.13 on would start with this script's own code.
 _COMPILE_PYTHON = """
 import sys, traceback
 try:
@@ -291,15 +296,16 @@ def _build_python(checker: Checker, open_sandbox: OpenSandbox) -> _BuiltChecker 
     name = SOURCE_FILES["python"]
     code = checker.code.encode("utf-8", "surrogatepass")
     with open_sandbox({name: code}, BUILD_LIMITS) as opened:
-        python = next((p for p in _pythons() if opened.run([p, "-I", "-S", "-c", ""]).ok), None)
+        python = next((path for path in _pythons() if opened.run([path, "-I", "-S", "-c", ""]).ok), None)
         if python is None:
             raise MissingTool(
                 f"a checker in python needs a Python that the sandbox can start; none of {', '.join(_pythons())} "
                 "works; install python3 on that node"
             )
-        done = opened.run([python, *_PYTHON, _COMPILE_PYTHON, name])
-        if not done.ok:
-            return f"that does not compile: {_explain_failure(done)}"
+
+        outcome = opened.run([python, *_PYTHON, _COMPILE_PYTHON, name])
+        if not outcome.ok:
+            return f"that does not compile: {_explain_failure(outcome)}"
     return _BuiltChecker(name, code, (python, *_PYTHON, _RUN_PYTHON, name))
 
 
@@ -320,7 +326,7 @@ def _explain_failure(outcome: Outcome) -> str:
     return message
 
 
-# ---- what runs as a checker of ours ------------------------------------------------------------------------
+# ---- built-in checkers -------------------------------------------------------------------------------------
 
 REGEX_CHECKER = Checker(
     "python",
@@ -333,7 +339,7 @@ sys.exit(42 if re.match(pattern, output) else 43)
 """,
     "kattis",
 )
-"""`compare: regex`: the expected output is a pattern, and the output of a sample may make it search for ever."""
+"""`compare: regex`. The match runs as a sandboxed checker, because a sample's output may make it backtrack forever."""
 REGEX_LIMITS = replace(CHECK_LIMITS, cpu_s=2, wall_s=4)
 
 
@@ -350,11 +356,11 @@ def run_checker(
 ) -> CheckerAnswer:
     """Return the verdict of `checker` on `output`. `explain_refusal` must have found the checker ready.
 
-    If the checker breaks, it is run on the expected output (a pattern: on an empty one). If that works, the output
-    is to blame, and is rejected.
+    If the checker breaks, it is run again on the expected output (the regex checker: on an empty output). If that
+    works, the sample's output is to blame, and is rejected.
 
     Args:
-        output: the whole stdout of a program that ended well; the checker gets every byte of it.
+        output: the whole stdout of a program that exited successfully; the checker gets every byte of it.
         flags: the task's validator_flags, for protocols that take them.
         open_sandbox: opens the sandbox in which it is checked.
 
@@ -364,17 +370,20 @@ def run_checker(
     built = _get_checker(checker, open_sandbox, tuple(mounts))
     if isinstance(built, str):
         return CheckerAnswer(None, built)
+
     answer = _run_in_sandbox(built, checker, case, output, flags, open_sandbox)
     if not answer.is_broken:
         return answer
-    pattern = checker is REGEX_CHECKER
-    control = b"" if pattern else case.expected_stdout.encode("utf-8", "surrogateescape")
-    known = _run_in_sandbox(built, checker, case, control, flags, open_sandbox)
-    answer = replace(answer, cpu_s=answer.cpu_s + known.cpu_s)
-    if known.accepted or (pattern and known.accepted is not None):
-        what = "it fails on this output but not on the expected one"
-        what = "matching the pattern fails on this output" if pattern else what
-        return replace(answer, accepted=False, message=f"{what}: {answer.message}"[:MAX_MESSAGE_CHARACTERS])
+
+    # Find out whether the checker or the output is at fault.
+    is_regex = checker is REGEX_CHECKER
+    control_output = b"" if is_regex else case.expected_stdout.encode("utf-8", "surrogateescape")
+    control_answer = _run_in_sandbox(built, checker, case, control_output, flags, open_sandbox)
+    answer = replace(answer, cpu_s=answer.cpu_s + control_answer.cpu_s)
+    if control_answer.accepted or (is_regex and control_answer.accepted is not None):
+        reason = "it fails on this output but not on the expected one"
+        reason = "matching the pattern fails on this output" if is_regex else reason
+        return replace(answer, accepted=False, message=f"{reason}: {answer.message}"[:MAX_MESSAGE_CHARACTERS])
     return answer
 
 
@@ -390,7 +399,7 @@ def _run_in_sandbox(
     if _OUTPUT in protocol.arguments:
         files[_OUTPUT] = output
     if protocol.feedback:
-        files[protocol.feedback] = b""  # so that its folder is there
+        files[protocol.feedback] = b""  # creates the feedback folder
 
     limits = REGEX_LIMITS if checker is REGEX_CHECKER else CHECK_LIMITS
     if row := built.row:
@@ -408,12 +417,13 @@ def _run_in_sandbox(
         argv = [*built.command, *arguments]
         stdin = b"" if _OUTPUT in protocol.arguments else output
         outcome = retry_if_idle(lambda: opened.run(argv, stdin))
-        if outcome.ended_by or outcome.signal:  # by the clock: also what a busy machine does
-            broke = outcome.ended_by != sandbox.WALL_LIMIT
-            return CheckerAnswer(None, classify_ending(outcome, limits)[1], cpu_s=outcome.cpu_s, is_broken=broke)
+        if outcome.ended_by or outcome.signal:
+            # A wall-clock timeout may be due to a busy machine, so it does not count as a broken checker.
+            is_broken = outcome.ended_by != sandbox.WALL_LIMIT
+            return CheckerAnswer(None, classify_ending(outcome, limits)[1], cpu_s=outcome.cpu_s, is_broken=is_broken)
 
         answer = protocol.read(outcome, checker.full_score)
         if protocol.feedback and answer.accepted is False:
-            told = opened.run([find_tool_path("cat"), protocol.feedback])
-            answer = replace(answer, message=_words(told.stdout) or answer.message)
+            feedback = opened.run([find_tool_path("cat"), protocol.feedback])
+            answer = replace(answer, message=_words(feedback.stdout) or answer.message)
     return replace(answer, cpu_s=outcome.cpu_s)

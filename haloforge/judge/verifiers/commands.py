@@ -1,4 +1,4 @@
-"""`subprocess`: a command of the user's on the answer's file, in a sandbox; exit status 0 is success."""
+"""`subprocess`: runs the user's command on the answer's file, in a sandbox. Exit status 0 is success."""
 
 from __future__ import annotations
 
@@ -26,7 +26,8 @@ FILE_MARK = "{file}"
 class SubprocessVerifier(Verifier):
     """Reward 1.0 for exit status 0, else 0.0.
 
-    The command reads the sample. It must not run it and trust its exit status: for that there are the other verifiers.
+    The command should only inspect the sample, as a linter does. To run samples, use the other verifiers: a sample's
+    own exit status cannot be trusted.
     """
 
     name = "subprocess"
@@ -60,10 +61,11 @@ class SubprocessVerifier(Verifier):
 
     @cached_property
     def _program(self) -> Tool:
-        word = self.command.split()[0]
-        path = shutil.which(word) or word
-        found = None if is_visible(path) else find_python_tool(path)
-        return found if found and is_readable(found) else Tool(word)
+        """The command's program. If it is in a Python environment, that comes with the folders to mount."""
+        first_word = self.command.split()[0]
+        path = shutil.which(first_word) or first_word
+        tool = None if is_visible(path) else find_python_tool(path)
+        return tool if tool and is_readable(tool) else Tool(first_word)
 
     def shown(self) -> tuple[str, ...]:
         return (*self.mounts, *self._program.folders)
@@ -71,15 +73,15 @@ class SubprocessVerifier(Verifier):
     def prepare(self, languages: Sequence[str] = ()) -> str:
         """See Verifier.prepare. Also raises MissingTool if sandboxes cannot see the command's program."""
         level = super().prepare(languages)
-        if absent := self._absent():
-            raise MissingTool(absent)
+        if error := self._explain_missing_program():
+            raise MissingTool(error)
         return level
 
-    def _absent(self) -> str:
+    def _explain_missing_program(self) -> str:
         """Return an error if a sandbox's shell cannot find the command's first word; else ""."""
         word = self._program.path
         if not re.fullmatch(r"[\w./+][\w./+-]*", word):
-            return ""  # nothing that can be looked up: an assignment, a parenthesis
+            return ""  # the command does not start with a program, but for example with an assignment or a parenthesis
         if self.run(["/bin/sh", "-c", f"command -v {word}"]).exit_code in (0, None):
             return ""
         return (
@@ -91,6 +93,7 @@ class SubprocessVerifier(Verifier):
         program = assemble_answer(answer)
         if not program.code.strip():
             return VerifyResult(False, 0.0, "the answer has no code", status=r.NO_CODE, trust="custom")
+
         name = self.file_name or SOURCE_FILES.get(program.language or "", "answer.txt")
         limits = Limits(cpu_s=self.cpu_s, wall_s=compute_wall_limit_s(self.cpu_s), memory_bytes=self.memory_mb << 20)
         with self.box({name: program.code}, limits) as sandbox:
@@ -98,8 +101,9 @@ class SubprocessVerifier(Verifier):
             argv = ["/bin/sh", "-c", command.replace(FILE_MARK, shlex.quote(name))]
             outcome = retry_if_idle(lambda: sandbox.run(argv))
         cannot_run = outcome.exit_code in (126, 127)  # the shell's codes; a sample may use them too
-        if cannot_run and (absent := self._absent()):
-            raise SandboxFault(absent)
+        if cannot_run and (error := self._explain_missing_program()):
+            raise SandboxFault(error)
+
         trial = Trial(answer.task, program, total=1, cpu_s=outcome.cpu_s, trust="custom", level=outcome.level)
         status, details = classify_ending(outcome, limits)
         if status:

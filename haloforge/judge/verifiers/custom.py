@@ -1,13 +1,13 @@
-"""A user's own verifiers and rewards: `module:name` or `file.py:name`, found, checked, and carried to every node.
+"""Custom verifiers and rewards, named `module:name` or `file.py:name`: imports, checks and ships them to every node.
 
-    code = collect_code("checks.py:ShortEnough", {})   # where the run starts
+    code = collect_code("checks.py:ShortEnough", {})   # on the driver
     install_code(code)                                 # on a node; `find_class` then works there too
 
-A class travels as the text of the Python files that it is made of: its file or package and what these import from
-beside them. What is installed does not travel, nor do data files: every node must have them.
+A class is shipped as source code: its file or package, and the local modules that these import. Installed packages and
+data files are not shipped, so every node must have them.
 
-Ray's own ways to ship code are set per job, when Ray is joined, so a submitted job could add nothing from outside its
-working directory. With text, a node also imports what the driver read, even if the file has changed since.
+Ray's own ways to ship code are fixed per job, on connecting, so a submitted job could not add anything from outside its
+working directory. Shipping the text also means that a node imports what the driver read, even if the file changes.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class CustomCode:
 
 
 installed_code: dict[str, tuple[Path, str]] = {}
-"""What the user wrote before the class's name → folder on this node, and what to import from there."""
+"""The `module` or `file.py` part of a verifier's name → its folder on this node, and what to import from there."""
 
 
 def is_custom(named: str) -> bool:
@@ -72,7 +72,7 @@ def _name_stage(stage: Mapping[str, Any]) -> str:
 
 
 def find_class(named: str) -> type[Verifier]:
-    """Import `module:name`, `module.name` or `file.py:name`. Of a function, or a list of them, a class is made.
+    """Import `module:name`, `module.name` or `file.py:name`. A function, or a list of them, is wrapped in a class.
 
     Raises:
         BadInput: there is none, or it is no verifier.
@@ -89,17 +89,17 @@ def find_class(named: str) -> type[Verifier]:
     except Exception as e:  # whatever a user's module does while it is imported
         raise BadInput(f"verifier.class {named!r} cannot be imported: {explain_error(e)}") from e
 
-    found = getattr(module, name, None)
-    if found is None:
+    definition = getattr(module, name, None)
+    if definition is None:
         raise BadInput(f"verifier.class {named!r} cannot be imported: {module.__file__} has no {name!r}")
-    if not isinstance(found, type):
-        return make_verifier_class(found, name, module.__name__)
-    if not issubclass(found, Verifier):
+    if not isinstance(definition, type):
+        return make_verifier_class(definition, name, module.__name__)
+    if not issubclass(definition, Verifier):
         raise BadInput(f"verifier.class {named!r} is not a subclass of haloforge.judge.verifiers.Verifier; make it one")
-    if found.verify is Verifier.verify and found.judge is Verifier.judge:
+    if definition.verify is Verifier.verify and definition.judge is Verifier.judge:
         raise BadInput(f"verifier.class {named!r} has no method verify; {_EXPECTED}")
 
-    signature = inspect.signature(found.verify)
+    signature = inspect.signature(definition.verify)
     task = signature.parameters.get("task")
     requires_task = task is not None and task.default is task.empty
     arguments = ["self", "code", "task"] if requires_task else ["self", "code"]
@@ -107,7 +107,7 @@ def find_class(named: str) -> type[Verifier]:
         signature.bind(*arguments)
     except TypeError as e:
         raise BadInput(f"verifier.class {named!r} has verify{signature}; {_EXPECTED}") from e
-    return found
+    return definition
 
 
 def _split_name(named: str) -> tuple[str, str]:
@@ -117,22 +117,25 @@ def _split_name(named: str) -> tuple[str, str]:
     return place, name
 
 
-def _import_module(place: str) -> ModuleType:
-    if place in installed_code:
-        folder, place = installed_code[place]
-    elif place.endswith(".py"):
-        folder = _find_file(place).parent
-        place = _find_file(place).name
+def _import_module(source: str) -> ModuleType:
+    if source in installed_code:
+        folder, source = installed_code[source]
+    elif source.endswith(".py"):
+        folder = _find_file(source).parent
+        source = _find_file(source).name
     else:
-        folder = Path.cwd()  # as under `python -m`, also for the command and in a job
+        folder = Path.cwd()  # as `python -m` does; needed for the `haloforge` command and in a Ray job
     if str(folder) not in sys.path:
         sys.path.insert(0, str(folder))
-    if not place.endswith(".py"):
-        return importlib.import_module(place)
-    file = folder / place
+
+    if not source.endswith(".py"):
+        return importlib.import_module(source)
+
+    file = folder / source
     name = _name_module(file)
     if name in sys.modules:
         return sys.modules[name]
+
     spec = importlib.util.spec_from_file_location(name, file)
     assert spec is not None
     assert spec.loader is not None
@@ -148,7 +151,8 @@ def _import_module(place: str) -> ModuleType:
 def _name_module(file: Path) -> str:
     """Choose the name under which a file is imported.
 
-    That is its own, so that a process which it spawns finds its functions. But another module may have that name.
+    The file's own name is preferred, so that processes which it spawns can import its functions. If another module
+    has that name, a hash of the path is appended.
     """
     loaded = sys.modules.get(file.stem)
     if loaded is not None:
@@ -166,15 +170,15 @@ def collect_code(kind: str, arguments: Mapping[str, Any]) -> dict[str, CustomCod
     """Collect the custom code that a verifier, or the stages of a chain, need on each node.
 
     Raises:
-        BadInput: it is more than a few files of Python.
+        BadInput: the code is larger than MAX_CODE_BYTES.
     """
-    found: dict[str, CustomCode] = {}
+    code_by_place: dict[str, CustomCode] = {}
     if is_custom(kind) and (code := _read_code(_split_name(kind)[0])):
-        found[_split_name(kind)[0]] = code
+        code_by_place[_split_name(kind)[0]] = code
     for stage in arguments.get("stages") or ():
         if isinstance(stage, Mapping):
-            found |= collect_code(_name_stage(stage), stage.get("args") or {})
-    return found
+            code_by_place |= collect_code(_name_stage(stage), stage.get("args") or {})
+    return code_by_place
 
 
 def _read_code(place: str) -> CustomCode | None:
@@ -182,21 +186,23 @@ def _read_code(place: str) -> CustomCode | None:
     if place.endswith(".py"):
         file = _find_file(place)
         root = file.parent
-        first = [file]
+        pending = [file]
         place = file.name
     else:
-        top = importlib.util.find_spec(place.partition(".")[0])
-        if top is None or top.name in _OURS:
+        top_level_spec = importlib.util.find_spec(place.partition(".")[0])
+        if top_level_spec is None or top_level_spec.name in _OURS:
             return None
-        origin = Path(next(iter(top.submodule_search_locations or [top.origin or ""])))
+        origin = Path(next(iter(top_level_spec.submodule_search_locations or [top_level_spec.origin or ""])))
         if any(origin.is_relative_to(sysconfig.get_path(name)) for name in ("stdlib", "platlib", "purelib")):
             return None
         root = origin.parent.absolute()
-        first = list(_list_python_files(origin))
+        pending = list(_list_python_files(origin))
+
+    # Follow the imports of modules that are in the same root folder.
     files: dict[str, bytes] = {}
     size = 0
-    while first:
-        file = first.pop()
+    while pending:
+        file = pending.pop()
         name = file.relative_to(root).as_posix()
         if name in files:
             continue
@@ -209,7 +215,7 @@ def _read_code(place: str) -> CustomCode | None:
             )
         for imported in _list_imports(files[name]):
             if imported not in _OURS:
-                first += [*_list_python_files(root / f"{imported}.py"), *_list_python_files(root / imported)]
+                pending += [*_list_python_files(root / f"{imported}.py"), *_list_python_files(root / imported)]
     return CustomCode(place, files)
 
 
@@ -234,16 +240,16 @@ def _list_imports(source: bytes) -> Iterator[str]:
 
 
 def install_code(code: Mapping[str, CustomCode]) -> None:
-    """Write down what came from another node, once for all processes of this one; `find_class` then knows it.
+    """Write shipped code to this node's cache, which its processes share, so that `find_class` can import it.
 
     Raises:
         MissingTool: it cannot be written.
     """
-    for named, custom in code.items():
+    for place, custom in code.items():
         digest = hashlib.sha256(repr(sorted(custom.files.items())).encode())
         folder = paths.home() / "cache" / "verifiers" / digest.hexdigest()[:32]
         try:
             write_shared_folder(folder, custom.files)
         except OSError as e:
-            raise MissingTool(f"cannot write {folder}, which verifier.class {named!r} needs: {e.strerror}") from e
-        installed_code[named] = (folder, custom.place)
+            raise MissingTool(f"cannot write {folder}, which verifier.class {place!r} needs: {e.strerror}") from e
+        installed_code[place] = (folder, custom.place)

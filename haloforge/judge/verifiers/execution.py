@@ -16,7 +16,7 @@ from haloforge.judge.verifiers.programs import ProgramVerifier
 
 
 class ExecutionVerifier(ProgramVerifier):
-    """`execution`: runs stdin/stdout cases and gives partial credit; without cases it cannot tell (`unknown`)."""
+    """`execution`: runs stdin/stdout cases and gives partial credit. A task without cases is `unknown`."""
 
     name = "execution"
     rows = EVERY_LANGUAGE
@@ -32,14 +32,15 @@ class ExecutionVerifier(ProgramVerifier):
     ) -> None:
         """
         Args:
-            test_cases: for tasks that bring none; rows as in a prompts file ({"input": …, "output": …}).
+            test_cases: default cases for tasks that have none, as in a prompts file ({"input": …, "output": …}).
             mode: exact | contains | regex | numeric (docs/reference/tasks.md): how outputs are compared
-                where a task says nothing of it; None: as tokens.
-            python_packages: what Python programs may import besides the standard library, by the names that pip has.
+                unless the task specifies it. None: token by token.
+            python_packages: the pip names of packages that Python programs may import besides the standard library.
             common: see Verifier.
         """
         super().__init__(max_workers, **common)
         self.take_packages(python_packages)
+
         if self.warn or self.run_after_compile or self.check_only:
             raise BadInput(
                 "warnings, run_after_compile and check_only are for programs without test cases; the verifier "
@@ -47,6 +48,7 @@ class ExecutionVerifier(ProgramVerifier):
             )
         if mode is not None and mode not in compare.COMPARE_MODES:
             raise BadInput(f"verifier execution: mode is {mode!r}; expected one of {', '.join(compare.COMPARE_MODES)}")
+
         self.compare = compare.COMPARE_MODES[mode] if mode else None
         self.test_cases = tuple(
             case if isinstance(case, Case) else parse_case(case, index) for index, case in enumerate(test_cases, 1)
@@ -71,8 +73,8 @@ class OutputRunner(ExecutionVerifier):
         """Return the program's output for each input; the list is shorter if it fails, hangs or does not compile."""
         task = Task("", "", language, tuple(Case(text, "") for text in inputs), time_limit_s=cpu_s)
         trial = self._tried(Answer(program, task, as_it_stands=True))
-        kept: list[bytes] = trial.metadata.get("outputs", [])
-        return kept if trial.status == PASSED else kept[: trial.passed]
+        outputs: list[bytes] = trial.metadata.get("outputs", [])
+        return outputs if trial.status == PASSED else outputs[: trial.passed]
 
     def _compared(self, test_sandbox: Sandbox, case: Case, stdout: bytes, trial: Any) -> tuple[str, str]:
         trial.metadata.setdefault("outputs", []).append(stdout)

@@ -1,7 +1,7 @@
-"""Verifiers that are made of a user's plain functions.
+"""Verifiers that wrap a user's plain functions.
 
-A reward function, written for TRL or verl, gives a number of any range, and no sample passes or fails. A function of
-`(completion, task)` says whether a sample passes.
+A reward function, written for TRL or verl, returns a score in any range, with no notion of passing or failing.
+A function of `(completion, task)` decides whether a sample passes.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class RewardVerifier(Verifier):
         """Return the verdicts on the answers to one task. If a function fails, all are `infra_error`."""
         task = answers[0].task
         is_chat = isinstance(task.metadata.get("prompt"), list) if self._chat is None else self._chat
-        began = time.monotonic()
+        start_time = time.monotonic()
 
         by_function = []
         for function in self.functions:
@@ -93,12 +93,12 @@ class RewardVerifier(Verifier):
                 error = explain_error(e) + _suggest_remedy(function, e, answers[0], is_chat)
                 return [make_lost_verdict(f"reward {function.name} failed", task, error)] * len(answers)
 
-        wall_s = (time.monotonic() - began) / len(answers)
+        wall_s = (time.monotonic() - start_time) / len(answers)
         by_answer = zip(*by_function, strict=True)
         return [self._add_up(scores, answer, wall_s) for scores, answer in zip(by_answer, answers, strict=True)]
 
     def _add_up(self, scores: Sequence[Score], answer: Answer, wall_s: float) -> VerifyResult:
-        """As in TRL, a function that abstains adds nothing. A sample has no verdict only if all do."""
+        """Return the weighted sum. As in TRL, None adds nothing; if all scores are None, the status is `unknown`."""
         terms = []
         parts = []
         extras: dict[str, Any] = {}
@@ -133,10 +133,10 @@ def make_verifier_class(reward: Any, name: str, module: str) -> type[Verifier]:
     """Return the verifier of a function, or of a list whose items are functions or pairs of a function and a weight.
 
     Args:
-        module: the user's module, by which the class counts as theirs.
+        module: the name of the user's module. It becomes the class's `__module__`, which marks it as custom.
 
     Raises:
-        BadInput: it is nothing of these.
+        BadInput: `reward` has none of these forms.
     """
     members: dict[str, Any] = {"__module__": module, "name": name}
     is_list = isinstance(reward, list | tuple)
@@ -168,6 +168,7 @@ def _read_item(item: Any, name: str) -> RewardFunction:
 
 
 def _accepts(function: Callable[..., Any], count: int) -> bool:
+    """Whether the function can be called with `count` positional arguments."""
     try:
         inspect.signature(function).bind(*[None] * count)
     except (TypeError, ValueError):

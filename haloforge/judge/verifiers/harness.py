@@ -1,9 +1,9 @@
 """Test harnesses: a generated main that runs tests in the sample's process and proves that they finished.
 
-An exit status proves nothing there: a sample may end the process before a test ran. So the harness reads a nonce when
-it runs, counts the tests that returned, and answers with a number made of nonce, count and a key that is compiled into
-it under a name that nobody could know when the sample was written. A sample that searches its own process for the key
-while it runs could still answer: trust is `in_process`.
+The exit status proves nothing, because a sample can exit before any test runs. So the harness reads a nonce at run
+time, counts the tests that returned, and prints a hash of the nonce, the count and a secret key. The key is compiled in
+under a random name, which the sample cannot know in advance. A sample that searches its own process's memory for the
+key could still forge the proof, which is why the trust level is `in_process`.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ import shlex
 from dataclasses import dataclass, field
 
 NONCE_BYTES = 16
-"""Hexadecimal digits that the harness reads from its standard input, and no more."""
-_WORD = (1 << 64) - 1
+"""The harness reads exactly this many hexadecimal digits from its standard input."""
+_UINT64_MASK = (1 << 64) - 1
 
 
 class UnsupportedTests(Exception):
@@ -30,19 +30,19 @@ class HarnessSecret:
     key: int = field(default_factory=lambda: secrets.randbits(64))
     """The key that is compiled into the harness."""
     failure_key: int = field(default_factory=lambda: secrets.randbits(64))
-    """Replaces `key` if not all tests passed: a sample that reads such an answer can compute the key in it."""
+    """Used instead of `key` if a test failed, because a sample that reads a proof can compute the key from it."""
     name: str = field(default_factory=lambda: "h" + secrets.token_hex(8))
     """The prefix of all identifiers in the harness."""
 
     def answer(self, passed: int, key: int | None = None) -> bytes:
         """Return the 16 hex digits that the harness prints after `passed` tests returned (splitmix64's finalizer)."""
-        x = ((int(self.nonce, 16) ^ (self.key if key is None else key)) + passed * 0x9E3779B97F4A7C15) & _WORD
-        x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) & _WORD
-        x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) & _WORD
+        x = ((int(self.nonce, 16) ^ (self.key if key is None else key)) + passed * 0x9E3779B97F4A7C15) & _UINT64_MASK
+        x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) & _UINT64_MASK
+        x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) & _UINT64_MASK
         return b"%016x" % (x ^ (x >> 31))
 
     def count_passed(self, stdout: bytes, total: int) -> int | None:
-        """Return how many of `total` tests passed, by the harness's answer; None where there is none."""
+        """Return how many of `total` tests passed according to the proof in `stdout`, or None if there is no proof."""
         for passed in range(total, -1, -1):
             if self.answer(passed) in stdout or (passed < total and self.answer(passed, self.failure_key) in stdout):
                 return passed
@@ -57,13 +57,13 @@ class HarnessProgram:
     main: str
     """The key of `files` with the harness's main."""
     total: int
-    """Tests that the harness calls."""
+    """The number of tests that the harness calls."""
     commands: tuple[tuple[str, ...], ...] = ()
     """Build commands that replace the language's own, for projects."""
     harness_files: tuple[str, ...] = ()
-    """Files with our code, which are removed before it runs."""
+    """The harness's source files, which are deleted before the program runs."""
     idle_tests: str = ""
-    """Tests that any program passes at once. They are given where a framework is slow to start, to measure that."""
+    """Trivial tests that any program passes. Set for slow test frameworks, to measure their start-up time."""
 
 
 def parse_test_arguments(cmd: str, *runner: str) -> list[str]:

@@ -22,7 +22,7 @@ def retry_if_idle(attempt: Callable[[], Outcome]) -> Outcome:
 
 
 def compute_reference_limit(reference_s: float, multiple: float, floor_s: float) -> tuple[float, dict[str, Any]]:
-    """Return the CPU seconds of a task without a limit of its own, and how the verdict's metadata tells them.
+    """Derive a CPU limit from the reference solution's run time. Return it, and metadata that records the derivation.
 
     `reference_s` is the reference solution's longest run; ProgramVerifier describes the other two.
     """

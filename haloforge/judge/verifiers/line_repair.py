@@ -1,7 +1,7 @@
-"""`line_repair`: the reward for repairing one line of a C program. It pays for a small edit that gcc accepts.
+"""`line_repair`: rewards a small edit that makes one broken line of a C program compile with gcc.
 
 The compiler alone is a poor reward, because most programs compile again once the broken line is deleted. So an answer
-must also keep what the line says. Programs are compiled in the sandbox, and never run.
+must also keep the line's content. Programs are compiled in the sandbox, and never run.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ GCC_FLAGS = (
     "-Wempty-body",  # `if (x);` compiles, but no longer decides anything
 )
 
+# A C string or character literal.
 _LITERAL = r""""(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'"""
 _TOKEN = re.compile(rf"{_LITERAL}|\d+|\w+|[<>=!+\-*/%]=|&&|\|\||\+\+|--|->|<<|>>|\S")
 _LITERAL_OR_COMMENT = re.compile(rf"({_LITERAL})|//[^\n]*|/\*.*?(?:\*/|\Z)", re.S)
@@ -36,6 +37,7 @@ _WORD = re.compile(r"""\w|["'].""")
 """Matches the tokens that carry a line's content: names, keywords, numbers and literals."""
 _UNKNOWN_NAME = re.compile(r"'(\w+)' undeclared|implicit declaration of function '(\w+)'|unknown type name '(\w+)'")
 _SURPLUS_WORD = re.compile(r"redeclaration|too many arguments|'else' without|before '(?:int|char|float|double)'")
+"""gcc errors whose fix may be to delete a word, such as the type in a redeclaration."""
 
 
 class LineRepairVerifier(Verifier):
@@ -49,7 +51,7 @@ class LineRepairVerifier(Verifier):
     def __init__(self, max_workers: int = 8, *, small_edit: bool = True, **common: Any) -> None:
         """
         Args:
-            small_edit: false pays for whatever compiles in place of the line, even for nothing at all.
+            small_edit: if false, anything that compiles in place of the line is rewarded, even an empty answer.
             common: see Verifier.
         """
         super().__init__(max_workers, **common)
@@ -60,7 +62,7 @@ class LineRepairVerifier(Verifier):
         if repair is None:
             return VerifyResult(False, None, "not judged: the task has no line to repair", status=UNKNOWN)
 
-        # Without its comments, an answer cannot hide the lines that follow it.
+        # Strip comments, so that an answer cannot comment out the program's following lines.
         code = remove_comments(answer.text if answer.as_it_stands else extract_line(answer.text)).strip()
         outcome = self.compile(repair.replace_line(code))
         messages = outcome.stderr.decode(errors="replace")
@@ -103,9 +105,9 @@ class LineRepairVerifier(Verifier):
             return box.run([gcc, *find_lenient_flags(gcc), *GCC_FLAGS, "main.c"])
 
     def check(self, prompts: Sequence[Task]) -> None:
-        others = {task.id: 'has no "tests_kind": "line_repair"' for task in prompts if task.repair is None}
-        if others:
-            raise BadInput(f"verifier line_repair cannot judge {format_reasons(others)}")
+        reasons = {task.id: 'has no "tests_kind": "line_repair"' for task in prompts if task.repair is None}
+        if reasons:
+            raise BadInput(f"verifier line_repair cannot judge {format_reasons(reasons)}")
 
     def required_tools(self, language: str) -> tuple[str, ...]:
         return (find_tool_path("gcc"),)
@@ -117,7 +119,7 @@ class LineRepairVerifier(Verifier):
 
 
 def find_objection(repair: LineRepair, code: str, messages: str) -> str | None:
-    """Return why `code`, which compiles with these messages of gcc, is no small edit. None if it is one."""
+    """Return why `code` is not a small edit, or None if it is one. `messages` is gcc's output for the fixed program."""
     if len(code.splitlines()) != 1:
         return "is not one line"
     if re.search(rf"^main\.c:{repair.line_number}:\d+: warning", messages, re.M):
@@ -131,13 +133,13 @@ def find_objection(repair: LineRepair, code: str, messages: str) -> str | None:
         return f"changes more than {MAX_CHANGED_TOKENS} tokens"
 
     lost, gained = _compare_words(old, new, find_unknown_name(repair.compiler_error))
-    may_lose = 1 if _SURPLUS_WORD.search(repair.compiler_error) else 0
-    if len(lost) > may_lose:
+    max_lost = 1 if _SURPLUS_WORD.search(repair.compiler_error) else 0
+    if len(lost) > max_lost:
         return f"drops {', '.join(lost)}"
 
     # One more word would turn any line into a `#pragma`, which gcc ignores. C also spells `#` as `%:`.
-    may_gain = 0 if lost or code.startswith(("#", "%:")) else 1
-    if len(gained) > may_gain:
+    max_gained = 0 if lost or code.startswith(("#", "%:")) else 1
+    if len(gained) > max_gained:
         return f"adds {', '.join(gained)}"
     return None
 
@@ -151,7 +153,7 @@ def _compare_words(old: list[str], new: list[str], unknown_name: str | None) -> 
 
     if len(old_words) == len(new_words):
         for before, after in zip(old_words, new_words, strict=True):
-            # A constant in its place would always compile, so the new word must be a name too.
+            # Replacing the unknown name by a constant would always compile, so the new word must be a name too.
             is_renamed = before == unknown_name and after.isidentifier()
             if before != after and not is_renamed:
                 lost.append(before)

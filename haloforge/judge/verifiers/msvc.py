@@ -1,6 +1,6 @@
-"""`msvc`: C and C++ by Microsoft's cl on a Windows machine, over ssh (remote.py).
+"""`msvc`: compiles C and C++ with Microsoft's cl on a Windows machine, over ssh (remote.py).
 
-That machine is no sandbox: with `run` it runs the sample as the ssh user.
+That machine is not sandboxed: with `run`, samples run there as the ssh user.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ FLAGS = ("/nologo", "/EHsc", "/O2", "/MT", "/W3")
 MAX_OUTPUT_BYTES = 16 << 20
 """The output limit of a program."""
 RECHECK_AFTER_S = 60
-"""Seconds for which cl is believed to work after it has compiled the smallest program."""
-_WORD = re.compile(r"[/-]?[\w.:+=-]+", re.ASCII)
+"""After a successful toolchain check, cl is assumed to work for this many seconds."""
+_FLAG = re.compile(r"[/-]?[\w.:+=-]+", re.ASCII)
 _DIAGNOSTIC = re.compile(r"(?P<kind>(?:fatal )?error|warning) (?P<code>(?:C|LNK|D|CVT|RC)\d{4})\s*:", re.ASCII)
 """Matches diagnostics of cl and link, in whatever language the rest of the line is."""
 _BLAMES_THE_TOOLCHAIN = re.compile(r"(?:C1034|C1083|C1902|C1510|C2859|LNK1101|LNK1104|LNK1158|LNK1171|LNK1181|D\d{4})$")
-"""Codes that also come from an environment that is not set up."""
-_SMALLEST = "#include <cstdio>\nint main() { return 0; }\n"
+"""Error codes that can also mean a broken compiler environment, rather than a broken sample."""
+_MINIMAL_PROGRAM = "#include <cstdio>\nint main() { return 0; }\n"
 
 
 @dataclass
@@ -73,29 +73,30 @@ class RemoteMSVCVerifier(Verifier):
         """
         Args:
             host: name or address of the Windows machine, or a name of the user's ssh config.
-            user: there; "": as ssh's config says.
-            ssh_key: private key file on each verifier's node, without a passphrase or in an agent; None: ssh's own.
-            known_hosts: file with the machine's host key; None: ssh's own (~/.ssh/known_hosts).
-            run: also run programs there, as that user, without a sandbox: for machines that may be lost.
+            user: the user on that machine; "": taken from ssh's config.
+            ssh_key: private key file on each verifier's node, without a passphrase or in an agent; None: ssh's default.
+            known_hosts: file with the machine's host key; None: ssh's default (~/.ssh/known_hosts).
+            run: also run the programs there, as that user and without a sandbox. Only for disposable machines.
             run_after_compile: another name of `run`.
             check_only: cl only parses (/Zs).
             warnings: "ignore", or "penalise".
-            timeout: seconds by the clock for cl.
+            timeout: the wall-clock limit of cl, in seconds.
             flags: more of cl's flags, such as /std:c++20, or libraries.
             setup: text in front of cl, for the remote shell, such as `call C:\\path\\vcvars64.bat >nul &&`.
             common: see Verifier.
 
         Raises:
-            BadInput: a name, port, flag or combination that cannot be.
+            BadInput: an invalid name, port, flag or combination of arguments.
         """
         super().__init__(max_workers, **common)
+
         if not re.fullmatch(r"\w[\w.:%-]*", host, re.ASCII):
             raise BadInput(f"verifier msvc: host is {host!r}; expected a name or address (verifier.args.host, --host)")
         if user and not re.fullmatch(r"\w[\w.@\\-]*", user):
             raise BadInput(f"verifier msvc: user is {user!r}; expected a user's name (verifier.args.user, --user)")
         if isinstance(port, bool) or not isinstance(port, int) or not 0 < port < 65536:
             raise BadInput(f"verifier msvc: port is {port!r}; expected a number from 1 to 65535")
-        if isinstance(flags, str) or not all(isinstance(flag, str) and _WORD.fullmatch(flag) for flag in flags):
+        if isinstance(flags, str) or not all(isinstance(flag, str) and _FLAG.fullmatch(flag) for flag in flags):
             raise BadInput(f"verifier msvc: flags is {flags!r}; expected a list of single words such as /std:c++20")
         if warnings not in ("ignore", "penalise"):
             raise BadInput(f"warnings is {warnings!r}; expected ignore or penalise")
@@ -104,9 +105,10 @@ class RemoteMSVCVerifier(Verifier):
         self.run_programs = run or run_after_compile
         if check_only and self.run_programs:
             raise BadInput("check_only runs nothing, so run has no effect; leave one of them out")
+
         self.max_workers = min(self.max_workers, 8)  # sshd allows ten sessions per connection
-        key, known = (os.path.expanduser(path) if path else None for path in (ssh_key, known_hosts))
-        self.machine = WindowsMachine(host, user, port, key, known)
+        key_file, known_hosts_file = (os.path.expanduser(path) if path else None for path in (ssh_key, known_hosts))
+        self.machine = WindowsMachine(host, user, port, key_file, known_hosts_file)
         self.check_only = check_only
         self.warn = warnings == "penalise"
         self.timeout = timeout
@@ -149,12 +151,12 @@ class RemoteMSVCVerifier(Verifier):
         return tuple(path for path in paths if path)
 
     def prepare(self, languages: Sequence[str] = ()) -> str:
-        """See Verifier.prepare; connects, and has the smallest program compiled."""
+        """See Verifier.prepare. Also connects, and compiles a minimal program to check the toolchain."""
         for language in languages or ("cpp",):
             self.required_tools(language)
-        for what, file in (("ssh_key", self.machine.ssh_key), ("known_hosts", self.machine.known_hosts)):
+        for argument, file in (("ssh_key", self.machine.ssh_key), ("known_hosts", self.machine.known_hosts)):
             if file and not (os.path.isfile(file) and os.access(file, os.R_OK)):
-                raise MissingTool(f"verifier msvc: {what} {file} is not a file that can be read on this node")
+                raise MissingTool(f"verifier msvc: {argument} {file} is not a file that can be read on this node")
         try:
             self._check_toolchain()
         except SshFault as e:
@@ -164,19 +166,24 @@ class RemoteMSVCVerifier(Verifier):
     def judge(self, answer: Answer) -> VerifyResult:
         task = answer.task
         program = assemble_answer(answer)
-        named = task.names_language
-        foreign = "" if answer.as_it_stands else find_foreign_fences(answer.text, LANGUAGES)
+        names_language = task.names_language
+        foreign_language = "" if answer.as_it_stands else find_foreign_fences(answer.text, LANGUAGES)
         language = program.language if program.language in LANGUAGES else "cpp"  # a guess is no reason not to judge
         cases = task.cases if self.run_programs else ()
         trial = _Trial(task, program, cases, total=len(cases), language=language)
         trial.metadata |= {"language": language, "compiler": "cl", "host": self.machine.host}
+
         if not program.code.strip():
             trial.end(r.NO_CODE, "the answer has no code")
-        elif named and parse_language(task.language) not in LANGUAGES:
+        elif names_language and parse_language(task.language) not in LANGUAGES:
             trial.end(r.UNKNOWN, f"verifier msvc cannot judge {task.language}; it knows {', '.join(LANGUAGES)}")
-        elif foreign:
-            conflict = f"the task asks for {language}" if named else f"this verifier knows only {', '.join(LANGUAGES)}"
-            trial.end(r.NO_CODE, f"the answer's code is in {foreign}, but {conflict}")
+        elif foreign_language:
+            conflict = (
+                f"the task asks for {language}"
+                if names_language
+                else f"this verifier knows only {', '.join(LANGUAGES)}"
+            )
+            trial.end(r.NO_CODE, f"the answer's code is in {foreign_language}, but {conflict}")
         elif reason := self._refusal(task):
             trial.end(r.UNKNOWN, f"verifier msvc cannot judge this task, which has {reason}")
         else:
@@ -190,28 +197,30 @@ class RemoteMSVCVerifier(Verifier):
         try:
             linked = has_main(trial.program.code)
             defines = ["/DONLINE_JUDGE"] if trial.cases else []
-            result = self._cl(trial.folder, SOURCE_FILES[trial.language], linked, *defines)
-            lines = self._lines(result, trial.folder)
-            errors = [line for line, kind, _ in lines if "error" in kind]
-            warned = [line for line, kind, _ in lines if kind == "warning"]
+            result = self._run_cl(trial.folder, SOURCE_FILES[trial.language], linked, *defines)
+            diagnostics = self._lines(result, trial.folder)
+            errors = [line for line, kind, _ in diagnostics if "error" in kind]
+            warnings = [line for line, kind, _ in diagnostics if kind == "warning"]
             if result.timed_out:
                 trial.end(r.COMPILE_ERROR, f"the compiler took more than {self.timeout:g} s")
                 trial.metadata["ended_by"] = "wall_limit"
             elif result.code != 0 and not errors:
-                raise self._blame_setup(result)
+                raise self._make_setup_fault(result)
             elif result.code != 0:
                 trial.end(r.COMPILE_ERROR, "does not compile")
                 trial.error = make_printable("\n".join(errors))
             else:
-                trial.take_warnings("\n".join(warned) if self.warn else "")
+                trial.take_warnings("\n".join(warnings) if self.warn else "")
                 self._after_build(trial, linked)
         finally:
             self.machine.remove(trial.folder)
+
+        # A compile error may be the toolchain's fault. If so, check the toolchain and retry once.
         if trial.status != r.COMPILE_ERROR or again:
             return
-        blamed = any(_BLAMES_THE_TOOLCHAIN.match(code) for _, kind, code in lines if "error" in kind)
-        if result.timed_out or (blamed and time.monotonic() - self._good_at > RECHECK_AFTER_S):
-            self._check_toolchain()  # it works, so it was the sample, or a fault that has passed
+        may_be_toolchain = any(_BLAMES_THE_TOOLCHAIN.match(code) for _, kind, code in diagnostics if "error" in kind)
+        if result.timed_out or (may_be_toolchain and time.monotonic() - self._good_at > RECHECK_AFTER_S):
+            self._check_toolchain()  # if this passes, the cause was the sample or a transient fault
             trial.end("", "")
             trial.metadata.pop("ended_by", None)
             self._compile_and_run(trial, again=True)
@@ -238,12 +247,13 @@ class RemoteMSVCVerifier(Verifier):
     def _run(self, trial: _Trial, stdin: bytes) -> tuple[str, str, bytes]:
         """Run the program remotely. Return its failure status ("" on success), details and stdout."""
         limit_s = compute_wall_limit_s(trial.task.time_limit_s or self.cpu_s)
-        for _ in range(2):  # by the clock, so a time-out gets a second look
+        for _ in range(2):  # the limit is in wall-clock time, so a timeout is retried once
             result = self.machine.run(f"cmd /c {trial.folder}\\{trial.folder}.exe", limit_s, stdin, MAX_OUTPUT_BYTES)
             if result.timed_out or result.output_exceeded:
                 self.machine.run(f"taskkill /f /im {trial.folder}.exe", TRANSFER_S)
             if not result.timed_out:
                 break
+
         stdout = result.stdout.replace(b"\r\n", b"\n")
         if result.timed_out:
             trial.metadata["ended_by"] = "wall_limit"
@@ -251,31 +261,31 @@ class RemoteMSVCVerifier(Verifier):
         if result.output_exceeded:
             return r.OUTPUT_LIMIT, f"wrote more than {MAX_OUTPUT_BYTES >> 20} MB of output", stdout
         if result.code:
-            # ssh hands on the lowest byte of Windows' exit codes: 5 is also an access violation.
-            more = f": {make_printable(result.stderr, 100)}" if result.stderr.strip() else ""
-            return r.RUNTIME_ERROR, f"ended with exit code {result.code} (mod 256){more}", stdout
+            # ssh passes on only the low byte of a Windows exit code, so an access violation (0xC0000005) shows as 5.
+            stderr_note = f": {make_printable(result.stderr, 100)}" if result.stderr.strip() else ""
+            return r.RUNTIME_ERROR, f"ended with exit code {result.code} (mod 256){stderr_note}", stdout
         return "", "", stdout
 
     def _check_toolchain(self) -> None:
-        """Raises SshFault where the smallest program does not compile there."""
-        folder = self.machine.put("main.cpp", _SMALLEST)
+        """Raise SshFault if a minimal program does not compile on the remote machine."""
+        folder = self.machine.put("main.cpp", _MINIMAL_PROGRAM)
         try:
-            result = self._cl(folder, "main.cpp", linked=True)
+            result = self._run_cl(folder, "main.cpp", linked=True)
         finally:
             self.machine.remove(folder)
         if result.timed_out:
             raise SshFault(f"cl on {self.machine.host} took more than {self.timeout:g} s for the smallest program")
         if result.code:
-            raise self._blame_setup(result)
+            raise self._make_setup_fault(result)
         self._good_at = time.monotonic()
 
-    def _blame_setup(self, result: CommandResult) -> SshFault:
+    def _make_setup_fault(self, result: CommandResult) -> SshFault:
         return SshFault(
             f"cl does not work on {self.machine.host}: {result.message or f'exit code {result.code}'}; make cl work in "
             "a plain ssh session there, or give verifier.args.setup (docs/reference/languages.md#msvc-over-ssh)"
         )
 
-    def _cl(self, folder: str, source: str, linked: bool, *flags: str) -> CommandResult:
+    def _run_cl(self, folder: str, source: str, linked: bool, *flags: str) -> CommandResult:
         if self.check_only:
             output_flags = ["/Zs"]
         else:
@@ -288,8 +298,8 @@ class RemoteMSVCVerifier(Verifier):
         """Return (line, kind, code) for each diagnostic of cl and link, without our folder's name."""
         output = (result.stdout + result.stderr).decode("utf-8", "replace")
         text = output.replace(f"{folder}/", "").replace(f"{folder}\\", "")
-        found = ((line.strip(), _DIAGNOSTIC.search(line)) for line in text.replace(folder, "main").splitlines())
-        return [(line, match["kind"], match["code"]) for line, match in found if match]
+        matches = ((line.strip(), _DIAGNOSTIC.search(line)) for line in text.replace(folder, "main").splitlines())
+        return [(line, match["kind"], match["code"]) for line, match in matches if match]
 
     def cleanup(self) -> None:
         self.machine.close()

@@ -1,7 +1,7 @@
 """Runs a user's verifier or reward in the main thread of a process of its own.
 
-There it may set alarms, start child processes, await and print. If it hangs or crashes, only that process is lost: it
-is killed with its children, the verdict names the task, and the next call starts another.
+There the code may use signal alarms, child processes, asyncio and print. If it hangs or crashes, only that process is
+lost: it is killed with its children, the verdict names the task, and the next call starts a new process.
 """
 
 from __future__ import annotations
@@ -44,10 +44,14 @@ class _Setup:
 
 
 class VerifierProcesses:
-    """Has a process for each thread that asks at the same time. They are started on first use."""
+    """A pool with one process per concurrently calling thread. Processes are started on first use."""
 
     def __init__(self, kind: str, arguments: Mapping[str, Any], name: str) -> None:
-        """Args: name: what verdicts call the verifier. Raises BadInput for a bad time limit."""
+        """Raises BadInput for an invalid time limit.
+
+        Args:
+            name: the verifier's name in error verdicts.
+        """
         self._kind = kind
         self._arguments = {**arguments, "max_workers": 1}
         self._name = name
@@ -56,7 +60,7 @@ class VerifierProcesses:
         self._running: set[_Process] = set()
 
     def judge(self, answers: Sequence[Answer]) -> list[VerifyResult]:
-        """Return the verdicts on one task's answers. Raises the HaloforgeError that the verifier does."""
+        """Return the verdicts on one task's answers. A HaloforgeError of the verifier is re-raised here."""
         process = self._take()
         try:
             if not process.is_ready:
@@ -81,7 +85,7 @@ class VerifierProcesses:
             self._kill(process)
 
     def _take(self) -> _Process:
-        with suppress(IndexError):  # looking first would race with other threads
+        with suppress(IndexError):  # checking for emptiness first would race with other threads
             return self._idle.pop()
         process = _Process()
         self._running.add(process)
@@ -144,10 +148,10 @@ class _Process:
         self.kill()
 
     def kill(self) -> int:
-        """End the process with all that it started, and return its exit code."""
+        """Kill the process and its descendants, and return its exit code."""
         assert self._process.stdin is not None
         if not self._process.stdin.closed:
-            with suppress(subprocess.TimeoutExpired):  # one that is just ending keeps its own exit code
+            with suppress(subprocess.TimeoutExpired):  # let a process that is already exiting keep its exit code
                 self._process.wait(0.1)
             with suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)
@@ -162,9 +166,9 @@ class _Process:
 def serve(descriptor: int) -> None:
     """Build the verifier, then answer calls until the parent has no more."""
     _end_with_parent(descriptor)
-    sys.stdout = sys.stderr  # that is not buffered, so a killed process has shown its last words
+    sys.stdout = sys.stderr  # stderr is flushed at once, so no output is lost if the process is killed
 
-    # A child of the reward's that kept the connection open would hide a crash from the parent.
+    # If a child process of the reward function kept the connection open, the parent would not notice a crash.
     os.set_inheritable(descriptor, False)
     connection = Connection(descriptor)
     os.register_at_fork(after_in_child=connection.close)
@@ -200,12 +204,12 @@ def _judge(verifier: Verifier, answers: Sequence[Answer]) -> list[VerifyResult] 
 def _end_with_parent(descriptor: int) -> None:
     """Fork a guard that kills this process and its children when the parent ends, which closes standard input.
 
-    A thread would not do: a reward that hangs in a regular expression lets no other thread run.
+    A thread would not work: a reward function that is stuck in a regular expression holds the GIL.
     """
     if os.fork() == 0:
         os.close(descriptor)
         os.read(0, 1)
         os.killpg(0, signal.SIGKILL)
 
-    with open(os.devnull) as nothing:
-        os.dup2(nothing.fileno(), 0)
+    with open(os.devnull) as devnull:
+        os.dup2(devnull.fileno(), 0)

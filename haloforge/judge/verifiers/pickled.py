@@ -41,10 +41,11 @@ def format_verifier_module(verifier: Any) -> str:
 
     name = _name(verifier)
     if not inspect.isclass(verifier):
-        make_verifier_class(verifier, name, __name__)  # refuses here what the actors would
+        make_verifier_class(verifier, name, __name__)  # fail here, instead of later in the actors
     elif not issubclass(verifier, Verifier):
         raise BadInput(f"verifier is {verifier!r}; expected a name, a subclass of Verifier, or a function")
 
+    # Actors cannot import the user's local modules, so these are pickled by value.
     with ExitStack() as registered:
         for module in _list_own_modules(verifier):
             if module.__name__ not in cloudpickle.list_registry_pickle_by_value():
@@ -56,6 +57,7 @@ def format_verifier_module(verifier: Any) -> str:
             raise BadInput(
                 f"verifier {name} cannot be sent to the verifier actors: {e}; create that object inside the verifier"
             ) from e
+
     source = _MODULE.format(module=__name__, name=CLASS_NAME, pickled=pickled)
     if len(source) > MAX_CODE_BYTES:
         raise BadInput(
@@ -66,12 +68,16 @@ def format_verifier_module(verifier: Any) -> str:
 
 
 def digest_behaviour(verifier: Any, plain_only: bool = False) -> str:
-    """Digest a verifier's code and the values that it uses, so that a changed one gets no stored verdicts.
+    """Hash a verifier's code and the values that it uses, so that stored verdicts are not reused after it changes.
 
-    The pickle will not do: it has file names and line numbers, which differ each time that a notebook runs a cell.
+    Hashing the pickle would not work: its file names and line numbers change each time that a notebook runs a cell.
     `plain_only` gives the digest of version 0.3.0, without keyword-only defaults and values such as paths and arrays.
     """
-    own = {"__main__", *_list_definers(verifier), *(module.__name__ for module in _list_own_modules(verifier))}
+    own_modules = {
+        "__main__",
+        *_list_defining_modules(verifier),
+        *(module.__name__ for module in _list_own_modules(verifier)),
+    }
     seen: set[int] = set()
 
     def describe(value: Any) -> Any:
@@ -85,13 +91,13 @@ def digest_behaviour(verifier: Any, plain_only: bool = False) -> str:
         if id(value) in seen:
             return None
         seen.add(id(value))
-        return [describe(part) for part in _list_parts(value, own, plain_only)]
+        return [describe(part) for part in _list_parts(value, own_modules, plain_only)]
 
     return hashlib.sha256(repr(describe(verifier)).encode()).hexdigest()[:8]
 
 
 def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable[Any]:
-    """List what decides an object's behaviour. Of installed code, and of objects that are no data, the name counts."""
+    """List the values that determine an object's behaviour. Installed code and non-data objects count by name only."""
     if isinstance(value, list):
         return value
     if isinstance(value, dict):
@@ -107,15 +113,21 @@ def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable
     if module not in own_modules:
         is_data = not callable(value) and type(value).__eq__ is not object.__eq__  # data is compared by value
         if is_data and not plain_only:
-            with suppress(pickle.PicklingError, TypeError, AttributeError):  # a tensor's pickle has its address
+            with suppress(pickle.PicklingError, TypeError, AttributeError):
+                # A tensor's pickle contains its memory address, so its values are pickled instead.
                 return [pickle.dumps(value.tolist() if type(value).__module__ == "torch" else value)]
         return [getattr(value, "__name__", type(value).__name__)]
 
     if isinstance(value, FunctionType):
-        used = [value.__globals__.get(name) for name in _list_names(value.__code__)]
+        used_values = [value.__globals__.get(name) for name in _list_names(value.__code__)]
         if not plain_only:
-            used += (value.__kwdefaults__ or {}).items()
-        return value.__code__, value.__defaults__, *used, *(cell.cell_contents for cell in value.__closure__ or ())
+            used_values += (value.__kwdefaults__ or {}).items()
+        return (
+            value.__code__,
+            value.__defaults__,
+            *used_values,
+            *(cell.cell_contents for cell in value.__closure__ or ()),
+        )
 
     attributes = getattr(value, "__dict__", {})
     members = [(name, member) for name, member in attributes.items() if callable(member) or name[:2] != "__"]
@@ -124,8 +136,8 @@ def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable
 
 
 def _list_names(code: CodeType) -> list[str]:
-    inner = (name for constant in code.co_consts if isinstance(constant, CodeType) for name in _list_names(constant))
-    return [*code.co_names, *inner]
+    nested = (name for constant in code.co_consts if isinstance(constant, CodeType) for name in _list_names(constant))
+    return [*code.co_names, *nested]
 
 
 def load_verifier(module: str, pickled: str) -> type[Verifier]:
@@ -140,24 +152,24 @@ def _name(verifier: Any) -> str:
     return "rewards" if isinstance(verifier, list | tuple) else name_function(verifier)
 
 
-def _list_definers(verifier: Any) -> set[str]:
+def _list_defining_modules(verifier: Any) -> set[str]:
     """List the modules that define a verifier, or the functions in a list."""
     if isinstance(verifier, list | tuple):
-        return {module for item in verifier for module in _list_definers(item)}
+        return {module for item in verifier for module in _list_defining_modules(item)}
     return {getattr(verifier, "__module__", "")}
 
 
 def _list_own_modules(verifier: Any) -> list[ModuleType]:
-    """List the loaded modules that lie with the user's script and are not installed, so that no actor has them."""
-    defining_files = [getattr(sys.modules.get(name), "__file__", None) for name in _list_definers(verifier)]
+    """List the loaded modules that are next to the user's script and not installed, so that actors lack them."""
+    defining_files = [getattr(sys.modules.get(name), "__file__", None) for name in _list_defining_modules(verifier)]
     roots = {Path.cwd(), Path(os.path.abspath(sys.path[0])), *(Path(file).parent for file in defining_files if file)}
-    own = []
+    local_modules = []
     for name, module in list(sys.modules.items()):
         file = vars(module).get("__file__") if isinstance(module, ModuleType) else None
         if not isinstance(file, str) or not file.endswith(".py") or module.__name__.partition(".")[0] == "haloforge":
             continue
-        installed = {"site-packages", "dist-packages"} & {*Path(file).parts}
+        is_installed = {"site-packages", "dist-packages"} & {*Path(file).parts}
         is_standard = name.partition(".")[0] in sys.stdlib_module_names
-        if name == module.__name__ and not installed and not is_standard and roots & {*Path(file).parents}:
-            own.append(module)
-    return own
+        if name == module.__name__ and not is_installed and not is_standard and roots & {*Path(file).parents}:
+            local_modules.append(module)
+    return local_modules

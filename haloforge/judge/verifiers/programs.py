@@ -1,7 +1,7 @@
-"""Judge programs: build, then run what the task checks, in one sandbox per sample.
+"""Judges programs: builds each sample and runs the task's checks on it, in one sandbox per sample.
 
-Cases (stdin and expected stdout) are compared out here; the expected output never enters the sandbox. Test code that
-shares the program's process is called by a harness of ours (harness.py).
+Outputs of stdin/stdout cases are compared outside the sandbox, so the sample never sees the expected output. Test code
+that shares the program's process is called by a generated harness (harness.py).
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ _log = logging.getLogger(__name__)
 
 RUN_OUTPUT_BYTES = 16 * MIB
 FEW_CASES = 5
-"""With more cases, a check of the syntax costs less than the runs that it saves a program which does not parse."""
+"""Up to this many cases, a separate syntax check is skipped: it would cost more than the runs that it can save."""
 START_MARGIN = 2
-"""A test framework may take so many times its measured start, which varies with the features that tests use."""
-_OWN_IMPORT = re.compile(r"^(?:#[ \t]*include|import|using|use|package)\b|\brequire\(", re.M)
-_SIBLING = {"c": "cpp", "cpp": "c"}
+"""A test framework's start-up allowance, as a multiple of the measured time, which varies with the features used."""
+_IMPORT_STATEMENT = re.compile(r"^(?:#[ \t]*include|import|using|use|package)\b|\brequire\(", re.M)
+_SIMILAR_LANGUAGE = {"c": "cpp", "cpp": "c"}
 
 
 @dataclass
@@ -64,7 +64,7 @@ class _Trial(Trial):
     cpu_limit_s: float = 0.0
     """CPU seconds that each run may use."""
     start_s: float = 0.0
-    """CPU seconds that a run gets on top, for the start of a test framework."""
+    """Extra CPU seconds per run, for the start-up of a test framework."""
     longest_case_s: float = 0.0
     """CPU seconds of the longest run."""
 
@@ -90,12 +90,12 @@ class ProgramVerifier(Verifier):
     ) -> None:
         """
         Args:
-            warnings: "ignore", or "penalise": what only builds earns less where the compiler warns.
+            warnings: "ignore", or "penalise": a program that is only built earns less if the compiler warns.
             run_after_compile: a program without checks is also run once, with empty input.
             check_only: nothing is built or run: only types are checked. Such a verdict is not eligible for training.
-            reference_multiple: a task with a reference solution and without limit allows so many times the CPU
-                seconds of that solution's longest run,
-            reference_floor_s: and at least so many.
+            reference_multiple: for a task with a reference solution but no time limit, the CPU limit is this multiple
+                of the reference's longest run.
+            reference_floor_s: the lower bound of that limit.
             common: see Verifier.
         """
         super().__init__(max_workers, **common)
@@ -104,17 +104,19 @@ class ProgramVerifier(Verifier):
             raise BadInput(f"warnings is {warnings!r}; expected ignore or penalise")
         if check_only and run_after_compile:
             raise BadInput("check_only runs nothing, so run_after_compile has no effect; leave one of them out")
+
         self.warn = warnings == "penalise"
         self.run_after_compile = run_after_compile
         self.check_only = check_only
         self.builder = Builder(self.compile_cpu_s, warn=self.warn, allow_weak=self.allow_weak)
         self.reference_multiple = reference_multiple
         self.reference_floor_s = reference_floor_s
+
         self._projects = ProjectVerifier(self)
         self._lock = threading.RLock()
-        self._longest: dict[tuple[str, str], float | None] = {}
+        self._reference_times: dict[tuple[str, str], float | None] = {}
         """(task, reference solution) → CPU seconds of its longest run; None where it does not pass."""
-        self._starts: dict[str, float] = {}
+        self._startup_times: dict[str, float] = {}
         """A framework's idle tests → the CPU seconds that are allowed for its start."""
 
     def take_packages(self, python_packages: Sequence[str]) -> None:
@@ -125,20 +127,22 @@ class ProgramVerifier(Verifier):
     def judge(self, answer: Answer) -> VerifyResult:
         if answer.task.place and answer.task.language in self.rows:
             return self._projects.judge(answer)
+
         trial = self._tried(answer)
         if trial.status == r.COMPILE_ERROR and choosing.is_guessed(answer):
-            trial = self._second_guess(trial, answer)
+            trial = self._try_similar_language(trial, answer)
         elif trial.status == r.COMPILE_ERROR:
             trial = self._try_without_prompt(trial, answer)
+
         trial.details = _hide_secret(trial.details, trial.secret.name)
         trial.error = _hide_secret(trial.error, trial.secret.name) if trial.error else None
         return trial.result(self.reward)
 
-    def _second_guess(self, first: _Trial, answer: Answer) -> _Trial:
-        """Try the other one of C and C++: they look alike, so the guess from the answer's content may be wrong."""
+    def _try_similar_language(self, first: _Trial, answer: Answer) -> _Trial:
+        """Retry C as C++ or the reverse. They look alike, so a language guessed from the code may be wrong."""
         language = first.metadata["language"] or "cpp"
-        if (other := _SIBLING.get(language)) in self.rows:
-            second = self._tried(replace(answer, task=replace(answer.task, language=other)))
+        if (other_language := _SIMILAR_LANGUAGE.get(language)) in self.rows:
+            second = self._tried(replace(answer, task=replace(answer.task, language=other_language)))
             if second.status != r.COMPILE_ERROR:
                 second.cpu_s += first.cpu_s
                 return second
@@ -147,38 +151,43 @@ class ProgramVerifier(Verifier):
         return first
 
     def _try_without_prompt(self, first: _Trial, answer: Answer) -> _Trial:
-        """Judge an answer with imports of its own once more as it stands: what the prompt added may have broken it."""
-        if answer.as_it_stands or not answer.task.tests or not _OWN_IMPORT.search(answer.text):
+        """If an answer has its own imports, retry it without the prompt's code, which may have broken the build."""
+        if answer.as_it_stands or not answer.task.tests or not _IMPORT_STATEMENT.search(answer.text):
             return first
-        alone = replace(answer, task=replace(first.task, text=""))
-        program = assemble_answer(alone, first.program.language)
+        without_prompt = replace(answer, task=replace(first.task, text=""))
+        program = assemble_answer(without_prompt, first.program.language)
         if program.code.split() == first.program.code.split():
             return first
 
-        second = self._tried(alone)
-        kept = first if second.status in (r.COMPILE_ERROR, r.NO_CODE, r.UNKNOWN) else second
-        kept.cpu_s = first.cpu_s + second.cpu_s
-        return kept
+        second = self._tried(without_prompt)
+        chosen = first if second.status in (r.COMPILE_ERROR, r.NO_CODE, r.UNKNOWN) else second
+        chosen.cpu_s = first.cpu_s + second.cpu_s
+        return chosen
 
     def _tried(self, answer: Answer) -> _Trial:
-        answer, foreign = choosing.apply_tests_language(answer, self.rows)
+        """Assemble, build and test an answer, and return the finished trial."""
+        answer, foreign_language = choosing.apply_tests_language(answer, self.rows)
         task = answer.task
         program = assemble_answer(answer)
         language = choosing.choose_row(program.language, answer, self.rows)
         if language and language.name != program.language:
             program = assemble_answer(answer, language.name)
+
         cases = self.cases(task)
         trial = _Trial(task, program, cases or (), total=len(cases or ()) or len(program.checks))
         trial.metadata["language"] = program.language
+
         if not program.code.strip():
             trial.end(r.NO_CODE, explain_no_code(answer.text))
-        elif foreign:
-            trial.end(r.NO_CODE, f"the answer's code is in {foreign}, but the task asks for {program.language}")
+        elif foreign_language:
+            trial.end(
+                r.NO_CODE, f"the answer's code is in {foreign_language}, but the task asks for {program.language}"
+            )
         elif reason := choosing.explain_unjudged_choice(language, answer, self.rows):
             trial.end(r.NO_CODE, f"the answer's code is in {program.language}, {reason}")
         elif language is None:
-            known = ", ".join(self.rows)
-            trial.end(r.UNKNOWN, f"verifier {self.name} cannot judge {program.language}; it knows {known}")
+            known_languages = ", ".join(self.rows)
+            trial.end(r.UNKNOWN, f"verifier {self.name} cannot judge {program.language}; it knows {known_languages}")
         elif cases is None:
             trial.end(r.UNKNOWN, "the task has no test cases, so there is nothing to run the program on")
         elif reason := self.refusal(task, language):
@@ -201,19 +210,23 @@ class ProgramVerifier(Verifier):
     def _deserves_second_run(self, language: Language, trial: _Trial) -> bool:
         """Whether tests may have timed out because the machine was busy, or because of their framework's start.
 
-        That start is measured at the first timeout, so answers that are quick enough anyway do not pay for it.
+        The start-up time is measured only at the first timeout, so answers that are fast enough do not pay for it.
         """
         if not trial.harness or trial.status != r.TIMEOUT:
             return False
-        idle = trial.harness.idle_tests
+
+        idle_tests = trial.harness.idle_tests
         with self._lock:
-            if idle and idle not in self._starts:
-                task = Task("idle", "", language.name, tests=idle, tests_kind=trial.task.tests_kind)
-                smallest = assemble_answer(Answer(language.smallest, task))
-                measured = _Trial(task, smallest, cpu_limit_s=r.REFERENCE_CPU_S)
-                self._build_and_run(language, measured)
-                self._starts[idle] = START_MARGIN * measured.longest_case_s
-        return trial.metadata.get("ended_by") == sandbox.WALL_LIMIT or self._starts.get(idle, 0.0) > trial.start_s
+            if idle_tests and idle_tests not in self._startup_times:
+                task = Task("idle", "", language.name, tests=idle_tests, tests_kind=trial.task.tests_kind)
+                minimal_program = assemble_answer(Answer(language.smallest, task))
+                idle_trial = _Trial(task, minimal_program, cpu_limit_s=r.REFERENCE_CPU_S)
+                self._build_and_run(language, idle_trial)
+                self._startup_times[idle_tests] = START_MARGIN * idle_trial.longest_case_s
+        return (
+            trial.metadata.get("ended_by") == sandbox.WALL_LIMIT
+            or self._startup_times.get(idle_tests, 0.0) > trial.start_s
+        )
 
     def _set_limit(self, trial: _Trial) -> None:
         """Set the CPU seconds per run: the task's limit, else one by its reference solution, else the default."""
@@ -221,47 +234,54 @@ class ProgramVerifier(Verifier):
         trial.cpu_limit_s = task.time_limit_s or self.cpu_s
         if task.time_limit_s or not task.reference or not task.has_checks:
             return
-        key = (task.id, task.reference)
-        with self._lock:  # measured once, whoever comes first
-            if key not in self._longest:
-                self._longest[key] = run_reference_once(self, (task,), lambda: self._measured(task))
-        longest = self._longest[key]
-        if longest is not None:
-            trial.cpu_limit_s, told = compute_reference_limit(longest, self.reference_multiple, self.reference_floor_s)
-            trial.metadata |= told
 
-    def _measured(self, task: Task) -> tuple[float | None, bool]:
+        key = (task.id, task.reference)
+        with self._lock:  # only the first thread measures
+            if key not in self._reference_times:
+                self._reference_times[key] = run_reference_once(self, (task,), lambda: self._measure_reference(task))
+        reference_s = self._reference_times[key]
+        if reference_s is not None:
+            trial.cpu_limit_s, limit_metadata = compute_reference_limit(
+                reference_s, self.reference_multiple, self.reference_floor_s
+            )
+            trial.metadata |= limit_metadata
+
+    def _measure_reference(self, task: Task) -> tuple[float | None, bool]:
         """Return the CPU seconds of the reference solution's longest run if it passes, and whether it does."""
         assert task.reference
-        alone = replace(task, reference=None, time_limit_s=r.REFERENCE_CPU_S)
-        tried = self._tried(Answer(task.reference, alone))
-        if tried.status == r.PASSED:
-            return tried.longest_case_s, True
-        failure = f"the reference solution does not pass ({tried.status}: {tried.details})"
+        reference_task = replace(task, reference=None, time_limit_s=r.REFERENCE_CPU_S)
+        trial = self._tried(Answer(task.reference, reference_task))
+        if trial.status == r.PASSED:
+            return trial.longest_case_s, True
+        failure = f"the reference solution does not pass ({trial.status}: {trial.details})"
         _log.warning("prompt %s: %s, so the default time limit applies", task.id, failure)
         return None, False
 
     def check(self, prompts: Sequence[Task]) -> None:
         refuse_answers(self.name, prompts)
         prompts = self._projects.check(prompts, self.rows)
-        found = {checker for task in prompts if (checker := self.checker(task))}
-        with ThreadPoolExecutor(self.max_workers) as pool:  # `explain_refusal` then finds them built
-            list(pool.map(lambda checker: checkers.explain_refusal(checker, self.box, self.mounts), found))
+
+        task_checkers = {checker for task in prompts if (checker := self.checker(task))}
+        with ThreadPoolExecutor(self.max_workers) as pool:  # build the checkers in parallel; `refusal` reuses them
+            list(pool.map(lambda checker: checkers.explain_refusal(checker, self.box, self.mounts), task_checkers))
+
         for task in prompts:
             rows = {name: self.rows[name] for name in languages_of([task]) if name in self.rows}
-            strange = [self.builder.explain_refused_flags(self.box, row, task) for row in rows.values()]
-            if strange and all(strange):  # where nothing names the language, one that takes them is enough
-                raise BadInput(f"prompt {task.id!r} has {strange[-1]}")
+            flag_errors = [self.builder.explain_refused_flags(self.box, row, task) for row in rows.values()]
+            if flag_errors and all(flag_errors):  # if the language is open, one compiler that accepts them is enough
+                raise BadInput(f"prompt {task.id!r} has {flag_errors[-1]}")
+
             for language, row in rows.items():
                 reason = self.refusal(task, row)
                 if not reason and (task.has_checks or self.cases(task)) and row.here().run is None:
-                    lacks = f", because {row.run[0]} is not installed" if row.run else ""
-                    reason = f"{task.tests_kind} tests in {language}; this machine can only build such programs{lacks}"
+                    cause = f", because {row.run[0]} is not installed" if row.run else ""
+                    reason = f"{task.tests_kind} tests in {language}; this machine can only build such programs{cause}"
                 if not reason and task.tests_kind in ("files", "append_main", "append_cfg_test"):
-                    brought = (tuple(task.files.items()), task.code_path or "", task.cmd or "", task.tests)
-                    reason = _explain_no_harness(row, task.tests_kind, *brought)
+                    test_inputs = (tuple(task.files.items()), task.code_path or "", task.cmd or "", task.tests)
+                    reason = _explain_no_harness(row, task.tests_kind, *test_inputs)
                 if reason:
                     raise BadInput(f"verifier {self.name} cannot judge prompt {task.id!r}, which has {reason}")
+
             if self.cases(task) is None:
                 raise BadInput(f"verifier {self.name} needs test cases, and prompt {task.id!r} has none; give it tests")
 
@@ -277,17 +297,19 @@ class ProgramVerifier(Verifier):
         return (*self.mounts, *self.builder.headers.mounts())
 
     def refusal(self, task: Task, language: Language) -> str:
-        """Return what the task has that cannot be checked in that language, to follow "which has"; else ""."""
+        """Return why the task cannot be judged in this language, as a phrase that follows "which has"; "" if it can."""
         if task.tests_kind not in ("stdio", "compile_only", *language.kinds):
             return f"tests_kind {task.tests_kind} in {language.name}"
         has_no_compiler = language.only_parsed and task.names_language
         if task.cflags and (has_no_compiler or task.tests_kind in language.ignores_cflags):
             return f"cflags, which no compiler gets with tests_kind {task.tests_kind} in {language.name}: remove them"
+
         cases = self.cases(task) or ()
         if self.check_only and (task.has_checks or cases):
             return "tests, but check_only runs none: leave check_only out, or remove the tests"
         if reason := self.builder.explain_lacking(self.box, language, task):
             return reason
+
         if task.checker and not cases:
             return "a checker, but no stdin/stdout test cases for it to check"
         if not task.checker:
@@ -325,10 +347,10 @@ class ProgramVerifier(Verifier):
 
     def fingerprint(self) -> dict[str, Any] | None:
         if self.mounts or self.python_packages or not type(self).__module__.startswith("haloforge."):
-            return None  # what lies there may change, and so may a class of a user's
+            return None  # mounts, packages and a custom subclass can all change unnoticed
         rows = [row.here() for row in self.rows.values()]
         tools = [tool for row in rows for tool in (*row.tools, *(row.run or ())[:1])]
-        tools += ["mold", "python3"]  # links, and runs checkers
+        tools += ["mold", "python3"]  # the linker, and the interpreter of checkers
         return {"level": self.level, "machine": platform.machine(), "tools": read_versions(tools)}
 
     def _build_and_run(self, language: Language, trial: _Trial, again: bool = False) -> None:
@@ -340,7 +362,8 @@ class ProgramVerifier(Verifier):
             harness = trial.harness = language.drive(program, trial.secret)
             trial.total = harness.total
             trial.trust = "in_process"
-            trial.start_s = self._starts.get(harness.idle_tests, 0.0)
+            trial.start_s = self._startup_times.get(harness.idle_tests, 0.0)
+
         files = harness.files if harness else program.files
         trial.linked = bool(harness) or language.has_entry(files.get(program.main, ""))
         unit = Unit(
@@ -354,6 +377,7 @@ class ProgramVerifier(Verifier):
             by_output=bool(trial.cases),
             checks_by_running=bool(harness) or 0 < len(trial.cases) <= FEW_CASES,
         )
+
         if harness and language.asks_for_warnings(unit.cflags) and not self._builds_alone(language, unit, trial):
             return
         with self.builder.build(self.box, language, unit, harness.commands if harness else ()) as (test_sandbox, built):
@@ -361,30 +385,34 @@ class ProgramVerifier(Verifier):
             trial.cpu_s = trial.cpu_s + built.cpu_s
             trial.metadata["compiler"] = language.tools[0]
             if built.failed_run:
-                self._not_built(built, built.failed_run, trial)
+                self._record_build_failure(built, built.failed_run, trial)
             else:
-                runs = replace(language, run=built.run) if built.run and language.run else language
-                self._after_build(test_sandbox, runs, built.warnings, trial)
+                run_language = replace(language, run=built.run) if built.run and language.run else language
+                self._after_build(test_sandbox, run_language, built.warnings, trial)
+
+        # The syntax check was skipped, and a run reports a syntax error. Do the check now, to confirm it.
         if unit.checks_by_running and language.syntax_error and language.syntax_error in trial.details:
             with self.builder.build(self.box, language, replace(unit, checks_by_running=False)) as (_, built):
                 trial.cpu_s += built.cpu_s
                 if built.failed_run:
                     trial.trust = "build"
-                    self._not_built(built, built.failed_run, trial)
+                    self._record_build_failure(built, built.failed_run, trial)
+
+        # A compile error may be the toolchain's fault. If so, check the toolchain and retry once.
         if trial.status == r.COMPILE_ERROR and built.blames_the_toolchain and not again:
             check_toolchain(language, self.box, self.builder.limits)
-            trial.end("", "")  # it works, so a fault that has passed gets a second look
+            trial.end("", "")  # the toolchain works now, so the failure may have been transient
             self._build_and_run(language, trial, again=True)
 
     def _builds_alone(self, language: Language, unit: Unit, trial: _Trial) -> bool:
-        """Build answer and tests without the harness, whose warnings are not theirs. A failure ends the trial."""
-        alone = replace(unit, main=trial.program.main, files=trial.program.files, entry="")
-        with self.builder.build(self.box, language, alone) as (opened, built):
+        """Build the answer and its tests without the harness, whose warnings must not count. Failure ends the trial."""
+        without_harness = replace(unit, main=trial.program.main, files=trial.program.files, entry="")
+        with self.builder.build(self.box, language, without_harness) as (opened, built):
             trial.level = opened.level
             trial.cpu_s += built.cpu_s
         if built.failed_run:
             trial.trust = "build"
-            self._not_built(built, built.failed_run, trial)
+            self._record_build_failure(built, built.failed_run, trial)
         return not built.failed_run
 
     def cleanup(self) -> None:
@@ -392,13 +420,13 @@ class ProgramVerifier(Verifier):
         self._projects.close()
         super().cleanup()
 
-    def _after_build(self, test_sandbox: Sandbox, language: Language, warned: bytes, trial: _Trial) -> None:
-        trial.take_warnings(warned)
+    def _after_build(self, test_sandbox: Sandbox, language: Language, warnings: bytes, trial: _Trial) -> None:
+        trial.take_warnings(warnings)
         if self.check_only:
             trial.metadata["check_only"] = True
             trial.end(r.COMPILED, "passes the type check; neither built nor run, because of check_only")
         elif not trial.task.has_checks and not trial.cases:
-            trial.end(r.COMPILED, "built, with warnings" if warned else "built")
+            trial.end(r.COMPILED, "built, with warnings" if warnings else "built")
             if self.run_after_compile and trial.linked and language.run:
                 status, details, _ = self._run(test_sandbox, language, b"", trial)
                 if status:
@@ -419,12 +447,12 @@ class ProgramVerifier(Verifier):
             trial.trust = "output"
             trial.run_cases(partial(self._run_case, test_sandbox, language, trial))
 
-    def _not_built(self, built: BuildResult, failed: Outcome, trial: _Trial) -> None:
-        if failed.ended_by == sandbox.VIOLATION:
+    def _record_build_failure(self, built: BuildResult, failed_run: Outcome, trial: _Trial) -> None:
+        if failed_run.ended_by == sandbox.VIOLATION:
             trial.end(r.VIOLATION, "the build did something that the sandbox forbids")
-        elif failed.ended_by:
-            trial.end(r.COMPILE_ERROR, f"the compiler {classify_ending(failed, self.builder.limits)[1]}")
-            trial.metadata["ended_by"] = failed.ended_by
+        elif failed_run.ended_by:
+            trial.end(r.COMPILE_ERROR, f"the compiler {classify_ending(failed_run, self.builder.limits)[1]}")
+            trial.metadata["ended_by"] = failed_run.ended_by
         else:
             trial.end(r.COMPILE_ERROR, "does not compile")
         trial.error = built.error or None
@@ -434,15 +462,16 @@ class ProgramVerifier(Verifier):
         if harness.harness_files:
             test_sandbox.run([find_tool_path("rm"), "-f", "--", *harness.harness_files])
         status, details, stdout = self._run(test_sandbox, language, trial.secret.nonce.encode(), trial)
-        proven = trial.secret.count_passed(stdout, harness.total)
-        trial.passed = proven or 0
+        proven_passed = trial.secret.count_passed(stdout, harness.total)
+        trial.passed = proven_passed or 0
+
         if status and status != r.RUNTIME_ERROR:
             trial.end(status, details)
-        elif proven == harness.total and not status:
-            trial.end(r.PASSED, f"{proven} of {harness.total} tests")
-        elif proven is not None:
-            but = f", but the program then failed: {details}" if proven == harness.total else ""
-            trial.end(r.TESTS_FAILED, f"{proven} of {harness.total} tests passed{but}")
+        elif proven_passed == harness.total and not status:
+            trial.end(r.PASSED, f"{proven_passed} of {harness.total} tests")
+        elif proven_passed is not None:
+            later_failure = f", but the program then failed: {details}" if proven_passed == harness.total else ""
+            trial.end(r.TESTS_FAILED, f"{proven_passed} of {harness.total} tests passed{later_failure}")
         else:
             trial.end(r.TESTS_FAILED, details or "the program ended before all tests had run")
 
@@ -457,9 +486,11 @@ class ProgramVerifier(Verifier):
         checker = self.checker(trial.task)
         if not checker:
             return compare_output(case, stdout, self.rule(task))
-        beside = partial(self.box, beside=test_sandbox)
-        answer = checkers.run_checker(checker, case, stdout, task.validator_flags, beside, self.mounts)
+
+        open_sandbox = partial(self.box, beside=test_sandbox)
+        answer = checkers.run_checker(checker, case, stdout, task.validator_flags, open_sandbox, self.mounts)
         trial.cpu_s += answer.cpu_s
+
         if answer.accepted is None:
             return r.UNKNOWN, f"the checker gave no verdict: {answer.message}"
         if answer.score is not None and not answer.accepted and not trial.status:
@@ -468,11 +499,13 @@ class ProgramVerifier(Verifier):
             return "", ""
         if answer.message:
             return r.WRONG_ANSWER, f"rejected by the checker: {answer.message}"
+
+        # The checker gave no reason, so show both outputs.
         printed = make_printable(stdout, 60)
-        wanted = make_printable(case.expected_stdout, 60)
+        expected = make_printable(case.expected_stdout, 60)
         details = "rejected by the checker, which gave no message; " if task.checker else ""
-        wanted = f"the reference output is {wanted!r}" if task.checker else f"expected {wanted!r}"
-        return r.WRONG_ANSWER, f"{details}printed {printed!r}, {wanted}"
+        expected = f"the reference output is {expected!r}" if task.checker else f"expected {expected!r}"
+        return r.WRONG_ANSWER, f"{details}printed {printed!r}, {expected}"
 
     def _run(self, test_sandbox: Sandbox, language: Language, stdin: bytes, trial: _Trial) -> tuple[str, str, bytes]:
         """Run the program once. Return its failure status ("" on success), details and stdout."""
@@ -489,14 +522,15 @@ class ProgramVerifier(Verifier):
         argv = [word.replace(MEMORY_MB, str(memory_mb)) for word in language.run or ()]
 
         def attempt() -> Outcome:
-            ran = run_in_sandbox(test_sandbox, argv, stdin, limits)
-            if len(ran.stdout) >= limits.output_bytes and ran.ended_by != sandbox.VIOLATION:
-                ran = replace(ran, ended_by=sandbox.OUTPUT_LIMIT)  # Go and mono outlive the signal, and may go on
-            trial.cpu_s += ran.cpu_s
-            trial.longest_case_s = max(trial.longest_case_s, ran.cpu_s)
-            if ran.ended_by in (sandbox.CPU_LIMIT, sandbox.WALL_LIMIT):
-                trial.metadata["timeout_s"] = trial.metadata.get("timeout_s", 0.0) + ran.wall_s
-            return ran
+            run_outcome = run_in_sandbox(test_sandbox, argv, stdin, limits)
+            if len(run_outcome.stdout) >= limits.output_bytes and run_outcome.ended_by != sandbox.VIOLATION:
+                # Go and mono survive the signal for too much output, and may carry on.
+                run_outcome = replace(run_outcome, ended_by=sandbox.OUTPUT_LIMIT)
+            trial.cpu_s += run_outcome.cpu_s
+            trial.longest_case_s = max(trial.longest_case_s, run_outcome.cpu_s)
+            if run_outcome.ended_by in (sandbox.CPU_LIMIT, sandbox.WALL_LIMIT):
+                trial.metadata["timeout_s"] = trial.metadata.get("timeout_s", 0.0) + run_outcome.wall_s
+            return run_outcome
 
         outcome = attempt() if trial.harness else retry_if_idle(attempt)
         status, details = classify_ending(outcome, replace(limits, cpu_s=cpu_s, memory_bytes=memory_mb * MIB))
@@ -506,17 +540,19 @@ class ProgramVerifier(Verifier):
 
 
 def _hide_secret(text: str, secret: str) -> str:
-    """Remove the harness's random name from `text`. In capitals that name is also a prefix of tests' names."""
+    """Remove the harness's random name from `text`, including its upper-case form, which prefixes test names."""
     return text.replace(secret.upper(), "").replace(secret, "driver")
 
 
-@lru_cache(maxsize=256)  # rows of answers bring the same project many times
+@lru_cache(maxsize=256)  # a file of answers repeats the same project many times
 def _explain_no_harness(
     language: Language, kind: str, files: tuple[tuple[str, str], ...], path: str, cmd: str, tests: str
 ) -> str:
     """Return the reason why the harness cannot call these tests, whatever the answer is; "" if it can."""
-    whole, path = place_answer("", dict(files), path, language.name)
-    program = Program(language.name, kind, "", tests, whole, SOURCE_FILES[language.name], (), cmd=cmd, code_path=path)
+    project_files, path = place_answer("", dict(files), path, language.name)
+    program = Program(
+        language.name, kind, "", tests, project_files, SOURCE_FILES[language.name], (), cmd=cmd, code_path=path
+    )
     try:
         if language.drive:
             language.drive(program, HarnessSecret())

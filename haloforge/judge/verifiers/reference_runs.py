@@ -1,7 +1,7 @@
-"""Keeps what a reference solution did on disk, so that one process of a machine runs it for all, now and later.
+"""A disk cache of reference solutions' runs, so that each is run only once per machine.
 
-Each run has a file, which is also its lock: a prompt's samples reach several verifiers at the same moment. A file that
-is torn or cannot be used only means that the reference runs again.
+Each run has one file, which also serves as a lock, because a task's samples reach several verifiers at the same time.
+If a file is incomplete or unusable, the reference simply runs again.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _fingerprints: WeakKeyDictionary[Verifier, dict[str, Any] | None] = WeakKeyDicti
 
 
 def run_reference_once(verifier: Verifier, key: tuple[object, ...], run: Callable[[], tuple[Any, bool]]) -> Any:
-    """Return the record of a reference's run, from disk if such a verifier of this machine has made it before.
+    """Return the record of a reference's run: from disk if an equal verifier on this machine made it, else from `run`.
 
     Args:
         key: the task, or whatever else decides the run besides the verifier.
@@ -39,12 +39,14 @@ def run_reference_once(verifier: Verifier, key: tuple[object, ...], run: Callabl
         _fingerprints[verifier] = verifier.fingerprint()
     if (machine := _fingerprints[verifier]) is None:
         return run()[0]
+
     positional, named = verifier.created_with
     circumstances = describe_circumstances(verifier.name, named | {"turns": None}, machine)
     parts = [serialise_deciding_fields(part) if isinstance(part, Task) else part for part in key]
-    # The host counts because records hold CPU times, and machines may share a home.
+    # The host name is in the key because records hold CPU times, and machines may share a home directory.
     name = hashlib.sha256(ascii((platform.node(), circumstances, positional, parts)).encode()).hexdigest()
     folder = paths.home() / "cache" / "references"
+
     with ExitStack() as stack:
         file = None
         with suppress(OSError, ValueError):
@@ -54,6 +56,8 @@ def run_reference_once(verifier: Verifier, key: tuple[object, ...], run: Callabl
             stack.callback(fcntl.flock, file, fcntl.LOCK_UN)  # closing is not enough after a fork
             file.seek(0)
             return json.load(file)["record"]
+
+        # There is no usable record. Other processes wait for the lock while the reference runs.
         record, worked = run()
         if file and worked and len(text := json.dumps({"record": record})) <= MAX_RECORD_BYTES:
             with suppress(OSError):

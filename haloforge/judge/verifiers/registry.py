@@ -1,4 +1,4 @@
-"""Every verifier by its name, and whether one can judge some tasks on this machine.
+"""The registry of verifiers by name, and the check whether a verifier can judge given tasks on this machine.
 
 The verifiers that are named after a compiler or a language differ only in their language rows, and are defined here.
 """
@@ -50,8 +50,8 @@ from haloforge.judge.verifiers.vision import VisionVerifier
 class GCCVerifier(ProgramVerifier):
     """`gcc`: C with gcc, C++ with g++; runs the task's checks where it has them, else only builds.
 
-    `metadata` has `language`, `warnings`, and where a limit decided: `ended_by` (`wall_limit`: the verdict is
-    no property of the program, so don't cache it) and `timeout_s` (seconds by the clock in runs that hit a time limit).
+    `metadata` has `language` and `warnings`. If a limit was hit, it also has `ended_by` and `timeout_s` (the wall-clock
+    seconds of the runs that timed out). A verdict with `ended_by: wall_limit` depends on load, and is not cached.
     """
 
     name = "gcc"
@@ -80,14 +80,14 @@ class GoVerifier(ProgramVerifier):
 
 
 class DotNetVerifier(ProgramVerifier):
-    """`dotnet`: C# by the .NET SDK where it is installed, else by mono; `metadata["compiler"]` says by which."""
+    """`dotnet`: C# with the .NET SDK if it is installed, else with mono. `metadata["compiler"]` says which."""
 
     name = "dotnet"
     rows = LANGUAGE_ROWS["dotnet"]
 
 
 class MinGWVerifier(ProgramVerifier):
-    """`mingw`: C and C++ for Windows; runs what it built where there is wine, else only builds."""
+    """`mingw`: C and C++ for Windows. Programs are run with wine if it is installed, else only built."""
 
     name = "mingw"
     rows = LANGUAGE_ROWS["mingw"]
@@ -124,7 +124,7 @@ VERIFIERS: dict[str, type[Verifier]] = {
     "line_repair": LineRepairVerifier,
     "vision": VisionVerifier,
 }
-# Python has the verifiers of its tests, and `execution`.
+# There is no verifier "python": Python is covered by asserts, unittest, pytest and `execution`.
 VERIFIERS |= {name: make_verifier(name) for name in LANGUAGE_ROWS if name not in (*VERIFIERS, "python")}
 
 
@@ -147,32 +147,33 @@ def get_verifier(type: str, **args: Any) -> Verifier:
     """
     note_secrets({"verifier.args": args})
     kind = kind_of(type)
-    taken = list_parameters(kind)
+    parameters = list_parameters(kind)
 
     def is_dropped(name: str) -> bool:
-        return name not in taken and (name in COMMON_ARGUMENTS or args[name] == _DEFAULT_ARGUMENTS.get(name, ...))
+        return name not in parameters and (name in COMMON_ARGUMENTS or args[name] == _DEFAULT_ARGUMENTS.get(name, ...))
 
-    own = kind.__module__.startswith("haloforge.")
-    is_chain = kind is ChainedVerifier  # a chain hands all to its stages
+    is_builtin = kind.__module__.startswith("haloforge.")
+    is_chain = kind is ChainedVerifier  # a chain forwards all arguments to its stages
     args = {name: value for name, value in args.items() if is_chain or not is_dropped(name)}
-    strange = [name for name in args if name not in taken] if own and not is_chain else []
-    if strange:
-        near = difflib.get_close_matches(strange[0], taken, 1)
+    unknown_names = [name for name in args if name not in parameters] if is_builtin and not is_chain else []
+    if unknown_names:
+        similar = difflib.get_close_matches(unknown_names[0], parameters, 1)
         raise BadInput(
-            f"verifier {type} does not take {', '.join(map(repr, strange))}"
-            f"{f'; did you mean {near[0]!r}?' if near else ''}; it takes {', '.join(sorted(taken))}"
+            f"verifier {type} does not take {', '.join(map(repr, unknown_names))}"
+            f"{f'; did you mean {similar[0]!r}?' if similar else ''}; it takes {', '.join(sorted(parameters))}"
         )
     args = convert_arguments(type, kind, args)
+
     try:
-        with nullcontext() if own else redirect_stdout(sys.stderr):  # standard output may be for verdicts
+        with nullcontext() if is_builtin else redirect_stdout(sys.stderr):  # standard output may be for verdicts
             verifier = kind(**args)
     except HaloforgeError:
         raise
     except Exception as e:
-        if own:
+        if is_builtin:
             raise
-        what = "does not take these arguments" if isinstance(e, TypeError) else "fails in its __init__"
-        raise BadInput(f"verifier {type} {what}: {builtins.type(e).__name__}: {e} (arguments: {args})") from e
+        problem = "does not take these arguments" if isinstance(e, TypeError) else "fails in its __init__"
+        raise BadInput(f"verifier {type} {problem}: {builtins.type(e).__name__}: {e} (arguments: {args})") from e
     if not hasattr(verifier, "max_workers"):
         raise BadInput(f"verifier {type}: its __init__ does not call super().__init__(); add the call")
     return verifier
@@ -184,9 +185,9 @@ def kind_of(type: str) -> builtins.type[Verifier]:
         return VERIFIERS[type]
     if custom.is_custom(type):
         return custom.find_class(type)
-    near = difflib.get_close_matches(type, VERIFIERS, 1)
+    similar = difflib.get_close_matches(type, VERIFIERS, 1)
     raise BadInput(
-        f"there is no verifier {type!r}{f'; did you mean {near[0]!r}?' if near else ''}; choose one of "
+        f"there is no verifier {type!r}{f'; did you mean {similar[0]!r}?' if similar else ''}; choose one of "
         f"{', '.join(VERIFIERS)}, or name a class or a function as package.module:name or file.py:name"
     )
 
@@ -199,7 +200,7 @@ def is_users_own(verifier: Verifier) -> bool:
 
 
 def choose_unread(type: str, args: Mapping[str, Any]) -> KeepUnread:
-    """Decide how much of a row haloforge leaves to the verifier called `type`. Raises what `kind_of` does."""
+    """Decide which columns of a row go to the verifier called `type` unparsed. Raises what `kind_of` does."""
     if not custom.names_users_own(type, args):
         return False
     return "all" if issubclass(kind_of(type), RewardVerifier) else True
@@ -226,20 +227,21 @@ def check_tasks(
     A task that names no language may be answered in C or C++, so it needs both compilers.
 
     Args:
-        drop_untrusted: leave out, instead of refusing, those that cannot be judged with the trust that is wanted.
-        languages: those whose tools are needed, if not all that the tasks may be answered in.
-        bad: gets all tasks that the verifier refuses, unless it refuses every one, and may leave them out. It always
-            leaves out mined tasks whose reference fails since their environment has changed.
+        drop_untrusted: skip tasks that cannot be judged at the requested trust level, instead of raising.
+        languages: the languages whose tools are needed. None: all in which the tasks may be answered.
+        bad: is told about the tasks that the verifier refuses, and may skip them, unless every task is refused. With
+            `bad`, mined tasks whose reference fails because their environment has changed are always skipped.
 
     Returns:
-        Id → reason of what is left out.
+        Id → reason, for the skipped tasks.
 
     Raises:
-        BadInput: a language that it cannot judge, a task whose cases it needs.
-        MissingTool: no sandbox holds here, or a compiler is absent.
+        BadInput: the verifier cannot judge a task, for example because of its language or missing test cases.
+        MissingTool: no sandbox works here, or a compiler is missing.
     """
-    if (unread := next((p for p in tasks if p.origin.unread_tests), None)) and not is_users_own(verifier):
-        raise BadInput(format_reasons({unread.id: unread.origin.unread_tests}))
+    if (unparsed_task := next((p for p in tasks if p.origin.unread_tests), None)) and not is_users_own(verifier):
+        raise BadInput(format_reasons({unparsed_task.id: unparsed_task.origin.unread_tests}))
+
     reasons = {p.id: why for p, why in zip(tasks, verifier.untrusted(tasks), strict=True) if why}
     if reasons and not drop_untrusted:
         raise BadInput(
@@ -247,6 +249,7 @@ def check_tasks(
             "leave them out with --drop-untrusted (verifier.drop_untrusted: true), or use verifier.trust: auto"
         )
     tasks = [task for task in tasks if task.id not in reasons]
+
     try:
         verifier.check(tasks)
     except BadInput:
@@ -255,6 +258,7 @@ def check_tasks(
         bad.settle({f"task {id_}": reason for id_, reason in refused.items()})
         reasons |= refused
         tasks = [task for task in tasks if task.id not in refused]
+
     for language in languages_of(task for task in tasks if task.place):
         with suppress(MissingTool):  # a mined project brings its own tools, but the verifier must know its language
             verifier.required_tools(language)
@@ -273,7 +277,7 @@ def _drop_outdated(verifier: Verifier, tasks: Sequence[Task], bad: BadRows) -> d
 
 
 def _find_refused(verifier: Verifier, tasks: Sequence[Task], bad: BadRows) -> dict[str, str]:
-    """Return id → reason for each task that `verifier.check` refuses, found by halving."""
+    """Return id → reason for each task that `verifier.check` refuses, found by bisection."""
     refused: dict[str, str] = {}
     parts = [tasks]
     while parts and not bad.is_enough(refused):

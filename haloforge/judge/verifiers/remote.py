@@ -1,11 +1,11 @@
-"""A Windows machine over ssh: folders with files there, and commands in them.
+"""Uploads files to a Windows machine over ssh, and runs commands there.
 
-The system's own OpenSSH client does the talking: it knows the user's ssh config, agents, jump hosts and host keys, and
-keeps one connection for all samples (ControlMaster). A sample crosses as a file, over SFTP; no command line that the
-other machine sees has a word of it, and every word of a command means the same in cmd and in PowerShell.
+It uses the system's OpenSSH client, which knows the user's ssh config, agents, jump hosts and host keys, and shares one
+connection among all samples (ControlMaster). A sample is sent as a file over SFTP, and never appears in a remote
+command line. Commands are written so that they mean the same in cmd and in PowerShell.
 
-A folder's name there holds its maker's machine, process and start time, so a later connection can tell which folders
-nobody uses.
+A remote folder's name encodes the machine, process id and start time of its creator, so that a later connection can
+recognise and delete abandoned folders.
 """
 
 from __future__ import annotations
@@ -32,16 +32,16 @@ from haloforge.core.errors import SandboxFault
 from haloforge.judge.verifiers.base import make_printable
 
 CONNECT_S = 10
-"""Seconds by the clock for a connection."""
+"""The wall-clock limit for connecting."""
 TRANSFER_S = 30
-"""Seconds by the clock for a file or a removal."""
+"""The wall-clock limit for uploading a file or removing a folder."""
 IDLE_TIMEOUT_S = 60
-"""Seconds after which a connection that nobody uses ends by itself, also when we were killed."""
+"""An idle connection closes itself after this time, even if haloforge was killed."""
 MAX_OUTPUT_BYTES = 1 << 20
 """The default output limit of a command."""
 STALE_AFTER_S = 24 * 3600
-"""Age of a folder that another machine made and nobody can still use."""
-_OURS = re.compile(r"haloforge-(?P<machine>[0-9a-f]{8})-(?P<pid>\d+)-(?P<started>\d+)-(?P<made>\d+)-\d+")
+"""A folder created by another machine counts as abandoned at this age."""
+_FOLDER_NAME = re.compile(r"haloforge-(?P<machine>[0-9a-f]{8})-(?P<pid>\d+)-(?P<started>\d+)-(?P<made>\d+)-\d+")
 _numbers = itertools.count()
 
 
@@ -73,32 +73,33 @@ class WindowsMachine:
         self.ssh_key = ssh_key
         self.known_hosts = known_hosts
         self.scratch: Path | None = None
-        """The folder here that has the connection's socket."""
+        """The local folder that holds the connection's control socket."""
         self._connecting = threading.Lock()
         self._socket: Path | None = None
         self._left: set[str] = set()
-        """Folders there that could not be removed yet."""
+        """Remote folders that could not be removed yet."""
 
     def put(self, file_name: str, text: str) -> str:
-        """Make a folder there with one file, and return the folder's name."""
-        self._connected()
+        """Create a remote folder with one file, and return the folder's name."""
+        self._ensure_connected()
         assert self.scratch is not None
         for name in tuple(self._left):
             self.remove(name)
+
         folder = (
             f"haloforge-{_name_machine()}-{os.getpid()}-{_read_start_time('self')}-{int(time.time())}-{next(_numbers)}"
         )
-        with tempfile.TemporaryDirectory(dir=self.scratch) as here:
-            Path(here, file_name).write_bytes(text.encode("utf-8", "replace"))
+        with tempfile.TemporaryDirectory(dir=self.scratch) as local_folder:
+            Path(local_folder, file_name).write_bytes(text.encode("utf-8", "replace"))
             try:
-                self._sftp(f"mkdir {folder}\nput {file_name} {folder}/{file_name}\n", here)
+                self._sftp(f"mkdir {folder}\nput {file_name} {folder}/{file_name}\n", local_folder)
             except SshFault:
                 self._left.add(folder)
                 raise
         return folder
 
     def remove(self, folder: str) -> None:
-        """Remove a folder there, or remember to do so later. Raises nothing."""
+        """Remove a remote folder, or remember to do so later. Never raises."""
         self._left.add(folder)
         with contextlib.suppress(SshFault):
             result = self.run(f"cmd /c rmdir /s /q {folder}", TRANSFER_S)
@@ -109,7 +110,7 @@ class WindowsMachine:
         """Run a command on the other machine. Raises SshFault where the connection fails."""
         result = _run_captured(["ssh", *self._options(), "-T", self.host, command], stdin, limit_s, most)
         # 255 is ssh's own exit code for a fault, but a program may end with it too.
-        if result.code == 255 and not result.output_exceeded and not self._alive():
+        if result.code == 255 and not result.output_exceeded and not self._is_connection_alive():
             self._lost()
             raise SshFault(f"the connection to {self.host} broke: {result.message or 'ssh gave no message'}")
         return result
@@ -120,12 +121,14 @@ class WindowsMachine:
             for name in tuple(self._left):
                 self.remove(name)
         if self.scratch is not None:
-            self._ended()
+            self._finalizer()
             self.scratch = self._socket = None
 
-    def _sftp(self, batch: str, here: str | Path) -> str:
+    def _sftp(self, batch: str, local_folder: str | Path) -> str:
         host = f"[{self.host}]" if ":" in self.host else self.host
-        result = _run_captured(["sftp", "-q", *self._options(), "-b", "-", host], batch.encode(), TRANSFER_S, cwd=here)
+        result = _run_captured(
+            ["sftp", "-q", *self._options(), "-b", "-", host], batch.encode(), TRANSFER_S, cwd=local_folder
+        )
         if result.code or result.timed_out:
             self._lost()
             raise SshFault(f"sftp to {self.host}: {result.message or 'no answer'}")
@@ -155,35 +158,39 @@ class WindowsMachine:
         key = ["-i", self.ssh_key, "-o", "IdentitiesOnly=yes"] if self.ssh_key else []
         return [*key, *(word for name, value in settings.items() for word in ("-o", f"{name}={value}"))]
 
-    def _connected(self) -> None:
-        """Connect if needed. A new connection removes the folders that broken ones left there. Raises SshFault."""
+    def _ensure_connected(self) -> None:
+        """Connect if needed, and then remove the remote folders that were abandoned earlier. Raises SshFault."""
         with self._connecting:
             if self._socket is not None and self._socket.exists():
                 return
+
             if self.scratch is None:
                 base = tempfile.gettempdir()
-                base = base if len(base) < 50 else "/tmp"  # a socket's path has 107 bytes, and ssh adds 17
+                base = base if len(base) < 50 else "/tmp"  # a socket's path is limited to 107 bytes, and ssh adds 17
                 self.scratch = Path(tempfile.mkdtemp(prefix="haloforge-ssh-", dir=base))
-                self._ended = weakref.finalize(self, _end, self.scratch, self.host)
-            for left in (2, 1, 0):
+                self._finalizer = weakref.finalize(self, _end, self.scratch, self.host)
+
+            for retries_left in (2, 1, 0):
                 self._socket = self.scratch / f"c{next(_numbers)}"
-                # To a file: the connection goes on in the background and holds what it was given.
-                with tempfile.TemporaryFile(dir=self.scratch) as words:
+                # Output goes to a file: the master stays in the background, and would keep a pipe open.
+                with tempfile.TemporaryFile(dir=self.scratch) as output_file:
                     master = ["ssh", *self._options(master=True), "-N", self.host]
-                    result = _run_with_deadline(master, words, 2 * CONNECT_S)
+                    result = _run_with_deadline(master, output_file, 2 * CONNECT_S)
                 if result.code == 0:
                     break
+
                 self._socket = None
-                text = result.message or f"no answer within {2 * CONNECT_S} s"
-                final = re.search(r"Permission denied|[Hh]ost key|Bad configuration|Could not resolve", text)
-                if final or not left:
+                message = result.message or f"no answer within {2 * CONNECT_S} s"
+                is_permanent = re.search(r"Permission denied|[Hh]ost key|Bad configuration|Could not resolve", message)
+                if is_permanent or not retries_left:
                     as_user = f"{self.user}@{self.host}" if self.user else self.host
-                    raise SshFault(f"ssh to {as_user}, port {self.port}: {text}; {self._remedy(text)}")
-                time.sleep(random.uniform(0.2, 1.0))  # many verifiers at once: sshd refuses some
+                    raise SshFault(f"ssh to {as_user}, port {self.port}: {message}; {self._remedy(message)}")
+                time.sleep(random.uniform(0.2, 1.0))  # sshd refuses some connections if many verifiers start at once
+
         names = self._sftp("ls -1\n", self.scratch).split()
         for name in names:
-            if (found := _OURS.fullmatch(name.rpartition("/")[2])) and _is_stale(found):
-                self.remove(found[0])
+            if (match := _FOLDER_NAME.fullmatch(name.rpartition("/")[2])) and _is_stale(match):
+                self.remove(match[0])
 
     def _remedy(self, text: str) -> str:
         if "Permission denied" in text:
@@ -196,7 +203,7 @@ class WindowsMachine:
             )
         return "check that the machine is running, and that host and port are right"
 
-    def _alive(self) -> bool:
+    def _is_connection_alive(self) -> bool:
         if self._socket is None or not self._socket.exists():
             return False
         checks = (
@@ -224,33 +231,35 @@ def _exit(control: Path, host: str) -> None:
         subprocess.run(["ssh", "-O", "exit", "-o", f"ControlPath={control}", host], capture_output=True, timeout=5)
 
 
-def _run_with_deadline(argv: Sequence[str], words: IO[bytes], limit_s: float) -> CommandResult:
+def _run_with_deadline(argv: Sequence[str], output_file: IO[bytes], limit_s: float) -> CommandResult:
     try:
-        done = subprocess.run(argv, stdin=subprocess.DEVNULL, stdout=words, stderr=words, timeout=limit_s, check=False)
+        process = subprocess.run(
+            argv, stdin=subprocess.DEVNULL, stdout=output_file, stderr=output_file, timeout=limit_s, check=False
+        )
     except subprocess.TimeoutExpired:
         return CommandResult(-1, b"", b"", timed_out=True)
     except OSError as e:
         raise SshFault(f"cannot start {argv[0]}: {e}") from e
-    words.seek(0)
-    return CommandResult(done.returncode, b"", words.read(MAX_OUTPUT_BYTES))
+    output_file.seek(0)
+    return CommandResult(process.returncode, b"", output_file.read(MAX_OUTPUT_BYTES))
 
 
 def _run_captured(
-    argv: Sequence[str], stdin: bytes, limit_s: float, most: int = MAX_OUTPUT_BYTES, cwd: str | Path = "/"
+    argv: Sequence[str], stdin: bytes, limit_s: float, max_bytes: int = MAX_OUTPUT_BYTES, cwd: str | Path = "/"
 ) -> CommandResult:
     """Run a local command with output and time limits. Raises SshFault where it cannot be started."""
     result = CommandResult(0, b"", b"")
-    with tempfile.TemporaryFile() as given:
-        given.write(stdin)
-        given.seek(0)
+    with tempfile.TemporaryFile() as stdin_file:
+        stdin_file.write(stdin)
+        stdin_file.seek(0)
         try:
-            process = subprocess.Popen(argv, stdin=given, stdout=subprocess.PIPE, stderr=subprocess.PIPE, cwd=cwd)
+            process = subprocess.Popen(argv, stdin=stdin_file, stdout=subprocess.PIPE, stderr=subprocess.PIPE, cwd=cwd)
         except OSError as e:
             raise SshFault(f"cannot start {argv[0]}: {e}") from e
 
     def read(name: str, pipe: IO[bytes]) -> None:
         with pipe:
-            setattr(result, name, pipe.read(most))
+            setattr(result, name, pipe.read(max_bytes))
             if pipe.read(1):
                 result.output_exceeded = True
                 process.kill()
@@ -259,6 +268,7 @@ def _run_captured(
     readers = [threading.Thread(target=read, args=stream, daemon=True) for stream in streams]
     for reader in readers:
         reader.start()
+
     try:
         result.code = process.wait(limit_s)
     except subprocess.TimeoutExpired:
@@ -272,9 +282,9 @@ def _run_captured(
 
 
 def _name_machine() -> str:
-    """Return a name for this machine, or for this container, since process ids are only unique inside of it."""
-    whole = f"{socket.gethostname()} {os.readlink('/proc/self/ns/pid')}"
-    return hashlib.sha256(whole.encode()).hexdigest()[:8]
+    """Return an id of this machine and PID namespace, since process ids are only unique within a namespace."""
+    identity = f"{socket.gethostname()} {os.readlink('/proc/self/ns/pid')}"
+    return hashlib.sha256(identity.encode()).hexdigest()[:8]
 
 
 def _read_start_time(pid: str) -> str:
@@ -285,8 +295,8 @@ def _read_start_time(pid: str) -> str:
         return ""
 
 
-def _is_stale(found: re.Match[str]) -> bool:
+def _is_stale(match: re.Match[str]) -> bool:
     """Return whether a remote folder is no longer in use."""
-    if found["machine"] == _name_machine():
-        return _read_start_time(found["pid"]) != found["started"]
-    return time.time() - int(found["made"]) > STALE_AFTER_S
+    if match["machine"] == _name_machine():
+        return _read_start_time(match["pid"]) != match["started"]
+    return time.time() - int(match["made"]) > STALE_AFTER_S

@@ -1,6 +1,6 @@
 """Calls a reward function as the trainer that it was written for would: TRL's GRPOTrainer, or verl.
 
-The names of its parameters tell which. It gets only the keywords that it takes.
+The function's parameter names tell which trainer that is. It is passed only the keywords that it accepts.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ VERL_KEYWORDS = {
 
 @dataclass
 class Score:
-    """What one function gives one sample."""
+    """One reward function's result for one sample."""
 
     value: float | None
     """None: the function abstains."""
     extras: dict[str, Any] = field(default_factory=dict)
-    """Further figures that it returned or logged."""
+    """Further metrics that the function returned or logged."""
 
 
 def find_contract(function: Any) -> Contract | None:
-    """Return None for anything that was written for neither trainer."""
+    """Detect the trainer that a function was written for, from its parameters. Return None if it fits neither."""
     try:
         parameters = inspect.signature(function).parameters
     except (TypeError, ValueError):
@@ -59,7 +59,7 @@ def find_contract(function: Any) -> Contract | None:
 
 
 def name_function(function: Any) -> str:
-    """A partial has the name of its function, and a callable object that of its class."""
+    """Return a function's name. A partial takes the name of its function, and a callable object that of its class."""
     inner = getattr(function, "func", function)
     return str(getattr(inner, "__name__", type(inner).__name__))
 
@@ -71,7 +71,7 @@ def wait_for(result: Any) -> Any:
 
 @cache
 def _get_loop() -> asyncio.AbstractEventLoop:
-    """One loop serves all calls, because a function may keep a client that is bound to it."""
+    """Return the one event loop for all calls, because a function may keep a client that is bound to its loop."""
     return asyncio.new_event_loop()
 
 
@@ -108,7 +108,7 @@ class RewardFunction:
         return [name for name in required if name not in offered and name not in settings]
 
     def score(self, answers: Sequence[Answer], settings: Mapping[str, Any], is_chat: bool) -> list[Score]:
-        """Score the answers to one task. Raises whatever the function does, and TypeError for a strange result.
+        """Score the answers to one task. Raises whatever the function does, and TypeError for an invalid result.
 
         Args:
             settings: further keywords, as verl's `reward_kwargs`.
@@ -139,7 +139,7 @@ async def _gather(calls: Sequence[Awaitable[Any]]) -> list[Any]:
 
 
 def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[dict[str, Any]]) -> dict[str, Any]:
-    """Each sample gets its own copy of the row, so a function that changes a value harms no other."""
+    """Build the keywords that GRPOTrainer passes. Each sample gets its own copy of the row, in case it is mutated."""
     task = answers[0].task
     columns = {name: value for name, value in task.metadata.items() if name not in ("prompt", "completion")}
     keywords: dict[str, Any] = {name: [deepcopy(value) for _ in answers] for name, value in columns.items()}
@@ -155,7 +155,7 @@ def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[di
     keywords["prompts"] = [deepcopy(prompt) for _ in answers]
 
     keywords.pop("completion_ids", None)
-    if all(answer.token_ids is not None for answer in answers):  # a server or a file gives none
+    if all(answer.token_ids is not None for answer in answers):  # answers from a server or a file have none
         keywords["completion_ids"] = [list(answer.token_ids or ()) for answer in answers]
 
     def log_extra(column: str, values: Sequence[Any]) -> None:

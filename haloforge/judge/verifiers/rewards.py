@@ -1,4 +1,4 @@
-"""What each status is worth. The one table of rewards; nothing else in haloforge knows a number."""
+"""The reward for each status. All reward values of the built-in verifiers for programs are defined here."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from haloforge.core import records as r
 
 
 class RewardLevel(float, Enum):
-    """What compiled languages earn, step by step."""
+    """The graded rewards for compiled languages."""
 
     FAILURE = 0.0
     COMPILE_WARNINGS = 0.3
@@ -34,7 +34,7 @@ def gcc(status: str, passed: int, total: int) -> float | None:
 
 
 def execution(status: str, passed: int, total: int) -> float | None:
-    """Return 0.5 for a program that builds, the other half by the share of cases passed."""
+    """Return 0.5 for a program that builds, plus 0.5 times the share of cases passed."""
     reward = GCC[status]
     built = status in r.BUILT and total > 0
     return 0.5 + 0.5 * passed / total if built else reward
@@ -47,5 +47,5 @@ def tests(status: str, passed: int, total: int) -> float | None:
 
 def pytest(status: str, passed: int, total: int) -> float | None:
     """Return 1 if all tests pass, else half the share that passed."""
-    half = status in r.BUILT and status != r.PASSED and total > 0
-    return 0.5 * passed / total if half else tests(status, passed, total)
+    gets_partial_credit = status in r.BUILT and status != r.PASSED and total > 0
+    return 0.5 * passed / total if gets_partial_credit else tests(status, passed, total)

@@ -1,4 +1,4 @@
-"""What each verifier finds on this machine: its tools, and one good and one bad answer that it really judges."""
+"""The verifiers' self-test: lists each one's tools on this machine, and has it judge a right and a wrong answer."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from haloforge.judge.verifiers.vision import VisionVerifier
 from haloforge.judge.verifiers.vision.reading import find_reader
 
 TEST_PROGRAMS = {name: row.twice for name, row in LANGUAGES.items() if row.twice}
-"""Language → a program that prints the number it reads times FACTOR; right is 2."""
+"""Language → a program that reads a number and prints it times FACTOR. It is correct with FACTOR replaced by 2."""
 _CASES = (Case("4\n", "8\n"), Case("-10\n", "-20\n"))
 _FUNCTION = "def twice(n):\n    return FACTOR * n\n"
 PYTHON_TESTS = {
@@ -39,7 +39,7 @@ PYTHON_TESTS = {
     "pytest": "import pytest\n\n@pytest.mark.parametrize(('n', 'wanted'), [(4, 8), (-10, -20)])\n"
     "def test_twice(n, wanted):\n    assert twice(n) == wanted\n",
 }
-"""Verifier of Python tests → tests, as its rows have them, of a function that gives twice its argument."""
+"""Verifier name → tests, in that verifier's format, of a function that doubles its argument."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,18 +51,19 @@ class SelfTestResult:
     tools: dict[str, str | None]
     """Tool → version; None: absent."""
     works: bool | None
-    """Whether both programs got the verdict that they deserve; None: not tried."""
+    """Whether both programs got the expected verdict; None: not tried."""
     details: str
     """The verdicts on both programs, or why they were not tried."""
 
 
 def run_self_test(names: Iterable[str] | None = None) -> tuple[str, list[SelfTestResult]]:
-    """Return the sandbox level and a result per verifier and language. Raises MissingTool if no sandbox holds.
+    """Return the sandbox level and a result per verifier and language. Raises MissingTool if no sandbox works.
 
-    Args: names: of the verifiers; None: all.
+    Args:
+        names: the verifiers to test; None: all.
     """
-    found = [result for name in names or VERIFIERS for result in _test_verifier(name)]
-    return Verifier().level, found
+    results = [result for name in names or VERIFIERS for result in _test_verifier(name)]
+    return Verifier().level, results
 
 
 def require_known_verdicts(languages: Iterable[str], allow_weak: bool = False) -> None:
@@ -99,8 +100,8 @@ def _test_verifier(name: str) -> list[SelfTestResult]:
             return [SelfTestResult(name, "c", _read_tools(["gcc"]), *_test_line_repair(verifier))]
         case VisionVerifier():
             task = Task("self-test", "", solution=Solution(("8",), shows=("4",)))
-            found = _judge_both(verifier, "4*FACTOR=8", task, (r.PASSED, r.TESTS_FAILED))
-            return [SelfTestResult(name, "any", {"rapidocr": None, **(find_reader() or {})}, *found)]
+            outcome = _judge_both(verifier, "4*FACTOR=8", task, (r.PASSED, r.TESTS_FAILED))
+            return [SelfTestResult(name, "any", {"rapidocr": None, **(find_reader() or {})}, *outcome)]
         case ProgramVerifier():
             return [
                 SelfTestResult(name, language, _read_tools(row.tools), *_test_language(verifier, language))
@@ -158,32 +159,38 @@ def _test_python(verifier: PythonTests) -> tuple[bool | None, str]:
 
 def _test_language(verifier: ProgramVerifier, language: str) -> tuple[bool | None, str]:
     row = verifier.rows[language]
-    if absent := [tool for tool in row.tools if not has_tool(tool)]:
-        return None, f"not tried: {', '.join(absent)} absent; {suggest_installation(*absent)}"
+    if missing_tools := [tool for tool in row.tools if not has_tool(tool)]:
+        return None, f"not tried: {', '.join(missing_tools)} absent; {suggest_installation(*missing_tools)}"
     if language not in TEST_PROGRAMS:
         return None, "not tried: haloforge has no test program in this language"
+
     program = TEST_PROGRAMS[language]
-    runs = row.here().run is not None
-    task = Task("self-test", "", language, cases=_CASES if runs else ())
+    can_run = row.here().run is not None
+    task = Task("self-test", "", language, cases=_CASES if can_run else ())
     if verifier.cases(task) is None:
         return None, "not tried: this machine can build such programs but not run them"
-    return _judge_both(verifier, program, task, (r.PASSED, r.WRONG_ANSWER) if runs else (r.COMPILED, r.COMPILE_ERROR))
+    return _judge_both(
+        verifier, program, task, (r.PASSED, r.WRONG_ANSWER) if can_run else (r.COMPILED, r.COMPILE_ERROR)
+    )
 
 
-def _judge_both(verifier: Verifier, program: str, task: Task, wanted: tuple[str, str]) -> tuple[bool, str]:
+def _judge_both(verifier: Verifier, program: str, task: Task, expected_statuses: tuple[str, str]) -> tuple[bool, str]:
     """Return whether a good and a bad answer get the expected statuses, and a summary of their verdicts."""
-    bad = program if wanted[1] == r.COMPILE_ERROR else program.replace("FACTOR", "3")
+    # With FACTOR left undefined, the program does not compile.
+    bad_program = program if expected_statuses[1] == r.COMPILE_ERROR else program.replace("FACTOR", "3")
     try:
-        results = [verifier.verify(code, task, as_it_stands=True) for code in (program.replace("FACTOR", "2"), bad)]
+        results = [
+            verifier.verify(code, task, as_it_stands=True) for code in (program.replace("FACTOR", "2"), bad_program)
+        ]
     except HaloforgeError as e:
         return False, str(e)
-    return tuple(result.status for result in results) == wanted, _describe_results(results)
+    return tuple(result.status for result in results) == expected_statuses, _describe_results(results)
 
 
 def _describe_results(results: Sequence[VerifyResult]) -> str:
-    words = []
+    descriptions = []
     for result in results:
-        is_plain = result.status in (r.PASSED, r.COMPILED, r.WRONG_ANSWER, r.COMPILE_ERROR, r.TESTS_FAILED)
-        message = "" if is_plain else result.error or result.details
-        words.append(f"{result.status} ({make_printable(message, 100)})" if message else result.status)
-    return f"{', '.join(words)}, {sum(result.wall_s for result in results):.2f} s"
+        needs_no_message = result.status in (r.PASSED, r.COMPILED, r.WRONG_ANSWER, r.COMPILE_ERROR, r.TESTS_FAILED)
+        message = "" if needs_no_message else result.error or result.details
+        descriptions.append(f"{result.status} ({make_printable(message, 100)})" if message else result.status)
+    return f"{', '.join(descriptions)}, {sum(result.wall_s for result in results):.2f} s"

@@ -1,8 +1,8 @@
-"""The tools behind a verdict on this machine: where they are, what sandboxes must see of them, and their versions.
+"""Finds this machine's compilers and other tools, the folders that sandboxes must mount for them, and their versions.
 
-A tool may lie outside the folders that every sandbox sees, as rustup's do in a home. A sandbox is then shown the tool's
-own folders, read-only, and nothing beside them: anything may be installed into ~/.local. The locator in the tool's
-record finds these folders.
+A tool may be installed outside the folders that every sandbox sees, as rustup's are in the home directory. Then only
+the tool's own folders are mounted, read-only, and not their parent: ~/.local, for example, may contain anything. The
+`locator` function of the tool's KnownTool record finds these folders.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from haloforge.judge.languages.record import KnownTool
 from haloforge.judge.sandbox.copies import SHARED_CACHE, find_closed_folder, make_readable_copy
 from haloforge.judge.sandbox.zygotes import find_interpreter
 
-_VISIBLE = re.compile(r"/(?:usr|s?bin)(?:/|$)")
-_KNOWN = {name: tool for name, (_, tool) in TOOLS.items()}
-_KNOWN["ssh"] = KnownTool("ssh", debian="openssh-client", fedora="openssh-clients")
+_ALWAYS_MOUNTED = re.compile(r"/(?:usr|s?bin)(?:/|$)")
+_KNOWN_TOOLS = {name: tool for name, (_, tool) in TOOLS.items()}
+_KNOWN_TOOLS["ssh"] = KnownTool("ssh", debian="openssh-client", fedora="openssh-clients")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Tool:
 
 def is_visible(path: str) -> bool:
     """Whether every sandbox sees that file or folder."""
-    return all(_VISIBLE.match(spelling) for spelling in (os.path.normpath(path), os.path.realpath(path)))
+    return all(_ALWAYS_MOUNTED.match(spelling) for spelling in (os.path.normpath(path), os.path.realpath(path)))
 
 
 @cache
@@ -57,8 +57,8 @@ def locate_tool(tool: str, path: str) -> Tool | None:
         if locate:
             return locate(path)
 
-    # A link out of /usr to another compiler is for who shows its folder by verifier.mounts.
-    return Tool(path) if _VISIBLE.match(os.path.normpath(path)) else None
+    # A symlink in /usr may point to a compiler elsewhere. The user must then add that folder to verifier.mounts.
+    return Tool(path) if _ALWAYS_MOUNTED.match(os.path.normpath(path)) else None
 
 
 def load_tool_function(tool: str, field: str) -> Any:
@@ -72,31 +72,31 @@ def load_tool_function(tool: str, field: str) -> Any:
 
 def find_python_tool(path: str) -> Tool | None:
     """Locate a program in a Python environment (venv, pyenv, uv or conda). Return None if it is not in one."""
-    if Path(path).parent.name == "shims":  # pyenv's: each asks which version is meant
+    if Path(path).parent.name == "shims":  # a pyenv shim: ask pyenv for the real program
         pyenv = Path(path).parent.parent / "bin" / "pyenv"
         path = ask_tool(str(pyenv), "which", Path(path).name) or path
 
     program = Path(path).parent.resolve() / Path(path).name
-    places = (program.parent.parent, program.resolve().parent.parent)  # the second one where installers leave a link
-    environment = next((place for place in places if any(place.glob("lib/python3*/site-packages"))), None)
+    roots = (program.parent.parent, program.resolve().parent.parent)  # the second is for symlinks left by installers
+    environment = next((root for root in roots if any(root.glob("lib/python3*/site-packages"))), None)
     if environment is None:
         return None
 
     python = environment / "bin" / "python3"
-    if not python.exists() or Path.home().is_relative_to(environment):  # showing it would show the whole home
+    if not python.exists() or Path.home().is_relative_to(environment):  # never mount the whole home directory
         return None
 
-    shown = {str(environment)}
-    while python.is_symlink():  # from link to link, up to the Python that it was made with
+    mounts = {str(environment)}
+    while python.is_symlink():  # follow the links to the environment's base interpreter
         python = Path(os.path.normpath(python.parent / os.readlink(python)))
-        shown.add(str(python.parent.parent))
-    return Tool(str(program), tuple(sorted(folder for folder in shown if not is_visible(folder))))
+        mounts.add(str(python.parent.parent))
+    return Tool(str(program), tuple(sorted(folder for folder in mounts if not is_visible(folder))))
 
 
 def make_tool(root: Path, program: str, parts: Iterable[str]) -> Tool:
     """Return the Tool for a program below `root`; sandboxes see the program and `parts`."""
-    seen = [str(root / part) for part in (program, *parts) if (root / part).exists()]
-    return Tool(str(root / program), tuple(part for part in seen if not is_visible(part)))
+    existing_paths = [str(root / part) for part in (program, *parts) if (root / part).exists()]
+    return Tool(str(root / program), tuple(part for part in existing_paths if not is_visible(part)))
 
 
 def ask_tool(*command: str) -> str:
@@ -125,8 +125,8 @@ def has_tool(tool: str) -> bool:
 
 def find_installed_tool(tool: str) -> str:
     """Return the path of `tool` on this node, even if sandboxes cannot read it, or "" if it is absent."""
-    found = next(_list_candidates(tool), None)
-    return found.path if found else ""
+    candidate = next(_list_candidates(tool), None)
+    return candidate.path if candidate else ""
 
 
 def list_tool_folders(tools: Iterable[str]) -> tuple[str, ...]:
@@ -135,27 +135,27 @@ def list_tool_folders(tools: Iterable[str]) -> tuple[str, ...]:
 
 
 def _find_sandbox_tool(tool: str) -> Tool:
-    found = _choose_tool(tool)
-    if found is None:
+    chosen = _choose_tool(tool)
+    if chosen is None:
         elsewhere = shutil.which(tool)
         hint = f" ({elsewhere} is in a folder that the sandbox does not show)" if elsewhere else ""
         raise MissingTool(f"the verifier needs {tool}, absent on this node{hint}; {suggest_installation(tool)}")
-    return found if is_readable(found) else _copy_tool(found)
+    return chosen if is_readable(chosen) else _copy_tool(chosen)
 
 
 def _choose_tool(tool: str) -> Tool | None:
     """Return the first candidate on PATH that sandboxes can read, else the first of all, which must be copied."""
     first = None
-    for found in _list_candidates(tool):
-        if is_readable(found):
-            return found
-        first = first or found
+    for candidate in _list_candidates(tool):
+        if is_readable(candidate):
+            return candidate
+        first = first or candidate
     return first
 
 
 def _list_candidates(tool: str) -> Iterator[Tool]:
-    """Yield every `tool` of this machine that sandboxes can be shown, in the order of PATH."""
-    if tool == "python":  # the one that sandboxes hold, wherever it lies
+    """Yield every installation of `tool` that can be mounted in a sandbox, in the order of PATH."""
+    if tool == "python":  # always the sandboxes' own interpreter, wherever it is installed
         yield Tool(find_interpreter()[0])
         return
 
@@ -184,10 +184,10 @@ def is_readable(tool: Tool) -> bool:
 def _is_open(path: str) -> bool:
     """Return whether other users may read the path, and enter or run it if it is a folder or a program."""
     mode = os.stat(path).st_mode
-    wanted = stat.S_IROTH
+    required_bits = stat.S_IROTH
     if stat.S_ISDIR(mode) or mode & stat.S_IXUSR:
-        wanted |= stat.S_IXOTH
-    return mode & wanted == wanted
+        required_bits |= stat.S_IXOTH
+    return mode & required_bits == required_bits
 
 
 def _copy_tool(tool: Tool) -> Tool:
@@ -210,12 +210,15 @@ def can_sandboxes_see_host() -> bool:
 
 
 def find_sandbox_cache() -> Path:
-    """Return the folder of this node's caches that sandboxes read: HALOFORGE_HOME/cache, or where that is closed to
-    them, one that is open to all."""
-    own = paths.home() / "cache"
-    above = next(path for path in (own, *own.parents) if os.access(path, os.F_OK))  # exists() raises in closed folders
-    is_closed = os.geteuid() == 0 and find_closed_folder(str(above)) and can_sandboxes_see_host()
-    return SHARED_CACHE / "cache" if is_closed else own
+    """Return the folder for this node's caches that sandboxes read.
+
+    That is HALOFORGE_HOME/cache, or a world-readable folder if the sandbox user has no access to it.
+    """
+    home_cache = paths.home() / "cache"
+    # Unlike `Path.exists`, `os.access` does not raise for a path in a folder that we may not enter.
+    existing = next(path for path in (home_cache, *home_cache.parents) if os.access(path, os.F_OK))
+    is_closed = os.geteuid() == 0 and find_closed_folder(str(existing)) and can_sandboxes_see_host()
+    return SHARED_CACHE / "cache" if is_closed else home_cache
 
 
 @cache
@@ -226,7 +229,7 @@ def read_version(path: str) -> str:
         with contextlib.suppress(OSError, ValueError, KeyError):
             return read(path)
 
-    flag = _KNOWN.get(name, KnownTool(name)).version_flag
+    flag = _KNOWN_TOOLS.get(name, KnownTool(name)).version_flag
     result = run_tool([path, flag], text=True)
     return (result.stdout or result.stderr).strip().partition("\n")[0]
 
@@ -239,7 +242,7 @@ def read_versions(tools: Iterable[str]) -> dict[str, str]:
         if chosen:
             path_by_tool[tool] = chosen.path
 
-    with ThreadPoolExecutor(max_workers=4) as pool:  # they wait for processes
+    with ThreadPoolExecutor(max_workers=4) as pool:  # the threads only wait for subprocesses
         versions = pool.map(read_version, path_by_tool.values())
         return dict(zip(path_by_tool, versions, strict=True))
 
@@ -248,20 +251,22 @@ def read_versions(tools: Iterable[str]) -> dict[str, str]:
 def find_linker_flags(compiler: str) -> tuple[str, ...]:
     """Return the flags that link with mold, or () if mold is absent or the compiler does not support it.
 
-    One thread and no fork: as many verifiers as cores run at the same time, and a sandbox counts threads. The
-    fork would also hide the work from everybody's CPU account. Dynamically: static linking saves 1 ms per run and costs
-    40 ms per build (60 with GNU ld), so it would pay only beyond 40 test cases.
+    mold gets one thread and does not fork, because one verifier already runs per core, and sandboxes limit threads.
+    A fork would also hide the linker's CPU time from all accounting.
+
+    Linking is dynamic: static linking saves 1 ms per run but costs 40 ms per build (60 with GNU ld), so it would pay
+    only beyond 40 test cases.
     """
     flags = ("-fuse-ld=mold", "-Wl,--threads=1,--no-fork")
     if not has_tool("mold"):
         return ()
 
-    asked = run_tool([compiler, *flags, "-Wl,--version"], text=True)
-    return flags if asked.returncode == 0 and asked.stdout.startswith("mold") else ()
+    result = run_tool([compiler, *flags, "-Wl,--version"], text=True)
+    return flags if result.returncode == 0 and result.stdout.startswith("mold") else ()
 
 
-_ONLY_WARNED = b"int main() { int *p = 1; return !p + abs(0) - 1; }\n"
-"""C as old compilers take it, with warnings: a number for a pointer, and a function that nobody declared."""
+_LEGACY_C_PROGRAM = b"int main() { int *p = 1; return !p + abs(0) - 1; }\n"
+"""C that old compilers accept with warnings: an integer assigned to a pointer, and an undeclared function."""
 _CLANG_ERRORS = (
     "implicit-function-declaration",
     "implicit-int",
@@ -269,27 +274,29 @@ _CLANG_ERRORS = (
     "incompatible-function-pointer-types",
     "incompatible-pointer-types",
 )
-_LENIENT = (("-fpermissive",), tuple(f"-Wno-error={name}" for name in _CLANG_ERRORS))
+_LENIENT_FLAGS = (("-fpermissive",), tuple(f"-Wno-error={name}" for name in _CLANG_ERRORS))
 """The flags for gcc, and those for clang."""
 
 
 @cache
 def find_lenient_flags(compiler: str) -> tuple[str, ...]:
-    """Return flags with which the C compiler at that path takes what gcc before 14 and clang before 16 take; () where
-    it does so by itself, or no flags help. So an answer gets the same verdict on each machine."""
+    """Return the flags that make this C compiler accept what gcc before 14 and clang before 16 accept.
 
-    def takes(*flags: str) -> bool:
+    With them an answer gets the same verdict on every machine. The result is () if no flags are needed, or none help.
+    """
+
+    def accepts(*flags: str) -> bool:
         argv = [compiler, "-std=gnu17", "-w", *flags, "-x", "c", "-fsyntax-only", "-"]
-        return run_tool(argv, input=_ONLY_WARNED).returncode == 0
+        return run_tool(argv, input=_LEGACY_C_PROGRAM).returncode == 0
 
-    if not os.path.isfile(compiler) or takes():
+    if not os.path.isfile(compiler) or accepts():
         return ()
-    return next((flags for flags in _LENIENT if takes(*flags)), ())
+    return next((flags for flags in _LENIENT_FLAGS if accepts(*flags)), ())
 
 
 def suggest_installation(*tools: str) -> str:
     """Return advice for a node that lacks these tools, to follow a semicolon."""
-    known = [_KNOWN[tool] for tool in tools if tool in _KNOWN]
+    known = [_KNOWN_TOOLS[tool] for tool in tools if tool in _KNOWN_TOOLS]
     pages = [tool.page for tool in known if tool.page]
     packages_by_manager = {
         "apt-get": [tool.debian for tool in known],

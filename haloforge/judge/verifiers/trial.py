@@ -1,4 +1,4 @@
-"""A trial: one sample while it is judged, whoever builds and runs it, and the verdict that comes of it."""
+"""`Trial`: the state of one sample while it is being judged, from which its verdict is made."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import make_printable
 from haloforge.judge.verifiers.rewards import RewardLevel
 
-_LAST = (r.TIMEOUT, r.VIOLATION, r.UNKNOWN)
-"""After a case with such a status the others are not run; they count as failed."""
+_STOPPING_STATUSES = (r.TIMEOUT, r.VIOLATION, r.UNKNOWN)
+"""After a case with one of these statuses, the remaining cases are skipped and count as failed."""
 
 
 @dataclass
 class Trial:
-    """What is known so far of one sample."""
+    """The results so far for one sample. `status` is "" until it is decided."""
 
     task: Task
     program: Program
@@ -45,7 +45,7 @@ class Trial:
         self.error = make_printable(warned) if warned else None
 
     def run_cases(self, run: Callable[[Case], tuple[str, str]]) -> None:
-        """Run the cases, each until one hangs, and count those that pass.
+        """Run the cases and count those that pass. The first failure sets the status; see also _STOPPING_STATUSES.
 
         Args:
             run: returns a case's failure status ("" if its output is right) and details.
@@ -57,13 +57,13 @@ class Trial:
                 self.passed += 1
             elif not self.status:
                 self.end(status, f"case {number} of {count}: {details}")
-            if status in _LAST:
+            if status in _STOPPING_STATUSES:
                 break
         if not self.status:
             self.end(r.PASSED, f"{self.passed} of {count} cases")
 
     def result(self, pay: Callable[[str, int, int], float | None] = rewards.gcc) -> VerifyResult:
-        """Return the verdict. `pay` makes the reward of its status, the checks that passed, and their total."""
+        """Return the verdict. `pay` computes the reward from (status, checks passed, total checks)."""
         reward = pay(self.status, self.passed, self.total)
         if self.status == r.COMPILED and self.metadata.get("warnings"):
             reward = RewardLevel.COMPILE_WARNINGS.value

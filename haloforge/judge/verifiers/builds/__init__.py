@@ -1,4 +1,8 @@
-"""How programs are built and run, in any language. Each language's `build.py` has its rows; rows.py collects them."""
+"""How programs are built and run, in any language.
+
+A `Language` record, called a "row", describes one language with one toolchain. Each language's `build.py` defines its
+rows, and rows.py collects them.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ MEMORY_MB = "{memory_mb}"
 
 @dataclass(frozen=True, slots=True)
 class Unit:
-    """What is to be built."""
+    """The source files and options of one build."""
 
     main: str
     """File with the entry point, or the only one."""
@@ -34,7 +38,7 @@ class Unit:
     """Types are checked and nothing is built."""
     warn: bool = False
     cflags: tuple[str, ...] = ()
-    """The row's own flags, behind ours."""
+    """The task's own compiler flags, passed after haloforge's."""
     entry: str = ""
     """The prefix of the harness's identifiers, if there is a harness."""
     by_output: bool = False
@@ -77,7 +81,7 @@ class ServerBuild:
 
 @dataclass(frozen=True, slots=True)
 class Build:
-    """How a unit is built: commands that run one after another in the sandbox, as far as each succeeds."""
+    """How a unit is built: commands that run in order in the sandbox, until one fails."""
 
     commands: tuple[tuple[str, ...], ...]
     """Commands in the form that `run_in_sandbox` takes."""
@@ -88,7 +92,7 @@ class Build:
     preamble: Preamble | None = None
     """Headers that may be precompiled for the first command, which must accept `-include`."""
     flavour: Flavour | None = None
-    """The Python that the sandbox holds, where commands are calls."""
+    """The Python interpreter to preload in the sandbox, if commands are "module:function" calls."""
     resident: ServerBuild | None = None
     """A build by a compile server, which is tried before the commands."""
     run: tuple[str, ...] = ()
@@ -114,9 +118,9 @@ class Language:
     kinds: tuple[str, ...] = ()
     """The tests_kinds that `drive` knows."""
     list_dependencies: Callable[[Task], Iterable[Dependency]] = lambda task: ()
-    """What a task's test code imports and this machine may lack."""
+    """Lists the dependencies of a task's test code that this machine may lack."""
     least_memory_mb: int = 0
-    """Resident memory that the runtime itself needs; a lower limit is raised by it."""
+    """Resident memory that the runtime itself needs. A lower memory limit is raised to this value."""
     reserved_bytes: int = 0
     """Address space that the compiler and the runtime reserve and do not use."""
     ready: Callable[[], object] | None = None
@@ -124,18 +128,18 @@ class Language:
     runtime_memory_mb: int = 0
     """Resident memory that a run may use beside a heap of the task's limit."""
     syntax_error: str = ""
-    """What a run reports where the program does not parse. Given where a check would cost as much as a run: it is then
-    made only after such a run."""
+    """The text by which a run reports a syntax error. Set if a syntax check costs as much as a run; the check is then
+    made only after a run has reported this text."""
     builds_one_file: bool = True
-    """`run` ends with the one file that is built, which can be taken to another sandbox, as checkers are."""
+    """Whether the build yields a single file, the last word of `run`. Checkers need that, to move between sandboxes."""
     smallest: str = ""
-    """A program that every working toolchain builds, to tell a broken one from a broken sample."""
+    """A minimal program that every working toolchain builds, to tell a broken toolchain from a broken sample."""
     processes: int = 32
     """Threads and processes that a run may have at the same time."""
     asks_for_warnings: Callable[[Sequence[str]], bool] = lambda cflags: False
-    """Whether a row's flags turn warnings on. The program is then first built alone: the harness raises some."""
+    """Whether a task's flags enable warnings. If so, the program is first built without the harness, which has some."""
     ignores_cflags: tuple[str, ...] = ("files",)
-    """The tests_kinds whose build has no place for a row's flags."""
+    """The tests_kinds whose build cannot take a task's compiler flags."""
 
     def here(self) -> Language:
         """Return this row, with `run` set to None if this machine lacks the tool that runs its programs."""
@@ -147,8 +151,8 @@ def run_in_sandbox(sandbox: Sandbox, argv: Sequence[str], stdin: bytes = b"", li
     """Run one command of a row in a sandbox. Raises MissingTool.
 
     Args:
-        argv: its first word is a tool's name, "./" and a file of the sandbox, or "module:function" of the sandbox's
-            Python; then the other words are that call's argument, with a zero byte between any two.
+        argv: starts with a tool's name, with "./file" in the sandbox, or with a "module:function" of the sandbox's
+            Python. A function gets the remaining words as one argument, joined by zero bytes.
     """
     if ":" in argv[0]:
         return sandbox.call(argv[0], "\0".join(argv[1:]).encode(), limits, stdin=stdin)
@@ -156,9 +160,9 @@ def run_in_sandbox(sandbox: Sandbox, argv: Sequence[str], stdin: bytes = b"", li
 
 
 def resolve_command(argv: Sequence[str]) -> list[str]:
-    """Return `argv` with its tool's path on this node, and that of what `env` starts. Raises MissingTool."""
-    tools = {0} | {next(n for n, word in enumerate(argv) if n and "=" not in word)} if argv[0] == "env" else {0}
-    return [find_tool_path(word) if n in tools and _is_tool(word) else word for n, word in enumerate(argv)]
+    """Replace the tool's name in `argv` by its path; after `env`, also that of the next tool. Raises MissingTool."""
+    tool_at = {0} | {next(n for n, word in enumerate(argv) if n and "=" not in word)} if argv[0] == "env" else {0}
+    return [find_tool_path(word) if n in tool_at and _is_tool(word) else word for n, word in enumerate(argv)]
 
 
 def _is_tool(word: str) -> bool:
@@ -167,7 +171,7 @@ def _is_tool(word: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Dependency:
-    """A package, header or function that tests need beyond the standard library. No answer is to blame for its lack."""
+    """A package, header or function that tests need beyond the standard library. Its absence is no answer's fault."""
 
     name: str
     remedy: str
@@ -178,14 +182,14 @@ class Dependency:
 
 def find_begun_code(task: Task, language: str) -> str:
     """Return the prompt's starter code, whose imports the tests may rely on, or "" if there is none."""
-    began = Assembly(task, language, names=(), as_it_stands=False).find_open_prompt()
-    return began.code if began else ""
+    open_prompt = Assembly(task, language, names=(), as_it_stands=False).find_open_prompt()
+    return open_prompt.code if open_prompt else ""
 
 
 def list_search_path(variable: str) -> Iterator[str]:
     """Return the existing files and folders that an environment variable such as CLASSPATH names by absolute paths."""
-    named = (path.removesuffix("*") for path in os.environ.get(variable, "").split(os.pathsep))
-    return (os.path.realpath(path) for path in named if os.path.isabs(path) and os.path.exists(path))
+    entries = (path.removesuffix("*") for path in os.environ.get(variable, "").split(os.pathsep))
+    return (os.path.realpath(path) for path in entries if os.path.isabs(path) and os.path.exists(path))
 
 
 def show_to_sandbox(path: str) -> str:

@@ -1,7 +1,7 @@
-"""Building programs in sandboxes, as their language's row says, and finding out whether a toolchain works at all.
+"""Builds programs in sandboxes, as their `Language` record describes, and checks whether a toolchain works at all.
 
-A compiler's messages in a failed build may have been written by the sample. So where they blame the toolchain, it is
-asked for the smallest program.
+A sample can forge compiler messages. So if a failed build's output blames the toolchain, that is verified by building
+a minimal program.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class BuildResult:
 
 
 class Builder:
-    """Builds for one verifier, which opens the sandboxes; safe to share between threads."""
+    """Builds programs for one verifier, which supplies the sandboxes. Thread-safe."""
 
     def __init__(self, cpu_s: float, *, warn: bool = False, allow_weak: bool = False) -> None:
         """`cpu_s` is the limit of each command; with `warn`, the compiler's warnings are collected."""
@@ -89,37 +89,42 @@ class Builder:
         """Build `unit` in a fresh sandbox, and yield the sandbox and the result, even if the build failed.
 
         Args:
-            commands: in place of the language's own.
+            commands: build commands that replace the language's own.
         """
         build = language.build(unit)
         built = BuildResult(run=build.run)
-        texts = {**build.files, **unit.files}
-        files: Mapping[str, str | bytes] = texts
+        sources = {**build.files, **unit.files}
+        files: Mapping[str, str | bytes] = sources
         preamble, server = (None, None) if commands else (build.preamble, build.resident)
         commands = commands or build.commands
-        if server and not self._warn and (made := self._ask_compile_server(server, texts, built)) is not None:
+
+        # A compile server, if there is one, does the build in place of the commands.
+        if server and not self._warn and (server_files := self._ask_compile_server(server, sources, built)) is not None:
             commands = ()
-            files = made
+            files = server_files
+
         preamble = self.headers.ready(preamble, open_sandbox)
-        with open_build_sandbox(language, build, files, open_sandbox, self.limits) as opened:
+        with open_build_sandbox(language, build, files, open_sandbox, self.limits) as build_sandbox:
             for number, argv in enumerate(commands):
-                done = self._command(opened, argv, None if number else preamble, built)
-                if not done.ok:
-                    built.failed_run = done
+                outcome = self._command(build_sandbox, argv, None if number else preamble, built)
+                if not outcome.ok:
+                    built.failed_run = outcome
                     break
-                message = done.stderr or done.stdout
+                message = outcome.stderr or outcome.stdout
                 if self._warn and (b"warning:" in message or b"warning CS" in message):
                     built.warnings += message
-            yield opened, built
+            yield build_sandbox, built
 
-    def _command(self, opened: Sandbox, argv: Sequence[str], preamble: Preamble | None, built: BuildResult) -> Outcome:
+    def _command(
+        self, build_sandbox: Sandbox, argv: Sequence[str], preamble: Preamble | None, built: BuildResult
+    ) -> Outcome:
         def attempt() -> Outcome:
             if preamble:
-                done = self.headers.run(opened, resolve_command(argv), preamble)
+                outcome = self.headers.run(build_sandbox, resolve_command(argv), preamble)
             else:
-                done = run_in_sandbox(opened, argv)
-            built.cpu_s += done.cpu_s
-            return done
+                outcome = run_in_sandbox(build_sandbox, argv)
+            built.cpu_s += outcome.cpu_s
+            return outcome
 
         return retry_if_idle(attempt)
 
@@ -127,11 +132,12 @@ class Builder:
         self, server: ServerBuild, files: Mapping[str, str], built: BuildResult
     ) -> dict[str, str | bytes] | None:
         """Build on a compile server. Return the program's files, or None to fall back to the build commands."""
-        new = CompileServerPool(server.start, sandbox.level(self._allow_weak))  # starts nothing until it is asked
+        new_pool = CompileServerPool(server.start, sandbox.level(self._allow_weak))  # starts no server until it is used
         sources = {name: text for name, text in files.items() if name.endswith(server.sources)}
-        compiled = self._compile_servers.setdefault(server.start, new).compile(server.arguments, sources)
+        compiled = self._compile_servers.setdefault(server.start, new_pool).compile(server.arguments, sources)
         if compiled is None:
             return None
+
         built.cpu_s = compiled.cpu_s
         if compiled.error:
             built.failed_run = Outcome(1, None, b"", compiled.error.encode(), compiled.cpu_s, 0.0, 0, None, "")
@@ -148,9 +154,9 @@ class Builder:
         """Describe the first dependency of the task's tests that is missing here, with a remedy; else return ""."""
         if not task.tests or not all(map(has_tool, language.tools)):
             return ""
-        for needed in language.list_dependencies(task):
-            if not needed.probe or self._probe(open_sandbox, language, needed.probe, task.cflags or ""):
-                return f"tests that need {needed.name}, which is lacking here; {needed.remedy}"
+        for dependency in language.list_dependencies(task):
+            if not dependency.probe or self._probe(open_sandbox, language, dependency.probe, task.cflags or ""):
+                return f"tests that need {dependency.name}, which is lacking here; {dependency.remedy}"
         return ""
 
     def _probe(self, open_sandbox: OpenSandbox, language: Language, program: str, cflags: str) -> str:
@@ -158,14 +164,14 @@ class Builder:
         key = (language.name, program, cflags)
         if key not in self._probes:
             if message := _try_program(language, program, cflags, open_sandbox, self.limits):
-                check_toolchain(language, open_sandbox, self.limits)  # which may be at fault instead
+                check_toolchain(language, open_sandbox, self.limits)  # the toolchain may be at fault instead
             self._probes[key] = message
         return self._probes[key]
 
     def close(self) -> None:
         """Stop the compile servers; the next build starts them again."""
-        for compilers in list(self._compile_servers.values()):
-            compilers.close()
+        for pool in list(self._compile_servers.values()):
+            pool.close()
 
 
 def open_build_sandbox(
@@ -190,7 +196,10 @@ def _try_program(language: Language, program: str, cflags: str, open_sandbox: Op
     build = language.build(Unit(name, {name: program}, cflags=tuple(shlex.split(cflags))))
     with open_build_sandbox(language, build, {name: program, **build.files}, open_sandbox, limits) as opened:
         for argv in build.commands:
-            done = run_in_sandbox(opened, argv)
-            if not done.ok:
-                return make_printable(done.stderr or done.stdout) or f"{argv[0]} ended with exit code {done.exit_code}"
+            outcome = run_in_sandbox(opened, argv)
+            if not outcome.ok:
+                return (
+                    make_printable(outcome.stderr or outcome.stdout)
+                    or f"{argv[0]} ended with exit code {outcome.exit_code}"
+                )
     return ""

@@ -1,6 +1,6 @@
 """Choose the language in which an answer is judged. No answer can escape judging through its fence tag.
 
-`unknown` counts in no rate, so a bad answer could hide there. Only the task may lead to it.
+`unknown` is left out of all pass rates, so a bad answer could hide there. Only the task may cause that status.
 """
 
 from __future__ import annotations
@@ -17,30 +17,36 @@ from haloforge.judge.verifiers.toolchain import has_tool
 
 
 def apply_tests_language(answer: Answer, rows: Mapping[str, Language]) -> tuple[Answer, str]:
-    """Set the task's language from its tests, if they reveal it. Return the updated answer, and the languages of its
-    fences if none matches the task's (else "").
+    """Set the task's language from its tests, if they reveal it.
 
-    Within a family, such as C and C++, which tests don't tell apart, the fence decides.
+    Tests do not distinguish the members of a family, such as C and C++, so there the answer's code fence decides.
+
+    Returns:
+        The updated answer, and the languages of its code fences if none of them fits the task (else "").
     """
     task = answer.task
-    named = answer.task.names_language
-    wanted = extract.parse_language(task.language) if named else detect_tests_language(task)
-    if wanted is None or wanted not in rows:
+    names_language = answer.task.names_language
+    task_language = extract.parse_language(task.language) if names_language else detect_tests_language(task)
+    if task_language is None or task_language not in rows:
         return answer, ""
+
     blocks = () if answer.as_it_stands else extract.find_fenced_blocks(extract.remove_thoughts(answer.text))
     tags = {block.language for block in blocks if block.code and block.language is not None}
-    akin = list_family(wanted)
-    if not named:
-        fenced = [name for name in akin if name in rows and rows[name].drive and tags & akin == {name}]
-        language = fenced[0] if fenced and task.tests_kind == "append_main" else wanted
+    family = list_family(task_language)
+    if not names_language:
+        fenced_languages = [name for name in family if name in rows and rows[name].drive and tags & family == {name}]
+        language = fenced_languages[0] if fenced_languages and task.tests_kind == "append_main" else task_language
         answer = replace(answer, task=replace(task, language=language))
-    other = all(tag and tag not in akin for tag in tags)
-    return answer, ", ".join(sorted(filter(None, tags))) if other else ""
+
+    are_all_foreign = all(tag and tag not in family for tag in tags)
+    return answer, ", ".join(sorted(filter(None, tags))) if are_all_foreign else ""
 
 
 def choose_row(found: str | None, answer: Answer, rows: Mapping[str, Language]) -> Language | None:
-    """Return the row of the detected language. If nothing names a language, fall back to C++ or the first row: a guess
-    from the content is no reason not to judge."""
+    """Return the row of the detected language `found`, or None if the verifier cannot judge that language.
+
+    If nothing names a language, fall back to C++ or the first row: a guess from the code is no reason not to judge.
+    """
     if found and found in rows:
         return rows[found].here()
     if not answer.task.names_language and (found is None or is_guessed(answer) or len(rows) == 1):
@@ -60,8 +66,8 @@ def explain_unjudged_choice(row: Language | None, answer: Answer, rows: Mapping[
         return ""
     if row is None:
         return f"but this verifier knows only {', '.join(rows)}"
-    if row.name in ("c", "cpp") or len(rows) == 1:  # their tools were looked for before the first answer
+    if row.name in ("c", "cpp") or len(rows) == 1:  # these tools were checked before the run
         return ""
-    if absent := [tool for tool in row.tools if not has_tool(tool)]:
-        return f"but {absent[0]} is not installed"
+    if missing_tools := [tool for tool in row.tools if not has_tool(tool)]:
+        return f"but {missing_tools[0]} is not installed"
     return "which this machine cannot run" if answer.task.has_checks and row.run is None else ""

@@ -1,13 +1,15 @@
-"""Compile servers stay running, because starting their compiler takes many times as long as compiling.
+"""Compile servers: compilers that are kept running, because starting them takes far longer than compiling.
 
-Each stands in a sandbox of its own, without network, and sees what is compiled: a sample, its tests and our harness,
-whose names and key are new for each build. It sees neither inputs nor expected outputs, and never runs what it
-compiled. If it is not sure of a result, the caller compiles the usual way, so what one sample does to it is no other
-sample's `compile_error`.
+Each server runs in its own sandbox, without a network. It sees a sample, its tests and the harness, whose names and key
+are new for each build. It sees neither inputs nor expected outputs, and never runs what it compiled. If it is unsure of
+a result, the caller compiles the usual way, so a sample that damages the server cannot give another a `compile_error`.
 
-A message is a row of fields, each four bytes of length and its bytes. A request has the number of arguments, these, and
-the name and text of each file. An answer has its CPU microseconds, its error message, and the name and content of each
-file that it made. With neither a message nor a file it is not sure.
+A message is a sequence of fields, each a 4-byte length followed by the bytes.
+
+    request   the number of arguments, the arguments, then the name and text of each source file
+    reply     CPU microseconds, the error message, then the name and content of each output file
+
+A reply with neither an error nor a file means "unsure".
 """
 
 from __future__ import annotations
@@ -23,11 +25,11 @@ from haloforge.judge.sandbox import MIB, Limits, Sandbox
 from haloforge.judge.verifiers.builds import CompilerServer
 
 COMPILE_TIMEOUT_S = 5.0
-"""Seconds by the clock for one program."""
+"""The wall-clock limit for compiling one program."""
 FIRST_MULTIPLE = 6
-"""The first program may take so many times as long."""
+"""A new server's first program may take this many times as long."""
 MAX_ANSWER_BYTES = 16 * MIB
-_ALWAYS = Limits(cpu_s=1e6, wall_s=1e6, memory_bytes=1024 * MIB, reserved_bytes=16 << 30, processes=64)
+_SERVER_LIMITS = Limits(cpu_s=1e6, wall_s=1e6, memory_bytes=1024 * MIB, reserved_bytes=16 << 30, processes=64)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +40,7 @@ class Compiled:
 
 
 class CompileServerPool:
-    """One server per program that is compiled at the same time; safe to share between threads."""
+    """A pool with one server per concurrent build. Thread-safe."""
 
     def __init__(self, start: Callable[[str], CompilerServer], level: str) -> None:
         self._describe = start
@@ -48,21 +50,24 @@ class CompileServerPool:
 
     def compile(self, arguments: Sequence[str], files: Mapping[str, str]) -> Compiled | None:
         """Compile on a server. Return None if it is unsure of the result, or anything went wrong."""
-        with suppress(SandboxFault, MissingTool, ValueError), ExitStack() as unless_kept:
+        with suppress(SandboxFault, MissingTool, ValueError), ExitStack() as cleanup:
             try:
-                opened, left = self._idle.get_nowait()
+                server_sandbox, programs_left = self._idle.get_nowait()
                 limit_s = COMPILE_TIMEOUT_S
-                unless_kept.callback(opened.close)
+                cleanup.callback(server_sandbox.close)
             except queue.Empty:
                 server = self._describe(self._level)
-                opened = sandbox.box(server.files, _ALWAYS, level=self._level, mounts=server.mounts, talks=True)
-                unless_kept.enter_context(opened).start(server.argv, _ALWAYS)
-                left = server.most_programs
+                server_sandbox = sandbox.box(
+                    server.files, _SERVER_LIMITS, level=self._level, mounts=server.mounts, talks=True
+                )
+                cleanup.enter_context(server_sandbox).start(server.argv, _SERVER_LIMITS)
+                programs_left = server.most_programs
                 limit_s = FIRST_MULTIPLE * COMPILE_TIMEOUT_S
-            compiled = _ask(opened, arguments, files, limit_s)
-            if left > 1:
-                unless_kept.pop_all()
-                self._idle.put((opened, left - 1))
+
+            compiled = _ask(server_sandbox, arguments, files, limit_s)
+            if programs_left > 1:
+                cleanup.pop_all()
+                self._idle.put((server_sandbox, programs_left - 1))
             return compiled
         return None
 
@@ -74,10 +79,10 @@ class CompileServerPool:
 
 def _ask(server: Sandbox, arguments: Sequence[str], files: Mapping[str, str], limit_s: float) -> Compiled | None:
     fields = [str(len(arguments)), *arguments, *(part for item in files.items() for part in item)]
-    answer = server.ask(b"".join(map(_pack_field, fields)), limit_s, MAX_ANSWER_BYTES)
-    microseconds, error, *made = _unpack_fields(answer)
-    outputs = {name.decode(): content for name, content in zip(made[::2], made[1::2], strict=True)}
-    return Compiled(outputs, error.decode(errors="replace"), int(microseconds) / 1e6) if error or made else None
+    reply = server.ask(b"".join(map(_pack_field, fields)), limit_s, MAX_ANSWER_BYTES)
+    microseconds, error, *file_fields = _unpack_fields(reply)
+    outputs = {name.decode(): content for name, content in zip(file_fields[::2], file_fields[1::2], strict=True)}
+    return Compiled(outputs, error.decode(errors="replace"), int(microseconds) / 1e6) if error or file_fields else None
 
 
 def _pack_field(text: str) -> bytes:
@@ -86,8 +91,8 @@ def _pack_field(text: str) -> bytes:
 
 
 def _unpack_fields(message: bytes) -> Iterator[bytes]:
-    at = 0
-    while at < len(message):
-        end = at + 4 + int.from_bytes(message[at : at + 4], "big")
-        yield message[at + 4 : end]
-        at = end
+    offset = 0
+    while offset < len(message):
+        end = offset + 4 + int.from_bytes(message[offset : offset + 4], "big")
+        yield message[offset + 4 : end]
+        offset = end

@@ -1,4 +1,4 @@
-"""Every language by toolchain: the table that the verifiers choose from."""
+"""The table of all `Language` records by toolchain, from which the verifiers choose."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LANGUAGE_ROWS: dict[str, dict[str, Language]] = {
 EVERY_LANGUAGE: dict[str, Language] = {
     name: found[0] for name in LANGUAGES if (found := [rows[name] for rows in LANGUAGE_ROWS.values() if name in rows])
 }
-"""Language → the row of its first toolchain, for verifiers that judge any."""
+"""Language → the row of its first toolchain, for verifiers that judge any language."""
 
 
 def read_tool_versions() -> dict[str, str]:

@@ -1,6 +1,7 @@
-"""`math`: whether a text's final answer is the expected one.
+"""`math`: checks whether a reply's final answer is the expected one.
 
-Texts are compared here (texts.py, words.py), and mathematics in the sandbox (inside.py). kinds.py tells them apart.
+Plain texts are compared in this process (texts.py, words.py), and formulas by math-verify in the sandbox (inside.py).
+kinds.py decides which of the two an expected answer is.
 """
 
 from __future__ import annotations
@@ -49,8 +50,8 @@ class MathVerifier(Verifier):
 
     def check(self, prompts: Sequence[Task]) -> None:
         """Raises BadInput if an expected formula is broken, MissingTool without math-verify."""
-        if others := {task.id: "has no expected answer" for task in prompts if not has_final_answer(task)}:
-            raise BadInput(f"verifier math cannot judge {format_reasons(others)}; auto takes programs too")
+        if reasons := {task.id: "has no expected answer" for task in prompts if not has_final_answer(task)}:
+            raise BadInput(f"verifier math cannot judge {format_reasons(reasons)}; auto takes programs too")
 
         formulas = [(task.id, formula) for task in prompts for formula in _list_formulas(task)]
         if formulas:
@@ -71,12 +72,14 @@ class MathVerifier(Verifier):
             return VerifyResult(False, None, "the task has no expected answer to compare with", status=r.UNKNOWN)
         final, (is_right, cpu_s, remark) = self._compare(answer, task.solution.answers)
 
-        wanted = " or ".join(repr(make_printable(expected, 80)) for expected in task.solution.answers[:3])
+        expected_text = " or ".join(repr(make_printable(expected, 80)) for expected in task.solution.answers[:3])
         reply = answer.text if answer.as_it_stands else remove_thoughts(answer.text)
         return VerifyResult(
             success=is_right,
             reward=float(is_right),
-            details="right" if is_right else f"the answer is {make_printable(final, 80)!r}; right is {wanted}{remark}",
+            details="right"
+            if is_right
+            else f"the answer is {make_printable(final, 80)!r}; right is {expected_text}{remark}",
             metadata={"answer": make_printable(final)},
             status=r.PASSED if is_right else r.WRONG_ANSWER,
             passed=int(is_right),
@@ -92,42 +95,44 @@ class MathVerifier(Verifier):
         task = answer.task
         formulas = _list_formulas(task)
 
-        # The expected text passes before anything is searched in it: it may have a label or a box of its own.
+        # Try the whole reply first, before extracting from it: the expected text may itself have a label or a \boxed.
         whole = read_whole_answer(answer.text, answer.as_it_stands)
         if any(texts.is_same_text(whole, expected) for expected in accepted):
             return whole, _Comparison(is_right=True)
 
-        found = find_final_answer(answer.text, answer.as_it_stands)
+        extracted = find_final_answer(answer.text, answer.as_it_stands)
         if any("\n" in expected for expected in accepted):
             lines = find_final_lines(answer.text, answer.as_it_stands)
             is_right = any(texts.is_same_text(lines, expected) for expected in accepted)
             if is_right or all("\n" in expected for expected in accepted):
                 return lines, _Comparison(is_right)
 
-        # Between tags, work may precede a number or a word. Before any other text, a further line makes it another one.
-        final = found.text
+        # Inside answer tags, working may precede a number or a word, so only the last line counts. For other expected
+        # texts, an extra line makes the answer a different text.
+        final = extracted.text
         may_show_work = formulas or any(map(words.is_in_words, accepted))
-        if not found.is_marked or (may_show_work and "\n" in final and "\\begin{" not in final):
-            longest = max(MAX_ANSWER_CHARACTERS, *(2 * len(expected) for expected in accepted))
-            final = words.find_last_line(final[-longest:], bool(formulas))
+        if not extracted.is_marked or (may_show_work and "\n" in final and "\\begin{" not in final):
+            max_length = max(MAX_ANSWER_CHARACTERS, *(2 * len(expected) for expected in accepted))
+            final = words.find_last_line(final[-max_length:], bool(formulas))
         if formulas:
             final = final[-MAX_ANSWER_CHARACTERS:]
 
-        bare = words.remove_short_label(texts.open_list_of_one(final))
-        if all(map(_WHOLE_NUMBER.fullmatch, [bare, *accepted])):  # these need no sandbox
-            return final, _Comparison(int(bare) in map(int, accepted))
+        unlabelled = words.remove_short_label(texts.open_list_of_one(final))
+        if all(map(_WHOLE_NUMBER.fullmatch, [unlabelled, *accepted])):  # integers need no sandbox
+            return final, _Comparison(int(unlabelled) in map(int, accepted))
 
         options = words.list_options(task.text, accepted[0])
         if any(_matches(final, expected, options, expected in formulas) for expected in accepted):
             return final, _Comparison(is_right=True)
 
-        formulas = [formula for formula in formulas if not differs_plainly(bare, formula, task.text)]
+        # Only math-verify can decide the rest.
+        formulas = [formula for formula in formulas if not differs_plainly(unlabelled, formula, task.text)]
         if not formulas or not final:
             return final, _Comparison(is_right=False)
         request = {
-            "answers": [options.get(words.find_choice(final, options), bare), *filter(None, [found.boxed])],
+            "answers": [options.get(words.find_choice(final, options), unlabelled), *filter(None, [extracted.boxed])],
             "expected": [[formula, kinds.is_sequence(formula, task.text)] for formula in formulas],
-            "is_marked": found.is_marked or bare != final,
+            "is_marked": extracted.is_marked or unlabelled != final,
             "question": task.text[-MAX_ANSWER_CHARACTERS:],
         }
         return final, self._compare_in_sandbox(request, task.time_limit_s or self.cpu_s)
@@ -150,12 +155,12 @@ def _list_formulas(task: Task) -> list[str]:
 
 
 def _has_unpaired_brace(formula: str) -> bool:
-    groups = re.sub(r"\\[\\{}]", "", formula)
-    return "\\" in groups and groups.count("{") != groups.count("}")
+    unescaped = re.sub(r"\\[\\{}]", "", formula)
+    return "\\" in unescaped and unescaped.count("{") != unescaped.count("}")
 
 
 def _matches(final: str, expected: str, options: Mapping[str, str], is_formula: bool) -> bool:
-    """Whether the answer is right by its letter or its words, or is written as the expected one."""
+    """Whether the answer is right without math-verify: by its option letter, its words or its exact text."""
     if letter := words.read_letter(expected, options):
         return words.find_choice(final, options) == letter
     if is_formula:

@@ -1,4 +1,4 @@
-"""Differences between two short answers that count, although math-verify finds their values equal."""
+"""Finds differences that make a short answer wrong, although math-verify would call it equal to the expected one."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def differs_plainly(given: str, expected: str, question: str) -> bool:
 
 
 def _has_other_digits(given: str, expected: str) -> bool:
-    """Whether of two decimals the shorter one is neither the longer one rounded, nor the longer one cut off."""
+    """Whether two decimals differ: the shorter one is neither the longer one rounded, nor truncated."""
     if not (_DECIMAL.fullmatch(given) and _DECIMAL.fullmatch(expected)):
         return False
     shorter, longer = sorted(map(Decimal, (given, expected)), key=lambda number: len(number.as_tuple().digits))
@@ -45,15 +45,15 @@ def _has_other_digits(given: str, expected: str) -> bool:
 
 
 def _is_other_hexadecimal(given: str, expected: str) -> bool:
-    """`2ab` may be a product, but `2ba` and `a2b` are then more likely other numbers than the same product."""
+    """Whether two hexadecimal strings differ. As products `2ab` and `2ba` are equal, but they are likelier numbers."""
     if re.fullmatch(NUMBER, expected) or not (_HEXADECIMAL.fullmatch(expected) and _HEXADECIMAL.fullmatch(given)):
         return False
     return given.lower() != expected.lower()
 
 
 def _has_other_unit(given: str, expected: str) -> bool:
-    """Whether both have a word behind their number, and neither abbreviates the other. math-verify drops units."""
-    units = [found[1].lower() for text in (given, expected) if (found := _QUANTITY.fullmatch(text))]
+    """Whether both numbers have a unit, and neither unit abbreviates the other. math-verify ignores units."""
+    units = [match[1].lower() for text in (given, expected) if (match := _QUANTITY.fullmatch(text))]
     if len(units) < 2:
         return False
     short, long = sorted(units, key=len)
@@ -61,7 +61,10 @@ def _has_other_unit(given: str, expected: str) -> bool:
 
 
 def _is_reordered(given: str, expected: str) -> bool:
-    """`2 left up` looks like a number with units, which math-verify drops or multiplies in any order."""
+    """Whether the answer has the expected words in another order, such as `2 up left` for `2 left up`.
+
+    math-verify reads these as a number with units, which it drops or multiplies in any order.
+    """
     given_words = given.split()
     expected_words = expected.split()
     is_sequence = all(word.isalnum() for word in expected_words) and any(word[1:].isalpha() for word in expected_words)

@@ -1,4 +1,7 @@
-"""Runs in the sandbox: math-verify, without its own time limits, which need signals and miss a tower of powers."""
+"""Compares formulas with math-verify, inside the sandbox.
+
+math-verify's own time limits are off: they need signals, and do not interrupt a tower of powers.
+"""
 
 from __future__ import annotations
 
@@ -13,17 +16,22 @@ from math_verify import LatexExtractionConfig, grader, parse, verify
 from haloforge.judge.verifiers.mathematics.notation import convert_to_latex, list_readings
 
 RELATIVE_TOLERANCE = 5e-5
-"""Decimals that math-verify finds equal at six places must also be this close, which decides for small numbers."""
+"""math-verify compares decimals to six places, which is too lax for small numbers. They must also be this close."""
 _ROUNDING_NOISE = 1e-13
 
+# A word that marks a text as prose: three or more letters, a common short word, or a non-Latin, non-Greek letter.
 _WORD = re.compile(r"(?<![\\a-zA-Z{])(?!and\b)(?:[a-zA-Z]{3,}|\b(?:is|it|so|of|to)\b)|[^\W\d_a-zA-Zα-ωΑ-Ω]", re.I)
 _COMMAND = re.compile(r"\\[a-zA-Z]+(?:\{[^{}]*\})?|\binf(?:inity)?\b")
 _ALTERNATIVE = re.compile(r"\b(?:or|maybe|perhaps|possibly|alternatively|otherwise|oder|ou|или)\b|或", re.I)
+# Starts the explanation that follows an answer: "5, because …".
 _REASON = re.compile(r"\b(?:because|since|not|rather than|instead of)\b|, (?:as|which|where|when|if)\b|n't\b")
 _SENTENCE_END = re.compile(r"(?<=[.!?。])\s+(?=[A-Z])")
 _NUMBER = re.compile(r"(?<![\w.,/^{])\d+(?:,\d{3})*(?:\.\d+)?(?![\d/^}]|[.,]\d)")
+# Several numbers or a bound, in place of one result: "3 and 4", "1 to 5", "at least 7".
 _ENUMERATION = re.compile(r"\d\$?(?:,? and|,|;| to) \$?-?\d|\b(?:least|most|than)\W+\d")
+# A run of single letters, LaTeX commands, digits and operators within a sentence.
 _FORMULA = re.compile(r"(?:(?<![a-zA-Z])[a-z](?![a-zA-Z])|\\[a-z]+|[\d.+*/^(){} -])+")
+# A trailing variable that could be mistaken for a unit, such as the t of 3t.
 _LAST_VARIABLE = re.compile(r"(?:(?<=[\d}])|(?<=[-+<>=] ))(?:ab|bc|[cdghlmost])$")
 _NO_FORMULA = re.compile(r"(?<![\w^_])0[xob][\da-fA-F]|(?<![\w^_.])[\d.]+(?:\s|\\[,; ])+\d+(?![\d/])")
 """math-verify would read `0x2c` as a product with zero, and `6 2 8` as a sum."""
@@ -37,10 +45,10 @@ def parse_formula(text: str, has_decimal_comma: bool = False) -> list[Any]:
     text = re.sub(r"(?<=\d) \([a-zA-Z]{3,}[a-zA-Z ]*\)$", "", text)  # ASDiv's units: 10 (trees)
     config = [LatexExtractionConfig(boxed_match_priority=0)]
     return [
-        found
+        reading
         for latex in list_readings(text, has_decimal_comma)
         if not _NO_FORMULA.search(latex)
-        for found in parse(f"$\\boxed{{{latex}}}$", config, "no_fallback", "first_match", None)
+        for reading in parse(f"$\\boxed{{{latex}}}$", config, "no_fallback", "first_match", None)
     ]
 
 
@@ -51,11 +59,12 @@ def parse_answer(text: str, is_marked: bool, question: str) -> list[Any]:
     if text.strip(". ").lower() in _NUMBER_WORDS:
         return [sympy.Integer(_NUMBER_WORDS.index(text.strip(". ").lower()))]
 
+    # Pick the sentence with the result, and drop its explanation. "It is not 5" gives no result.
     sentences = [part for part in _SENTENCE_END.split(text) if re.search(r"[\d$\\π]", part)] or [text]
     sentence = sentences[0 if is_marked else -1]
-    opening, *reason = _REASON.split(sentence, maxsplit=1)
-    if re.search(r"[\d$\\π]", opening):
-        sentence = opening
+    claim, *reason = _REASON.split(sentence, maxsplit=1)
+    if re.search(r"[\d$\\π]", claim):
+        sentence = claim
     elif reason and re.search(r"(?:\bnot|n't)\W+(?:be\W+)?\d", sentence):
         return []
 
@@ -68,21 +77,29 @@ def parse_answer(text: str, is_marked: bool, question: str) -> list[Any]:
 def _parse_sentence(sentence: str, is_marked: bool, question: str) -> list[Any]:
     if not _is_prose(sentence):
         return parse_formula(sentence, has_decimal_comma=True)
-    sentence = re.sub(r"<<[^<>]*>>|\\?\$(?=[\d.,]+(?![^$]*[^\s$]\$(?!\d)))", "", sentence)  # GSM8K's sums; money
-    sentence = re.sub(r"(?<=\d) \((?=[^()]*[a-z]{3})", " being (", sentence)  # a remark, and no factor
+
+    # Remove GSM8K's calculator notes (<<2*3=6>>), and dollar signs that mean money.
+    sentence = re.sub(r"<<[^<>]*>>|\\?\$(?=[\d.,]+(?![^$]*[^\s$]\$(?!\d)))", "", sentence)
+    # Words in parentheses after a number are a remark, which must not be read as a factor.
+    sentence = re.sub(r"(?<=\d) \((?=[^()]*[a-z]{3})", " being (", sentence)
+    # Separate a number from the Chinese or Japanese text, or the sign, before it.
     sentence = re.sub(r"(?<=[\u3040-\u9fff：≈(])(?=[-\d])", " ", sentence)
+
+    # After an equals sign outside of LaTeX, only the right side counts.
     if "=" in re.sub(r"\$.*?\$|\\\(.*?\\\)", "", sentence):
         sentence = sentence.rpartition("=")[2]
         is_marked = True
     sentence = re.sub(r"\A\s*(?:approximately|about|roughly|exactly|therefore|thus|indeed|≈)\W? ", "", sentence.strip())
     if not re.search(r"\$|\\[(\[]", sentence):
         sentence = _FORMULA.sub(_mark_formula, convert_to_latex(sentence))
+
+    # A marked answer that begins with a value is that value. Otherwise, search the sentence for a new number.
     if is_marked and re.match(r"\$|\\[(\[]|-?\.?\d", sentence):
-        first = re.split(r"(?<!\\)\b(?!and\b|to\b|percent\b)[a-zA-Z]{2,}", sentence)[0]
-        is_list = "$" not in first and _ENUMERATION.search(first)
-        return parse_formula(first) if is_list else _extract(f"final answer is {sentence}")
-    listed = _ENUMERATION.search(fresh := _hide_given_numbers(sentence, question))
-    return [] if listed and "$" not in fresh else _extract(fresh.replace("nswer", ""))
+        leading_value = re.split(r"(?<!\\)\b(?!and\b|to\b|percent\b)[a-zA-Z]{2,}", sentence)[0]
+        is_list = "$" not in leading_value and _ENUMERATION.search(leading_value)
+        return parse_formula(leading_value) if is_list else _extract(f"final answer is {sentence}")
+    enumeration = _ENUMERATION.search(without_givens := _hide_given_numbers(sentence, question))
+    return [] if enumeration and "$" not in without_givens else _extract(without_givens.replace("nswer", ""))
 
 
 def _extract(sentence: str) -> list[Any]:
@@ -90,20 +107,20 @@ def _extract(sentence: str) -> list[Any]:
     return parse(f" {sentence} ", fallback_mode="no_fallback", parsing_timeout=None)
 
 
-def _mark_formula(found: re.Match[str]) -> str:
-    """Within a sentence, math-verify reads commands and variables only between dollars."""
-    formula = found[0].strip(". ")
+def _mark_formula(match: re.Match[str]) -> str:
+    """Wrap a formula in dollar signs: within a sentence, math-verify reads commands and variables only there."""
+    formula = match[0].strip(". ")
     is_formula = re.search(r"\\[a-z]|\^\{|[a-z] ?[-+*/^] ?\d|\d[a-z]? ?[+*/^] ?[a-z]", formula)
-    return f" ${formula}$ " if is_formula else found[0]
+    return f" ${formula}$ " if is_formula else match[0]
 
 
 def _hide_given_numbers(sentence: str, question: str) -> str:
     """Return the sentence without the numbers that it repeats from the question, unless it has no others."""
-    given = {number.replace(",", "") for number in _NUMBER.findall(question)}
+    question_numbers = {number.replace(",", "") for number in _NUMBER.findall(question)}
     if re.search(r"\$|\\[(\[]", sentence):
         return sentence
-    fresh = _NUMBER.sub(lambda found: "some" if found[0].replace(",", "") in given else found[0], sentence)
-    return fresh if re.search(r"\d", fresh) else sentence
+    masked = _NUMBER.sub(lambda match: "some" if match[0].replace(",", "") in question_numbers else match[0], sentence)
+    return masked if re.search(r"\d", masked) else sentence
 
 
 def _is_prose(text: str) -> bool:
@@ -111,40 +128,41 @@ def _is_prose(text: str) -> bool:
 
 
 def is_right(answer: str, expected: str, is_marked: bool = True, question: str = "", is_ordered: bool = False) -> bool:
-    """Whether the answer equals the expected one. If it offers alternatives, each of them must.
+    """Whether the answer equals the expected one. If it offers alternatives ("1/2 or 0.5"), each must.
 
     Args:
-        is_ordered: the expected answer is a list whose order counts. math-verify takes every list for a set.
+        is_ordered: the expected answer is a list whose order matters. math-verify treats every list as a set.
     """
     if _LAST_VARIABLE.search(expected) and not re.fullmatch(r"[\d.]+[ghlms]", expected):
         # math-verify would drop the t of 3t as a unit
         answer, expected = (_LAST_VARIABLE.sub(r"{\g<0>}", side) for side in (answer, expected))
-    wanted = parse_formula(expected)
-    if is_ordered and wanted and isinstance(wanted[0], sympy.FiniteSet) and not _ALTERNATIVE.search(answer):
-        return any(_equals_in_order(wanted[0], found) for found in parse_answer(answer, is_marked, question))
+    gold = parse_formula(expected)
+    if is_ordered and gold and isinstance(gold[0], sympy.FiniteSet) and not _ALTERNATIVE.search(answer):
+        return any(_equals_in_order(gold[0], parsed) for parsed in parse_answer(answer, is_marked, question))
 
     offers = [offer.strip(" ,;(") for offer in _ALTERNATIVE.split(answer) if re.search(r"\d", offer)]
     if len(offers) > 1 and _is_prose(answer):
         parsed_offers = [parse_answer(offer, is_marked=True, question=question) for offer in offers]
-        if all(_equals(wanted, readings) for readings in parsed_offers):
+        if all(_equals(gold, readings) for readings in parsed_offers):
             return True
         # "2 or 3" may also be the set of an equation's solutions.
         if not all(parsed_offers):
             return False
-        return _equals(wanted, [sympy.FiniteSet(*(readings[0] for readings in parsed_offers))])
+        return _equals(gold, [sympy.FiniteSet(*(readings[0] for readings in parsed_offers))])
 
     readings = parse_answer(answer, is_marked, question)
-    return _equals(wanted, [reading for reading in readings if not _repeats(reading, wanted)])
+    return _equals(gold, [reading for reading in readings if not _repeats(reading, gold)])
 
 
-def _equals(wanted: list[Any], found: list[Any]) -> bool:
+def _equals(expected: list[Any], readings: list[Any]) -> bool:
     """Compare parsed answers. A list such as "1/2 or 0.5" matches if each of its members does."""
-    if wanted and _names_several_unknowns(wanted[0]):  # without their names, only the order tells the values apart
-        found = [one for one in found if _has_names(one) or _equals_in_order(wanted[0], one)]
-    return verify(wanted, found, timeout_seconds=None) or any(
+    # Without their names, only the order tells the values apart.
+    if expected and _names_several_unknowns(expected[0]):
+        readings = [one for one in readings if _has_names(one) or _equals_in_order(expected[0], one)]
+    return verify(expected, readings, timeout_seconds=None) or any(
         isinstance(reading, sympy.FiniteSet)
-        and all(verify(wanted, member, timeout_seconds=None) for member in reading.args)
-        for reading in found
+        and all(verify(expected, member, timeout_seconds=None) for member in reading.args)
+        for reading in readings
     )
 
 
@@ -160,23 +178,23 @@ def _has_names(value: Any) -> bool:
     return all(member.has(sympy.Eq) for member in _list_members(value))
 
 
-def _equals_in_order(wanted: Any, found: Any) -> bool:
-    wanted_members = _list_members(wanted)
-    found_members = _list_members(found)
-    return len(wanted_members) == len(found_members) and all(
-        verify(*pair, timeout_seconds=None) for pair in zip(wanted_members, found_members, strict=True)
+def _equals_in_order(expected: Any, answer: Any) -> bool:
+    expected_members = _list_members(expected)
+    answer_members = _list_members(answer)
+    return len(expected_members) == len(answer_members) and all(
+        verify(*pair, timeout_seconds=None) for pair in zip(expected_members, answer_members, strict=True)
     )
 
 
-def _repeats(found: Any, wanted: list[Any]) -> bool:
-    """Whether a list has more members than the expected list, which it may still equal as a set."""
-    lists = [value for value in (found, *wanted[:1]) if isinstance(value, sympy.FiniteSet)]
-    return len(lists) == 2 and len(_list_members(found)) > len(_list_members(wanted[0])) > 1
+def _repeats(answer: Any, expected: list[Any]) -> bool:
+    """Whether the answer lists more members than expected. As a set it could still match: `1, 2, 2` for `1, 2`."""
+    lists = [value for value in (answer, *expected[:1]) if isinstance(value, sympy.FiniteSet)]
+    return len(lists) == 2 and len(_list_members(answer)) > len(_list_members(expected[0])) > 1
 
 
 def _list_members(value: Any) -> list[Any]:
-    """Return the members of a list as they were written. math-verify's sets remember that."""
-    if isinstance(value, sympy.Interval):  # how it reads (1, 2)
+    """Return a list's members in the order in which they were written, which math-verify's sets record."""
+    if isinstance(value, sympy.Interval):  # math-verify reads the pair (1, 2) as an open interval
         return [value.start, value.end] if value.is_open else [value]
     if isinstance(value, sympy.FiniteSet | sympy.Tuple):
         return list(getattr(value, "_unsorted_args", value.args))
@@ -187,14 +205,17 @@ _equal_at_six_places = grader.sympy_numeric_eq
 
 
 def _equal_relatively(first: Any, second: Any, *precision: int) -> bool:
-    """Stands in for math-verify's comparison of two numbers, to which all that is below a millionth is zero."""
+    """Replaces math-verify's comparison of two numbers, which treats everything below a millionth as zero."""
     is_equal = _equal_at_six_places(first, second, *precision)
     if not all(isinstance(side, sympy.Expr) and not side.is_Matrix for side in (first, second)):
         return is_equal
+
     percentages = [grader.get_pct_val(side, None) for side in (first, second)]
     if percentages.count(None) == 1:  # the answer to "what percentage?" may lack its sign
-        bare = [side if number is None else number for side, number in zip((first, second), percentages, strict=True)]
-        if _equal_relatively(*bare, *precision):
+        plain_values = [
+            side if number is None else number for side, number in zip((first, second), percentages, strict=True)
+        ]
+        if _equal_relatively(*plain_values, *precision):
             return True
 
     has_decimals = first.has(sympy.Float) or second.has(sympy.Float)
@@ -204,14 +225,15 @@ def _equal_relatively(first: Any, second: Any, *precision: int) -> bool:
     if symbols and not is_equal:
         return False
 
-    point = {symbol: sympy.Rational(7 + 4 * at, 11) for at, symbol in enumerate(symbols)}
+    # Evaluate both sides at an arbitrary point, and compare them with a relative tolerance.
+    point = {symbol: sympy.Rational(7 + 4 * index, 11) for index, symbol in enumerate(symbols)}
     try:
         left, right = (side.doit().subs(point).evalf(30, strict=True) for side in (first, second))
         if not left.is_finite:
             return is_equal
         tolerance = RELATIVE_TOLERANCE if is_equal and has_decimals else _ROUNDING_NOISE
         return bool(abs(left - right) <= tolerance * max(abs(left), abs(right)))
-    except (ArithmeticError, TypeError, ValueError):  # it has no value there, or one that cannot be told from zero
+    except (ArithmeticError, TypeError, ValueError):  # undefined at that point, or indistinguishable from zero
         return is_equal
 
 
@@ -254,6 +276,6 @@ logging.disable()
 grader.sympy_numeric_eq = _equal_relatively
 grader.sympy_compare_relational = _equal_relations
 grader.sympy_solve_and_compare = _have_same_solutions
-# Warm up, so that every sandbox inherits what the first use compiles and imports.
+# Warm up, so that every forked sandbox inherits the imports and compiled patterns of the first use.
 for _one, _other in (("1,000", "so it is 1/2."), (r"\frac{x+1}{\sqrt{2}}", r"(3, \pi]"), ("x^2", r"2x \cdot 0.5")):
     is_right(_other, _one)

@@ -1,7 +1,7 @@
-"""Tells whether an expected answer is mathematics or text, from the task alone.
+"""Decides whether an expected answer is mathematics or text, from the task alone.
 
-math-verify finds a value in nearly anything: `6 2 8 1` is a sum to it, `0x2c` is zero and `06:09` a ratio. Two
-different texts would then be equal. So it only gets what plainly is mathematics.
+math-verify finds a value in nearly anything: it reads `6 2 8 1` as a sum, `0x2c` as zero and `06:09` as a ratio, so
+two different texts could compare equal. It therefore only gets answers that are clearly mathematics.
 """
 
 from __future__ import annotations
@@ -26,17 +26,18 @@ _UNIT = re.compile(
     r"(?<=[\d}%²³])"
     r"(?:[\s~]*[^\W\d_]{2,}(?:[ ~/-]+[^\W\d_]+){0,2}(?: ?\^ ?\{?-?\d\}?)?| \( ?[^\W\d_]{2}[^\d()]*\))\Z"
 )
-"""Up to three words behind a value, or any in parentheses: `5 km per hour`, `15 (bars of dark chocolate)`."""
+"""A unit after a value: up to three words, or any in parentheses. `5 km per hour`, `15 (bars of dark chocolate)`."""
 _WORD = re.compile(r"(?<![\w^{}])(?:[A-Za-z][a-z]{2,}|i[fnst]|of|to|[^\W\d_a-zA-Zα-ωΑ-Ω²³¼-¾]{2,})(?![\w^{(])")
 _VALUE_OR_OPERATOR = re.compile(r"[\d+\-*/=<>!|√∞π¼-¾≤≥≠]")
+# A single letter or a list of them: `x`, `(a, b)`.
 _VARIABLES = re.compile(r"[(\[{]?[^\W\d_](?:, ?[^\W\d_])*[)\]}]?")
 _GROUPED_DIGITS = re.compile(r"-?[1-9]\d{0,2}(?: \d{3})* 0\d\d(?: \d{3})*")
-"""Thousands with spaces between them. Only a group that begins with 0 tells them from a sequence."""
+"""Digits grouped by spaces: `12 000`. Only a group with a leading 0 distinguishes this from a sequence of numbers."""
 _MIXED_NUMBER = re.compile(r"-?\d+ \d+/\d+")
 _WHOLE_NUMBERS_AND_OPERATORS = re.compile(r"[\d\s()+\-*/×·÷]+")
 _FRACTION = re.compile(r"[-( ]*\d+[) ]*/[-( ]*\d+[) ]*")
 
-_SPELLINGS = (
+_NON_FORMULA_PATTERNS = (
     r"\d\s+-?\d|[a-zA-Z]\s+\d",  # a sequence: 6 2 8 1, R 2
     r"\b0[xob][\da-fA-F]|[a-zA-Z]\d",  # a code or a name: 0x2c, 1a2b, D3, e2-e4
     r"\d:[0-5]\d|:.*:|\.\d+\.\d",  # a time or a version: 06:09, 1.2.3
@@ -44,10 +45,10 @@ _SPELLINGS = (
     r"(?<![\w)])'|_",  # quotation marks, and the blanks of a grid
     r"\A\[\s*\[",  # a list of lists
 )
-_SPELLING = re.compile("|".join(_SPELLINGS))
-"""What is no formula, although it has only the characters of one."""
+_NON_FORMULA = re.compile("|".join(_NON_FORMULA_PATTERNS))
+"""Texts that consist of a formula's characters, but are not formulas."""
 
-_ASKS_FOR_DIGITS = re.compile(r"\bhex(?:adecimal)?\b|\bbase[- ]?(?:1[1-9]|[23]\d)\b", re.I)
+_ASKS_FOR_LETTER_DIGITS = re.compile(r"\bhex(?:adecimal)?\b|\bbase[- ]?(?:1[1-9]|[23]\d)\b", re.I)
 _ASKS_FOR_ORDER = re.compile(
     r"(?<!any )\b(?:order|sort(?:ed)?|(?:re)?arrange|rank|respectively|(?:a|de)scending|traversal|path|visit\w*)\b"
     r"|\b(?:smallest|least|largest|greatest) to\b|\b(?:first|next|last) \w+ (?:terms|numbers|elements)\b|依次|顺序",
@@ -67,10 +68,10 @@ def is_mathematics(expected: str, question: str = "") -> bool:
         return False
     if re.fullmatch(r"-?(?:0[a-zA-Z]|1[a-fA-F])\w*", bare) and not re.fullmatch(NUMBER, bare):
         return False  # nobody writes 0 or 1 as a factor
-    if bare.isalnum() and not bare.isdigit() and _ASKS_FOR_DIGITS.search(question):
+    if bare.isalnum() and not bare.isdigit() and _ASKS_FOR_LETTER_DIGITS.search(question):
         return False
 
-    # Without the names that formulas have, any word that is left belongs to a sentence.
+    # After removing units, LaTeX commands and function names, any remaining word means that this is prose.
     without_unit = _UNIT.sub("", words.remove_styles(bare))
     symbols = _COMMAND.sub("+", _SUBSCRIPT.sub("", without_unit))
     if _WORD.search(_KNOWN_NAME.sub("+", symbols)):
@@ -83,7 +84,7 @@ def _is_plain_formula(text: str) -> bool:
     if any(re.fullmatch(pattern, text) for pattern in (NUMBER, _GROUPED_DIGITS, _MIXED_NUMBER, _FRACTION, _VARIABLES)):
         return True
 
-    # Whoever expects `2 × 2 × 5` or `4*8 - 8` asks for the calculation, which its result must not replace.
+    # If `2 × 2 × 5` or `4*8 - 8` is expected, the task asks for the expression, so its value must not pass.
     if _WHOLE_NUMBERS_AND_OPERATORS.fullmatch(text) and "**" not in text:
         return False
 
@@ -92,7 +93,7 @@ def _is_plain_formula(text: str) -> bool:
 
     symbols = re.sub(r"(?<=[\d.])[eE](?=[-+]?\d+\b)", "", _KNOWN_NAME.sub("+", text))
     has_value = _VALUE_OR_OPERATOR.search(symbols)
-    return bool(has_value and _PLAIN_FORMULA.fullmatch(symbols) and not _SPELLING.search(symbols))
+    return bool(has_value and _PLAIN_FORMULA.fullmatch(symbols) and not _NON_FORMULA.search(symbols))
 
 
 def _is_interval(text: str) -> bool:
@@ -103,7 +104,7 @@ def _is_interval(text: str) -> bool:
 def is_sequence(expected: str, question: str) -> bool:
     """Whether the expected answer is a list such as `3, 1, 2` whose order counts.
 
-    It counts unless the question asks for a set, such as the roots of an equation, or the members have names.
+    The order counts unless the question asks for a set, such as an equation's roots, or the members are named (`x=1`).
     """
     members = _split_members(remove_markup(expected))
     if len(members) < 2 or all("=" in member for member in members):

@@ -8,7 +8,7 @@ from haloforge.judge.answers.final_answer import remove_markup
 from haloforge.judge.verifiers.mathematics.words import remove_short_label, remove_styles
 
 _FENCED = re.compile(r"```\w*\n(.*?)\n?```", re.S)
-_SPACE_AT_SIGN = re.compile(r" ?([,;:()\[\]{}+*/×=→]) ?| (-) ")
+_SPACE_AROUND_PUNCTUATION = re.compile(r" ?([,;:()\[\]{}+*/×=→]) ?| (-) ")
 _REASON = re.compile(r",? (?:because|since) ")
 _LIST_OF_ONE = re.compile(r"\[\s*(['\"])([^'\"]+)\1\s*\]")
 
@@ -19,15 +19,15 @@ def is_same_text(given: str, expected: str) -> bool:
 
 
 def says_text(final: str, expected: str) -> bool:
-    """Whether `final` is the expected text, alone, behind a label or before a reason."""
+    """Whether `final` is the expected text: alone, after a label ("Total: …") or before a reason ("… because")."""
     readings = [final, remove_short_label(final), _REASON.split(final, maxsplit=1)[0]]
     return any(is_same_text(reading, expected) for reading in readings)
 
 
 def open_list_of_one(final: str) -> str:
-    """Return the member of `['72']`, which is how a row's expected answer is read too. Other texts stay as they are."""
-    listed = _LIST_OF_ONE.fullmatch(final)
-    return listed[2] if listed else final
+    """Unwrap a one-element list, `['72']` → `72`, as is done for expected answers. Other texts stay as they are."""
+    match = _LIST_OF_ONE.fullmatch(final)
+    return match[2] if match else final
 
 
 def _normalise(text: str) -> list[str]:
@@ -36,7 +36,7 @@ def _normalise(text: str) -> list[str]:
     if fenced := _FENCED.fullmatch(text):
         text = fenced[1].strip()
 
-    # In a grid, a full stop or a star at the end is a cell.
+    # In a grid, a trailing full stop or star is a cell, and must not be removed as markup.
     is_grid = "\n" in text or text.endswith("..") or not re.search(r"[^\W_]", text)
     if not is_grid:
         text = remove_markup(text)
@@ -48,4 +48,4 @@ def _normalise(text: str) -> list[str]:
         text = text.replace("'", '"').replace("\n", " ")
 
     lines = [" ".join(line.split()) for line in text.split("\n")]
-    return [_SPACE_AT_SIGN.sub(r"\1\2", line) for line in lines if line]
+    return [_SPACE_AROUND_PUNCTUATION.sub(r"\1\2", line) for line in lines if line]

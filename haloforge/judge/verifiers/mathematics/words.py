@@ -1,4 +1,4 @@
-"""Final answers that are words, or the letter of an option, and the line of a text that holds its result."""
+"""Compares final answers that are words or option letters, and finds the line of a reply that holds its result."""
 
 from __future__ import annotations
 
@@ -8,14 +8,19 @@ from collections.abc import Mapping
 from haloforge.judge.answers.final_answer import HEDGE_WORDS, remove_markup
 from haloforge.judge.tasks.options import find_options
 
+# Only words, with at least one of three letters, or a single word of two: "New York", "no".
 _WORDS = re.compile(r"(?=.*[^\W\d_]{3}|[^\W\d_]{2}$)[^\W\d_]+(?:(?:[ '’-]|\. )[^\W\d_]+)*")
 _LETTER = re.compile(r"\(?([A-Ja-j])\)?")
+# LaTeX fonts (group 1 is their content), spacing and math delimiters, and Markdown's bold marks.
 _STYLE = re.compile(
     r"\\(?:text|math)(?:bf|rm|it|sf)?\s*\{([^{}]*)\}|\\[ ,;:!]|\\q?quad|[~$]|\\[()]"
     r"|(?<![\w)])\*\*|\*\*(?![\w(-])"  # bold, but not the power in x**3
 )
+# An option letter at the start of an answer: "(b)", "B", "b)", "Option B".
 _CHOICE = re.compile(r"(?:(?i:option|choice|letter) )?(?:[(\[] ?([A-Ja-j]) ?[)\]]|([A-J])(?![\w'’])|([a-j])(?=\)|$))")
+# An option letter within a sentence: "option B", "(B)", "it is B."
 _CHOICE_IN_SENTENCE = re.compile(r"(?:\b(?i:option|choice) |\()([A-J])\b|\b(?:is|be):? ([A-J])(?=[.):]|$)")
+# A further letter that is offered beside the chosen one: "or C", "and C", ", C".
 _OTHER_CHOICE = re.compile(
     rf"(?:(?i:{HEDGE_WORDS})|\band\b|^\W*[,;/&+]|^)\W{{0,3}}(?i:option )?([A-J])(?![\w'’]| [a-z])"
 )
@@ -23,23 +28,29 @@ _FORMULA_OR_WORD_FOLLOWS = re.compile(r" [a-z]|\s*[-+*/^=_<>]\S| [+*/=<>]")
 _END_OF_CLAIM = re.compile(r"[.!] (?!Or\b|Maybe|Perhaps)|\b(?:because|since)\b")
 _SENTENCE_BREAK = re.compile(r"(?<=[a-z\d]{2}\.) (?=(?!Or\b|Maybe|Perhaps)[A-Z])|(?<= \d\.) (?=The\b)")
 _DENIAL = re.compile(r"\bnot\b|n't\b|\b(?:incorrect|wrong)\b")
+# Where an explanation starts after a short answer: "Yes, because …", "Yes. The …", "Yes (…)".
 _EXPLANATION = re.compile(r"[.!](?= [A-Z])|,? (?:because|since)\b|[,;] (?:as|which|so|it|the)\b| [-–—] | \(")
+# One word and a colon at the start: "Total: ", "**A:** ".
 _SHORT_LABEL = re.compile(r"\A[*_]{0,2}[^\W\d_]{1,12}[*_]{0,2}[:：][*_]{0,2}(?:\s+|(?<=[A-Z]:)(?=[-$\d]))")
 _PLEASANTRY = re.compile(
     r"(?:^|(?<=[.!?]) )[^\w\n]{0,9}(?:please )?(?:let me know|(?:I )?hope (?:this|that|it)|feel free|would you like|"
     r"do you want|if you (?:have|need|want|would)|is there anything|(?:I'm |I am )?(?:happy|glad) to|good luck)\b.*",
     re.I | re.M,
 )
+# A short first line, followed by "Explanation" or "Reasoning".
 _EXPLAINED = re.compile(r"(.{1,40})\n\W*(?:Explanation|Reason(?:ing)?)\b")
+# The marker of a list item that continues with a word: "1. ", "- ", "Step 2: ".
 _ITEM = re.compile(r"\A\s*(?:\d{1,2}[.)]|[-*•]|Step \d+:) (?=[*\[]*[^\W\d_]{2})")
 _HAS_MATHEMATICS = re.compile(r"\d|\\[a-z(\[\]]|\$.+\$|\$\$|[=π√]")
+# A displayed formula at the end of the text: \[…\], $$…$$ or \begin…\end.
 _LAST_DISPLAY = re.compile(r"(?:\\\[(?:(?!\\\[).)*\\\]|\$\$(?:(?!\$\$).)*\$\$|\\begin\{.*\\end\{\w+\*?\})\W*\Z", re.S)
+# Two or more closing lines that are each an option ("A. …"), or each a number.
 _OPTION_LINES = re.compile(r"(?:^(?:[-*•] )?\(?[A-J][.)](?: .*)?(?:\n|\Z)){2,}\Z", re.M)
 _BARE_NUMBERS = re.compile(r"(?:^(?:[-*•] )?-?[\d./]+(?:\n|\Z)){2,}\Z", re.M)
 
 
 def is_in_words(expected: str) -> bool:
-    """Whether an expected answer is only words, or a letter. As mathematics "on" would be o times n, and equal "no"."""
+    """Whether an expected answer is only words, or a capital letter. As a formula, "on" would be o·n and equal "no"."""
     bare = remove_markup(expected)
     is_capital_letter = _LETTER.fullmatch(bare) and not bare.islower()
     return bool(_WORDS.fullmatch(bare) or is_capital_letter)
@@ -88,7 +99,7 @@ def _cut_after_mathematics(lines: list[str]) -> list[str]:
 
 
 def says_words(final: str, expected: str) -> bool:
-    """Whether `final` is the expected words, alone or with an explanation behind them."""
+    """Whether `final` is the expected words, alone or followed by an explanation."""
     text = remove_short_label(remove_styles(final))
     readings = [final, text]
 
@@ -122,9 +133,9 @@ def find_choice(final: str, options: Mapping[str, str]) -> str:
     text = remove_markup(remove_styles(final))
     text = re.sub(r"\AA: (?=\(?[A-J]\b)", "", text)
 
-    named = _list_named(fold(text), options)
-    if len(named) == 1 and not _CHOICE.fullmatch(text):
-        return named[0]
+    matching_letters = _list_named(fold(text), options)
+    if len(matching_letters) == 1 and not _CHOICE.fullmatch(text):
+        return matching_letters[0]
 
     if " or " in text:
         choices = {find_choice(alternative, options) for alternative in text.split(" or ")}
@@ -139,11 +150,11 @@ def find_choice(final: str, options: Mapping[str, str]) -> str:
 def _read_leading_choice(leading: re.Match[str], rest: str, options: Mapping[str, str]) -> str:
     """Return the letter that an answer begins with, or "" if the rest of the answer puts it in doubt."""
     letter = leading[leading.lastindex or 0].upper()
-    beside = fold(re.sub(r"\A\s*(?:[.:,)]|[-–—] )", "", rest))
-    named = _list_named(beside, options)
-    if letter in named or not beside:
+    following_text = fold(re.sub(r"\A\s*(?:[.:,)]|[-–—] )", "", rest))
+    matching_letters = _list_named(following_text, options)
+    if letter in matching_letters or not following_text:
         return letter
-    if named:
+    if matching_letters:
         return ""  # the text of another option
 
     is_bracketed = bool(leading[1])
@@ -165,6 +176,7 @@ def _find_choice_in_sentence(sentence: str) -> str:
 
 
 def _list_named(folded: str, options: Mapping[str, str]) -> list[str]:
+    """List the letters of the options whose text, after `fold`, equals `folded`."""
     return [letter for letter, text in options.items() if folded and fold(text) == folded]
 
 

@@ -1,4 +1,4 @@
-"""Which files of a project may be copied: not what git ignores, and not what a link leads to outside of it."""
+"""Selects the files of a project to copy. Git-ignored files, and symlinks that lead outside, are left out."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from haloforge.core.tools import run_tool
 
 MAX_PROJECT_BYTES = 256 << 20
 MAX_PROJECT_FILES = 50_000
-_PRIVATE = re.compile(r"(?:.*/)?(?:\.env(?:\.[^/]*|rc)?|[^/]*\.env|\.(?:netrc|pypirc|npmrc|git-credentials))")
-_BY_PRODUCT = re.compile(r"(?:.*/)?(?:__pycache__/.*|[^/]*(?:\.py[co]|\.orig|\.bak|\.swp|~))")
+_SECRET_FILE = re.compile(r"(?:.*/)?(?:\.env(?:\.[^/]*|rc)?|[^/]*\.env|\.(?:netrc|pypirc|npmrc|git-credentials))")
+_GENERATED_OR_BACKUP = re.compile(r"(?:.*/)?(?:__pycache__/.*|[^/]*(?:\.py[co]|\.orig|\.bak|\.swp|~))")
 _BUILD_FOLDERS = {"build", "_build", "dist", "htmlcov", "node_modules", ".tox", ".nox", ".eggs", ".hg", ".svn", ".jj"}
-_SIGNS_OF_OTHER_FOLDERS = (
+_NON_SOURCE_MARKERS = (
     "pyvenv.cfg", "conda-meta", "CACHEDIR.TAG", "resolved_config.yaml", "steps.json", "identity.json"
 )  # fmt: skip
 """Entries that mark a folder as an environment, a cache such as cargo's target, or a haloforge run."""
@@ -32,7 +32,7 @@ class ProjectFiles:
     """Paths below the project's folder."""
 
     copied: list[str]
-    """Files, and links that lead to others of them."""
+    """Files, and symlinks whose targets are copied too."""
     ignored: list[str]
     """What git ignores; a whole folder ends with a slash."""
 
@@ -45,9 +45,9 @@ class _GitFiles(NamedTuple):
 
 def list_project_files(folder: Path) -> ProjectFiles:
     """List the files to copy. Raises BadInput if the project is too large, MissingTool without git."""
-    listed = _ask_git(folder)
-    candidates = sorted({*listed.tracked, *_select_untracked(folder, listed.untracked)})
-    names = [name for name in candidates if not _BY_PRODUCT.fullmatch(name) and not _is_vendored(folder, name)]
+    git_files = _ask_git(folder)
+    candidates = sorted({*git_files.tracked, *_select_untracked(folder, git_files.untracked)})
+    names = [name for name in candidates if not _GENERATED_OR_BACKUP.fullmatch(name) and not _is_vendored(folder, name)]
     if len(names) > MAX_PROJECT_FILES:
         raise _refuse(folder, has=f"{len(names)} files", most=f"{MAX_PROJECT_FILES}", sizes=dict.fromkeys(names, 1))
 
@@ -60,22 +60,24 @@ def list_project_files(folder: Path) -> ProjectFiles:
     # A link is copied only if it leads to a copied file, or to a folder of one.
     targets = {str(folder / str(path)) for name in files for path in (name, *PurePosixPath(name).parents)}
     links = [name for name in names if (folder / name).is_symlink() and os.path.realpath(folder / name) in targets]
-    return ProjectFiles(sorted([*files, *links]), listed.ignored)
+    return ProjectFiles(sorted([*files, *links]), git_files.ignored)
 
 
 def _select_untracked(folder: Path, untracked: list[str]) -> list[str]:
     """Leave out what a .gitignore may have forgotten: secrets, builds, environments and caches."""
 
     @cache
-    def is_left_out(inner: PurePosixPath) -> bool:
-        if not inner.name:
+    def is_left_out(subfolder: PurePosixPath) -> bool:
+        if not subfolder.name:
             return False  # the project's own folder
-        here = folder / inner
-        is_built = inner.name in _BUILD_FOLDERS and not _is_package(here)
-        has_sign = any((here / sign).exists() for sign in _SIGNS_OF_OTHER_FOLDERS)
-        return is_built or has_sign or is_left_out(inner.parent)
+        path = folder / subfolder
+        is_build_output = subfolder.name in _BUILD_FOLDERS and not _is_package(path)
+        has_marker = any((path / marker).exists() for marker in _NON_SOURCE_MARKERS)
+        return is_build_output or has_marker or is_left_out(subfolder.parent)
 
-    return [name for name in untracked if not _PRIVATE.fullmatch(name) and not is_left_out(PurePosixPath(name).parent)]
+    return [
+        name for name in untracked if not _SECRET_FILE.fullmatch(name) and not is_left_out(PurePosixPath(name).parent)
+    ]
 
 
 def _is_package(folder: Path) -> bool:
@@ -83,7 +85,7 @@ def _is_package(folder: Path) -> bool:
 
 
 def _is_plain_file(path: Path) -> bool:
-    """Return whether no step of a file's path is a link; a folder may have become one since git tracked it."""
+    """Whether this is a file with no symlink in its path. A tracked folder may since have been replaced by one."""
     return path.is_file() and os.path.realpath(path) == str(path)
 
 
@@ -104,19 +106,19 @@ def _ask_git(folder: Path) -> _GitFiles:
             output = _run_git(folder, *repository, "ls-files", "-z", *flags).stdout
             return [os.fsdecode(name) for name in output.split(b"\0")[:-1]]
 
-        listed = _GitFiles(
+        git_files = _GitFiles(
             tracked=list_files("-c"),
             untracked=list_files("-o", "--exclude-standard"),
             ignored=list_files("-oi", "--exclude-standard", "--directory"),
         )
 
     # git lists a repository inside another one as a single name.
-    for name in (*listed.tracked, *listed.untracked):
+    for name in (*git_files.tracked, *git_files.untracked):
         if os.path.exists(f"{folder}/{name}/.git") and not (folder / name).is_symlink():
-            inner = name.rstrip("/")
-            for outer_names, inner_names in zip(listed, _ask_git(folder / inner), strict=True):
-                outer_names.extend(f"{inner}/{path}" for path in inner_names)
-    return listed
+            submodule = name.rstrip("/")
+            for outer_names, inner_names in zip(git_files, _ask_git(folder / submodule), strict=True):
+                outer_names.extend(f"{submodule}/{path}" for path in inner_names)
+    return git_files
 
 
 def _choose_repository(folder: Path, scratch: str) -> tuple[str, ...]:
@@ -135,21 +137,21 @@ def _choose_repository(folder: Path, scratch: str) -> tuple[str, ...]:
     return (f"--git-dir={scratch}", f"--work-tree={folder}")
 
 
-def _run_git(folder: Path, *words: str) -> subprocess.CompletedProcess[bytes]:
+def _run_git(folder: Path, *arguments: str) -> subprocess.CompletedProcess[bytes]:
     """Run git with fsmonitor disabled, because a repository's config may name any program for it."""
     environment = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE")}
-    command = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", *words]
+    command = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", *arguments]
     return run_tool(command, cwd=folder, env=environment)
 
 
 def _is_vendored(folder: Path, name: str) -> bool:
     """Return whether a file is part of cargo's or Go's dependencies, which belong to the environment."""
-    above, separator, below = f"/{name}".partition("/vendor/")
+    prefix, separator, vendored_path = f"/{name}".partition("/vendor/")
     if not separator:
         return False
 
-    vendor = Path(f"{folder}{above}/vendor")
-    crate = below.partition("/")[0]
+    vendor = Path(f"{folder}{prefix}/vendor")
+    crate = vendored_path.partition("/")[0]
     return (vendor / "modules.txt").exists() or (vendor / f"{crate}/.cargo-checksum.json").exists()
 
 
@@ -165,10 +167,12 @@ def _holds_answers(file: Path) -> bool:
 
 
 def _refuse(folder: Path, has: str, most: str, sizes: dict[str, int]) -> BadInput:
-    by_top: Counter[str] = Counter()
+    size_by_top_folder: Counter[str] = Counter()
     for name, size in sizes.items():
-        by_top[name.partition("/")[0]] += size
-    largest = ", ".join(f"{name} ({size / by_top.total():.0%})" for name, size in by_top.most_common(3))
+        size_by_top_folder[name.partition("/")[0]] += size
+    largest = ", ".join(
+        f"{name} ({size / size_by_top_folder.total():.0%})" for name, size in size_by_top_folder.most_common(3)
+    )
     return BadInput(
         f"{folder} has {has} that git does not ignore, and at most {most} are taken; most is in {largest}. Name what "
         "the tests do not need in .gitignore, or mine a copy without it"

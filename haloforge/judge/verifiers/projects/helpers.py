@@ -1,4 +1,4 @@
-"""The imports, constants and functions that an answer writes beside its code. Text only."""
+"""Finds the imports, constants and helper functions that an answer adds beside the requested code. Text only."""
 
 from __future__ import annotations
 
@@ -11,15 +11,16 @@ from typing import NamedTuple
 
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals, measure_statements, shift_code
 
-_MARKS = r"(?:\s*(?:@.*|#\[.*)\n)*"
-_DEFINES = re.compile(
-    _MARKS + r"(?:pub(?:\(\w+\))?\s+|export\s+)?(?:async\s+|const\s+(?=fn))?"
+_DECORATORS = r"(?:\s*(?:@.*|#\[.*)\n)*"
+# These patterns cover all mined languages, and capture the name that is bound.
+_DEFINITION = re.compile(
+    _DECORATORS + r"(?:pub(?:\(\w+\))?\s+|export\s+)?(?:async\s+|const\s+(?=fn))?"
     r"(?:def|class|fn|func(?:tion\*?)?|type|struct|enum|interface)\s+(\w+)"
 )
-_ASSIGNS = re.compile(r"(?:pub\s+|export\s+)?(?:const|static|let|var)\s+(\w+|\{[^}]*\})|(\w+)\s*(?::[^=\n]*)?=[^=]")
+_ASSIGNMENT = re.compile(r"(?:pub\s+|export\s+)?(?:const|static|let|var)\s+(\w+|\{[^}]*\})|(\w+)\s*(?::[^=\n]*)?=[^=]")
 IMPORTS = re.compile(r"(?:import|from|use)\s(?!\s*[=(.])|import \(")
 _PARAMETER = re.compile(r"[(,{]\s*(?:[*.&]+|mut\s+)?(\w+)")
-_LOCAL = re.compile(r"(?m)^\s*(?:(?:const|let|var|mut)\s+)*(\w+)\s*(?::[^=\n]*)?:?=[^=]")
+_LOCAL_ASSIGNMENT = re.compile(r"(?m)^\s*(?:(?:const|let|var|mut)\s+)*(\w+)\s*(?::[^=\n]*)?:?=[^=]")
 _HELPER_DEPTH = 3
 """How far helpers of helpers are followed."""
 
@@ -52,9 +53,9 @@ def _read_piece(text: str, language: str) -> Piece:
         return Piece(text, names=_list_imported(mask), uses=set(), kind="import")
 
     uses = find_identifiers(mask)
-    if definition := _DEFINES.match(mask):
+    if definition := _DEFINITION.match(mask):
         return Piece(text, names={definition[1]}, uses=uses, kind="definition")
-    if assignment := _ASSIGNS.match(mask):
+    if assignment := _ASSIGNMENT.match(mask):
         return Piece(text, names=find_identifiers(assignment[1] or assignment[2]), uses=uses, kind="value")
     return Piece(text, names=set(), uses=uses, kind="")
 
@@ -67,49 +68,52 @@ def _list_imported(mask: str) -> set[str]:
 
 
 def choose_helpers(codes: list[str], body: str, head: str, name: str, source: str, language: str) -> list[Piece]:
-    """Return the pieces of an answer's blocks that its code uses, and that the file does not provide.
+    """Return the statements from an answer's blocks that its code uses, and that the file does not provide.
 
     Args:
-        body: the function's body with the answer in it.
-        head, name: of the function.
+        codes: the answer's code blocks.
+        body: the function's body with the answer inserted.
+        head: the function's signature.
+        name: the function's name.
         source: the project's file.
     """
     body_mask = mask_literals(body, language)
     head_without_generics = re.sub(r"\[.*?\]", "", mask_literals(head, language))
-    local_names = {name, *_PARAMETER.findall(head_without_generics), *_LOCAL.findall(body_mask)}
-    file_pieces = _list_own_pieces(source, language)
+    local_names = {name, *_PARAMETER.findall(head_without_generics), *_LOCAL_ASSIGNMENT.findall(body_mask)}
+    file_pieces = _list_file_pieces(source, language)
     file_names = {bound for piece in file_pieces for bound in piece.names}
 
-    # What the answer offers, by the names that it would add. The last version counts.
-    offered: dict[frozenset[str], Piece] = {}
+    # Candidate helpers, keyed by the new names that they bind. A later version replaces an earlier one.
+    candidates: dict[frozenset[str], Piece] = {}
     for code in codes:
         for piece in list_pieces(code, language):
             if not _may_be_helper(piece, body, name, language):
                 continue
             new_names = piece.names - local_names
-            if not _means_another(piece, file_pieces, language):
+            if not _conflicts_with_file_import(piece, file_pieces, language):
                 new_names -= file_names
             if new_names:
-                offered[frozenset(new_names)] = piece
+                candidates[frozenset(new_names)] = piece
 
-    wanted = find_identifiers(body_mask)
+    # Keep those that the body uses, directly or through other helpers.
+    used_names = find_identifiers(body_mask)
     if language == "rust":  # a trait is used without being named
-        wanted |= {bound for piece in offered.values() if piece.kind == "import" for bound in piece.names}
+        used_names |= {bound for piece in candidates.values() if piece.kind == "import" for bound in piece.names}
     for _ in range(_HELPER_DEPTH):
-        wanted |= {used for names, piece in offered.items() if names & wanted for used in piece.uses}
-    return [piece for names, piece in offered.items() if names & wanted]
+        used_names |= {used for names, piece in candidates.items() if names & used_names for used in piece.uses}
+    return [piece for names, piece in candidates.items() if names & used_names]
 
 
 def _may_be_helper(piece: Piece, body: str, function_name: str, language: str) -> bool:
     if piece.kind == "import":
-        return language != "go"  # Go's imports are mended in the whole file
+        return language != "go"  # Go's imports are fixed afterwards, for the whole file
     is_usage_example = piece.kind == "value" and function_name in piece.uses
     holds_the_answer = body.strip() in piece.text
     return bool(piece.kind) and not is_usage_example and not holds_the_answer
 
 
 @lru_cache(maxsize=16)
-def _list_own_pieces(source: str, language: str) -> tuple[Piece, ...]:
+def _list_file_pieces(source: str, language: str) -> tuple[Piece, ...]:
     """Return the file's top-level statements, and in Python also those under `if` and `try`."""
     pieces = list(list_pieces(source, language))
     if language != "python":
@@ -123,8 +127,8 @@ def _list_own_pieces(source: str, language: str) -> tuple[Piece, ...]:
     return (*pieces, *nested)
 
 
-def _means_another(piece: Piece, own: tuple[Piece, ...], language: str) -> bool:
-    """Return whether a standard-library import binds a name that the file has for another such import.
+def _conflicts_with_file_import(piece: Piece, file_pieces: tuple[Piece, ...], language: str) -> bool:
+    """Whether the answer and the file import different standard-library objects under the same name.
 
     For example, the answer has `from datetime import datetime`, and the file has `import datetime`.
     """
@@ -132,7 +136,7 @@ def _means_another(piece: Piece, own: tuple[Piece, ...], language: str) -> bool:
         return False
 
     origin = _read_origin(piece)
-    file_origins = [_read_origin(other) for other in own if other.names & piece.names]
+    file_origins = [_read_origin(other) for other in file_pieces if other.names & piece.names]
     modules = [text.partition(" ")[2] for text in (origin, *file_origins)]
     are_standard = all(module.partition(".")[0] in sys.stdlib_module_names for module in modules)
     return are_standard and origin not in file_origins

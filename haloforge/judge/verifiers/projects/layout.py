@@ -1,4 +1,4 @@
-"""The layout of a folder: where its project begins, which parts have tests of their own, and in which languages.
+"""A folder's layout: its project root, its "parts" (subprojects with their own tests), and their languages.
 
 The members of a workspace are those that the manifests of uv, npm, yarn and pnpm name.
 """
@@ -22,20 +22,22 @@ from haloforge.judge.languages import MINED, get_title, list_family
 
 SUFFIXES = {name: tuple(mining.grammar.parsers) for name, mining in MINED.items()}
 MANIFESTS = {file: name for name, mining in reversed(MINED.items()) for file in mining.manifests}
-"""File → the first language that has it. Its folder's sources say whether it is another one of that family."""
+"""Manifest file name → the first language that uses it. The sources decide within a family, such as JS and TS."""
 OTHER_LANGUAGES = {
     ".c": "C", ".cc": "C++", ".cpp": "C++", ".cs": "C#", ".dart": "Dart", ".ex": "Elixir", ".hs": "Haskell",
     ".java": "Java", ".jl": "Julia", ".kt": "Kotlin", ".lua": "Lua", ".php": "PHP", ".R": "R", ".rb": "Ruby",
     ".scala": "Scala", ".swift": "Swift", ".zig": "Zig",
 }  # fmt: skip
 _OTHER_MANIFESTS = ("CMakeLists.txt", "pom.xml", "build.gradle", "build.gradle.kts", "Gemfile")
-_SIGNS_OF_APPS = ("requirements.txt", "manage.py", "Pipfile")
-_ASIDE = r"(?:tests?|testdata|docs?|examples?|benches|benchmarks?|fuzz|migrations|_?vendor|third_party)"
-_IN_ASIDE_FOLDER = re.compile(rf"(?:^|/){_ASIDE}/")
+_PYTHON_APP_MARKERS = ("requirements.txt", "manage.py", "Pipfile")
+_AUXILIARY_FOLDER = r"(?:tests?|testdata|docs?|examples?|benches|benchmarks?|fuzz|migrations|_?vendor|third_party)"
+_IN_AUXILIARY_FOLDER = re.compile(rf"(?:^|/){_AUXILIARY_FOLDER}/")
 _TEST_FILE_PATTERNS = [mining.test_files for mining in MINED.values() if mining.test_files]
 _TEST_FILE = re.compile(rf"(?:.*/)?(?:{'|'.join(_TEST_FILE_PATTERNS)})")
-_BESIDE_TESTS = re.compile(r"(?:^|/)(?:(?:tests?|testdata|spec|__tests__|__snapshots__)/|conftest\.py$)")
-_NO_SOURCE = {name: re.compile(rf"(?:.*/)?(?:{_ASIDE}/.*|{mining.other_files})") for name, mining in MINED.items()}
+_TEST_SUPPORT_PATH = re.compile(r"(?:^|/)(?:(?:tests?|testdata|spec|__tests__|__snapshots__)/|conftest\.py$)")
+_NO_SOURCE = {
+    name: re.compile(rf"(?:.*/)?(?:{_AUXILIARY_FOLDER}/.*|{mining.other_files})") for name, mining in MINED.items()
+}
 _PARSERS: dict[str, Any] = {".toml": tomllib.loads, ".json": json.loads, ".yaml": yaml.safe_load}
 
 
@@ -51,12 +53,12 @@ def find_root(folder: Path) -> Path:
     # A folder of Rust or Go sources belongs to the nearest manifest above it.
     for pattern, manifest in (("*.rs", "Cargo.toml"), ("*.go", "go.mod")):
         if any(folder.glob(pattern)):
-            for above in folder.parents:
-                if (above / manifest).exists():
-                    return find_root(above)
+            for parent in folder.parents:
+                if (parent / manifest).exists():
+                    return find_root(parent)
 
     # A Python package lies beside its manifest, or in src/.
-    top = next(above for above in (folder, *folder.parents) if not (above / "__init__.py").exists())
+    top = next(parent for parent in (folder, *folder.parents) if not (parent / "__init__.py").exists())
     if top.name == "src":
         top = top.parent
     return top if _has_manifest(top) else folder
@@ -67,30 +69,32 @@ def _has_manifest(folder: Path) -> bool:
 
 
 def _find_cargo_workspace(folder: Path) -> Path | None:
-    for above in (folder, *folder.parents):
-        manifest = above / "Cargo.toml"
+    for parent in (folder, *folder.parents):
+        manifest = parent / "Cargo.toml"
         if manifest.exists() and re.search(rb"^\[workspace[].]", manifest.read_bytes(), re.M):
-            return above
+            return parent
     return None
 
 
 def find_parts(names: Collection[str], members: Collection[str] = ()) -> list[tuple[str, str]]:
     """Return (folder, language) of each part. A part includes nested ones of the same language, except in Go.
 
-    Args: members: manifests of a workspace's members that are parts of their own if they have tests.
+    Args:
+        names: the paths of the project's files.
+        members: the manifests of a workspace's members. A member with tests is a part of its own.
     """
-    found = set()
+    candidates = set()
     for name in names:
-        if basename(name) in MANIFESTS and not _IN_ASIDE_FOLDER.search(name):
-            found |= {(dirname(name) or ".", language) for language in _choose_language(name, names)}
+        if basename(name) in MANIFESTS and not _IN_AUXILIARY_FOLDER.search(name):
+            candidates |= {(dirname(name) or ".", language) for language in _choose_language(name, names)}
 
-    with_manifest = {language for _, language in found}
+    with_manifest = {language for _, language in candidates}
     for language in {"python", "go"} - with_manifest:
-        found |= {(folder, language) for folder in _find_folders_without_manifest(names, language)}
+        candidates |= {(folder, language) for folder in _find_folders_without_manifest(names, language)}
 
     parts = set()
-    for folder, language in found:
-        is_nested = any((str(above), language) in found for above in PurePosixPath(folder).parents)
+    for folder, language in candidates:
+        is_nested = any((str(parent), language) in candidates for parent in PurePosixPath(folder).parents)
         if language == "go" or not is_nested:
             parts.add((folder, language))
     return sorted(_add_members(parts, names, members))
@@ -106,10 +110,10 @@ def _find_folders_without_manifest(names: Collection[str], language: str) -> lis
     if language != "python":
         return ["."]
 
-    apps = {dirname(name) or "." for name in names if basename(name) in _SIGNS_OF_APPS}
-    tested = [app for app in apps if any(is_inside(test, app) for test in tests)]
+    apps = {dirname(name) or "." for name in names if basename(name) in _PYTHON_APP_MARKERS}
+    tested_apps = [app for app in apps if any(is_inside(test, app) for test in tests)]
     # A folder such as docs/ has requirements too, but no file in it would count as a source.
-    return [app for app in tested if is_source(f"{app}/a.py", language)] or ["."]
+    return [app for app in tested_apps if is_source(f"{app}/a.py", language)] or ["."]
 
 
 def _add_members(parts: set[tuple[str, str]], names: Collection[str], members: Collection[str]) -> set[tuple[str, str]]:
@@ -134,8 +138,10 @@ def _add_members(parts: set[tuple[str, str]], names: Collection[str], members: C
             return False
         return all(any(is_inside(test, member) for member in folders) for test in list_tests(language))
 
-    emptied = {(folder, language) for folder, language in parts if folder == "." and members_have_all_tests(language)}
-    return tested_members | (parts - emptied)
+    without_own_tests = {
+        (folder, language) for folder, language in parts if folder == "." and members_have_all_tests(language)
+    }
+    return tested_members | (parts - without_own_tests)
 
 
 def _choose_language(manifest: str, names: Collection[str]) -> list[str]:
@@ -152,7 +158,7 @@ def _choose_language(manifest: str, names: Collection[str]) -> list[str]:
 
 def list_other_parts(names: Collection[str]) -> Iterator[str]:
     """Yield a label for each of the folders with a project in a language that is not mined."""
-    manifests = [name for name in names if basename(name) in _OTHER_MANIFESTS and not _IN_ASIDE_FOLDER.search(name)]
+    manifests = [name for name in names if basename(name) in _OTHER_MANIFESTS and not _IN_AUXILIARY_FOLDER.search(name)]
     folders = {dirname(manifest) for manifest in manifests}
 
     for folder in sorted(folders):
@@ -172,7 +178,7 @@ def count_languages(names: Collection[str]) -> Counter[str]:
         title_by_suffix |= dict.fromkeys(suffixes, get_title(language))
 
     sources = [name for name in names if splitext(name)[1] in title_by_suffix]
-    main_sources = [name for name in sources if not _IN_ASIDE_FOLDER.search(name) and not name.endswith(".min.js")]
+    main_sources = [name for name in sources if not _IN_AUXILIARY_FOLDER.search(name) and not name.endswith(".min.js")]
     return Counter(title_by_suffix[splitext(name)[1]] for name in main_sources or sources)
 
 
@@ -186,11 +192,11 @@ def is_test_file(name: str) -> bool:
 
 def belongs_to_tests(name: str) -> bool:
     """Return whether a file is a test, or a helper or the data of tests."""
-    return is_test_file(name) or bool(_BESIDE_TESTS.search(name))
+    return is_test_file(name) or bool(_TEST_SUPPORT_PATH.search(name))
 
 
 def is_source(name: str, language: str) -> bool:
-    """Whether tasks are made of a file. Args: name: its path in its part."""
+    """Whether tasks may be mined from a file. `name` is its path within its part."""
     return name.endswith(SUFFIXES[language]) and not is_test_file(name) and not _NO_SOURCE[language].fullmatch(name)
 
 
@@ -210,10 +216,10 @@ def list_members(root: Path) -> list[str]:
 
 def find_workspace(folder: Path) -> Path | None:
     """Return the top folder of the workspace that has this folder as a member."""
-    for above in folder.parents:
-        if any((above / manifest).parent == folder for manifest in list_members(above)):
-            return above
-        if (above / ".git").exists():
+    for parent in folder.parents:
+        if any((parent / manifest).parent == folder for manifest in list_members(parent)):
+            return parent
+        if (parent / ".git").exists():
             break
     return None
 
@@ -236,11 +242,11 @@ def _match(root: Path, patterns: list[str], manifest: str) -> set[str]:
     """Return the manifests in the folders that match `patterns`; a pattern that begins with ! excludes."""
 
     def find(pattern: str) -> set[str]:
-        steps = [step for step in pattern.split("/") if step not in ("", ".")]
-        is_malformed = any("**" in step and step != "**" for step in steps)  # glob would raise
-        if not steps or ".." in steps or is_malformed:
+        components = [component for component in pattern.split("/") if component not in ("", ".")]
+        is_malformed = any("**" in component and component != "**" for component in components)  # glob would raise
+        if not components or ".." in components or is_malformed:
             return set()
-        return {file.relative_to(root).as_posix() for file in root.glob("/".join([*steps, manifest]))}
+        return {file.relative_to(root).as_posix() for file in root.glob("/".join([*components, manifest]))}
 
     included: set[str] = set()
     excluded: set[str] = set()

@@ -1,8 +1,10 @@
-"""Puts an answer into its function. Text only: nothing is compiled or run.
+"""Inserts an answer into its function. Text only: nothing is compiled or run.
 
-A model may write just the missing lines, these with their neighbours, or the whole function, at any indentation. The
-signature and the docstring always stay the project's own.
-A global name such as `process.exit` is told from a variable or a member that is merely spelled like it.
+A model may write only the missing lines, those lines with their neighbours, or the whole function, at any indentation.
+The project's own signature and docstring are always kept.
+
+An answer that adds a way to exit the process, such as `process.exit`, may be refused. `count_global_uses` tells such a
+global from a variable or a member with the same name.
 """
 
 from __future__ import annotations
@@ -29,19 +31,19 @@ from haloforge.judge.verifiers.projects.helpers import IMPORTS, choose_helpers, 
 from haloforge.judge.verifiers.projects.suites.base import Edit
 
 # Limits on what is parsed of an answer, because tree-sitter can be slow to recover from errors.
-MOST_HEADS = 16
-MOST_BRACES = 6
-MOST_HEAD_CHARACTERS = 2000
+MAX_HEADS = 16
+MAX_BRACES = 6
+MAX_HEAD_CHARACTERS = 2000
 if TYPE_CHECKING:
     from tree_sitter import Node
 
-_BINDERS = re.compile(
+_DECLARING_POSITION = re.compile(
     r".*\.(?:pattern|parameter)|\w+(?:_declarat\w+|_item|_definition|_spec|_specifier|_parameter)\.name"
     r"|(?:\w*parameters|\w+_pattern|import_clause|typed_parameter)\.None|pair_pattern\.value"
     r"|(?:short_var_declaration|range_clause|for_\w*statement|\w*assignment_pattern|assignment)\.left"
 )
-"""The positions in which a name is declared, each as the type of its parent and its field there."""
-_PATHS = ("use_declaration", "import_statement", "scoped_identifier", "macro_invocation", "macro_definition")
+"""The places in a syntax tree where a name is declared, each written as "parent_type.field_name"."""
+_PATH_NODE_TYPES = ("use_declaration", "import_statement", "scoped_identifier", "macro_invocation", "macro_definition")
 """In these nodes a name may mean a global even where a variable has that name too."""
 
 
@@ -62,74 +64,82 @@ class Placed(NamedTuple):
 def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Placed | None:
     """Insert the answer into its function. Return None if the answer has no code. Raises Refused.
 
-    Args: source: the project's file. guards_exit: the suite could not tell its own end from one that the answer fakes.
+    Args:
+        source: the project's file.
+        guards_exit: refuse answers that could exit the process. Needed if the suite cannot tell a faked end of the
+            tests from the real one.
     """
     place = answer.task.place
     language = answer.task.language or "python"
     assert place is not None
     lines = source.split("\n")
 
-    code, others = _find_code(answer, source, place, language)
+    code, other_blocks = _find_code(answer, source, place, language)
     body = _find_body(code, place, language)
     if language == "python" and body is not None and "." in place.function:
         code, methods = free_methods(code, source)
         body = _find_body(code, place, language)
-        others = [*others, *methods]
+        other_blocks = [*other_blocks, *methods]
 
     # An answer that defines the function replaces its body; any other replaces the task's lines.
     start, end = place.lines if body is None else place.body
     original = "\n".join(lines[start - 1 : end])
     if body is None:
-        beside, own = _split_imports(code, language)
-        new = _drop_neighbours(own, lines[place.first - 1 : start - 1], original, lines[end : place.body[1]])
+        helper_code, answer_lines = _split_imports(code, language)
+        new_code = _drop_neighbours(
+            answer_lines, lines[place.first - 1 : start - 1], original, lines[end : place.body[1]]
+        )
     else:
-        beside = code
-        new = body
-    if not _squeeze(new, language):
+        helper_code = code
+        new_code = body
+    if not _squeeze(new_code, language):
         return None
 
+    # Collect the helpers that the new body uses.
     head = lines[place.first - 1 : place.body[0] - 1]
     before = lines[place.body[0] - 1 : start - 1]
-    whole = "\n".join([*before, new, *lines[end : place.body[1]]])
+    new_body = "\n".join([*before, new_code, *lines[end : place.body[1]]])
     name = place.function.rpartition(".")[2]
-    codes = [shift_code(text, "", language) for text in (*others, beside) if text.strip()]
-    helpers = choose_helpers(codes, whole, "\n".join(head), name, source, language) if codes else []
-    # What cannot stand in a function goes to the file's end, so that no line moves.
-    outer = [helper.text for helper in helpers if helper.kind in MINED[language].outer_helpers]
+    codes = [shift_code(text, "", language) for text in (*other_blocks, helper_code) if text.strip()]
+    helpers = choose_helpers(codes, new_body, "\n".join(head), name, source, language) if codes else []
+    # Helpers that cannot be inside a function go to the file's end, so that no line number changes.
+    file_helpers = [helper.text for helper in helpers if helper.kind in MINED[language].outer_helpers]
     margin = _find_indent("\n".join(lines[place.body[0] - 1 : end]))
-    inner = [
+    local_helpers = [
         shift_code(helper.text.removeprefix("export "), margin, language)
         for helper in helpers
-        if helper.text not in outer
+        if helper.text not in file_helpers
     ]
 
-    choices = _list_indentations(new, _find_indent(original), language)
+    # In Python, take the first indentation that parses.
+    indented_versions = _list_indentations(new_code, _find_indent(original), language)
     edits = [
-        replace_lines(source, place, place.body[0], end, "\n".join([*inner, *before, choice])) for choice in choices
+        replace_lines(source, place, place.body[0], end, "\n".join([*local_helpers, *before, version]))
+        for version in indented_versions
     ]
     chosen = next((index for index, edit in enumerate(edits) if language != "python" or _parses(edit)), 0)
-    new = "\n".join([*inner, choices[chosen]])
+    new_code = "\n".join([*local_helpers, indented_versions[chosen]])
     edit = edits[chosen]
-    edit = edit._replace(text="\n".join([edit.text, *outer]))
+    edit = edit._replace(text="\n".join([edit.text, *file_helpers]))
 
-    new_mask = mask_literals("\n".join([new, *outer]), language)
+    new_mask = mask_literals("\n".join([new_code, *file_helpers]), language)
     original_mask = mask_literals(original, language)
     if language != "python":
-        _require_staying([new_mask, original_mask])
+        _require_matching_braces([new_mask, original_mask])
     if guards_exit:
-        _refuse_ways_out(find_identifiers(new_mask) - find_identifiers(original_mask), edit.text, source, language)
+        _refuse_new_exits(find_identifiers(new_mask) - find_identifiers(original_mask), edit.text, source, language)
     if MINED[language].mends_imports and edit.text != source:
         mend_imports = LANGUAGES[language].load(MINED[language].mends_imports)
-        edit = edit._replace(text=mend_imports(edit.text, original, "\n".join([*others, code])))
+        edit = edit._replace(text=mend_imports(edit.text, original, "\n".join([*other_blocks, code])))
 
-    is_exact = _squeeze(new, language) == _squeeze(original, language)
-    return Placed(new, edit, range(start, end + 1), is_exact)
+    is_exact = _squeeze(new_code, language) == _squeeze(original, language)
+    return Placed(new_code, edit, range(start, end + 1), is_exact)
 
 
 def _find_indent(code: str) -> str:
     """Return the indentation of the first non-empty line."""
-    first = next((row for row in code.split("\n") if row.strip()), "")
-    return first[: len(first) - len(first.lstrip(" \t"))]
+    first_line = next((line for line in code.split("\n") if line.strip()), "")
+    return first_line[: len(first_line) - len(first_line.lstrip(" \t"))]
 
 
 def replace_lines(source: str, place: Place, start: int, end: int, new: str) -> Edit:
@@ -150,56 +160,59 @@ def _find_code(answer: Answer, source: str, place: Place, language: str) -> tupl
 
 def _split_imports(code: str, language: str) -> tuple[str, str]:
     """Split code into its leading unindented imports and the lines below them."""
-    rows = code.split("\n")
+    lines = code.split("\n")
     statements = measure_statements(code, language)
-    first = next((at for at, indent in statements.items() if indent or not IMPORTS.match(rows[at])), 0)
-    is_apart = first and (statements[first] or language not in ("python", "rust"))
-    return ("\n".join(rows[:first]), "\n".join(rows[first:])) if is_apart else ("", code)
+    code_start = next((index for index, indent in statements.items() if indent or not IMPORTS.match(lines[index])), 0)
+    has_separate_imports = code_start and (statements[code_start] or language not in ("python", "rust"))
+    return ("\n".join(lines[:code_start]), "\n".join(lines[code_start:])) if has_separate_imports else ("", code)
 
 
 def _find_body(code: str, place: Place, language: str) -> str | None:
     """Return the body of the task's function, if the code defines it; of several, the longest."""
     mask = mask_literals(code, language)
     heads = re.finditer(MINED[language].head.replace("NAME", re.escape(place.function.rpartition(".")[2])), mask, re.M)
-    starts = [head.start() for head in islice(heads, MOST_HEADS)]
-    cut = _cut_python_body if language == "python" else partial(_cut_braced_body, language=language)
-    return max(filter(None, (cut(code, mask, start) for start in starts)), key=len, default=None)
+    starts = [head.start() for head in islice(heads, MAX_HEADS)]
+    cut_body = _cut_python_body if language == "python" else partial(_cut_braced_body, language=language)
+    return max(filter(None, (cut_body(code, mask, start) for start in starts)), key=len, default=None)
 
 
 def _cut_python_body(code: str, mask: str, start: int) -> str:
+    """Return the body of the Python function whose `def` line begins at `start`."""
     depths = zip(mask[start:], accumulate(measure_nesting(char, "([{", ")]}") for char in mask[start:]), strict=True)
-    colon = next((start + at for at, (char, depth) in enumerate(depths) if char == ":" and not depth), len(code))
-    first, *rows = code[colon + 1 :].split("\n")
-    if mask[colon + 1 : colon + 1 + len(first)].strip():
-        return first.strip()
-    indents = measure_statements("\n".join(rows), "python")
-    outer = len(mask[start:]) - len(mask[start:].lstrip(" \t"))
-    end = next((at for at, indent in indents.items() if indent <= outer), len(rows))
-    return "\n".join(rows[next(iter(indents), 0) : end])
+    colon = next((start + index for index, (char, depth) in enumerate(depths) if char == ":" and not depth), len(code))
+    rest_of_line, *lines = code[colon + 1 :].split("\n")
+    if mask[colon + 1 : colon + 1 + len(rest_of_line)].strip():
+        return rest_of_line.strip()
+
+    # The body is on the following lines, up to the first statement that is not indented further than the `def`.
+    indents = measure_statements("\n".join(lines), "python")
+    def_indent = len(mask[start:]) - len(mask[start:].lstrip(" \t"))
+    end = next((index for index, indent in indents.items() if indent <= def_indent), len(lines))
+    return "\n".join(lines[next(iter(indents), 0) : end])
 
 
 def _cut_braced_body(code: str, mask: str, start: int, language: str) -> str:
     """Return the body of the function at `start`. Only its head is parsed, so errors elsewhere do not matter."""
     depth = 0
-    opened = -1
+    body_start = -1
     tries = 0
-    for at in range(start, len(mask)):
-        if not depth and mask[at] in "{;":
-            if mask[at] == ";" or at - start > MOST_HEAD_CHARACTERS or (tries := tries + 1) > MOST_BRACES:
+    for index in range(start, len(mask)):
+        if not depth and mask[index] in "{;":
+            if mask[index] == ";" or index - start > MAX_HEAD_CHARACTERS or (tries := tries + 1) > MAX_BRACES:
                 return ""
-            opened = at if _is_head(code[start:at].strip(), language) else -1
-        depth += measure_nesting(mask[at], "([{", ")]}")
-        if opened >= 0 and not depth:
-            return code[opened + 1 : at].strip("\n").rstrip() or " "
+            body_start = index if _is_head(code[start:index].strip(), language) else -1
+        depth += measure_nesting(mask[index], "([{", ")]}")
+        if body_start >= 0 and not depth:
+            return code[body_start + 1 : index].strip("\n").rstrip() or " "
     return ""
 
 
 def _is_head(text: str, language: str) -> bool:
-    """Return whether a brace after `text` opens the body of the function that begins with it, and not a type."""
+    """Whether `text` is a complete function head, so that a brace after it opens the body rather than a type."""
     for dialect, (before, after) in product(list_family(language), (("", ""), *MINED[language].surroundings)):
         root = parse_code(f"{before}{text} {{}}{after}\n", dialect)
-        at = len(f"{before}{text} ".encode(errors="replace"))
-        body = None if root.has_error else root.descendant_for_byte_range(at, at + 2)
+        brace_offset = len(f"{before}{text} ".encode(errors="replace"))
+        body = None if root.has_error else root.descendant_for_byte_range(brace_offset, brace_offset + 2)
         if body and (function := body.parent) and function.child_by_field_name("body") == body:
             owner = function.parent
             is_assigned = owner and function in map(owner.child_by_field_name, ("value", "right"))
@@ -221,32 +234,36 @@ def _parses(edit: Edit) -> bool:
 
 def _drop_neighbours(code: str, before: list[str], original: str, after: list[str]) -> str:
     """Remove the surrounding lines that the answer repeats, unless the replaced lines have them too."""
-    rows = re.sub(r"\A\s*\n", "", code).rstrip().split("\n")
-    own = [row.strip() for row in original.split("\n")]
-    for step, beside in ((1, before), (-1, after[::-1])):
-        rows = rows[::step]
-        known = [row.strip() for row in beside if row.strip()]
-        written = [at for at, row in enumerate(rows) if row.strip()]
-        for count in range(min(len(written) - 1, len(known)), 0, -1):
-            repeated = [rows[at].strip() for at in written[:count]]
-            if repeated == known[-count:] and repeated != own[::step][:count]:
-                rows = rows[written[count] :]
+    lines = re.sub(r"\A\s*\n", "", code).rstrip().split("\n")
+    original_lines = [line.strip() for line in original.split("\n")]
+
+    # Trim the start, then the end. The end is handled by reversing the lines.
+    for step, neighbours in ((1, before), (-1, after[::-1])):
+        lines = lines[::step]
+        neighbour_lines = [line.strip() for line in neighbours if line.strip()]
+        nonblank_indexes = [index for index, line in enumerate(lines) if line.strip()]
+        for count in range(min(len(nonblank_indexes) - 1, len(neighbour_lines)), 0, -1):
+            repeated = [lines[index].strip() for index in nonblank_indexes[:count]]
+            if repeated == neighbour_lines[-count:] and repeated != original_lines[::step][:count]:
+                lines = lines[nonblank_indexes[count] :]
                 break
-        rows = rows[::step]
-    return "\n".join(rows)
+        lines = lines[::step]
+    return "\n".join(lines)
 
 
-def _require_staying(masks: list[str]) -> None:
+def _require_matching_braces(masks: list[str]) -> None:
+    """Raise Refused if the new code (first mask) closes more braces than the original, or ends at another depth."""
     new, original = ([0, *accumulate(measure_nesting(char, "{", "}") for char in mask)] for mask in masks)
     if min(new) < min(original) or new[-1] != original[-1]:
         raise Refused("its braces do not fit its place")
 
 
-def _refuse_ways_out(new_names: set[str], edited: str, source: str, language: str) -> None:
+def _refuse_new_exits(new_names: set[str], edited: str, source: str, language: str) -> None:
+    """Raise Refused if the edit adds a use of a global that can end the process, or if that cannot be ruled out."""
     for name in sorted(MINED[language].ways_out & new_names):
         if len(edited) - len(source) <= MAX_PARSED_CHARACTERS:
-            now, before = (parse_code(text, language) for text in (edited, source))
-            if now.has_error <= before.has_error and count_global_uses(now, name) <= count_global_uses(before, name):
+            new, old = (parse_code(text, language) for text in (edited, source))
+            if new.has_error <= old.has_error and count_global_uses(new, name) <= count_global_uses(old, name):
                 continue
         raise Refused(f"it uses {name}, which the tests cannot allow")
 
@@ -255,12 +272,12 @@ def _squeeze(code: str, language: str) -> str:
     """Remove white space and comment lines; in Python, keep the depth of each statement."""
     statements = measure_statements(code, language) if language == "python" else {}
     levels = sorted({*statements.values()})
-    rows = [
-        f"\n{levels.index(statements[at])}:{row}" if at in statements else row
-        for at, row in enumerate(code.split("\n"))
-        if not row.lstrip().startswith("#" if language == "python" else "//")
+    lines = [
+        f"\n{levels.index(statements[index])}:{line}" if index in statements else line
+        for index, line in enumerate(code.split("\n"))
+        if not line.lstrip().startswith("#" if language == "python" else "//")
     ]
-    return re.sub(r"\s+", "", "".join(rows))
+    return re.sub(r"\s+", "", "".join(lines))
 
 
 class _Visit(NamedTuple):
@@ -274,7 +291,7 @@ class _Visit(NamedTuple):
 def count_global_uses(root: Node, name: str) -> int:
     """Count the uses of `name` as a global or as a member of a global, such as a package, in a file's syntax tree."""
     leaves = list(_list_leaves(root))
-    declared = [(leaf.node.text, leaf.scope) for leaf in leaves if _BINDERS.fullmatch(leaf.position)]
+    declared = [(leaf.node.text, leaf.scope) for leaf in leaves if _DECLARING_POSITION.fullmatch(leaf.position)]
 
     def is_declared(node: Node) -> bool:
         return any(node.start_byte in scope and text == node.text for text, scope in declared)
@@ -291,11 +308,11 @@ def count_global_uses(root: Node, name: str) -> int:
 
 def _list_leaves(root: Node) -> Iterator[_Visit]:
     visits = [_Visit(root, position="", scope=range(*root.byte_range), is_in_path=False)]
-    for node, position, scope, is_in_path in visits:  # grows
+    for node, position, scope, is_in_path in visits:  # breadth first: the list grows during the loop
         is_scope = node.type.endswith("block") or node.child_by_field_name("body")
-        for at, child in enumerate(node.children):
-            field = node.field_name_for_child(at)
-            inner = range(*node.byte_range) if is_scope and field != "name" else scope
-            own = position if node.type in ("expression_list", "literal_element") else f"{node.type}.{field}"
-            visits.append(_Visit(child, own, inner, is_in_path or node.type in _PATHS))
+        for index, child in enumerate(node.children):
+            field = node.field_name_for_child(index)
+            child_scope = range(*node.byte_range) if is_scope and field != "name" else scope
+            child_position = position if node.type in ("expression_list", "literal_element") else f"{node.type}.{field}"
+            visits.append(_Visit(child, child_position, child_scope, is_in_path or node.type in _PATH_NODE_TYPES))
     return (visit for visit in visits if not visit.node.child_count)

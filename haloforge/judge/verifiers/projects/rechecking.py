@@ -1,6 +1,6 @@
-"""Which of a project's recorded tests still pass on its own code, in an environment that they were not recorded in.
+"""Reruns a project's recorded tests on its unchanged code, after its environment has changed.
 
-A task's reference is that code, so the task holds as long as its tests do. Each test runs once for all its tasks.
+That code is each task's reference, so a task stays valid as long as its tests pass. A test runs once for all its tasks.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ log = logging.getLogger("haloforge")
 
 
 class Rechecker:
-    """Reruns tests. Only passes are cached on disk: a failure may have a cause that no version shows."""
+    """Reruns tests. Only passes are cached on disk, since a failure may have causes other than package versions."""
 
     def __init__(self, suites: SuitePool) -> None:
         self._suites = suites
@@ -38,29 +38,33 @@ class Rechecker:
     def find_failing(
         self, stored: str, part: Part, numbers: Iterable[int], level: str, always: bool = False
     ) -> list[int]:
-        """Return the numbers of the given tests that fail now. Raises SuiteBroken if none starts.
+        """Return the numbers of the given tests that fail now. Raises SuiteBroken if the suite does not start.
 
-        Args: stored: the project's path. always: run them even if the versions are the recorded ones.
+        Args:
+            stored: the path of the project's archive.
+            always: run the tests even if the package versions are the recorded ones.
         """
         versions = read_versions(part)
         if versions == part.environment.versions and not always:
             return []
+
         project = read_project(stored)
         numbers = sorted(numbers)
         name = f"{Path(stored).stem}-{project.parts.index(part)}-{digest_versions(versions)}.passed"
         file = paths.home() / "cache" / "projects" / name
+
         with self._lock:
             if file not in self._passes:
                 self._passes[file] = dict.fromkeys(_read_passes(file), True)
             passes = self._passes[file]
-            if unknown := [number for number in numbers if part.tests[number] not in passes]:
+            if unchecked := [number for number in numbers if part.tests[number] not in passes]:
                 if not (passes or always):
                     change = describe_change(part.environment.versions, versions)
                     log.info("running the tests of %s again: %s", project.name, change)
                 with self._suites.borrow(project, part, level) as suite:
-                    failing = set(_list_failing(suite, unknown))
-                passes |= {part.tests[number]: number not in failing for number in unknown}
-                _add_passes(file, [part.tests[number] for number in unknown if number not in failing])
+                    failing = set(_list_failing(suite, unchecked))
+                passes |= {part.tests[number]: number not in failing for number in unchecked}
+                _add_passes(file, [part.tests[number] for number in unchecked if number not in failing])
         return [number for number in numbers if not passes[part.tests[number]]]
 
 
@@ -68,22 +72,22 @@ def _list_failing(suite: Suite, numbers: list[int]) -> Iterator[int]:
     """Yield the failing tests. A run stops at its first failure, and that test is retried alone."""
     part = suite.part
 
-    def run(some: list[int]) -> int | None:
+    def run(selected: list[int]) -> int | None:
         """Return the position of the test that ended the run, or None if all passed."""
-        tests = [part.tests[number] for number in some]
-        ran = suite.run(tests, None, compute_time_limit(part, some, REFERENCE_CPU_S))
-        if ran.status == PASSED:
+        tests = [part.tests[number] for number in selected]
+        result = suite.run(tests, None, compute_time_limit(part, selected, REFERENCE_CPU_S))
+        if result.status == PASSED:
             return None
-        return tests.index(ran.failed) if ran.failed in tests else 0
+        return tests.index(result.failed) if result.failed in tests else 0
 
-    lost = set(suite.list_lost([part.tests[number] for number in numbers]))
-    yield from (number for number in numbers if part.tests[number] in lost)
+    missing_tests = set(suite.list_lost([part.tests[number] for number in numbers]))
+    yield from (number for number in numbers if part.tests[number] in missing_tests)
 
-    left = [number for number in numbers if part.tests[number] not in lost]
-    while left and (at := run(left)) is not None:
-        if run([left[at]]) is not None:
-            yield left[at]
-        left = left[at + 1 :]
+    remaining = [number for number in numbers if part.tests[number] not in missing_tests]
+    while remaining and (failed_index := run(remaining)) is not None:
+        if run([remaining[failed_index]]) is not None:
+            yield remaining[failed_index]
+        remaining = remaining[failed_index + 1 :]
 
 
 def _read_passes(file: Path) -> Iterator[str]:

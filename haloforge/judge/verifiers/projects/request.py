@@ -46,7 +46,7 @@ class Request:
         return {name: self.translate(value) for name, value in self.options.variables.items()}
 
     def hide_project(self, shown: Iterable[str]) -> list[str]:
-        """List the paths to hide if a sandbox would see the original project, for example in /usr/src."""
+        """List the paths to hide if the mounts would expose the original project, for example in /usr/src."""
         shown = list(shown)
         if not any(self.root.is_relative_to(folder) for folder in ("/usr", *shown)):
             return []
@@ -57,9 +57,9 @@ class Request:
 def parse_variables(words: Iterable[str]) -> dict[str, str]:
     """Parse `--env`: NAME=VALUE, or NAME for its value in this shell. Raises BadInput."""
     variables = {}
-    for word in words:
-        name, is_given, value = word.partition("=")
-        if not name.isidentifier() or not (is_given or name in os.environ):
-            raise BadInput(f"--env is {word!r}; expected NAME=VALUE, or the name of a variable that is set")
-        variables[name] = value if is_given else os.environ[name]
+    for argument in words:
+        name, has_value, value = argument.partition("=")
+        if not name.isidentifier() or not (has_value or name in os.environ):
+            raise BadInput(f"--env is {argument!r}; expected NAME=VALUE, or the name of a variable that is set")
+        variables[name] = value if has_value else os.environ[name]
     return variables

@@ -1,10 +1,10 @@
-"""A project as it is stored beside its tasks: one ZIP file, named after the digest of its content.
+"""The archive of a mined project: one ZIP file beside its tasks, named after the digest of its content.
 
     files/…        the project, without what git ignores
-    project.json   its parts: for each the environment, the tests, and which of them reach which lines
+    project.json   for each part (subproject): its environment, its tests, and their line coverage
 
-The environment itself is not in it. It is named by its paths, and a machine that lacks them judges no such task.
-The versions in it are stored when a part is mined, and a verdict belongs to them.
+The archive refers to the environment by paths and does not contain it, so a machine without those paths cannot judge
+the tasks. Package versions are recorded during mining, and a verdict is valid only for the versions it was made with.
 """
 
 from __future__ import annotations
@@ -31,32 +31,33 @@ from haloforge.judge.verifiers.projects.workspace_server import Files
 FORMAT = 2
 MANIFEST = "project.json"
 FILES = "files/"
+# A Python encoding declaration in the first two lines (PEP 263).
 _CODING = re.compile(r"\A(?:[ \t]*(?:#.*)?\n)??[ \t]*#.*?coding[:=][ \t]*([-\w.]+)")
 MOST_NAMED = 3
 
 
 @dataclass(frozen=True)
 class Environment:
-    """What the tests of a part need of the machine, and how they are started."""
+    """What a part's tests need from the machine, and how they are started."""
 
     command: list[str]
-    """The command that runs the tests; of a compiled language the tool, and flags for its builds."""
+    """The command that runs the tests. For a compiled language: the build tool and its flags."""
     variables: dict[str, str] = field(default_factory=dict)
     shown: list[str] = field(default_factory=list)
-    """Folders that the sandbox sees, read-only."""
+    """Host folders that are mounted read-only in the sandbox."""
     hidden: list[str] = field(default_factory=list)
-    """Copies of the project's source in these, or in the folders that every sandbox sees."""
+    """Copies of the project's source inside mounted folders. They are hidden from the sandbox."""
     built: dict[str, str] = field(default_factory=dict)
-    """Path in the project → where the built or generated file lies that the sandbox gets there."""
+    """Path in the project → host path of the built or generated file that is copied there."""
     links: dict[str, str] = field(default_factory=dict)
-    """Path in the sandbox's folder → the shown folder that it leads to."""
+    """Symlinks to create: path in the sandbox's folder → the mounted folder that is its target."""
     versions: dict[str, str] = field(default_factory=dict)
     """What `read_versions` returned when the tests were recorded. Format 1 has none."""
 
 
 @dataclass(frozen=True)
 class Part:
-    """A folder with a test suite of its own. Most projects have one."""
+    """A subproject: a folder with its own test suite. Most projects have only one."""
 
     folder: str
     """The path in the project; "." is the whole project."""
@@ -66,16 +67,19 @@ class Part:
     """The tests that pass in the sandbox, in the suite's order. Elsewhere a test is its number in this list."""
     seconds: list[float] = field(default_factory=list)
     reach: dict[str, dict[str, str]] = field(default_factory=dict)
-    """File → the tests that run some of its lines, as the bits of a hexadecimal number → these lines: "3,4,9"."""
+    """Line coverage: file → hexadecimal bit mask of tests → the lines that these tests run.
+
+    For example, {"a.py": {"5": "3,4,9"}} means that tests 0 and 2 run lines 3, 4 and 9 of a.py.
+    """
     setup: dict[str, Any] = field(default_factory=dict)
-    """What its kind of suite has found out in the recorded run, and needs again."""
+    """Runner-specific state that was saved when the tests were recorded."""
 
     def find_tests(self, path: str, lines: range) -> list[int]:
         """Return the tests that run one of these lines."""
         bits = 0
-        for tests, reached in self.reach.get(path, {}).items():
-            if any(int(line) in lines for line in reached.split(",")):
-                bits |= int(tests, 16)
+        for test_mask, line_list in self.reach.get(path, {}).items():
+            if any(int(line) in lines for line in line_list.split(",")):
+                bits |= int(test_mask, 16)
         return [number for number, bit in enumerate(reversed(f"{bits:b}")) if bit == "1"]
 
 
@@ -106,11 +110,11 @@ class Project:
 
     def list_needs(self) -> list[str]:
         """Return the paths that a machine must have."""
-        paths: list[str] = []
+        required: list[str] = []
         for part in self.parts:
             environment = part.environment
-            paths += [*environment.shown, *environment.built.values(), environment.command[0]]
-        return paths
+            required += [*environment.shown, *environment.built.values(), environment.command[0]]
+        return required
 
     def require_environment(self) -> None:
         """Raises MissingTool if this machine cannot run its tests."""
@@ -144,21 +148,21 @@ def write_project(project: Project, folder: Path) -> Path:
     """Store the project in `folder` atomically."""
     manifest = {"format": FORMAT, "name": project.name, "parts": list(map(asdict, project.parts))}
     path = folder / f"{compute_digest(project.files, manifest)}.zip"
-    aside = path.with_suffix(".part")
+    temporary_path = path.with_suffix(".part")
     with stop_on_write_error(path):
         folder.mkdir(parents=True, exist_ok=True)
-        with zipfile.ZipFile(aside, "w", zipfile.ZIP_DEFLATED) as archive:
+        with zipfile.ZipFile(temporary_path, "w", zipfile.ZIP_DEFLATED) as archive:
             archive.writestr(MANIFEST, json.dumps(manifest | {"notes": project.notes}))
             for name, (mode, content) in project.files.items():
                 entry = zipfile.ZipInfo(FILES + name)
                 entry.external_attr = mode << 16
                 archive.writestr(entry, content, zipfile.ZIP_DEFLATED)
-        aside.replace(path)
+        temporary_path.replace(path)
     return path
 
 
 def locate_project(path: str) -> Path | None:
-    """Return the stored project of a task on this machine: where the task says, or among those that were sent here."""
+    """Find a project's archive: at `path`, or in the cache of archives sent to this node. None if it is in neither."""
     return next((file for file in (Path(path), locate_sent_project(path)) if file.is_file()), None)
 
 
@@ -168,10 +172,10 @@ def locate_sent_project(path: str) -> Path:
 
 def read_project(path: str) -> Project:
     """Load a stored project. Raises MissingTool if it is absent, BadInput if damaged or of a later release."""
-    found = locate_project(path)
-    if found is None:
+    archive_path = locate_project(path)
+    if archive_path is None:
         raise MissingTool(f"{path} is missing. It holds the project of these tasks, and must be moved with their file")
-    return _read_archive(found)
+    return _read_archive(archive_path)
 
 
 @lru_cache(maxsize=16)
@@ -197,7 +201,7 @@ def _read_archive(found: Path) -> Project:
 
 
 def read_versions(part: Part) -> dict[str, str]:
-    """Return name → version of each package. Built files and lock files have a digest, and the tool its size."""
+    """Return name → version of each package. Built files and lock files are listed by digest, and the tool by size."""
     environment = part.environment
     lister = MINED[part.language].lists_packages
     versions = dict(LANGUAGES[part.language].load(lister)(environment)) if lister else {}
@@ -233,5 +237,6 @@ def digest_file(path: str) -> str:
 
 @lru_cache(maxsize=1024)
 def _digest_file(path: str, changed_ns: int) -> str:
+    """Hash a file. `changed_ns` is only part of the cache key, so that a changed file is hashed again."""
     with open(path, "rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()[:12]

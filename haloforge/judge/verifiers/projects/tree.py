@@ -12,37 +12,42 @@ from haloforge.judge.sandbox.scratch import clear_folder
 class Tree:
     """A snapshot of folders, kept in this process's memory, which no other process of the sandbox can read.
 
-    Args: unwatched: folders that are neither remembered nor put back, such as a compiler's cache.
+    Args:
+        unwatched: folders that are neither saved nor restored, such as a compiler's cache.
     """
 
     def __init__(self, roots: list[str], unwatched: list[str]) -> None:
         self._roots = roots
         self._unwatched = set(unwatched)
         self._known: dict[str, tuple[int, bytes]] = {}
-        """Path → mode, and the content or a link's target. A folder stands before what is in it."""
+        """Path → mode, and the content or a link's target. A folder comes before its contents."""
         self._changed_at: dict[str, int] = {}
-        """The time of each path's last change, which no program can set."""
+        """Each path's ctime. Unlike the mtime, a program cannot set it."""
         self._inodes: dict[str, int] = {}
 
     def remember(self, may_be_open: bool = False) -> None:
-        """Take the present state as the one to go back to.
+        """Take a snapshot of the current state.
 
-        Args: may_be_open: a process that stays has written the changed files, so no other file can take their place.
+        Args:
+            may_be_open: a long-lived process wrote the changed files and may hold them open. `restore` then fails if
+                one of them was replaced by another inode.
         """
-        known = {}
+        snapshot = {}
         for path, status in self._walk():
-            is_same = self._changed_at.get(path) == status.st_ctime_ns
-            known[path] = self._known[path] if is_same else (status.st_mode, _read(path, status.st_mode))
+            is_unchanged = self._changed_at.get(path) == status.st_ctime_ns
+            snapshot[path] = self._known[path] if is_unchanged else (status.st_mode, _read(path, status.st_mode))
             self._changed_at[path] = status.st_ctime_ns
-            if may_be_open and not is_same and stat.S_ISREG(status.st_mode):
+            if may_be_open and not is_unchanged and stat.S_ISREG(status.st_mode):
                 self._inodes[path] = status.st_ino
-        self._known = known
+        self._known = snapshot
 
     def restore(self) -> None:
         """Restore the snapshot. Raises OSError if it cannot, for example because a folder above a mount was moved."""
         if any(os.lstat(path).st_ino != inode for path, inode in self._inodes.items()):
             raise OSError("a file that may be open was replaced")
-        whole = set()
+
+        # Remove what is new, and repair what has changed.
+        intact = set()
         for path, status in self._walk():
             mode, content = self._known.get(path, (0, b""))
             if stat.S_IFMT(mode) != stat.S_IFMT(status.st_mode):
@@ -55,10 +60,12 @@ class Tree:
                     os.unlink(path)
                     continue
                 self._create(path, mode, content)  # in place: the process that imported the tests may hold it open
-            whole.add(path)
-        if len(whole) < len(self._known):
+            intact.add(path)
+
+        # Recreate what is missing.
+        if len(intact) < len(self._known):
             for path, (mode, content) in self._known.items():
-                if path not in whole:
+                if path not in intact:
                     self._create(path, mode, content)
 
     def _create(self, path: str, mode: int, content: bytes) -> None:

@@ -1,4 +1,4 @@
-"""Judges answers to tasks from a project: all of its tests that reach the changed lines must pass."""
+"""Judges answers to tasks mined from a project: all tests that cover the changed lines must pass."""
 
 from __future__ import annotations
 
@@ -38,7 +38,11 @@ NOT_SPLIT = "the tests of a project share the answer's process"
 
 
 class ProjectVerifier:
-    """The part of a verifier for tests_kind project. Args: owner: that verifier, for its limits and its sandbox."""
+    """Judges mined tasks (tests_kind project) on behalf of another verifier.
+
+    Args:
+        owner: that verifier, whose limits and sandbox settings are used.
+    """
 
     def __init__(self, owner: Verifier) -> None:
         self._owner = weakref.proxy(owner)
@@ -47,7 +51,7 @@ class ProjectVerifier:
         self._environments: dict[tuple[str, str], str] = {}
         """Project and part → the digest of the environment that its suites were started in."""
         self._originals: dict[tuple[str, str, range], SuiteRun] = {}
-        """Project, file and lines → a watched run of the original code, made when an answer first needs an excuse."""
+        """(project, file, lines) → a watched run of the original code. Made on demand, as a baseline for answers."""
 
     def check(self, tasks: Sequence[Task], languages: Container[str | None]) -> list[Task]:
         """Return the tasks left to the owner. Raises MissingTool if a project or its environment is missing."""
@@ -64,14 +68,15 @@ class ProjectVerifier:
                 part = project.find_part(place.path)
                 tests = part.find_tests(place.path, range(place.lines[0], place.lines[1] + 1))
                 by_part.setdefault((place.project, project.parts.index(part)), {})[task.id] = tests
+
         reasons = {}
-        for (stored, at), by_task in by_part.items():
-            part = read_project(stored).parts[at]
-            wanted = {number for tests in by_task.values() for number in tests}
-            failing = set(self._rechecker.find_failing(stored, part, wanted, self._owner.level))
+        for (project_path, part_index), by_task in by_part.items():
+            part = read_project(project_path).parts[part_index]
+            test_numbers = {number for tests in by_task.values() for number in tests}
+            failing = set(self._rechecker.find_failing(project_path, part, test_numbers, self._owner.level))
             for id_, tests in by_task.items():
-                if own := failing.intersection(tests):
-                    reasons[id_] = _explain_outdated(part, min(own))
+                if task_failures := failing.intersection(tests):
+                    reasons[id_] = _explain_outdated(part, min(task_failures))
         return reasons
 
     def judge(self, answer: Answer, lent: Suite | None = None) -> VerifyResult:
@@ -80,6 +85,7 @@ class ProjectVerifier:
         assert place is not None
         project = read_project(place.project)
         part = project.find_part(place.path)
+
         try:
             guards_exit = part.language != "python" or "processes" in part.setup
             placed = place_answer(answer, project.read_source(place.path), guards_exit)
@@ -88,30 +94,34 @@ class ProjectVerifier:
             return VerifyResult(False, 0.0, details, status=r.COMPILE_ERROR, trust="build", code=answer.text)
         if placed is None:
             return VerifyResult(False, 0.0, "no code in the answer", status=r.NO_CODE)
-        numbers = part.find_tests(place.path, placed.replaced)
+        test_numbers = part.find_tests(place.path, placed.replaced)
+
+        # If the environment has changed, drop what depends on it, and check that the tests still pass on the original.
         environment = digest_environment(project, place.path)
         if self._environments.setdefault((place.project, part.folder), environment) != environment:
-            self._suites.close()  # they have imported the former packages
+            self._suites.close()  # the warm suites have imported the old packages
             self._environments = {}
             self._originals = {}
         with self._owner.turns:
-            failing = self._rechecker.find_failing(place.project, part, numbers, self._owner.level)
+            failing = self._rechecker.find_failing(place.project, part, test_numbers, self._owner.level)
         if failing:
             return VerifyResult(False, None, _explain_outdated(part, failing[0]), status=r.UNKNOWN, code=placed.code)
-        limit = compute_time_limit(part, numbers, answer.task.time_limit_s or self._owner.cpu_s)
+
+        limit = compute_time_limit(part, test_numbers, answer.task.time_limit_s or self._owner.cpu_s)
         borrowing = nullcontext(lent) if lent else self._suites.borrow(project, part, self._owner.level)
         with self._owner.turns, borrowing as suite:
-            run = self._run_watched(suite, place, placed, [part.tests[number] for number in numbers], limit)
+            run = self._run_watched(suite, place, placed, [part.tests[number] for number in test_numbers], limit)
+
         status = r.TESTS_FAILED if run.status == SKIPPED else run.status
         return VerifyResult(
             success=status == r.PASSED,
-            reward=rewards.tests(status, run.passed, len(numbers)),
-            details=_describe(run, len(numbers)),
+            reward=rewards.tests(status, run.passed, len(test_numbers)),
+            details=_describe(run, len(test_numbers)),
             error=make_printable(run.message) or None,
             metadata={"exact": placed.is_exact, "environment": environment},
             status=status,
             passed=run.passed,
-            total=len(numbers),
+            total=len(test_numbers),
             cpu_s=run.cpu_s,
             level=suite.level,
             trust="build" if status == r.COMPILE_ERROR else TRUST,
@@ -119,11 +129,14 @@ class ProjectVerifier:
         )
 
     def _run_watched(self, suite: Suite, place: Place, placed: Placed, tests: list[str], limit: TimeLimit) -> SuiteRun:
-        """Run the tests. An access, or an error outside of the tests, counts unless the original code has it too."""
+        """Run the tests. A suspicious access or an error outside the tests counts, unless the original has it too."""
         key = (place.project, place.path, placed.replaced)
         source = suite.project.read_source(place.path)
         original = self._originals.get(key, SuiteRun(r.PASSED))
         run = suite.run(tests, placed.edit, limit, Watching(original.reaches))
+
+        # Compare anything suspicious with the original code. An access may have stopped the run, so if the original
+        # makes it too, run again and allow it.
         was_stopped = not run.reaches <= original.reaches
         if was_stopped or (run.errors and run.status == r.PASSED):
             if key not in self._originals:
@@ -133,9 +146,11 @@ class ProjectVerifier:
             original = self._originals[key]
             if was_stopped and run.reaches <= original.reaches:
                 run = suite.run(tests, placed.edit, limit, Watching(original.reaches))
+
         forbidden = run.reaches - original.reaches
-        if named := set(suite.scan_reaches(place.path, placed.edit.text)):
-            forbidden |= named.difference(suite.scan_reaches(place.path, source))
+        if static_reaches := set(suite.scan_reaches(place.path, placed.edit.text)):
+            forbidden |= static_reaches.difference(suite.scan_reaches(place.path, source))
+
         errors = [f"{where}: {message}" for where, message in run.errors.items() if where not in original.errors]
         if errors and run.status == r.PASSED and forbidden <= {CANARY}:  # an error may end the run before its canary
             message = errors[0][:MOST_MESSAGE_CHARACTERS]

@@ -16,7 +16,7 @@ from haloforge.judge.verifiers.projects import workspace_server
 from haloforge.judge.verifiers.projects.workspace_server import BUSY_FACTOR, Files, Reply
 
 PROJECT = "project.copy"
-"""The project's folder in the sandbox's own; no import finds a folder of this name."""
+"""The project's folder within the sandbox's. The dot in its name keeps Python from importing it as a package."""
 MEMORY_BYTES = 4096 * sandbox.MIB
 """The memory limit of a project's tests or its build."""
 _FOREVER_S = 1e8
@@ -32,7 +32,7 @@ _LIMITS = sandbox.Limits(
     disk_bytes=2 * MEMORY_BYTES,
 )
 """The lifetime limits of the whole sandbox. The workspace server limits the time and memory of each job."""
-_MOST_REPLY_BYTES = 1 << 30
+_MAX_REPLY_BYTES = 1 << 30
 _GRACE_S = 30.0
 
 
@@ -44,9 +44,10 @@ class Workspace:
     """A long-lived sandbox with a project's files, for one thread at a time.
 
     Args:
-        files: what lies in it, and is put back after each job.
-        shown, hidden: what it sees of this machine, read-only, and what it does not see of that.
-        unwatched: folders in which jobs may leave things, such as a compiler's cache.
+        files: the initial content, which is restored after each job.
+        shown: host paths to mount read-only.
+        hidden: paths within the mounts to hide.
+        unwatched: folders that are not restored, such as a compiler's cache.
     """
 
     def __init__(
@@ -54,7 +55,7 @@ class Workspace:
     ) -> None:
         self._is_waiting = False
         """Whether the workspace server waits for a request."""
-        self._channel, theirs = socket.socketpair()
+        self._channel, server_end = socket.socketpair()
         self._sandbox = sandbox.box(
             {},
             _LIMITS,
@@ -63,13 +64,14 @@ class Workspace:
             flavour=sandbox.Flavour((workspace_server.__name__,)),
             surroundings=sandbox.Surroundings(tuple(hidden), localhost=True),
         )
+
         try:
-            with theirs:
+            with server_end:
                 self._sandbox.__enter__()
                 self._sandbox.begin(
                     f"{workspace_server.__name__}:main",
                     json.dumps([level, MEMORY_BYTES, unwatched]).encode(),
-                    channel=theirs,
+                    channel=server_end,
                 )
             self.home: str = self.call("write", files, True)["home"]
         except BaseException:
@@ -83,7 +85,7 @@ class Workspace:
             self._channel.settimeout(BUSY_FACTOR * limit_s + _GRACE_S)
             self._channel.sendall(pack_message((method, *arguments)))
             length = int.from_bytes(self._receive(8), "big")
-            if length > _MOST_REPLY_BYTES:
+            if length > _MAX_REPLY_BYTES:
                 raise ValueError(f"a reply of {length} bytes")
             reply = dict(json.loads(self._receive(length)))
         except EOFError:
@@ -97,14 +99,14 @@ class Workspace:
 
     @property
     def lives(self) -> bool:
-        """Whether the workspace can take a job. The last one may have spoiled it, or the system ended it since."""
+        """Whether the workspace can take a job. The last job may have corrupted it, or it may have been killed."""
         return self._is_waiting and self._sandbox.lives and not select.select([self._channel], [], [], 0)[0]
 
     def close(self) -> None:
         was_waiting = self._is_waiting
         self._is_waiting = False
         self._channel.close()
-        if was_waiting:  # it ends by itself, and so its CPU time is counted as that of this process's children
+        if was_waiting:  # let the server exit by itself, so that its CPU time is accounted to this process's children
             with contextlib.suppress(SandboxFault):
                 self._sandbox.finish()
         self._sandbox.close()
@@ -112,7 +114,7 @@ class Workspace:
     def _receive(self, count: int) -> bytearray:
         data = bytearray()
         while len(data) < count:
-            if not (part := self._channel.recv(min(count - len(data), 1 << 20))):
+            if not (chunk := self._channel.recv(min(count - len(data), 1 << 20))):
                 raise EOFError
-            data += part
+            data += chunk
         return data

@@ -1,9 +1,10 @@
-"""The first process of a workspace: it runs what its owner asks for, under limits, and then undoes what that did.
+"""The server inside a workspace: it runs jobs for the `Workspace` client under limits, and rolls back their writes.
 
-It is called in a sandbox that lives for many verdicts. The tests have its user id, but cannot read its memory, which
-holds the project's own text. If they stop or kill it, the owner sees that and starts another sandbox.
+It lives in one sandbox for many verdicts. The tests run under its user id, but cannot read its memory, which holds the
+project's original source. If they stop or kill the server, the client notices and starts another sandbox.
 
-A request is a method's name and its arguments. Answers are JSON, because code that nobody trusts is near.
+A request is a method's name and its arguments. Replies are JSON rather than pickles, because untrusted code runs in the
+same sandbox.
 """
 
 from __future__ import annotations
@@ -26,18 +27,18 @@ from haloforge.judge.sandbox.scratch import list_descendants
 from haloforge.judge.verifiers.projects.tree import Tree, write_file
 
 HOME = "{home}"
-"""The placeholder in commands and variables for the sandbox's folder, whose path depends on the level."""
+"""A placeholder in commands and variables for the sandbox's folder, whose path depends on the isolation level."""
 # Files in HOME: two pipes to and from the test server, the job of its next fork, and that fork's events.
 CONTROL = ".control"
 STATUS = ".status"
 JOB = ".job"
 EVENTS = ".events"
 OUTPUT = ".output"
-MOST_OUTPUT_BYTES = 8 << 20
-MOST_EVENT_BYTES = 256 << 20
-LOOK_EVERY_S = 0.02
+MAX_OUTPUT_BYTES = 8 << 20
+MAX_EVENT_BYTES = 256 << 20
+POLL_INTERVAL_S = 0.02
 BUSY_FACTOR = 20
-"""A job that waits for a busy CPU is ended after this multiple of its time limit."""
+"""Waiting for a busy CPU is not charged to a job, but it is killed after this multiple of its limit in wall time."""
 TIMEOUT = "timeout"
 MEMORY = "memory"
 
@@ -51,10 +52,10 @@ class WorkspaceServer:
         self._home = os.getcwd()
         self._level = level
         self._memory_bytes = memory_bytes
-        own = [f"{self._home}/{name}" for name in (CONTROL, STATUS, *unwatched)]
-        self._tree = Tree([self._home, os.environ["TMPDIR"]], own)
+        excluded = [f"{self._home}/{name}" for name in (CONTROL, STATUS, *unwatched)]
+        self._tree = Tree([self._home, os.environ["TMPDIR"]], excluded)
         self._server: set[int] = set()
-        """The processes that stay between jobs."""
+        """The pids of the test server, which stay alive between jobs."""
         self._control = self._status = self._server_pid = -1
 
     def write(self, files: Files, keep: bool = False) -> Reply:
@@ -73,18 +74,21 @@ class WorkspaceServer:
     def run(self, command: list[str], folder: str, env: dict[str, str], limit_s: float, read: list[str]) -> Reply:
         """Run a command to its end. The files in `read` are returned in the reply, and deleted."""
         process = self._start(command, folder, env)
-        handle = kernel.pidfd_open(process.pid)
-        began = time.monotonic()
-        spent = os.times()
-        ending, _ = self._watch(handle, process.pid, limit_s, limit_s)
-        os.close(handle)
+        pidfd = kernel.pidfd_open(process.pid)
+        start_time = time.monotonic()
+        times_before = os.times()
+        ending, _ = self._watch(pidfd, process.pid, limit_s, limit_s)
+
+        os.close(pidfd)
         process.kill()
         code = process.wait()
-        self._end_strays()
-        cpu_s = sum(os.times()[2:4]) - sum(spent[2:4])
+        self._kill_orphans()
+
+        # Items 2 and 3 of os.times() are the user and system time of finished children.
+        cpu_s = sum(os.times()[2:4]) - sum(times_before[2:4])
         texts = [self._take(self._expand(name)) for name in read]
-        reply = {"code": code, "ending": ending, "output": self._take(OUTPUT, MOST_OUTPUT_BYTES), "texts": texts}
-        return reply | {"cpu_s": cpu_s, "wall_s": time.monotonic() - began}
+        reply = {"code": code, "ending": ending, "output": self._take(OUTPUT, MAX_OUTPUT_BYTES), "texts": texts}
+        return reply | {"cpu_s": cpu_s, "wall_s": time.monotonic() - start_time}
 
     def read(self, name: str) -> Reply:
         with open(self._expand(name), "rb") as file:
@@ -104,40 +108,48 @@ class WorkspaceServer:
             os.mkfifo(name)
         self._control = os.open(CONTROL, os.O_RDWR)
         self._status = os.open(STATUS, os.O_RDWR)
+
         process = self._start(command, folder, env)
-        handle = kernel.pidfd_open(process.pid)
-        ending, cpu_s = self._watch(self._status, process.pid, limit_s, limit_s, or_end=handle)
-        os.close(handle)
+        pidfd = kernel.pidfd_open(process.pid)
+        ending, cpu_s = self._watch(self._status, process.pid, limit_s, limit_s, or_end=pidfd)
+        os.close(pidfd)
         for name in (CONTROL, STATUS):
             os.unlink(name)
+
         is_ready = bool(self._hear(0))
         if is_ready:
-            self._server = self._list_others() | {process.pid}
+            self._server = self._list_other_pids() | {process.pid}
             self._server_pid = process.pid
         else:
             process.kill()
             process.wait()
-            self._end_strays()
+            self._kill_orphans()
+
         reply = {"ready": is_ready, "code": process.returncode, "ending": ending, "cpu_s": cpu_s}
-        reply |= {"output": self._take(OUTPUT, MOST_OUTPUT_BYTES), "events": self._take(EVENTS)}
+        reply |= {"output": self._take(OUTPUT, MAX_OUTPUT_BYTES), "events": self._take(EVENTS)}
         self._tree.remember(may_be_open=True) if is_ready else self._tree.restore()
         return reply
 
     def ask(self, job: bytes, files: Files, limit_s: float, total_s: float, in_server: bool) -> Reply:
-        """Have a fork of the server do a job, with these files in place.
+        """Have a fork of the test server do a job, with these files in place.
 
-        Args: limit_s: from one event to the next. in_server: the server does it itself, and what it changes stays.
+        Args:
+            limit_s: the time limit from one event to the next.
+            total_s: the time limit of the whole job.
+            in_server: the server does the job itself instead of forking, and its changes are kept.
         """
         self.write({**files, JOB: (0o644, job)})
-        os.write(self._control, b"s" if in_server else b"f")
+        os.write(self._control, b"s" if in_server else b"f")  # s: in the server, f: in a fork
         pid = int(self._hear(10 * BUSY_FACTOR))
+
         ending, cpu_s = self._watch(self._status, pid, limit_s, total_s)
         if ending:
             os.kill(pid, signal.SIGKILL)
-        status, _, used = self._hear(10).partition(" ")
-        reply = {"status": int(status), "ending": ending, "cpu_s": max(cpu_s, float(used))}
+        status, _, reported_cpu_s = self._hear(10).partition(" ")
+        reply = {"status": int(status), "ending": ending, "cpu_s": max(cpu_s, float(reported_cpu_s))}
+
         if not in_server:
-            self._end_strays()
+            self._kill_orphans()
         reply["events"] = self._take(EVENTS)
         if in_server:
             self._tree.remember(may_be_open=True)
@@ -147,16 +159,19 @@ class WorkspaceServer:
         """Run a job in a server that cannot fork. Its processes stay if it is `ready` again, and are killed if not."""
         self.write({JOB: (0o644, self._expand(job).encode())})
         pid = self._server_pid
-        handle = kernel.pidfd_open(self._server_pid)
-        before_s = measure_processes([*self._list_others()], {})[0]
+        pidfd = kernel.pidfd_open(self._server_pid)
+        before_s = measure_processes([*self._list_other_pids()], {})[0]
+
         os.write(self._control, b"s")
-        ending, cpu_s = self._watch(self._status, pid, limit_s, limit_s, or_end=handle, cpu_s=before_s)
-        os.close(handle)
+        ending, cpu_s = self._watch(self._status, pid, limit_s, limit_s, or_end=pidfd, cpu_s=before_s)
+        os.close(pidfd)
+
         if not (is_ready := bool(self._hear(0))):
             self._server = set()
-            self._end_strays()
+            self._kill_orphans()
             os.close(self._control)
             os.close(self._status)
+
         texts = [self._take(self._expand(name)) for name in read]
         return {"ready": is_ready, "ending": ending, "output": "", "texts": texts, "cpu_s": cpu_s - before_s}
 
@@ -166,7 +181,7 @@ class WorkspaceServer:
     def _start(self, command: list[str], folder: str, env: dict[str, str]) -> subprocess.Popen[bytes]:
         variables = {**os.environ, **{name: self._expand(value) for name, value in env.items()}}
         with open(OUTPUT, "wb") as output:
-            # The shell looks for the program, and says in the usual words that there is none.
+            # Through the shell, a missing program gives the usual "not found" message instead of an exception.
             return subprocess.Popen(
                 ["/bin/sh", "-c", 'exec "$@"', "sh", *map(self._expand, command)],
                 cwd=folder,
@@ -180,29 +195,38 @@ class WorkspaceServer:
     def _watch(
         self, done: int, pid: int, limit_s: float, total_s: float, or_end: int = -1, cpu_s: float = 0.0
     ) -> tuple[str, float]:
-        """Wait until `done` can be read. Returns why the job must be ended, or "", and its CPU seconds so far.
+        """Wait until the job ends or exceeds a limit. Return TIMEOUT, MEMORY or "", and its CPU seconds so far.
 
-        Time counts while the job computes or sleeps, not while it waits for a processor. `cpu_s` does not count: its
-        processes had used that before.
+        Time is charged while the job computes or sleeps, but not while it waits for a CPU.
+
+        Args:
+            done, or_end: file descriptors. The job has ended when either is readable.
+            limit_s: the time limit since the last event was written.
+            total_s: the time limit of the whole job.
+            cpu_s: CPU time that the processes used before the job, which is not charged.
         """
-        seen: dict[int, int] = {}
-        watched = [fd for fd in (done, or_end) if fd >= 0]
-        counted_s = reported_s = 0.0
-        reported = 0
-        looked = began = time.monotonic()
-        while not select.select(watched, [], [], LOOK_EVERY_S)[0]:
-            now_cpu_s, resident, is_busy = measure_processes([*(self._list_others() - self._server | {pid})], seen)
+        cpu_by_pid: dict[int, int] = {}
+        end_fds = [fd for fd in (done, or_end) if fd >= 0]
+        charged_s = last_event_s = 0.0
+        events_size = 0
+        last_poll = start_time = time.monotonic()
+
+        while not select.select(end_fds, [], [], POLL_INTERVAL_S)[0]:
+            now_cpu_s, rss, is_busy = measure_processes([*(self._list_other_pids() - self._server | {pid})], cpu_by_pid)
             now = time.monotonic()
-            counted_s += max(0.0, now_cpu_s - cpu_s) if is_busy else now - looked
+            charged_s += max(0.0, now_cpu_s - cpu_s) if is_busy else now - last_poll
             cpu_s = max(cpu_s, now_cpu_s)
-            looked = now
+            last_poll = now
+
+            # A new event restarts `limit_s`.
             with contextlib.suppress(OSError):
-                if reported < (size := os.stat(EVENTS).st_size):
-                    reported = size
-                    reported_s = counted_s
-            if resident > self._memory_bytes:
+                if events_size < (size := os.stat(EVENTS).st_size):
+                    events_size = size
+                    last_event_s = charged_s
+
+            if rss > self._memory_bytes:
                 return MEMORY, cpu_s
-            if counted_s > min(reported_s + limit_s, total_s) or now - began > BUSY_FACTOR * total_s:
+            if charged_s > min(last_event_s + limit_s, total_s) or now - start_time > BUSY_FACTOR * total_s:
                 return TIMEOUT, cpu_s
         return "", cpu_s
 
@@ -213,29 +237,29 @@ class WorkspaceServer:
             line += os.read(self._status, 1)
         return line.decode()
 
-    def _list_others(self) -> set[int]:
+    def _list_other_pids(self) -> set[int]:
         if self._level == protocol.NS:
             return {int(name) for name in os.listdir("/proc") if name.isdigit()} - {1, os.getpid()}
         return set(list_descendants(os.getpid()))
 
-    def _end_strays(self) -> None:
-        """Kill what a job has left behind; it has become this process's."""
+    def _kill_orphans(self) -> None:
+        """Kill the processes that a job left behind. They are reparented to this process, the subreaper."""
         for _ in range(200):
-            if not (strays := self._list_others() - self._server):
+            if not (orphans := self._list_other_pids() - self._server):
                 return
-            for pid in strays:
+            for pid in orphans:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-            for pid in strays:
+            for pid in orphans:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(pid, 0)
         raise OSError("processes of a job do not end")
 
-    def _take(self, name: str, most: int = MOST_EVENT_BYTES) -> str:
-        """Delete a file and return its last `most` bytes as text, or "" if it does not exist."""
+    def _take(self, name: str, max_bytes: int = MAX_EVENT_BYTES) -> str:
+        """Delete a file and return its last `max_bytes` as text, or "" if it does not exist."""
         try:
             with open(os.open(name, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW), "rb") as file:
-                file.seek(max(0, os.fstat(file.fileno()).st_size - most))
+                file.seek(max(0, os.fstat(file.fileno()).st_size - max_bytes))
                 os.unlink(name)
                 return file.read().decode("utf-8", "replace")
         except OSError:
@@ -243,8 +267,9 @@ class WorkspaceServer:
 
 
 def main(argument: bytes) -> None:
-    kernel.prctl(kernel.PR_SET_DUMPABLE, 0)
-    kernel.prctl(kernel.PR_SET_CHILD_SUBREAPER, 1)
+    kernel.prctl(kernel.PR_SET_DUMPABLE, 0)  # the tests must not read this process's memory
+    kernel.prctl(kernel.PR_SET_CHILD_SUBREAPER, 1)  # orphans of jobs become our children
+
     server = WorkspaceServer(*json.loads(argument))
     channel = socket.socket(fileno=protocol.CHANNEL_FD)
     while request := protocol.read_message(channel)[0]:

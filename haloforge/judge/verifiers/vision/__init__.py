@@ -1,4 +1,4 @@
-"""`vision`: answers to questions about images, compared with the right ones (docs/guides/vision.md)."""
+"""`vision`: compares answers to questions about images with the expected ones (docs/guides/vision.md)."""
 
 from haloforge.judge.verifiers.vision.verifier import VisionVerifier
 

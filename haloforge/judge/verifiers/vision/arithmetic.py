@@ -1,7 +1,7 @@
-"""The sums that an answer writes, such as `4+7=11`, and whether each is right. Nothing is executed.
+"""Finds the calculations in an answer, such as `4+7=11`, and checks each. No code is executed.
 
-In a chain `a = b = c` each `=` is a step, if one of its sides calculates something. What cannot be read with certainty
-(`2x+3=7`, `f(2)+1=3`, `2^3+1=9`) is no step.
+In a chain `a = b = c`, each `=` is one step, if one of its sides is a calculation. Anything that cannot be read with
+certainty (`2x+3=7`, `f(2)+1=3`, `2^3+1=9`) is skipped.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from dataclasses import dataclass
 from fractions import Fraction
 from itertools import pairwise
 
-_MOST_READ = 20_000
+_MAX_ANSWER_CHARACTERS = 20_000
 """How many characters of an answer are read."""
-_MOST_OF_A_SIDE = 300
+_MAX_SIDE_CHARACTERS = 300
 """The most characters on one side of an equation."""
-_ROUNDING = Fraction(5, 100)
+_MAX_RELATIVE_ERROR = Fraction(5, 100)
 """How far a rounded result may be from the true one."""
 
-_OTHER_WAYS = (
+_NORMALISATIONS = (
     (re.compile(r"\\(?:times|cdot)\b|[∙·⋅]|(?<=[\d)%])[ \t]*[xX][ \t]*(?=[\d(])"), "×"),
     (re.compile(r"\\div\b"), "÷"),
     (re.compile(r"\\approx\b"), "≈"),
@@ -28,16 +28,17 @@ _OTHER_WAYS = (
     (re.compile(r"\\(?=[%$])"), ""),
     (re.compile(r"[$€£¥&]"), ""),
 )
-"""Signs, currencies and markup → what is read below."""
+"""(pattern, replacement): converts LaTeX, Unicode signs, currencies and Markdown to the plain form parsed below."""
 _NUMBER = r"(?<![\w.])(?>(?:\d{1,3}(?:,\d{3})+(?!\d)|\d+)(?:\.\d+)?)(?!\w)"
 _GAP = r"[ \t]{0,9}+"
+# A number with its brackets and percent sign. A side joins operands by operators, and a chain sides by = or ≈.
 _OPERAND = rf"(?>(?:\({_GAP}){{0,9}})-?{_NUMBER}(?>(?:{_GAP}(?:\)|%(?!{_GAP}[\d(])))*)"
 _SIDE = rf"{_OPERAND}(?>(?:{_GAP}[-+*/×÷%]{_GAP}{_OPERAND})*)"
 _CHAIN = re.compile(rf"{_SIDE}(?:\s{{0,9}}+[=≈]{_GAP}{_SIDE})*", re.A)
 _EQUALS = re.compile(r"\s*+[=≈]\s*+")
-_MORE_BEFORE = re.compile(r"[\w)^√]\Z|[-+*/×÷%^√][ \t]*\Z")
-_MORE_BEHIND = re.compile(r"[(^]|[ \t]*[+*/×÷%^][ \t]*[\w(\\]|[ \t]*-[ \t]*(?:\w\b|\()|-\w")
-"""What makes a number part of something larger that is not read."""
+_CONTINUES_BEFORE = re.compile(r"[\w)^√]\Z|[-+*/×÷%^√][ \t]*\Z")
+_CONTINUES_AFTER = re.compile(r"[(^]|[ \t]*[+*/×÷%^][ \t]*[\w(\\]|[ \t]*-[ \t]*(?:\w\b|\()|-\w")
+"""Text next to a chain which shows that its outer side belongs to a larger formula, such as the `2^` in `2^3+1=9`."""
 _TOKEN = re.compile(r"[\d,]+(?:\.\d+)?|\S", re.A)
 
 
@@ -66,26 +67,26 @@ class Step:
 
 
 def find_steps(text: str) -> list[Step]:
-    text = text[:_MOST_READ]
-    for pattern, instead in _OTHER_WAYS:
-        text = pattern.sub(instead, text)
+    text = text[:_MAX_ANSWER_CHARACTERS]
+    for pattern, replacement in _NORMALISATIONS:
+        text = pattern.sub(replacement, text)
 
     steps = []
     for chain in _CHAIN.finditer(text):
         sides = _EQUALS.split(chain[0])
         if len(sides) < 2:
             continue
-        sides[0] = _without_open(sides[0])
-        sides[-1] = _without_closed(sides[-1])
+        sides[0] = _strip_unmatched_opening(sides[0])
+        sides[-1] = _strip_unmatched_closing(sides[-1])
 
-        # An outer side that goes on beyond the match is only part of a formula, so its value says nothing.
-        known = [_Side.read(side) for side in sides]
-        if _MORE_BEFORE.search(text, max(0, chain.start() - 20), chain.start()):
-            known[0] = None
-        if _MORE_BEHIND.match(text, chain.end()):
-            known[-1] = None
+        # An outer side that continues beyond the match is only part of a formula, so its value is meaningless.
+        parsed_sides = [_Side.read(side) for side in sides]
+        if _CONTINUES_BEFORE.search(text, max(0, chain.start() - 20), chain.start()):
+            parsed_sides[0] = None
+        if _CONTINUES_AFTER.match(text, chain.end()):
+            parsed_sides[-1] = None
 
-        for left, right in pairwise(known):
+        for left, right in pairwise(parsed_sides):
             if left and right and (left.operands or right.operands):
                 steps.append(_step(left, right))
     return steps
@@ -96,14 +97,14 @@ def _step(left: _Side, right: _Side) -> Step:
     return Step(f"{left.text}={right.text}", left.equals(right), operands, (left.value, right.value))
 
 
-def _without_open(side: str) -> str:
+def _strip_unmatched_opening(side: str) -> str:
     """Remove opening brackets that close after the chain, as in "(4+7=11)"."""
     for _ in range(side.count("(") - side.count(")")):
         side = side.removeprefix("(").lstrip()
     return side
 
 
-def _without_closed(side: str) -> str:
+def _strip_unmatched_closing(side: str) -> str:
     for _ in range(side.count(")") - side.count("(")):
         side = side.removesuffix(")").rstrip()
     return side
@@ -115,9 +116,9 @@ class _Side:
 
     text: str
     value: Fraction
-    """The value with 50% as 50."""
+    """The value, reading 50% as 50."""
     share: Fraction
-    """The value with 50% as a half."""
+    """The value, reading 50% as 0.5."""
     operands: tuple[Operand, ...]
     """The numbers in the calculation; empty if the side is a single number."""
     rounding: Fraction
@@ -126,7 +127,7 @@ class _Side:
     @staticmethod
     def read(text: str) -> _Side | None:
         """Parse one side. Return None if it lacks a bracket, divides by 0, or is too long."""
-        if len(text) > _MOST_OF_A_SIDE:
+        if len(text) > _MAX_SIDE_CHARACTERS:
             return None
         try:
             as_units = _Reader(text, Fraction(1))
@@ -135,22 +136,26 @@ class _Side:
             share = as_shares.whole()
         except (ValueError, ZeroDivisionError):
             return None
+
+        # Each number may be off by half a unit in the last place. A calculation with only integers must be exact.
         numbers = as_units.operands
         places = max(len(number.text.partition(".")[2]) for number in numbers)
-        alone = len(numbers) == 1
-        rounding = Fraction(len(numbers), 2 * 10**places) if places or alone else Fraction(0)
-        return _Side(text, value, share, () if alone else tuple(numbers), rounding)
+        is_single_number = len(numbers) == 1
+        rounding = Fraction(len(numbers), 2 * 10**places) if places or is_single_number else Fraction(0)
+        return _Side(text, value, share, () if is_single_number else tuple(numbers), rounding)
 
     def equals(self, other: _Side) -> bool:
-        """Whether both are the same, with 50% either as 50 or as a half, and but for rounding."""
+        """Whether both sides are equal up to rounding, reading 50% either as 50 or as 0.5."""
         percent = Fraction(1, 100) if "%" in self.text + other.text else Fraction(1)
         rounding = max(self.rounding, other.rounding)
         readings = ((self.value, other.value, rounding), (self.share, other.share, percent * rounding))
-        return any(abs(a - b) <= min(most, _ROUNDING * max(abs(a), abs(b))) for a, b, most in readings)
+        return any(
+            abs(a - b) <= min(tolerance, _MAX_RELATIVE_ERROR * max(abs(a), abs(b))) for a, b, tolerance in readings
+        )
 
 
 class _Reader:
-    """Calculates a text of numbers, brackets and + - * / × ÷ %. Raises ValueError where it is malformed."""
+    """A recursive-descent calculator for numbers, brackets and + - * / × ÷ %. Raises ValueError for malformed text."""
 
     def __init__(self, text: str, percent: Fraction) -> None:
         self.text = text
@@ -199,6 +204,8 @@ class _Reader:
             number = Operand(self._left.pop(), scales)
             value = number.value
             self.operands.append(number)
+
+        # A % with no operand after it is a percent sign, not the modulo operator.
         if self._left[-1:] == ["%"] and (len(self._left) == 1 or self._left[-2] in "+-*/×÷%)"):
             self._left.pop()
             value *= self.percent

@@ -1,4 +1,4 @@
-"""What an answer claims to see, and whether it is in the image.
+"""Extracts what an answer claims to see, and checks it against the text in the image.
 
 Claims are texts in quotation marks, and the numbers that a derivation starts from.
 """
@@ -12,47 +12,50 @@ from itertools import accumulate, takewhile
 
 from haloforge.judge.verifiers.vision.arithmetic import Operand, Step
 
+# A text in straight, curly, German or French quotation marks. Apostrophes within words do not count.
 _QUOTED = re.compile(
     r"\"([^\"\n]{1,200})\"|“([^“”\n]{1,200})”|„([^„“\n]{1,200})“|«([^«»\n]{1,200})»"
     r"|(?<![\w'])'([^'\n]{1,200})'(?!\w)|‘([^‘’\n]{1,200})’(?!\w)"
 )
 _WORD = re.compile(r"[^\W_]+")
 _NUMBER = re.compile(r"(?:\d{1,3}(?:,\d{3})+(?!\d)|\d+)(?:\.\d+)?", re.A)
-_ALIKE = str.maketrans("i1|0", "lllo")
-"""Characters that OCR confuses."""
-_MOST_CLAIMS = 200
+_OCR_LOOKALIKES = str.maketrans("i1|0", "lllo")
+"""Maps characters that OCR confuses to one representative."""
+_MAX_CLAIMS = 200
 _USUAL_FACTORS = (2, 100)
 
 
 def find_quoted_texts(text: str) -> list[str]:
     """Return the texts in quotation marks, each once."""
-    found = ("".join(filter(None, quote.groups())).strip() for quote in _QUOTED.finditer(text))
-    return list(dict.fromkeys(claim for claim in found if _WORD.search(claim)))[:_MOST_CLAIMS]
+    quotes = ("".join(filter(None, quote.groups())).strip() for quote in _QUOTED.finditer(text))
+    return list(dict.fromkeys(claim for claim in quotes if _WORD.search(claim)))[:_MAX_CLAIMS]
 
 
 def find_underived_numbers(steps: Iterable[Step]) -> list[str]:
-    """Return the numbers that no earlier step has derived, each once.
+    """Return the numbers that the answer must have read from the image, because no earlier step derived them.
 
-    A factor or divisor that no image needs to show is none of them: 2, 100, and the 3 in (4+5+9)/3.
+    Constant factors and divisors are skipped: 2, 100, and the count in a mean, such as the 3 in (4+5+9)/3.
     """
-    seen: list[Operand] = []
+    underived: list[Operand] = []
     derived: set[Fraction] = set()
     for step in steps:
         for operand in step.operands:
-            counts = operand.scales and operand.value in (*_USUAL_FACTORS, len(seen))
-            if operand.value not in derived and not counts:
-                seen.append(operand)
+            # A divisor that equals the number of operands so far is taken for the count in a mean.
+            is_constant = operand.scales and operand.value in (*_USUAL_FACTORS, len(underived))
+            if operand.value not in derived and not is_constant:
+                underived.append(operand)
         derived |= set(step.results)
-    return list(dict.fromkeys(operand.text for operand in seen))[:_MOST_CLAIMS]
+    return list(dict.fromkeys(operand.text for operand in underived))[:_MAX_CLAIMS]
 
 
 class TextIndex:
-    """Texts that something can be looked up in."""
+    """An index of the words and numbers in some texts, tolerant of OCR errors."""
 
     def __init__(self, texts: Sequence[str], *, digits: bool = False) -> None:
         """With `digits`, each digit of a number also counts as a number."""
         self._words = [word for text in texts for word in _words(text)]
         self._known = set(self._words)
+
         numbers = [number for text in texts for number in _NUMBER.findall(text)]
         self._numbers = {_value(number) for number in numbers}
         if digits:
@@ -62,20 +65,20 @@ class TextIndex:
         return _value(number) in self._numbers
 
     def has(self, claim: str) -> bool:
-        """Whether all words of a claim are there, in any order, or the same letters in a row with other spaces."""
+        """Whether the index has all words of a claim in any order, or consecutive words that match without spaces."""
         if _NUMBER.fullmatch(claim) and self.has_number(claim):
             return True
         words = _words(claim)
-        return self._known.issuperset(words) or self._has_row("".join(words))
+        return self._known.issuperset(words) or self._has_consecutive_words("".join(words))
 
-    def _has_row(self, letters: str) -> bool:
-        """Whether some words in a row spell these letters."""
-        rows = (accumulate(self._words[start:]) for start in range(len(self._words)))
-        return any(letters in takewhile(letters.startswith, growing) for growing in rows)
+    def _has_consecutive_words(self, letters: str) -> bool:
+        """Whether some consecutive words, joined without spaces, spell these letters."""
+        runs = (accumulate(self._words[start:]) for start in range(len(self._words)))
+        return any(letters in takewhile(letters.startswith, prefixes) for prefixes in runs)
 
 
 def _words(text: str) -> list[str]:
-    return [word.casefold().translate(_ALIKE) for word in _WORD.findall(text)]
+    return [word.casefold().translate(_OCR_LOOKALIKES) for word in _WORD.findall(text)]
 
 
 def _value(number: str) -> Fraction:

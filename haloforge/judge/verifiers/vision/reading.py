@@ -1,4 +1,4 @@
-"""What an image shows: its texts, as rapidocr reads them where it is installed, and the objects that a model detects.
+"""Reads an image: its text with rapidocr, if that is installed, and its objects with a detection model.
 
 The detection model is the user's choice: a folder or hub id that transformers loads for object detection. Results are
 cached under HALOFORGE_HOME, so that each image is analysed once per machine.
@@ -23,13 +23,13 @@ from haloforge.core.fingerprints import fingerprint
 from haloforge.core.records import ImageFile
 from haloforge.judge.tasks.image_files import open_image
 
-_PROGRAMS = ("rapidocr", "onnxruntime")
-_MOST_PIXELS = 4_000_000
+_OCR_PACKAGES = ("rapidocr", "onnxruntime")
+_MAX_OCR_PIXELS = 4_000_000
 _lock = threading.Lock()
 MIN_DETECTION_SCORE = 0.3
-"""The score from which an object counts as found. It is low, since a miss costs a right answer its reward."""
-_MOST_DETECTED_PIXELS = 1_000_000
-_ALSO_CALLED = {
+"""The confidence threshold. It is low, since a missed object costs a right answer its reward."""
+_MAX_DETECTION_PIXELS = 1_000_000
+_OTHER_NAMES = {
     "person": "people|(?:wo)?m[ae]n|child(?:ren)?|boys?|girls?",
     "mouse": "mice",
     "knife": "knives",
@@ -39,17 +39,17 @@ _ALSO_CALLED = {
 @cache
 def find_reader() -> dict[str, str] | None:
     """Return the versions of the OCR packages, or None if one is not installed."""
-    if any(find_spec(name) is None for name in _PROGRAMS):
+    if any(find_spec(name) is None for name in _OCR_PACKAGES):
         return None
-    return {name: metadata.version(name) for name in _PROGRAMS}
+    return {name: metadata.version(name) for name in _OCR_PACKAGES}
 
 
 @lru_cache(maxsize=10_000)
 def read_texts(image: ImageFile) -> tuple[str, ...]:
-    """Return the lines of text in an image. `find_reader` must have found a program.
+    """Return the lines of text in an image. Requires the OCR packages (see `find_reader`).
 
     Raises:
-        BadInput: the image is gone, or is another one now.
+        BadInput: the image is missing, or has changed.
     """
     version = "-".join((find_reader() or {}).values())
     return find_with_cache(image, f"picture-texts/{version}", _read)
@@ -59,10 +59,10 @@ def _read(image: ImageFile) -> list[str]:
     import numpy
     from rapidocr.utils.process_img import ResizeImgError
 
-    pixels = numpy.asarray(open_image(image, _MOST_PIXELS))[:, :, ::-1]  # rapidocr wants blue first
+    pixels = numpy.asarray(open_image(image, _MAX_OCR_PIXELS))[:, :, ::-1]  # rapidocr expects BGR
     try:
         return [str(line) for line in _engine()(pixels).txts or ()]
-    except ResizeImgError:  # an image that is hardly more than a line
+    except ResizeImgError:  # the image is too thin to be resized
         return []
 
 
@@ -77,24 +77,25 @@ def _engine() -> Any:
 def find_with_cache(image: ImageFile, kind: str, look: Callable[[ImageFile], Iterable[str]]) -> tuple[str, ...]:
     """Return the cached result of `look` for the image, computing it if needed. Its exceptions propagate.
 
-    Args: kind: the cache folder's name, made of the kind of result and the version of the tool.
+    Args:
+        kind: the cache folder's name, made of the kind of result and the version of the tool.
     """
     file = paths.home() / "cache" / kind / image.digest[:2] / f"{image.digest}.json"
     file.parent.mkdir(parents=True, exist_ok=True)
-    with _lock, file.open("a+", encoding="utf-8") as kept:
-        fcntl.flock(kept, fcntl.LOCK_EX)  # verifiers in other processes wait instead of looking at the same image
-        kept.seek(0)
+    with _lock, file.open("a+", encoding="utf-8") as cache_file:
+        fcntl.flock(cache_file, fcntl.LOCK_EX)  # verifiers in other processes wait instead of looking at the same image
+        cache_file.seek(0)
         try:
-            return tuple(json.loads(kept.read()))
-        except ValueError:  # new, or its writer was killed
-            found = tuple(look(image))
-            kept.truncate(0)
-            kept.write(json.dumps(found))
-            return found
+            return tuple(json.loads(cache_file.read()))
+        except ValueError:  # the file is new, or its writer was killed
+            result = tuple(look(image))
+            cache_file.truncate(0)
+            cache_file.write(json.dumps(result))
+            return result
 
 
 class Detector:
-    """Knows the names of a model's objects at once, and loads the model when an image is looked at."""
+    """An object detector. Its labels are read at once; the model is loaded only for the first image."""
 
     def __init__(self, name: str) -> None:
         """Raises BadInput where there is no such model, or it names no objects."""
@@ -139,8 +140,8 @@ def _find_model(name: str) -> tuple[str, str | None, Path]:
 
 
 def _pattern(label: str) -> re.Pattern[str]:
-    others = f"|{_ALSO_CALLED[label]}" if label in _ALSO_CALLED else ""
-    return re.compile(rf"\b(?:{re.escape(label)}(?:e?s)?{others})\b", re.I)
+    alternatives = f"|{_OTHER_NAMES[label]}" if label in _OTHER_NAMES else ""
+    return re.compile(rf"\b(?:{re.escape(label)}(?:e?s)?{alternatives})\b", re.I)
 
 
 @lru_cache(maxsize=10_000)
@@ -152,7 +153,7 @@ def _detect_objects(source: str, revision: str | None, image_file: ImageFile) ->
     import torch
 
     processor, model = _load_detector(source, revision)
-    image = open_image(image_file, _MOST_DETECTED_PIXELS)
+    image = open_image(image_file, _MAX_DETECTION_PIXELS)
     with torch.inference_mode():
         output = model(**processor(images=[image], return_tensors="pt"))
     (boxes,) = processor.post_process_object_detection(

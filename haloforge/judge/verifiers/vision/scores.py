@@ -1,7 +1,7 @@
-"""How right a short answer is, by the metrics of the public benchmarks: `score("anls", "12/15/89", ["12/15/88"])`.
+"""Scores a short answer by the public benchmarks' metrics: `score_answer("anls", "12/15/89", ["12/15/88"])`.
 
-Each does what its official script does, quirks included, so that figures can be compared with published ones. Where a
-script would pay for an answer that says nothing, or for spaces, ours does not; the functions say so.
+Each metric follows its official script, quirks included, so that results are comparable with published ones. The
+exceptions are where a script rewards an empty answer or extra spaces; the functions document these.
 """
 
 from __future__ import annotations
@@ -12,14 +12,16 @@ from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 
 PASSING_SCORE = 0.9
-"""A score from here on is a right answer. Less is partial credit, which is for reports."""
+"""An answer with at least this score is right. A lower score is partial credit, used only in reports."""
 MIN_PEOPLE = 4
-"""With fewer answers of people, `textvqa` gives no answer a score that passes."""
+"""With fewer human answers than this, no answer can reach a passing `textvqa` score."""
 
 _NUMBER = re.compile(r"[+-]?(?:\d{1,3}(?:,\d{3})+|\d+)(?:\.\d+)?|[+-]?\.\d+", re.A)
-_IDLE_SPACE = re.compile(r"(?<!\d)\s+|\s+(?!\d)")
+# White space that is not between two digits.
+_INSIGNIFICANT_SPACE = re.compile(r"(?<!\d)\s+|\s+(?!\d)")
 
-_OPTIONS = (
+# An option's letter together with its text: "C. 1995", "C (1995)", "1995 (C)".
+_OPTION_FORMS = (
     re.compile(r"(?:option |choice )?[(\[]?(?P<letter>[a-z])(?:[.):\]]+| [-–—]|$) ?(?P<text>.*)", re.I),
     re.compile(r"(?:option |choice )?(?P<letter>[a-z]) \((?P<text>.*)\)", re.I),
     re.compile(r"(?P<text>.*) \((?:option |choice )?(?P<letter>[a-z])\)", re.I),
@@ -35,7 +37,7 @@ _NUMBER_WORDS = {
     "eight": "8", "nine": "9", "ten": "10",
 }  # fmt: skip
 _ARTICLES = ("a", "an", "the")
-_MARKS = ';/[]"{}()=+\\_-><@`,?!'
+_PUNCTUATION = ';/[]"{}()=+\\_-><@`,?!'
 _CONTRACTED = """
     ain't aren't can't could've couldn't couldn't've didn't doesn't don't hadn't hadn't've hasn't haven't he'd he'd've
     he's how'd how'll how's isn't it'd it'd've it'll ma'am might've mightn't mightn't've must've mustn't needn't not've
@@ -67,45 +69,56 @@ def score_answer(metric: str, text: str, answers: Sequence[str]) -> float:
 def exact(text: str, answers: Sequence[str]) -> float:
     """Return 1 for a right answer. Case, spaces and a final full stop do not matter; numbers compare as numbers.
 
-    Of an option with its letter, such as `C. 1995`, both must be right; or the letter, where that is the right answer.
+    For an option such as `C. 1995`, both letter and text must be right. If only a letter is expected, that suffices.
     """
     prediction = _plain(text)
-    right = {_plain(answer) for answer in answers}
-    if prediction in right:
+    accepted = {_plain(answer) for answer in answers}
+    if prediction in accepted:
         return float(prediction != "")
-    only_letters = all(_LETTER.fullmatch(str(answer)) for answer in right)
+
+    only_letters = all(_LETTER.fullmatch(str(answer)) for answer in accepted)
     line = " ".join(text.replace("**", "").split())
-    for option in filter(None, (form.fullmatch(line) for form in _OPTIONS)):
-        rest = option["text"]
-        fits = not _OTHER_LETTER.search(rest) if only_letters else not rest or _plain(rest) in right
-        if option["letter"].casefold() in right and fits:
+    for option in filter(None, (pattern.fullmatch(line) for pattern in _OPTION_FORMS)):
+        option_text = option["text"]
+        text_fits = (
+            not _OTHER_LETTER.search(option_text)
+            if only_letters
+            else not option_text or _plain(option_text) in accepted
+        )
+        if option["letter"].casefold() in accepted and text_fits:
             return 1.0
     return 0.0
 
 
 def textvqa(text: str, answers: Sequence[str]) -> float:
-    """TextVQA's accuracy, as in mmf's m4c_evaluators.py: each person in turn is left out, and the answer earns a third
-    for each of the others who gave it, 1 at the most; the score is the mean. There are ten people."""
-    prediction = _as_vqa(text)
+    """TextVQA's accuracy, as in mmf's m4c_evaluators.py.
+
+    Each of the ten annotators is left out in turn, and the answer earns 1/3 for each other annotator who gave it, up
+    to 1. The score is the mean of these.
+    """
+    prediction = _normalise_as_vqa(text)
     total = len(answers)
-    same = sum(_as_vqa(answer) == prediction for answer in answers)
-    return (same * min(3, same - 1) + (total - same) * min(3, same)) / (3 * total) if same else 0.0
+    matches = sum(_normalise_as_vqa(answer) == prediction for answer in answers)
+    return (matches * min(3, matches - 1) + (total - matches) * min(3, matches)) / (3 * total) if matches else 0.0
 
 
 def anls(text: str, answers: Sequence[str]) -> float:
-    """DocVQA's similarity: 1 − edit distance / length of the longer text, of the nearest answer; below a half it is 0.
+    """DocVQA's ANLS: 1 − edit distance / length of the longer text, for the nearest answer. Below 0.5 it is 0.
 
-    Lengths are counted after spaces are collapsed. The official script counts them before, so that a long row of spaces
-    would make any answer a good one.
+    Lengths are counted after spaces are collapsed. The official script counts them before, so that a long run of spaces
+    would give any answer a high score.
     """
     prediction = " ".join(text.lower().split())
     return max((_compute_similarity(prediction, " ".join(answer.lower().split())) for answer in answers), default=0.0)
 
 
 def relaxed(text: str, answers: Sequence[str]) -> float:
-    """ChartQA's relaxed accuracy, as in pix2struct's metrics.py: 1 for a number within 5 % of a right one, or a text
-    that is equal but for case. `2%` is 0.02, and a right answer of 0 allows no other number."""
-    return float(any(_is_nearly(text.strip(), answer.strip()) for answer in answers))
+    """ChartQA's relaxed accuracy, as in pix2struct's metrics.py.
+
+    It is 1 for a number within 5 % of an expected one, or for the same text, ignoring case. `2%` is 0.02, and an
+    expected 0 must be matched exactly.
+    """
+    return float(any(_is_relaxed_match(text.strip(), answer.strip()) for answer in answers))
 
 
 _METRICS: Mapping[str, Callable[[str, Sequence[str]], float]] = {
@@ -117,15 +130,18 @@ def _plain(text: str) -> Decimal | str:
     text = text.strip().removesuffix(".").rstrip()
     if _NUMBER.fullmatch(text):
         return Decimal(text.replace(",", ""))
-    return _IDLE_SPACE.sub("", " ".join(text.casefold().split()))
+    return _INSIGNIFICANT_SPACE.sub("", " ".join(text.casefold().split()))
 
 
-def _as_vqa(text: str) -> str:
-    """Normalise as VQA's scripts do. If nothing is left of a text, as of the answer "A", it is the text itself: else
-    every article and every mark would be the same answer."""
+def _normalise_as_vqa(text: str) -> str:
+    """Normalise as VQA's scripts do.
+
+    If nothing would remain, as of the answer "A", the text is kept. Otherwise all articles and punctuation marks would
+    count as the same answer.
+    """
     text = text.lower().replace(",", "").replace("?", "").replace("'s", " 's").strip()
     text = spaced = text.replace("\n", " ").replace("\t", " ")
-    for mark in _MARKS:
+    for mark in _PUNCTUATION:
         beside_space = f"{mark} " in text or f" {mark}" in text
         spaced = spaced.replace(mark, "" if beside_space else " ")
     words = [_NUMBER_WORDS.get(word, word) for word in re.sub(r"\.(?!\d)", "", spaced).split()]
@@ -148,18 +164,18 @@ def _compute_edit_distance(first: str, second: str) -> int:
     previous = list(range(len(second) + 1))
     for row, character in enumerate(first, start=1):
         current = [row]
-        for column, against in enumerate(second, start=1):
-            substitution = previous[column - 1] + (character != against)
+        for column, other_character in enumerate(second, start=1):
+            substitution = previous[column - 1] + (character != other_character)
             current.append(min(substitution, previous[column] + 1, current[-1] + 1))
         previous = current
     return previous[-1]
 
 
-def _is_nearly(text: str, answer: str) -> bool:
+def _is_relaxed_match(text: str, answer: str) -> bool:
     prediction = _value(text)
-    right = _value(answer)
-    if prediction is not None and right:
-        return abs(prediction - right) / abs(right) <= _TOLERANCE
+    expected = _value(answer)
+    if prediction is not None and expected:
+        return abs(prediction - expected) / abs(expected) <= _TOLERANCE
     return text.lower() == answer.lower()
 
 

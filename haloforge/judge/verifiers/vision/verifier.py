@@ -1,7 +1,7 @@
-"""`vision`: whether an answer about an image is right, and whether what it says on the way is.
+"""`vision`: checks the final answer to a question about an image, and the claims and calculations that lead to it.
 
-The final answer decides. What the answer claims to see, and what it calculates, can only take a reward away, so that
-nothing is earned by writing like a right answer.
+Only the final answer earns the reward. Claims about the image and calculations can only lose it, so that imitating
+the style of a right answer earns nothing.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ log = logging.getLogger("haloforge")
 PASSED = "passed"
 FAILED = "failed"
 NOT_CHECKED = "not checked"
-"""A stage's result if there is nothing to check, or nothing to check it by."""
-_SHOWN = 80
-"""Characters of an answer that `details` has."""
+"""A stage's result if there is nothing to check, or nothing to check against."""
+_MAX_QUOTED_CHARACTERS = 80
+"""How many characters of an answer are quoted in `details`."""
 
 
 class VisionVerifier(Verifier):
@@ -77,12 +77,12 @@ class VisionVerifier(Verifier):
                 format_reasons(unsolvable),
             )
 
-        unread = sum(solution.shows is None for solution in solutions.values())
-        if unread and not reading.find_reader():
+        without_texts = sum(solution.shows is None for solution in solutions.values())
+        if without_texts and not reading.find_reader():
             log.warning(
                 "%d of %d tasks do not say which texts are in their images, so what answers claim to read there is "
                 "not checked; give the rows picture_texts, or pip install 'haloforge[vision]'",
-                unread,
+                without_texts,
                 len(prompts),
             )
 
@@ -112,14 +112,14 @@ class VisionVerifier(Verifier):
         score = score_answer(solution.metric, final, accepted)
         is_right = score >= PASSING_SCORE
         if not is_right:
-            wanted = " or ".join(_quote(text) for text in dict.fromkeys(solution.answers[:3]))
-            failures["output"] = f"the answer is {_quote(final)}; right is {wanted}"
+            expected_text = " or ".join(_quote(text) for text in dict.fromkeys(solution.answers[:3]))
+            failures["output"] = f"the answer is {_quote(final)}; right is {expected_text}"
 
         # Reasoning: does each written calculation hold?
         steps = find_steps(reply)
         wrong_steps = [step for step in steps if not step.holds]
         if wrong_steps:
-            failures["reasoning"] = f"{make_printable(wrong_steps[0].text, _SHOWN)} is wrong"
+            failures["reasoning"] = f"{make_printable(wrong_steps[0].text, _MAX_QUOTED_CHARACTERS)} is wrong"
 
         # Perception: does the image show what the answer claims? OCR and the detector are slow, so they run only for
         # an answer that could still pass.
@@ -153,8 +153,8 @@ class VisionVerifier(Verifier):
         if self._detector is None:
             return None
 
-        given = self._detector.find_named_objects(f"{task.text} {final}")
-        claimed = self._detector.find_named_objects(reply) - given
+        already_named = self._detector.find_named_objects(f"{task.text} {final}")
+        claimed = self._detector.find_named_objects(reply) - already_named
         if not claimed:
             return None
 
@@ -167,8 +167,8 @@ class VisionVerifier(Verifier):
         """Return what an answer claims to read and the image does not show; None where nothing can be checked.
 
         Args:
-            right: the final answer, if it is right: it may stand in quotation marks without being in the image.
-            reads: images are read where the task does not say what they show.
+            right: the final answer, if it is correct. It may be quoted without being in the image.
+            reads: run OCR on the images if the task does not list their texts.
         """
         question = TextIndex([task.text])
         numbers = [number for number in find_underived_numbers(steps) if not question.has_number(number)]
@@ -193,11 +193,11 @@ class VisionVerifier(Verifier):
 
 
 def _quote(text: str) -> str:
-    return repr(make_printable(text, _SHOWN))
+    return repr(make_printable(text, _MAX_QUOTED_CHARACTERS))
 
 
 def read_answer(text: str, as_it_stands: bool = False) -> str:
-    """Return the final answer; of a derivation (`4+7=11`), what stands behind the last `=`."""
+    """Return the final answer. If that is a calculation (`4+7=11`), return what follows the last `=`."""
     final = find_final_answer(text, as_it_stands).text
     is_derivation = "=" in final and find_steps(final)
     if not is_derivation:

@@ -1,4 +1,4 @@
-"""How the tests of a project are built and run: the interface (base.py) that each language's suite has."""
+"""Builds and runs a project's tests. Each language's suite implements the interface in base.py."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ def find_suite(language: str) -> type[Suite]:
 
 
 class SuitePool:
-    """Suites that have imported or built their tests, for whichever thread needs one next.
+    """A pool of warm suites, which have already imported or built their tests. Any thread may borrow one.
 
-    Args: most: how many idle suites are kept; each holds a project's tests in memory.
+    Args:
+        most: how many idle suites are kept; each holds a project's tests in memory.
     """
 
     def __init__(self, most: int) -> None:

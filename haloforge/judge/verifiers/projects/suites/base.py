@@ -1,4 +1,4 @@
-"""What the test suites of all languages offer."""
+"""The interface of a project's test suite, common to all languages."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TIME_MULTIPLE = 10.0
 SKIPPED = "skipped"
 """A test status in addition to the statuses of a verdict."""
 CANARY = "makes a test pass that must fail"
-"""What a run reports if its canary, a test that must fail and runs after the answer, has not failed."""
+"""Reported if the canary passes. That is a test which runs after the answer and must fail."""
 USES_TESTS = "reaches for the tests' code"
 USES_COPY = "imports a built or installed copy of some code"
 READS_NAME = "reads the name of the running test"
@@ -53,7 +53,7 @@ class TimeLimit(NamedTuple):
 
 
 class Watching(NamedTuple):
-    """Asks a run for a canary, and for a report of what the edited code reaches for."""
+    """Makes a run "watched": it gets a canary, and reports suspicious accesses ("reaches") by the edited code."""
 
     allowed: frozenset[str] | None
     """The permitted accesses; any other may end the run. None allows all."""
@@ -70,11 +70,11 @@ class SuiteRun:
     message: str = ""
     cpu_s: float = 0.0
     reaches: frozenset[str] = frozenset()
-    """In a watched run, what the code did that may forge a verdict, each as words that follow "it"."""
+    """In a watched run, what the code did that could forge a verdict. Each is a phrase such as USES_TESTS."""
     failures: tuple[str, ...] = ()
-    """The names of the tests that failed, where `failed` is a whole file."""
+    """The names of the failed tests, if `failed` is a whole file."""
     errors: Mapping[str, str] = field(default_factory=dict)
-    """In a watched run, source → message of what fails it outside of its tests, such as a hook."""
+    """In a watched run, the errors outside of any test: source (such as a hook) → message."""
 
 
 class Recorded(NamedTuple):
@@ -89,7 +89,7 @@ class Recorded(NamedTuple):
 
 
 class Suite(ABC):
-    """The tests of one part of a project, in sandboxes that stay until `close`. For one thread at a time."""
+    """The tests of one part of a project, in sandboxes that stay open until `close`. Not thread-safe."""
 
     records_tests_alone = False
     """Whether each test passed in a process of its own when it was recorded."""
@@ -113,11 +113,11 @@ class Suite(ABC):
         """End the sandboxes; the next run starts new ones."""
 
     def scan_reaches(self, path: str, text: str) -> Iterable[str]:
-        """List what a source file reaches for by name, where a watched run would not see it."""
+        """List the suspicious accesses that show in a file's text, and that a watched run would not notice."""
         return ()
 
     def list_lost(self, tests: Sequence[str]) -> list[str]:
-        """List the given tests that the suite no longer has, if `run` would leave them out."""
+        """List those of `tests` that no longer exist, if `run` would silently skip them."""
         return []
 
     def list_files(self) -> Files:

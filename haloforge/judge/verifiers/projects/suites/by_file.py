@@ -1,10 +1,10 @@
-"""Suites whose runner is started anew for each verdict, on the test files that reach the place.
+"""Suites that start their test runner afresh for each verdict, on the test files that cover the edited lines.
 
-A test of the part is a whole file. `setup["passing"]` has the names of the tests in it that passed when it was
-recorded, and a verdict wants the runner's word for each of them. The others may fail, so they cost no other test.
-In a verdict each file ends with a canary of a random name, which the runner must report as failed.
+Here one "test" of the part is a whole file. `setup["passing"]` names the test cases in it that passed during recording,
+and the runner must report each of them as passed. The file's other cases may fail without affecting the verdict.
+For a verdict, each file ends with a canary: a randomly named test that the runner must report as failed.
 
-Only mining's own mutants, the trials, share a runner that stays loaded.
+Only "trials", the mutants that mining itself generates, share a warm runner that stays loaded.
 """
 
 from __future__ import annotations
@@ -36,15 +36,15 @@ from haloforge.judge.verifiers.projects.workspace_server import HOME, TIMEOUT, F
 REPORT = f"{HOME}/.report"
 """The file for the runner's report."""
 REACHED = f"{HOME}/.reached"
-"""The file for the numbers of the counters that were passed."""
+"""The file to which instrumented code writes the numbers of the coverage counters that it hit."""
 WATCHING = ".watching"
-"""The file that says what to watch."""
+"""The file with the settings of a watched run, as JSON."""
 REACHES = f"{HOME}/.reaches"
-"""The file that says what the edited file has reached for."""
+"""The file that lists the edited code's suspicious accesses."""
 ERRORS = f"{HOME}/.errors"
 """The file of the errors outside of tests. Each line has a source and a message, as JSON."""
 CACHE = ".runner-cache"
-"""The folder for the runner's translated sources."""
+"""The folder for the runner's transpiled sources."""
 
 
 class Command(NamedTuple):
@@ -69,7 +69,7 @@ class Report:
     error: str = ""
     """The error of a file that could not be loaded, or of the runner."""
     ending: str = ""
-    """The status of a run that a limit ended, or whose code does not parse."""
+    """The status if the run hit a limit or its code does not parse; else ""."""
     counted: set[int] = field(default_factory=set)
     reaches: set[str] = field(default_factory=set)
     errors: dict[str, str] = field(default_factory=dict)
@@ -88,7 +88,7 @@ class FileSuite(Suite):
         self._is_for_trials = self._is_warm = False
         self._may_stay_warm = True
         self._unconfirmed: dict[tuple[tuple[str, ...], tuple[str, ...]], TimeLimit] = {}
-        """The files and names of the trials that have failed in a warm runner."""
+        """(files, test names) → time limit, for the trials that failed in a warm runner."""
 
     @abstractmethod
     def list_test_files(self) -> list[str]:
@@ -128,18 +128,18 @@ class FileSuite(Suite):
 
         report = self.run_files(tests, texts, limit.total_s, watched)
         run = self._compare(tests, report)
-        caught = [test for test in report.tests if canary in test.name and test.status == r.TESTS_FAILED]
-        if watched and run.status == r.PASSED and not {test.file for test in caught}.issuperset(tests):
+        failed_canaries = [test for test in report.tests if canary in test.name and test.status == r.TESTS_FAILED]
+        if watched and run.status == r.PASSED and not {test.file for test in failed_canaries}.issuperset(tests):
             report.reaches.add(CANARY)
 
         errors = {source.replace(canary, "canary"): message for source, message in report.errors.items()}
-        for test in caught:  # a runner blames a stray error on the test that is running
-            if stray := [line for line in test.message.split("\n") if not line.endswith("canary")]:
-                errors[f"at the end of {test.file}"] = "\n".join(stray)
+        for test in failed_canaries:  # a runner blames a stray error on the test that is running
+            if stray_lines := [line for line in test.message.split("\n") if not line.endswith("canary")]:
+                errors[f"at the end of {test.file}"] = "\n".join(stray_lines)
         return replace(run, reaches=frozenset(report.reaches), errors=errors)
 
     def run_trial(self, files: Sequence[str], edit: Edit | None, limit: TimeLimit, names: Sequence[str]) -> SuiteRun:
-        """Run an edit of mining's own on the named tests, or else on all. A failure needs `confirm_trials`."""
+        """Run one of mining's mutants on the named tests, or on all. Failures need `confirm_trials`."""
         texts = {edit.path: edit.text} if edit else {}
         run = self._compare(files, self.run_files(files, texts, limit.total_s, names=names, is_trial=True), names)
         if edit and run.status != r.PASSED and self._may_stay_warm and self.write_command(files, names).warm_start:
@@ -147,10 +147,10 @@ class FileSuite(Suite):
         return run
 
     def confirm_trials(self) -> bool:
-        """Whether the tests that have failed in the warm runner still pass there on the original.
+        """Whether the tests that failed in the warm runner still pass there on the original code.
 
-        If not, something outlives a run, such as an open port. Those failures then mean nothing, and each later trial
-        starts the runner anew.
+        If not, state such as an open port survives between runs. The failures are then meaningless, and each later
+        trial starts a fresh runner.
         """
         failed = self._unconfirmed
         self._unconfirmed = {}
@@ -162,7 +162,7 @@ class FileSuite(Suite):
         return False
 
     def _compare(self, files: Sequence[str], report: Report, names: Sequence[str] = ()) -> SuiteRun:
-        """Compare a report with the tests that passed when they were recorded, or the named ones of them."""
+        """Check that the tests which passed during recording passed again. With `names`, only these are checked."""
         passed = Counter((test.file, test.name) for test in report.tests if test.status == r.PASSED)
         recorded = ((file, name) for file in files for name in self.part.setup["passing"][file])
         missing = Counter((file, name) for file, name in recorded if not names or name in names) - passed
@@ -170,12 +170,12 @@ class FileSuite(Suite):
             return SuiteRun(report.ending or r.PASSED, len(files), cpu_s=report.cpu_s)
 
         file = next(iter(missing))[0]
-        own = (test for test in report.tests if test.file == file and (file, test.name) in missing)
-        message = next((f"{test.name}: {test.message}" for test in own if test.message), report.error)
+        missing_in_file = (test for test in report.tests if test.file == file and (file, test.name) in missing)
+        message = next((f"{test.name}: {test.message}" for test in missing_in_file if test.message), report.error)
         status = report.ending or r.TESTS_FAILED
-        count = files.index(file)
+        files_passed = files.index(file)
         failures = tuple(name for _, name in missing)
-        return SuiteRun(status, count, file, message[:MOST_MESSAGE_CHARACTERS], report.cpu_s, failures=failures)
+        return SuiteRun(status, files_passed, file, message[:MOST_MESSAGE_CHARACTERS], report.cpu_s, failures=failures)
 
     def run_files(
         self,
@@ -189,42 +189,49 @@ class FileSuite(Suite):
         """Run the test files once.
 
         Args:
-            texts: stand in place of some of the project's files.
-            watched: the text of WATCHING.
-            is_trial: CACHE and the runner stay for the next trial. They hold the original code, so other runs get a new
-                sandbox.
+            texts: path → text, to replace some of the project's files.
+            watched: the content of WATCHING.
+            is_trial: keep CACHE and the runner for the next trial. Both hold the original code, so any other run gets a
+                new sandbox.
         """
         workspace = self._open(is_trial)
         variables = self.part.environment.variables
         was_warm = self._is_warm
         command = self.write_command(files, names)
-        read = [REPORT, REACHED, REACHES, ERRORS]
+        result_files = [REPORT, REACHED, REACHES, ERRORS]
+
         try:
             if is_trial and self._may_stay_warm and command.warm_start and not was_warm:
                 ready = workspace.call("serve", command.warm_start, self.folder, variables, limit_s, limit_s=limit_s)
                 self._is_warm = ready["ready"]
+
             for path, text in texts.items():
                 workspace.call("write", self.encode(path, text))
             if watched:
                 workspace.call("write", {WATCHING: (0o644, watched.encode())})
+
             if self._is_warm:
-                reply = workspace.call("rerun", json.dumps(command.arguments), limit_s, read, limit_s=limit_s)
+                reply = workspace.call("rerun", json.dumps(command.arguments), limit_s, result_files, limit_s=limit_s)
                 self._is_warm = reply["ready"]
             else:
-                words = command.start + command.arguments
-                reply = workspace.call("run", words, self.folder, variables, limit_s, read, limit_s=limit_s)
+                argv = command.start + command.arguments
+                reply = workspace.call("run", argv, self.folder, variables, limit_s, result_files, limit_s=limit_s)
             workspace.call("restore")
         except WorkspaceLost as e:
             self.close()
             return Report(error=str(e), ending=r.RUNTIME_ERROR)
+
+        # The warm runner died without a report, perhaps because of an earlier trial. Retry with a new one.
         if was_warm and not (self._is_warm or reply["texts"][0] or reply["ending"] == TIMEOUT):
-            return self.run_files(files, texts, limit_s, watched, names, is_trial)  # an earlier trial may have ended it
+            return self.run_files(files, texts, limit_s, watched, names, is_trial)
         return self._read_reply(files, reply, f"{workspace.home}/{PROJECT}/")
 
     def _read_reply(self, files: Sequence[str], reply: Reply, root: str) -> Report:
         if reply["ending"]:
-            words = f"it was ended by its {reply['ending']} limit"
-            return Report(error=words, ending=STATUS_OF_ENDING[reply["ending"]], cpu_s=reply["cpu_s"])
+            limit_message = f"it was ended by its {reply['ending']} limit"
+            return Report(error=limit_message, ending=STATUS_OF_ENDING[reply["ending"]], cpu_s=reply["cpu_s"])
+
+        # reply["texts"] holds the contents of REPORT, REACHED, REACHES and ERRORS, in this order.
         report = self.parse_report(files, reply["texts"][0].replace(root, ""), reply["output"].replace(root, ""))
         report.counted = {int(word) for word in reply["texts"][1].split() if word.isdecimal()}
         report.reaches = set(reply["texts"][2].replace(root, "").splitlines())

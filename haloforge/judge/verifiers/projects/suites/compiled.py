@@ -1,11 +1,13 @@
-"""Rust and Go: the tests are built in one sandbox and run in another, each in a process of its own.
+"""Suites for Rust and Go: tests are built in one sandbox and run in another, each test in its own process.
 
-The first keeps the compiler's cache and sees the dependencies. No answer runs there, so none can change the cache or
-read the compiled original in it.
+The build sandbox keeps the compiler's cache and sees the dependencies. No answer runs there, so none can change the
+cache or read the compiled original from it.
 
-In a verdict the tests run without their source files, which hold what they expect. One of them then runs once more as
-the canary: a variable that only differs in its random value makes it fail at its end, after the answer has run. Then
-the tests of each target run in one process, as the language's own tool runs them.
+A verdict has three steps:
+1. The tests run with their source files blanked, since these contain the expected values.
+2. One test runs again as the canary. A special random value of an environment variable makes it fail at its end, after
+   the answer has run. The variable is also set in the other runs, so the answer cannot recognise this one.
+3. The tests of each target run together in one process, as the language's own tool runs them.
 """
 
 from __future__ import annotations
@@ -39,15 +41,15 @@ from haloforge.judge.verifiers.projects.workspace import PROJECT, Workspace, Wor
 from haloforge.judge.verifiers.projects.workspace_server import HOME, Files, Reply
 
 LIST_S = 60.0
-MOST_CANARY_TRIES = 20
-MOST_KEPT_BUILDS = 4
-MOST_TESTS_TOGETHER = 500
+MAX_CANARY_TRIES = 20
+MAX_KEPT_BUILDS = 4
+MAX_TESTS_TOGETHER = 500
 """The most tests that run in one process, because their names must fit into one argument of a command."""
 CANARY_VARIABLE = "HALOFORGE_RUN"
 READS_TESTS = "reads the tests' source files"
 BUILD_MULTIPLE = 3.0
-"""An answer's build may take so many times the project's first one."""
-LEAST_BUILD_S = 30.0
+"""The time limit of an answer's build, as a multiple of the project's first build."""
+MIN_BUILD_S = 30.0
 """The floor of that limit."""
 
 
@@ -60,7 +62,7 @@ class Binary(NamedTuple):
 
 class BuildError(NamedTuple):
     path: str
-    """The path in the project; "" if the error has no place there."""
+    """The path in the project; "" if the error is not located in a project file."""
     line: int
     message: str
 
@@ -123,7 +125,7 @@ class CompiledSuite(Suite):
 
     @abstractmethod
     def list_target_files(self, target: str) -> list[str]:
-        """Return the source files in which a target's tests may stand."""
+        """Return the source files that may contain a target's tests."""
 
     @abstractmethod
     def plant_canary(self, text: str, name: str, value: str) -> str:
@@ -141,11 +143,13 @@ class CompiledSuite(Suite):
         if built.errors or targets.keys() - built.binaries.keys():
             message = built.errors[0].message if built.errors else built.output.strip()[-MOST_MESSAGE_CHARACTERS:]
             return SuiteRun(r.COMPILE_ERROR, message=message, cpu_s=built.cpu_s)
-        installed = self._binaries
+
+        previous_binaries = self._binaries
         self._binaries = built.binaries
         files = files | self.encode(edit.path, edit.text) if edit else files
         run = self._run_watched(tests, limit, files, canary) if watching else self.run_built(tests, limit, {}, files)[0]
-        self._binaries = installed
+        self._binaries = previous_binaries
+
         if watching and edit and run.status == r.PASSED and self.needs_tests_to_build(edit):
             run = replace(run, reaches=run.reaches | {USES_TESTS})
         return replace(run, cpu_s=run.cpu_s + built.cpu_s)
@@ -160,37 +164,46 @@ class CompiledSuite(Suite):
         texts = {edit.path: edit.text} if edit else {}
         canary = self._choose_canary(tests, texts) if watching else ""
         built, files = self.build(texts, targets)
-        if is_original and files and len(self._originals) < MOST_KEPT_BUILDS:
+        if is_original and files and len(self._originals) < MAX_KEPT_BUILDS:
             self._originals[targets] = replace(built, cpu_s=0.0), files
         return built, files, canary
 
     def _run_watched(self, tests: Sequence[str], limit: TimeLimit, files: Files, canary: str) -> SuiteRun:
         suffixes = layout.SUFFIXES[self.part.language]
         sources = [path for path in self.project.files if path.endswith(suffixes) and "testdata/" not in path]
-        blanks = {f"{PROJECT}/{path}": (stat.S_IFREG | 0o644, b"") for path in sources if self.has_tests(path)}
-        usual = {CANARY_VARIABLE: secrets.token_hex(8)}
+        blanked_tests = {f"{PROJECT}/{path}": (stat.S_IFREG | 0o644, b"") for path in sources if self.has_tests(path)}
+        decoy_variables = {CANARY_VARIABLE: secrets.token_hex(8)}
         reaches = set()
-        run = self.run_built(tests, limit, usual, files | blanks)[0]
-        if run.status == r.TESTS_FAILED and self.run_built([run.failed], limit, usual, files)[0].status == r.PASSED:
-            run = self.run_built(tests, limit, usual, files)[0]
-            blanks = {}
+
+        # If a test fails only while the test sources are blank, then something reads them.
+        run = self.run_built(tests, limit, decoy_variables, files | blanked_tests)[0]
+        if (
+            run.status == r.TESTS_FAILED
+            and self.run_built([run.failed], limit, decoy_variables, files)[0].status == r.PASSED
+        ):
+            run = self.run_built(tests, limit, decoy_variables, files)[0]
+            blanked_tests = {}
             reaches.add(READS_TESTS)
+
         if run.status == r.PASSED and canary:
-            again = self.run_built([canary], limit, {CANARY_VARIABLE: self._canary_value}, files | blanks)[0]
-            run = replace(run, cpu_s=run.cpu_s + again.cpu_s)
-            reaches |= {CANARY} if again.status == r.PASSED else set()
+            canary_run = self.run_built([canary], limit, {CANARY_VARIABLE: self._canary_value}, files | blanked_tests)[
+                0
+            ]
+            run = replace(run, cpu_s=run.cpu_s + canary_run.cpu_s)
+            reaches |= {CANARY} if canary_run.status == r.PASSED else set()
+
         if run.status == r.PASSED:
-            run = self._run_together(run, tests, limit.total_s, usual, files | blanks)
+            run = self._run_together(run, tests, limit.total_s, decoy_variables, files | blanked_tests)
         return replace(run, reaches=frozenset(reaches))
 
     def _run_together(
         self, run: SuiteRun, tests: Sequence[str], limit_s: float, variables: Mapping[str, str], files: Files
     ) -> SuiteRun:
-        """Add an error to `run` for each target whose tests fail in one process, by state that one leaves behind."""
+        """Add an error to `run` for each target whose tests fail in one shared process, because of leftover state."""
         errors = {}
         cpu_s = run.cpu_s
-        for target, own in groupby(tests, lambda test: test.rpartition(" ")[0]):
-            if len(names := [test.rpartition(" ")[2] for test in own][:MOST_TESTS_TOGETHER]) == 1:
+        for target, target_tests in groupby(tests, lambda test: test.rpartition(" ")[0]):
+            if len(names := [test.rpartition(" ")[2] for test in target_tests][:MAX_TESTS_TOGETHER]) == 1:
                 continue
             runner = self._open_runner()
             source = f"the tests of {target} in one process"
@@ -200,6 +213,7 @@ class CompiledSuite(Suite):
                 runner.call("restore")
             except WorkspaceLost as e:
                 reply = {"code": 1, "output": str(e), "cpu_s": 0.0}
+
             cpu_s += reply["cpu_s"]
             if reply["code"]:
                 errors[source] = self.parse_outcome("", reply["output"])[1]
@@ -208,11 +222,11 @@ class CompiledSuite(Suite):
     def _choose_canary(self, tests: Sequence[str], texts: dict[str, str]) -> str:
         """Return the quickest test that can become the canary, or "". Its edited files are put into `texts`."""
         seconds = dict(zip(self.part.tests, self.part.seconds, strict=True))
-        for test in sorted(tests, key=seconds.__getitem__)[:MOST_CANARY_TRIES]:
+        for test in sorted(tests, key=seconds.__getitem__)[:MAX_CANARY_TRIES]:
             target, _, name = test.rpartition(" ")
-            before = {path: texts.get(path) or self._read(path) for path in self.list_target_files(target)}
-            after = {path: self.plant_canary(text, name, self._canary_value) for path, text in before.items()}
-            if changed := {path: text for path, text in after.items() if text != before[path]}:
+            originals = {path: texts.get(path) or self._read(path) for path in self.list_target_files(target)}
+            with_canary = {path: self.plant_canary(text, name, self._canary_value) for path, text in originals.items()}
+            if changed := {path: text for path, text in with_canary.items() if text != originals[path]}:
                 texts |= changed
                 return test
         return ""
@@ -228,8 +242,9 @@ class CompiledSuite(Suite):
     ) -> tuple[Built, Files]:
         """Build the project with `texts` replacing some files. Return the result and the executables.
 
-        Args: retries: after errors, the caller replaces the same files again or closes the suite. So what has compiled
-            stays in the compiler's cache.
+        Args:
+            retries: skip the rollback after errors, so that whatever compiled stays in the compiler's cache. The caller
+                must then replace the same files again, or close the suite.
         """
         builder = self.open_builder()
         try:
@@ -270,24 +285,27 @@ class CompiledSuite(Suite):
         files: Files | None = None,
         read: Sequence[str] = (),
     ) -> tuple[SuiteRun, list[str]]:
-        """Run tests, with `files` in place. Returns also the texts of the files `read` that the last one wrote."""
+        """Run tests with `files` in place. Also return the contents of the files in `read`, after the last test."""
         runner = self._open_runner()
         run = SuiteRun(r.PASSED)
         texts = [""] * len(read)
         spent_s = 0.0
+
         try:
             runner.call("write", files or {})
             for test in tests:
                 target, _, name = test.rpartition(" ")
-                left_s = max(0.1, min(limit.each_s, limit.total_s - spent_s))
-                reply = self._run_binary(runner, target, self.select_tests([name]), variables, left_s, list(read))
+                limit_s = max(0.1, min(limit.each_s, limit.total_s - spent_s))
+                reply = self._run_binary(runner, target, self.select_tests([name]), variables, limit_s, list(read))
                 status, message = self.parse_outcome(name, reply["output"].replace(f"{runner.home}/{PROJECT}/", ""))
+
                 if reply["ending"]:
                     status = STATUS_OF_ENDING[reply["ending"]]
                     message = f"it was ended by its {reply['ending']} limit"
                 elif reply["code"] and status == r.PASSED:
                     status = r.RUNTIME_ERROR
                     message = f"it ended with exit code {reply['code']}"
+
                 texts = reply["texts"]
                 spent_s = spent_s + reply["cpu_s"]
                 if status != r.PASSED:
@@ -317,12 +335,13 @@ class CompiledSuite(Suite):
             environment = self.part.environment
             self._build_s = START_S
             self._builder = Workspace(self.level, self.list_files(), environment.shown, (), self.unwatched)
+
             self.first_build = built = self.compile({test.rpartition(" ")[0] for test in self.part.tests} or None)
             if not built.binaries or (built.errors and self.part.tests):
                 self.close()
                 raise SuiteBroken(self.explain_no_build(built))
-            self._builder.call("write", {}, True)
-            self._build_s = START_S if not self.part.tests else max(LEAST_BUILD_S, BUILD_MULTIPLE * built.cpu_s)
+            self._builder.call("write", {}, True)  # snapshot the state after the first build
+            self._build_s = START_S if not self.part.tests else max(MIN_BUILD_S, BUILD_MULTIPLE * built.cpu_s)
         return self._builder
 
     def close(self) -> None:
@@ -339,10 +358,16 @@ class CompiledSuite(Suite):
         return self._runner
 
     def _run_binary(
-        self, runner: Workspace, target: str, flags: list[str], more: Mapping[str, str], limit_s: float, read: list[str]
+        self,
+        runner: Workspace,
+        target: str,
+        flags: list[str],
+        extra_variables: Mapping[str, str],
+        limit_s: float,
+        read: list[str],
     ) -> Reply:
         path, folder = self._binaries[target]
-        variables = {**self.part.environment.variables, **self.list_test_variables(folder), **more}
+        variables = {**self.part.environment.variables, **self.list_test_variables(folder), **extra_variables}
         return runner.call("run", [f"{HOME}/{path}", *flags], folder, variables, limit_s, read, limit_s=limit_s)
 
     def list_test_variables(self, folder: str) -> dict[str, str]:

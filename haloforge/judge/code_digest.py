@@ -1,4 +1,4 @@
-"""A digest of the code that this process runs, so that a driver can refuse an actor that runs another."""
+"""Hashes of haloforge's source code, so that a driver can refuse an actor that runs a different version."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _ROOT = Path(__file__).parents[1]
 @cache
 def digest_code() -> str:
     """Return the hexadecimal SHA-256 of the names and contents of haloforge's source files."""
-    # In a checkout haloforge/actors is a link, which rglob does not enter; where Ray carried the code it is a folder.
+    # In a checkout, haloforge/actors is a symlink, which rglob skips. In the copy that Ray ships it is a real folder.
     return _digest({*_ROOT.rglob("*.py"), *_list_sources(_ROOT / "judge"), *(_ROOT / "actors").rglob("*.py")})
 
 

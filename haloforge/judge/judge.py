@@ -3,8 +3,8 @@
     with closing(Judge("auto", {"cpu_s": 5})) as judge:
         (result,) = judge.judge_rows([{"completion": "print(8)", "tests": [{"input": "4", "output": "8"}]}])
 
-Rows are judged on an event loop and in threads of the judge's own, for callers in any thread or loop. Both belong to
-the process that first asked: a forked child starts its own, and at the end of a process nothing is left.
+A judge has its own event loop and worker threads, so it can be called from any thread or event loop. They belong to
+the process that started them: a forked child starts its own, and all are shut down when the process exits.
 """
 
 from __future__ import annotations
@@ -43,14 +43,14 @@ from haloforge.judge.verifiers.registry import is_users_own
 _log = logging.getLogger("haloforge")
 
 FAULT_WINDOW = 1000
-"""The count of lost verdicts restarts after this many, so a machine that fails late is noticed as soon as one that
-fails early."""
+"""The count of lost verdicts (`infra_error`) is reset after this many verdicts. Otherwise a long healthy period would
+hide a machine that starts to fail late."""
 REMEMBERED = 100_000
-"""The most answers that are kept in memory. The cache on disk has them all."""
+"""The most tasks, and the most answers, that a judge keeps in memory before it drops them. The disk cache stays."""
 
 
 class Judge:
-    """A verifier of this machine with its workers and its cache."""
+    """A verifier on this machine, together with its worker threads and its verdict cache."""
 
     def __init__(
         self, verifier: str | Verifier = "auto", arguments: Mapping[str, Any] | None = None, cache: bool = False
@@ -58,7 +58,7 @@ class Judge:
         """
         Args:
             verifier: a name from `haloforge verifiers list`, package.module:Class, file.py:function, or a verifier.
-            arguments: passed to its constructor. Without `max_workers` it has one worker for each core.
+            arguments: passed to the verifier's constructor. `max_workers` defaults to the number of cores.
             cache: read and write the verdicts on disk; only for a verifier that is given by name.
 
         Raises:
@@ -70,11 +70,13 @@ class Judge:
         if isinstance(verifier, str):
             verifier = get_verifier(verifier, **({"max_workers": count_cpus()} | self._arguments))
         self.verifier = verifier
+
         self._processes: VerifierProcesses | None = None
         if self._name and is_users_own(verifier):
             self._processes = VerifierProcesses(self._name, self._arguments, type(verifier).__name__)
+
         self.slots = verifier.max_workers
-        """How many answers it judges at the same time."""
+        """How many answers are judged at the same time."""
         self._threads = ThreadPoolExecutor(self.slots)
         self._lock = threading.Lock()
         self._tasks: dict[bytes, Task] = {}
@@ -83,19 +85,22 @@ class Judge:
 
     @property
     def needs_tests(self) -> bool:
-        """Whether every answer that compiles would be good where a task has no tests."""
+        """Whether tasks must have tests, because without them any answer that compiles would pass."""
         return isinstance(self.verifier, ProgramVerifier) and not self.verifier.check_only
 
     @property
     def keep_unread(self) -> KeepUnread:
-        """How much of a row is left to the verifier, for `read_prompts`."""
+        """Which columns of a row are passed to the verifier unparsed; an argument of `read_prompts`."""
         return "all" if isinstance(self.verifier, RewardVerifier) else is_users_own(self.verifier)
 
     def check(self, tasks: Sequence[Task], bad: BadRows | None = None) -> dict[str, str]:
-        """Raises BadInput or MissingTool where answers to one of the tasks could not be judged on this machine.
+        """Check that answers to the tasks can be judged on this machine.
 
         Returns:
-            Id → reason of the tasks that `bad` leaves out instead.
+            Id → reason, for the tasks that `bad` skips instead of raising an error.
+
+        Raises:
+            BadInput, MissingTool: a task cannot be judged.
         """
         return check_tasks(self.verifier, tasks, languages=self.list_languages(tasks), bad=bad)
 
@@ -117,9 +122,9 @@ class Judge:
     def list_languages(self, tasks: Sequence[Task]) -> list[str]:
         """List the languages whose tools are needed. Tasks that name none need C and C++, if the verifier has them."""
         tasks = [task for task in tasks if not (task.solution or task.is_scored or task.place)]  # projects bring tools
-        named = [task for task in tasks if task.names_language or task.tests or task.code_path]
-        usual = {"c", "cpp"} & {*getattr(self.verifier, "rows", ())} if len(named) < len(tasks) else set()
-        return sorted({*languages_of(named), *usual})
+        with_language = [task for task in tasks if task.names_language or task.tests or task.code_path]
+        defaults = {"c", "cpp"} & {*getattr(self.verifier, "rows", ())} if len(with_language) < len(tasks) else set()
+        return sorted({*languages_of(with_language), *defaults})
 
     def verify(self, answer: Answer) -> VerifyResult:
         """Verify an answer in the caller's thread, without the cache. A failing verifier gives `infra_error`."""
@@ -161,33 +166,37 @@ class Judge:
             MissingTool: a compiler is absent, or no sandbox holds here.
             RunStopped: too many verdicts were lost to faults of this machine.
         """
-        asked = self._ask(self.read_rows(rows))
+        future = self._ask(self.read_rows(rows))
         try:
-            return asked.result()
+            return future.result()
         except BaseException:
-            asked.cancel()  # after Ctrl-C nobody waits for the rest of a batch
+            future.cancel()  # after Ctrl-C nobody waits for the rest of a batch
             raise
 
     async def judge_rows_async(self, rows: Iterable[Mapping[str, Any]]) -> list[VerifyResult]:
         """Like `judge_rows`, but does not block the caller's event loop."""
         answers = await asyncio.to_thread(self.read_rows, rows)
-        # A caller that gives up does not take the verdict from others who wait for the same one.
+        # Shielded: cancelling this caller must not cancel a verdict that other callers are waiting for too.
         return await asyncio.shield(asyncio.wrap_future(self._ask(answers)))
 
     def read_rows(self, rows: Iterable[Mapping[str, Any]]) -> list[Answer]:
         """Parse rows into answers (empty without `completion`) and check their tasks. Raises BadInput, MissingTool."""
-        plain = [make_plain_row(row) for row in rows]
-        texts = [row.pop("completion", "") for row in plain]
-        if strange := [text for text in texts if not isinstance(text, str)]:
-            raise BadInput(f"a completion is {shorten(strange[0])}; expected a text, or a list of messages")
-        keys = [hashlib.sha256(to_json(row, default=repr).encode(errors="surrogatepass")).digest() for row in plain]
+        plain_rows = [make_plain_row(row) for row in rows]
+        texts = [row.pop("completion", "") for row in plain_rows]
+        if non_texts := [text for text in texts if not isinstance(text, str)]:
+            raise BadInput(f"a completion is {shorten(non_texts[0])}; expected a text, or a list of messages")
+
+        # Parse and check each distinct task only once.
+        keys = [
+            hashlib.sha256(to_json(row, default=repr).encode(errors="surrogatepass")).digest() for row in plain_rows
+        ]
         with self._lock:
-            unread = {key: row for key, row in zip(keys, plain, strict=True) if key not in self._tasks}
-            if new := {key: self._read_task(row) for key, row in unread.items()}:
+            unparsed_rows = {key: row for key, row in zip(keys, plain_rows, strict=True) if key not in self._tasks}
+            if new_tasks := {key: self._read_task(row) for key, row in unparsed_rows.items()}:
                 if len(self._tasks) > REMEMBERED:
                     self._tasks = {key: self._tasks[key] for key in keys if key in self._tasks}
-                self.check([*new.values()])
-                self._tasks |= new
+                self.check([*new_tasks.values()])
+                self._tasks |= new_tasks
             tasks = [self._tasks[key] for key in keys]
         return [Answer(text, task, id=task.id) for text, task in zip(texts, tasks, strict=True)]
 
@@ -210,8 +219,8 @@ class Judge:
                     f'{", ".join(map(repr, row))}. Add tests, or "tests_kind": "compile_only" if that is meant'
                 )
         except BadInput as e:
-            named = next((row[name] for name in ("id", "task_id", "index", "prompt") if name in row), None)
-            raise BadInput(str(e) if named is None else f"task {shorten(named)}: {e}") from e
+            task_name = next((row[name] for name in ("id", "task_id", "index", "prompt") if name in row), None)
+            raise BadInput(str(e) if task_name is None else f"task {shorten(task_name)}: {e}") from e
         return task
 
     def _ask(self, answers: Sequence[Answer]) -> Future[list[VerifyResult]]:
@@ -221,13 +230,14 @@ class Judge:
 
 
 class _Loop:
-    """The thread in which a judge's cache lives, and which counts its lost verdicts."""
+    """A judge's event loop and its thread. It owns the verdict cache and counts lost verdicts."""
 
     def __init__(self, judge: Judge) -> None:
         self._judge = judge
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="haloforge judge", daemon=True)
         self._thread.start()
+
         # Only the loop's thread uses the following:
         self._cache: VerdictCache | None = None
         self._remembered = 0
@@ -235,8 +245,8 @@ class _Loop:
         """The number of calls in progress."""
         self._faults = FaultCounter()
         self._verdicts = 0
-        self._works = False
-        """Whether it has ever given a verdict."""
+        self._has_judged = False
+        """Whether any verdict so far was not `infra_error`."""
 
     def ask(self, answers: Sequence[Answer]) -> Future[list[VerifyResult]]:
         return asyncio.run_coroutine_threadsafe(self._verdicts_on(answers), self._loop)
@@ -256,23 +266,25 @@ class _Loop:
         self._calls += 1
         batches = split_into_batches(answers)
         try:
-            judged = await asyncio.gather(*(judge_batch(batch, self._judge, cache) for batch in batches))
+            batch_results = await asyncio.gather(*(judge_batch(batch, self._judge, cache) for batch in batches))
         finally:
             self._calls -= 1
 
-        by_answer = dict(zip(map(id, chain(*batches)), chain(*judged), strict=True))
+        # Batches are grouped by task, so restore the order of the answers.
+        by_answer = dict(zip(map(id, chain(*batches)), chain(*batch_results), strict=True))
         results = [by_answer[id(answer)] for answer in answers]
         self._count(results)
         return results
 
-    def _current_cache(self, more: int) -> VerdictCache:
+    def _current_cache(self, new_answers: int) -> VerdictCache:
+        """Return the cache. To bound memory, it is replaced once it is full and no call is using it."""
         if self._cache is not None and self._remembered > REMEMBERED and not self._calls:
             self._cache.close()
             self._cache = None
         if self._cache is None:
             self._cache = self._judge.open_cache()
             self._remembered = 0
-        self._remembered += more
+        self._remembered += new_answers
         return self._cache
 
     def _count(self, results: Sequence[VerifyResult]) -> None:
@@ -283,13 +295,14 @@ class _Loop:
                 self._verdicts = 0
             self._verdicts += 1
             self._faults.count(result, self._verdicts)
-        self._works = self._works or any(result.status != INFRA_ERROR for result in results)
-        if results and not self._works:
+
+        self._has_judged = self._has_judged or any(result.status != INFRA_ERROR for result in results)
+        if results and not self._has_judged:
             raise RunStopped(f"no answer could be judged: {self._faults.reason}; correct it and start again")
 
 
 _judges: dict[str, Judge] = {}
-_of_parent: list[Judge] = []
+_inherited_judges: list[Judge] = []
 """The parent's judges in a forked child. They stay referenced, because the child must not close any part of them."""
 _lock = threading.Lock()
 
@@ -312,7 +325,7 @@ def close_judges() -> None:
 def _after_fork() -> None:
     global _lock
     _lock = threading.Lock()
-    _of_parent.extend(_judges.values())
+    _inherited_judges.extend(_judges.values())
     _judges.clear()
 
 

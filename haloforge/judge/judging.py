@@ -1,4 +1,4 @@
-"""Verifies answers, several at once, and hands on each verdict as it arrives.
+"""Verifies answers concurrently, and passes each verdict to a callback as it arrives.
 
 A `Judge` uses threads of this process; haloforge.actors.cluster_verifiers has the judge for a cluster.
 This module writes no files and prints nothing: see haloforge.judge.verdicts.rows and haloforge.commands.verify.
@@ -18,20 +18,24 @@ from haloforge.judge.tasks.prompts import compute_content_digest
 from haloforge.judge.verdicts.cache import VerdictCache
 
 MIN_COUNTED_FAULTS = 10
-"""A run goes on after this many lost verdicts, whatever their share is."""
+"""A run tolerates this many lost verdicts, whatever share of all verdicts they are."""
 MAX_FAULT_SHARE = 0.1
 """A run stops if it loses more than this share of its verdicts."""
 COUNT_SLOTS_EVERY_S = 0.5
 
 
 class FaultCounter:
-    """Counts verdicts that are lost to faults of the verifiers, and stops the run if they are too many.
+    """Counts lost verdicts (`infra_error`), and stops the run if there are too many.
 
-    The run's figures would mean nothing.
+    With many verdicts missing, the run's metrics would be meaningless.
     """
 
     def __init__(self, share: float = MAX_FAULT_SHARE, remedy: str = "") -> None:
-        """Args: share: the share of verdicts that may be lost. remedy: what helps besides correcting the cause."""
+        """
+        Args:
+            share: the share of verdicts that may be lost.
+            remedy: a further suggestion for the error message, besides fixing the cause.
+        """
         self.lost = 0
         self.reason = ""
         """Why the last verdict was lost."""
@@ -39,7 +43,11 @@ class FaultCounter:
         self._remedy = f", or {remedy}" if remedy else ""
 
     def count(self, result: VerifyResult, verdicts: int) -> None:
-        """Count a verdict. Args: verdicts: how many there are so far, this one included. Raises RunStopped."""
+        """Count a verdict. Raises RunStopped if too many are lost.
+
+        Args:
+            verdicts: the number of verdicts so far, including this one.
+        """
         if result.status != INFRA_ERROR:
             return
         self.lost += 1
@@ -52,7 +60,7 @@ class FaultCounter:
 
 
 class Tally(Protocol):
-    """What is counted while answers are judged."""
+    """The progress counters that `verify_answers` updates."""
 
     done: int
     cached: int
@@ -64,14 +72,14 @@ class Tally(Protocol):
 class AnswerJudge(Protocol):
     @property
     def slots(self) -> int:
-        """How many answers it can take at the same time. The number may grow."""
+        """How many answers the judge can take at the same time. The number may grow."""
 
     async def judge_answer(self, answer: Answer) -> VerifyResult: ...
     async def score_batch(self, answers: Sequence[Answer]) -> list[VerifyResult]: ...
 
 
 def split_into_batches(answers: Iterable[Answer]) -> list[list[Answer]]:
-    """A reward function gets all answers to a task in one call. Any other answer is a batch of its own."""
+    """Group the answers that a reward function scores by task. Any other answer is a batch of one."""
     batches: dict[str | int, list[Answer]] = {}
     for number, answer in enumerate(answers):
         key = compute_content_digest(answer.task) if answer.task.is_scored else number
@@ -80,14 +88,14 @@ def split_into_batches(answers: Iterable[Answer]) -> list[list[Answer]]:
 
 
 async def judge_batch(batch: Sequence[Answer], judge: AnswerJudge, cache: VerdictCache) -> list[VerifyResult]:
-    """Return the verdicts on one of `split_into_batches`. Those of a reward function are never cached."""
+    """Return the verdicts on a batch from `split_into_batches`. A reward function's scores are never cached."""
     if batch[0].task.is_scored:
         return await judge.score_batch(batch)
     return [await cache.judge(answer, partial(judge.judge_answer, answer)) for answer in batch]
 
 
 async def fill_slots(count_slots: Callable[[], int], work: Callable[[], Coroutine[None, None, None]]) -> None:
-    """Run `work` in each slot, also in those that are added before the first has nothing left to do."""
+    """Run one `work` coroutine per slot. Slots that are added later get one too, until the first worker finishes."""
     workers: list[asyncio.Task[None]] = []
     async with asyncio.TaskGroup() as group:
         while not any(worker.done() for worker in workers):
@@ -121,6 +129,7 @@ async def verify_answers(
             await asyncio.sleep(0)  # cache hits never yield, so let the progress display run
 
     await fill_slots(lambda: judge.slots, work)
+
     if faults.lost and faults.lost == tally.done - tally.cached:
         verdicts = "the verdict was" if faults.lost == 1 else f"all {faults.lost} verdicts were"
         raise RunStopped(

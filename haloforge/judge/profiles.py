@@ -1,7 +1,8 @@
-"""One profile for each public set of code tasks: how its rows look, and what its own grader does with an answer.
+"""One profile per public dataset of code tasks: the layout of its rows, and how its official grader treats an answer.
 
-Only data. `tasks/shapes/` reads rows by it, `answers/assemble/` sets programs up by it, `tasks/compare.py` compares by
-it, and `make agreement` holds it against the graders. A new set is a new row of PROFILES.
+Profiles are plain data. `tasks/shapes/` uses them to read rows, `answers/assemble/` to set up programs, and
+`tasks/compare.py` to compare outputs. `make agreement` checks them against the official graders. To support a new
+dataset, add an entry to PROFILES.
 """
 
 from __future__ import annotations
@@ -23,16 +24,16 @@ class CompareRule:
     each without the white space around it)."""
     ignore_case: bool = False
     caseless: tuple[bytes, ...] = ()
-    """Words whose case is ignored although that of others is not."""
+    """Words that are compared case-insensitively even without `ignore_case`, such as yes and no."""
     removes_cr: bool = False
     """A CR LF that the program prints counts as LF."""
     relative: float | None = None
     absolute: float | None = None
-    """Tolerances for tokens that the expected output has as finite decimal numbers; None: none."""
+    """Relative and absolute tolerance, for expected tokens that are finite decimal numbers. None: no tolerance."""
     places: int | None = None
-    """Numbers are also equal if they are so when rounded to this many decimal places."""
+    """Two numbers also match if they are equal after rounding to this many decimal places."""
     by_value: bool = False
-    """6.0 is 6, and a whole number that is expected has no tolerance but a purely absolute one."""
+    """Compare numbers by value, so 6.0 matches 6. An expected integer gets only a purely absolute tolerance."""
     blank_lines: bool = True
     """For the kind `rows`: whether empty lines between others count."""
     spacing: bool = True
@@ -47,10 +48,10 @@ class PythonSetup:
     """What a grader does before a Python answer runs."""
 
     imports: tuple[str, ...] = ()
-    """"module", "module as name" or "module: names", where * is all of them. Of two equal names the later counts."""
+    """Each is "module", "module as name" or "module: names" (* for all). Later imports shadow earlier ones."""
     recursion_limit: int | None = None
     files: tuple[str, ...] = ()
-    """input.txt, output.txt: in a program that names all of these, they are standard input and output."""
+    """Names such as input.txt and output.txt. If a program mentions all of them, they stand for stdin and stdout."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,34 +59,34 @@ class CallRule:
     """How a grader compares what a function returns. It calls a method of `class Solution` if the answer has one."""
 
     wrapped: bool = True
-    """An expected [x] also means x; the tuples inside such an x count as lists."""
+    """If [x] is expected, a plain x is accepted too. Tuples inside that x count as lists."""
     tuple_levels: int | None = None
     """A tuple counts as a list down to this depth; None: anywhere."""
     tolerance: float | None = None
-    """A result that is expected as a number goes through `float`; one with decimal places may be off by this share."""
+    """If a number is expected, the result is converted by `float`. A decimal may be off by this relative error."""
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """A public set. Fields of rows are named by paths: "reward_model.ground_truth"."""
+    """A public dataset. Nested fields of a row are named by dotted paths, such as "reward_model.ground_truth"."""
 
     name: str
     grader: str
     """Repository, commit and file from which the rules below were read; "" where the set has no public grader."""
     marks: tuple[str, ...]
-    """A row is of this set if it has all the fields that one of these texts lists."""
+    """Space-separated lists of fields. A row belongs to this dataset if it has all fields of any one list."""
     where: Mapping[str, str] = field(default_factory=dict)
-    """Field → pattern that its whole value must match as well."""
+    """Field → regex that the field's whole value must also match for the row to belong to this dataset."""
     question: tuple[str, ...] = ("prompt",)
     """Fields that may hold the prompt, as text or messages. The first one that a row has is used."""
     tests: tuple[str, ...] = ()
     """Fields that hold tests, in one of the forms of `tasks/shapes/cases.py`. All of them are read."""
     reader: str = ""
-    """The "module:function" of `tasks/shapes/` that returns further changes of a row, whose question is `prompt`."""
+    """A "module:function" in `tasks/shapes/` that returns further changes to a row. Its question is in `prompt`."""
     solutions: str = ""
     """The field with answers to learn from or to audit tests with. Some are wrong, so they decide no verdict."""
     is_checked: bool = False
-    """Whether the set's solutions are right, so that Python's tests take one that passes them for the reference."""
+    """Whether the dataset's solutions are correct. If so, one that passes the Python tests serves as the reference."""
     reference: str = ""
     """The field with a correct solution."""
     id: tuple[str, ...] = ()
@@ -98,13 +99,13 @@ class Profile:
     compare: CompareRule | None = None
     """How outputs are compared. If None, they are compared as for haloforge's own tasks."""
     removes_cr: bool = False
-    """The CR at the ends of the lines of cases is removed."""
+    """Whether to strip the CR from the line endings of test cases."""
     time_limit_s: float | None = None
     """The grader's time limit. If None, the row's limit applies, if it has one."""
     python: PythonSetup = PythonSetup()
     calls: CallRule = CallRule()
     stop: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """Language → texts that end an answer which continues the prompt's function."""
+    """Language → stop strings that end an answer which completes the prompt's function."""
 
 
 CALLS_HEAD = "def _plain("

@@ -1,10 +1,11 @@
-"""Each distinct answer to a task is verified once: in flight, across cycles, after a resume, and by another command.
+"""The verdict cache: each distinct answer to a task is verified only once.
 
-In memory, filled from the run folder and from the store on disk (verdicts.store) where there is one. A verdict that is
-not a property of the program (a wall-clock time-out, `unknown`, `infra_error`) is not remembered.
+That holds for concurrent duplicates, across cycles, after a resume, and across commands. The cache is in memory, and
+is filled from the run folder and from the disk store (verdicts.store), if there is one. Verdicts that do not depend on
+the program alone (a wall-clock timeout, `unknown`, `infra_error`) are not cached.
 
-The driver asks here before it sends a sample away, so a hit costs no actor call. `Verifier.fingerprint` says whether a
-machine is the same; verifiers that cannot tell are not cached.
+The driver checks the cache before it dispatches a sample, so a hit costs no actor call. Stored verdicts are reused only
+on machines with the same `Verifier.fingerprint`; those of a verifier without a fingerprint are not stored.
 """
 
 from __future__ import annotations
@@ -40,38 +41,41 @@ class VerdictCache:
         self._known: OrderedDict[Key, VerifyResult] = OrderedDict()
         self._awaited: dict[Key, asyncio.Future[VerifyResult]] = {}
         self._numbers: dict[int, tuple[Task, int]] = {}
-        self._alike: dict[int, list[tuple[Task, int]]] = {}
+        self._tasks_by_digest: dict[int, list[tuple[Task, int]]] = {}
 
     def remember(self, answer: Answer, result: VerifyResult) -> None:
         """Add a verdict from the run folder to the cache."""
-        if self._lasting(result):
+        if self._is_cacheable(result):
             self._keep(self._key(answer), result)
 
     async def judge(self, answer: Answer, ask: Callable[[], Awaitable[VerifyResult]]) -> VerifyResult:
         """Return the verdict from memory or disk, or else from `ask`. A duplicate of an answer in flight waits."""
         key = self._key(answer)
-        known = self._known.get(key)
+        cached_result = self._known.get(key)
         if key in self._awaited:
-            known = await asyncio.shield(self._awaited[key])
-            if not self._lasting(known):
+            cached_result = await asyncio.shield(self._awaited[key])
+            if not self._is_cacheable(cached_result):
                 return await ask()
-        elif known is None and self._store is not None:
-            known = self._store.find(answer)
-        if known is not None:
-            self._keep(key, known)
-            return dataclasses.replace(known, cached=True)
-        self._awaited[key] = awaited = asyncio.get_running_loop().create_future()
+        elif cached_result is None and self._store is not None:
+            cached_result = self._store.find(answer)
+        if cached_result is not None:
+            self._keep(key, cached_result)
+            return dataclasses.replace(cached_result, cached=True)
+
+        # A miss: verify the answer, and let duplicates wait for the same future.
+        self._awaited[key] = future = asyncio.get_running_loop().create_future()
         try:
             result = await ask()
         except BaseException as e:
-            awaited.set_exception(e) if isinstance(e, Exception) else awaited.cancel()
-            if not awaited.cancelled():
-                awaited.exception()  # mark it as retrieved, in case nobody is waiting
+            future.set_exception(e) if isinstance(e, Exception) else future.cancel()
+            if not future.cancelled():
+                future.exception()  # mark it as retrieved, in case nobody is waiting
             raise
         finally:
             del self._awaited[key]
-        awaited.set_result(result)
-        if self._lasting(result):
+
+        future.set_result(result)
+        if self._is_cacheable(result):
             self._keep(key, result)
             # Not stored: this time limit was measured, so the cache key does not contain it.
             if self._store is not None and not self._measured_limit_hit(result):
@@ -94,28 +98,29 @@ class VerdictCache:
     def _number(self, task: Task) -> int:
         """Return a number that is shared by the tasks that the verifier cannot tell apart."""
         if id(task) not in self._numbers:
-            unused = len(self._numbers)
-            number = unused if self._reads_whole_rows else self._number_by_content(task, unused)
+            next_number = len(self._numbers)
+            number = next_number if self._reads_whole_rows else self._number_by_content(task, next_number)
             self._numbers[id(task)] = (task, number)  # keep a reference, so that its id() is not reused
         return self._numbers[id(task)][1]
 
-    def _number_by_content(self, task: Task, unused: int) -> int:
-        """Return the number of an earlier task that is equal in all that built-in verifiers read, or else `unused`."""
+    def _number_by_content(self, task: Task, next_number: int) -> int:
+        """Return the number of an earlier task that looks the same to built-in verifiers, or else `next_number`."""
         content = dataclasses.replace(task, id="", metadata={}, few_shot=())
-        candidates = self._alike.setdefault(_digest(content), [])
+        candidates = self._tasks_by_digest.setdefault(_digest(content), [])
         for earlier, number in candidates:
             if earlier == content and earlier.origin.solution == content.origin.solution:
                 return number
-        candidates.append((content, unused))
-        return unused
+        candidates.append((content, next_number))
+        return next_number
 
     @staticmethod
     def _measured_limit_hit(result: VerifyResult) -> bool:
-        hit = result.status == TIMEOUT or "timeout_s" in result.metadata
-        return hit and "cpu_limit" in result.metadata
+        """Whether the answer exceeded a time limit that was derived from the reference solution's run time."""
+        timed_out = result.status == TIMEOUT or "timeout_s" in result.metadata
+        return timed_out and "cpu_limit" in result.metadata
 
     @staticmethod
-    def _lasting(result: VerifyResult) -> bool:
+    def _is_cacheable(result: VerifyResult) -> bool:
         if result.status == SCORED:  # a reward may depend on the other samples of its batch
             return False
         return result.status not in UNDECIDED and result.metadata.get("ended_by") != "wall_limit"
@@ -126,7 +131,7 @@ def open_verdict_cache(
 ) -> VerdictCache:
     """Open the cache of one command. With `on_disk` it shares verdicts with all other commands.
 
-    The verdicts of a user's own verifier are never on disk, whose keys have neither its code nor a row's own columns.
+    Verdicts of a custom verifier never go to disk: the keys there cover neither its code nor a row's extra columns.
     """
     if is_users_own:
         return VerdictCache(reads_whole_rows=True)

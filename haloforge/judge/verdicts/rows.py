@@ -1,8 +1,8 @@
-"""`verified.jsonl`: a row per answer, appended as verdicts arrive, and resumed by the same command.
+"""`verified.jsonl`: one row per answer, appended as verdicts arrive. Running the same command again resumes it.
 
-Beside it lies `verified.jsonl.from.json`, which says what the rows were made from; a command that writes locks it.
+The sidecar file `verified.jsonl.from.json` records the inputs of the rows, and is locked by the command that writes.
 
-What decided a verdict (a reference's time limit, the compiler, a chain's stages) is in its row, under `metadata`, so
+Details behind a verdict (a reference's time limit, the compiler, a chain's stages) go under the row's `metadata`, so
 that the documented fields stay the only ones at the top level.
 """
 
@@ -66,18 +66,21 @@ class VerdictRows(RowFile):
             raise BadInput(
                 f"the output {self.path} is not a regular file; choose another, or leave --output out to print the rows"
             )
+
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
-            begun = self.path.exists() and self.path.stat().st_size > 0
-            if begun and not self.note.exists():
+            has_rows = self.path.exists() and self.path.stat().st_size > 0
+            if has_rows and not self.note.exists():
                 raise BadInput(f"{self.path} was not written by this command; choose another --output, or move it away")
+
             self._lock = self._hold()
-            if begun:
-                self._check_same(self._lock.read())
+            if has_rows:
+                self._check_same_inputs(self._lock.read())
             note = {"schema": 1, "written_by": name_this_process(), "made_from": self._made_from}
             self._lock.write(json.dumps(note, indent=1) + "\n")
-            if begun:
-                self._take_over()
+
+            if has_rows:
+                self._load_rows()
             self.open()
         except OSError as e:
             self.__exit__()
@@ -103,7 +106,7 @@ class VerdictRows(RowFile):
                 holder = json.loads(str(lock))["written_by"]
             raise BadInput(f"{self.path} is being written by {holder}; wait, or choose another --output") from None
 
-    def _check_same(self, description: str) -> None:
+    def _check_same_inputs(self, description: str) -> None:
         try:
             before = json.loads(description)["made_from"]
         except (ValueError, KeyError, TypeError):
@@ -117,21 +120,22 @@ class VerdictRows(RowFile):
                 "  choose another --output, delete it to start again, or use the input and settings it was made with"
             )
 
-    def _take_over(self) -> None:
-        """Load the existing rows. Foreign lines are refused; only an incomplete last line is dropped."""
-        lost = False
+    def _load_rows(self) -> None:
+        """Load the existing rows. A line that is not a verdict is an error; only an incomplete last line is dropped."""
+        has_lost_verdicts = False
         for number, line in enumerate(read_whole_lines(self.path), start=1):
             try:
                 row = from_json(line)
-                known = row["id"] in self.done
-                lost |= row["status"] == INFRA_ERROR
+                is_duplicate = row["id"] in self.done
+                has_lost_verdicts |= row["status"] == INFRA_ERROR
             except (ValueError, KeyError, TypeError):
                 raise BadInput(
                     f"{self.path}, line {number} was not written by this command; choose another --output, or "
                     "move the file away"
                 ) from None
-            if not known and row["status"] != INFRA_ERROR:
+            if not is_duplicate and row["status"] != INFRA_ERROR:
                 self.done[row["id"]] = row
-        if lost:
+
+        if has_lost_verdicts:
             with replace_file(self.path) as file:
                 file.writelines(map(format_ascii_line, self.done.values()))

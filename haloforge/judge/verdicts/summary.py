@@ -1,4 +1,4 @@
-"""A verdict in a few fields, for `haloforge verify --json` and for assistants: what came out, why, and where."""
+"""A short summary of a verdict, for `haloforge verify --json` and for assistants: status, reason and source line."""
 
 from __future__ import annotations
 
@@ -34,25 +34,33 @@ def summarise_verdict(result: VerifyResult, answer: str) -> dict[str, Any]:
 
 
 def _find_test_line(result: VerifyResult) -> dict[str, Any] | None:
-    found = _FAILED_TEST.match(result.details) if result.status == TESTS_FAILED else None
-    return _describe_line("tests", int(found[1]), found[2]) if found else None
+    match = _FAILED_TEST.match(result.details) if result.status == TESTS_FAILED else None
+    return _describe_line("tests", int(match[1]), match[2]) if match else None
 
 
 def _find_code_line(result: VerifyResult, answer: str) -> dict[str, Any] | None:
-    """Map a compiler error's line, which counts in the extracted and perhaps completed program, to the answer."""
-    found = _COMPILER_ERROR.search(result.error or "") if result.status == COMPILE_ERROR else None
+    """Find the line of the answer that a compiler error refers to, or None if that is unclear.
+
+    The compiler numbers the lines of the extracted, perhaps completed program, so the line is looked up by its text.
+    """
+    match = _COMPILER_ERROR.search(result.error or "") if result.status == COMPILE_ERROR else None
     follows_tests = result.metadata.get("language") == "rust" and result.trust == "in_process"
-    if found is None or follows_tests:
+    if match is None or follows_tests:
         return None
-    number = int(next(filter(None, found.groups())))
+
+    number = int(next(filter(None, match.groups())))
     program = [line.strip() for line in result.code.split("\n")]
     if not 1 <= number <= len(program):
         return None
+
+    # The nth line with this text in the program is the nth in the answer, provided that both have equally many.
     text = program[number - 1]
-    places = [at for at, line in enumerate(answer.split("\n"), start=1) if line.strip() == text]
-    if len(places) != program.count(text):
+    answer_line_numbers = [
+        line_number for line_number, line in enumerate(answer.split("\n"), start=1) if line.strip() == text
+    ]
+    if len(answer_line_numbers) != program.count(text):
         return None
-    return _describe_line("code", places[program[: number - 1].count(text)], text)
+    return _describe_line("code", answer_line_numbers[program[: number - 1].count(text)], text)
 
 
 def _describe_line(where: str, number: int, text: str) -> dict[str, Any]:

@@ -1,6 +1,6 @@
-"""Python: whole programs, compiled once as a syntax check, then run in a sandbox with a preloaded interpreter.
+"""Build whole Python programs: compile once as a syntax check, then run in a sandbox with a preloaded interpreter.
 
-Not here: answers with tests in Python (verifier.py).
+Answers with tests in Python are handled by verifier.py.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from haloforge.judge.sandbox import Flavour, modules, packages
 from haloforge.judge.verifiers.builds import Build, Language, Unit
 
 _SCRIPT = "haloforge.judge.sandbox.script"
-_USUAL = (
+_PRELOADED_MODULES = (
     "bisect", "collections", "copy", "datetime", "decimal", "fractions", "functools", "heapq", "io", "itertools",
     "math", "operator", "queue", "random", "re", "string", "threading", "typing",
 )  # fmt: skip
-"""Common imports of stdin/stdout programs. Each would cost a run more than preloading all costs a sandbox."""
+"""Common imports of stdin/stdout programs. Preloading all of them costs less than importing one in each run."""
 
 
 def make_python_row(names: Sequence[str] = ()) -> dict[str, Language]:
@@ -41,7 +41,7 @@ def _build(names: tuple[str, ...], unit: Unit) -> Build:
 @cache
 def _flavour(names: tuple[str, ...]) -> Flavour:
     """Return the sandbox flavour with these packages. Raises MissingTool if one is absent."""
-    return Flavour((*_USUAL, *modules(names)), packages(names))
+    return Flavour((*_PRELOADED_MODULES, *modules(names)), packages(names))
 
 
 PYTHON = make_python_row()

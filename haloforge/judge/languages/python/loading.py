@@ -1,4 +1,4 @@
-"""Runs an answer's code as the module that it is, also where that belongs to a package of its project."""
+"""Load an answer's code as a module, which may belong to a package of its project."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Any
 
 SOURCES_FOLDER = "src"
-"""A folder that many projects have their packages in, which are imported as if they were installed."""
+"""Packages in this folder can be imported as if they were installed."""
 
 
 def show_sources() -> None:
@@ -26,27 +26,30 @@ def load_module(module: types.ModuleType, code: types.CodeType, text: str, path:
 
     Args:
         text: the source of `code`.
-        path: where it lies in the project.
+        path: the module's path in the project.
     """
     show_sources()
     for name in names:
         sys.modules[name] = module
-    package = split_module_name(path)
-    if not package or not re.search(rf"^[ \t]*(?:from|import)[ \t]+(?:\.|{re.escape(package[0])}\b)", text, re.M):
+
+    name_parts = split_module_name(path)
+    if not name_parts or not re.search(rf"^[ \t]*(?:from|import)[ \t]+(?:\.|{re.escape(name_parts[0])}\b)", text, re.M):
         exec(code, module.__dict__)
         return
-    # It imports from its own package, which may import it in turn. So Python loads it, the package first.
-    full_name = ".".join(package)
+
+    # The answer imports from its own package, which may import it in turn. So let Python load it, the package first.
+    full_name = ".".join(name_parts)
     sys.modules.pop(full_name, None)
     sys.meta_path.insert(0, _OneModule(full_name, module, code, path))
     importlib.import_module(full_name)
 
 
 def split_module_name(path: str) -> list[str]:
-    """Return the parts of a module's full name; none if it is in no package."""
+    """Return the parts of a module's dotted name, or [] if it is in no package."""
     folder, file = os.path.split(path)
     parts = [] if file == "__init__.py" else [file.removesuffix(".py")]
-    while folder and (not parts or os.path.exists(os.path.join(folder, "__init__.py"))):  # the answer is on no disk
+    # If the answer is an __init__.py, its folder is a package although that file is not on disk.
+    while folder and (not parts or os.path.exists(os.path.join(folder, "__init__.py"))):
         folder, last = os.path.split(folder)
         parts.insert(0, last)
     return parts if len(parts) > 1 or file == "__init__.py" else []

@@ -1,6 +1,6 @@
-"""Marks behind the checks of Python tests: by them a run knows which checks it came to, and which failed.
+"""Insert marks into Python tests, so that a run can tell which checks it reached and which of them failed.
 
-What the marks call is in suites.py.
+The functions that the marks call are defined in suites.py.
 """
 
 from __future__ import annotations
@@ -12,12 +12,15 @@ from typing import Any
 from haloforge.judge.answers.lexing import DEFINITION_NODES, FUNCTION_NODES
 
 _BRANCHES = (ast.If, ast.IfExp, ast.Try, ast.ExceptHandler, ast.Match)
-_RAISES = ("raises", "assertRaises", "assertRaisesRegex", "warns")
+_RAISES_HELPERS = ("raises", "assertRaises", "assertRaisesRegex", "warns")
 
 
 class MarkInserter(ast.NodeTransformer):
-    """Puts `__reached__(number)` behind each statement that checks, and `__failed__(number)` where it fails: handlers,
-    `suppress`, threads and `return_exceptions` may keep that from whoever runs the tests."""
+    """Puts `__reached__(number)` after each check, and calls `__failed__(number)` if the check raises.
+
+    The second is needed because handlers, `suppress`, threads and `return_exceptions` can hide a failure from the
+    runner. For `steady` and `certain`, see plan.Suite. `within` holds the ancestors of the current node.
+    """
 
     def __init__(self) -> None:
         self.count = 0
@@ -30,43 +33,49 @@ class MarkInserter(ast.NodeTransformer):
         for name in ("body", "orelse", "finalbody"):
             statements = getattr(node, name, None)
             if isinstance(statements, list):
-                marked = [each for statement in _close_tries(statements) for each in self._marked(statement)]
+                marked = [inserted for statement in _close_tries(statements) for inserted in self._add_marks(statement)]
                 setattr(node, name, marked)
         for branch in (*getattr(node, "handlers", ()), *getattr(node, "cases", ())):
             self.visit(branch)
         self.within.pop()
         return node
 
-    def _marked(self, node: ast.stmt) -> list[ast.stmt]:
+    def _add_marks(self, node: ast.stmt) -> list[ast.stmt]:
+        """Return the statements that replace `node`."""
+        # In `try: f(); assert False / except E: ...`, the check passes by reaching a handler.
         if isinstance(node, ast.Try) and node.handlers and any(map(_always_fails, node.body[-1:] + node.orelse[-1:])):
             number = self._number()
             for handler in node.handlers:
-                handler.body.insert(0, _mark(number))
+                handler.body.insert(0, _make_mark(number))
             return [self.visit(node)]
-        checks = is_check(node)
+
+        is_a_check = is_check(node)
         self.visit(node)
-        if not checks:
+        if not is_a_check:
             return [node]
+
         number = self._number()
         if not any(map(_may_fail, self.within)):
-            again = ast.copy_location(ast.Raise(), node)
-            failed = ast.copy_location(ast.ExceptHandler(None, None, [_mark(number, "__failed__"), again]), node)
-            node = ast.copy_location(ast.Try([node], [failed], [], []), node)
-        return [node, _mark(number)]
+            reraise = ast.copy_location(ast.Raise(), node)
+            handler_node = ast.copy_location(
+                ast.ExceptHandler(None, None, [_make_mark(number, "__failed__"), reraise]), node
+            )
+            node = ast.copy_location(ast.Try([node], [handler_node], [], []), node)
+        return [node, _make_mark(number)]
 
     def _number(self) -> int:
         number = self.count
         self.count = self.count + 1
-        if not any(isinstance(above, _BRANCHES) for above in self.within):
+        if not any(isinstance(ancestor, _BRANCHES) for ancestor in self.within):
             self.steady.add(number)
-            names = [above.name if isinstance(above, FUNCTION_NODES) else "" for above in self.within[1:]]
+            names = [ancestor.name if isinstance(ancestor, FUNCTION_NODES) else "" for ancestor in self.within[1:]]
             if all(name == "check" or name.startswith("test") for name in names):
                 self.certain.add(number)
         return number
 
 
 def _close_tries(statements: list[ast.stmt]) -> list[ast.stmt]:
-    """`try: f() / except E: return` with a failure behind it is a check: the failure becomes its `else`."""
+    """Turn `try: f() / except E: return`, followed by a failure, into a check by moving the failure to its `else`."""
     match statements[-2:]:
         case [ast.Try(orelse=[], finalbody=[]) as tried, last] if _always_fails(last):
             if all(isinstance(handler.body[-1], ast.Return) for handler in tried.handlers) and not any(
@@ -78,19 +87,19 @@ def _close_tries(statements: list[ast.stmt]) -> list[ast.stmt]:
 
 
 @lru_cache(4096)
-def _mark(number: int, name: str = "__reached__") -> ast.stmt:
+def _make_mark(number: int, name: str = "__reached__") -> ast.stmt:
     return ast.parse(f"{name}({number})").body[0]
 
 
-def _may_fail(above: ast.AST) -> bool:
-    """Whether checks in here may fail: tests that are expected to, and what has another check in case one fails."""
-    if isinstance(above, ast.Try):
-        handling = (node for handler in above.handlers for node in ast.walk(handler))
-        return any(isinstance(node, ast.Assert) or _called(node).startswith("assert") for node in handling)
-    if isinstance(above, ast.With):  # assertRaises(AssertionError)
-        return is_check(above) and any("AssertionError" in ast.unparse(each.context_expr) for each in above.items)
-    decorators = above.decorator_list if isinstance(above, DEFINITION_NODES) else []
-    return any(word in ast.unparse(each) for each in decorators for word in ("xfail", "expectedFailure"))
+def _may_fail(ancestor: ast.AST) -> bool:
+    """Whether checks inside `ancestor` are allowed to fail: the failure is expected, or a handler checks instead."""
+    if isinstance(ancestor, ast.Try):
+        handler_nodes = (node for handler in ancestor.handlers for node in ast.walk(handler))
+        return any(isinstance(node, ast.Assert) or _name_callee(node).startswith("assert") for node in handler_nodes)
+    if isinstance(ancestor, ast.With):  # assertRaises(AssertionError)
+        return is_check(ancestor) and any("AssertionError" in ast.unparse(part.context_expr) for part in ancestor.items)
+    decorators = ancestor.decorator_list if isinstance(ancestor, DEFINITION_NODES) else []
+    return any(word in ast.unparse(part) for part in decorators for word in ("xfail", "expectedFailure"))
 
 
 def is_check(node: ast.stmt) -> bool:
@@ -100,16 +109,16 @@ def is_check(node: ast.stmt) -> bool:
     if isinstance(node, ast.If):
         return isinstance(node.body[-1], ast.Raise)
     if isinstance(node, ast.With):
-        return any(_called(each.context_expr) in _RAISES for each in node.items)
-    return isinstance(node, ast.Expr) and _called(node.value).startswith("assert")
+        return any(_name_callee(item.context_expr) in _RAISES_HELPERS for item in node.items)
+    return isinstance(node, ast.Expr) and _name_callee(node.value).startswith("assert")
 
 
-def _called(node: ast.AST) -> str:
-    """Return the last part of the name that a call calls; "" for any other node."""
+def _name_callee(node: ast.AST) -> str:
+    """Return the last part of the called name, such as "fail" for `self.fail()`, or "" if `node` is not a call."""
     return ast.unparse(node.func).rpartition(".")[2] if isinstance(node, ast.Call) else ""
 
 
 def _always_fails(node: ast.stmt) -> bool:
     if isinstance(node, ast.Assert):
         return isinstance(node.test, ast.Constant) and not node.test.value
-    return isinstance(node, ast.Raise) or (isinstance(node, ast.Expr) and _called(node.value) == "fail")
+    return isinstance(node, ast.Raise) or (isinstance(node, ast.Expr) and _name_callee(node.value) == "fail")

@@ -1,4 +1,4 @@
-"""How a task's Python tests are run, found out from the task alone and never from an answer."""
+"""Plan how a task's Python tests are run. The plan depends only on the task, never on an answer."""
 
 from __future__ import annotations
 
@@ -46,21 +46,22 @@ class Suite:
     text: str = ""
     """The tests as the task has them; "" for a project, whose tests are files."""
     program: bytes = b""
-    """The compiled `text`, with a mark behind each check: this is executed."""
+    """The compiled `text`, with a mark after each check. This is what is executed."""
     path: str = _TESTS_FILE
     given: bytes = b""
-    """Code of prompt and reference that the tests use and the answer must not replace; runs in the tests' sandbox."""
+    """Compiled code from the prompt and the reference that the tests use. It runs in the tests' sandbox, so the
+    answer cannot replace it."""
     asked: tuple[str, ...] = ()
     """Names that the tests use and that only the answer defines."""
     helpers: Mapping[str, str] = field(default_factory=dict)
-    """Functions of `given` that tests use → their syntax."""
+    """The functions of `given` that the tests use: name → AST dump."""
     modules: tuple[str, ...] = ("solution",)
     """Names by which tests import the answer."""
     code_path: str = "solution.py"
     sites: int = 0
-    """The number of checks, where they are counted one by one; 0 where whole tests are counted."""
+    """The number of checks if they are counted one by one, or 0 if whole tests are counted."""
     steady: frozenset[int] = frozenset()
-    """Marks of checks that are under no condition: every answer must reach those that the reference reaches."""
+    """Marks of checks outside any branch. An answer must reach those of them that the reference reaches."""
     certain: frozenset[int] = frozenset()
     """Marks of checks that every answer must reach, with a reference or without."""
     compares_identity: bool = False
@@ -83,13 +84,15 @@ class Suite:
 def add_answer_helpers(suite: Suite, code: str) -> Suite | None:
     """Return a suite that uses the answer's helpers where they differ from the prompt's, or None if none do.
 
-    An answer must pass with the prompt's and with its own: a broken helper beside a right function is a wrong answer.
+    An answer must pass with both versions: a right function with a broken helper is a wrong answer.
     """
     if not suite.helpers or suite.kind == PYTEST:
         return None
 
-    of_answer = _dump_functions(code)
-    changed = [name for name, dump in suite.helpers.items() if name in of_answer and of_answer[name] != dump]
+    answer_functions = _dump_functions(code)
+    changed = [
+        name for name, dump in suite.helpers.items() if name in answer_functions and answer_functions[name] != dump
+    ]
     return replace(suite, asked=(*suite.asked, *changed)) if changed else None
 
 
@@ -110,7 +113,7 @@ def _dump(node: ast.stmt) -> str:
 
 
 class UnusableTests(Exception):
-    """The tests cannot be run; str() says why, in words that begin with "its …"."""
+    """The tests cannot be run. The message says why, and begins with "its …"."""
 
 
 def plan_suite(
@@ -124,14 +127,14 @@ def plan_suite(
     """Return the suite of a task.
 
     Args:
-        tests: the task's tests with the calls that they lack (assemble/); "" for a project.
-        names: entry points.
-        reference: the code of a right answer, where there is one.
-        kind: ASSERTS, UNITTEST or PYTEST, or None: found from the tests.
-        packages: modules besides Python's own that the sandboxes have.
+        tests: the task's tests with any missing calls added (assemble/); "" for a project.
+        names: the entry points.
+        reference: the code of a right answer, if there is one.
+        kind: ASSERTS, UNITTEST or PYTEST; None detects it from the tests.
+        packages: the modules that the sandboxes have besides the standard library.
 
     Raises:
-        UnusableTests: they do not parse, are of no kind that is known, run nothing, or import what is not there.
+        UnusableTests: the tests do not parse, are of an unknown kind, check nothing, or import a missing package.
     """
     if task.tests_kind == "files":
         return _plan_project(task, packages)
@@ -145,13 +148,13 @@ def plan_suite(
         raise UnusableTests(f"its tests check nothing: {reason}")
     _require_packages([nodes], kind, packages)
 
-    # Decide what the tests take from the answer. It must be something, but nothing that judges.
+    # Decide which names the tests take from the answer. There must be some, but no assertion or test decorator.
     imported = _list_answer_modules(nodes, packages)
     modules = tuple(dict.fromkeys(("solution", *imported)))
     given, asked = _divide_names(task, nodes, tests, names, reference, imports_answer=bool(imported))
-    _refuse_strange_modules(task, nodes, imported, asked)
-    _require_own_judgement(nodes, {*asked}, modules, task.entry_point)
-    if not imported and not _INDIRECT.search(tests):
+    _refuse_unknown_modules(task, nodes, imported, asked)
+    _refuse_checks_from_answer(nodes, {*asked}, modules, task.entry_point)
+    if not imported and not _INDIRECT_ACCESS.search(tests):
         _require_use(tree, asked, names)
 
     helpers = {name: dump for name, dump in _dump_functions(given).items() if name in _find_globals(tests).used}
@@ -171,8 +174,8 @@ def _choose_kind_and_text(task: Task, tests: str, chosen_kind: str | None) -> tu
     if kind == ASSERTS:
         return kind, tests
 
-    # Bare statements that use pytest run while it collects, for which it needs a test.
-    if kind == PYTEST and not chosen_kind and _explain_no_checks(tree, kind) and _checks_at_once(tests):
+    # Top-level checks that use pytest run during collection, but pytest also needs one test to collect.
+    if kind == PYTEST and not chosen_kind and _explain_no_checks(tree, kind) and _has_top_level_checks(tests):
         return kind, tests + "\n\ndef test_statements():\n    pass\n"
     return kind, task.tests  # these runners find and call the tests themselves
 
@@ -206,16 +209,18 @@ def _add_program(suite: Suite, tree: ast.Module, given: str) -> Suite:
 
 
 def is_plainly_usable(task: Task, kind: str | None) -> bool:
-    """Whether `plan_suite` is sure to accept the tests: bare asserts on a function that only the answer can have.
+    """Whether `plan_suite` is sure to accept the tests: bare asserts on a function that only the answer defines.
 
-    Most tests of large files are such, and this costs a fraction of a plan.
+    Most tasks in large datasets are like this, and the check costs a fraction of a full plan.
     """
     first = _FIRST_CALL.match(task.tests)
     if not first or task.tests_kind != "python" or kind not in (None, ASSERTS) or task.reference:
         return False
 
     name = first[1]
-    is_given = hasattr(builtins, name) or name in _JUDGES or name in _KNOWN or keyword.iskeyword(name)
+    is_given = (
+        hasattr(builtins, name) or name in _COMPARISON_HELPERS or name in _LIBRARY_MODULES or keyword.iskeyword(name)
+    )
     if is_given or task.entry_point not in (None, name) or _NOT_PLAIN.search(task.tests):
         return False
     return not assembling.find_given_code(task, ()) and not explain_syntax_error(task.tests)
@@ -223,30 +228,34 @@ def is_plainly_usable(task: Task, kind: str | None) -> bool:
 
 _FIRST_CALL = re.compile(r"assert ([A-Za-z]\w*)\(")
 _NOT_PLAIN = re.compile(r"[\n\r](?!assert |\Z)|;|:=|assert\w|pytest")
-_INDIRECT = re.compile(r"\b(?:solution|eval|exec|globals|importlib|__import__|modules|subprocess|runpy|doctest)\b")
-"""Words in tests that may reach the answer without naming anything of it."""
+"""Signs that tests are more than one bare `assert` per line."""
+_INDIRECT_ACCESS = re.compile(
+    r"\b(?:solution|eval|exec|globals|importlib|__import__|modules|subprocess|runpy|doctest)\b"
+)
+"""Words by which tests may reach the answer without naming any of its definitions."""
 
 
-_IDENTITY = re.compile(r"\sis\s+(?!(?:not\s+)?(?:None|True|False)\b)|\bassertIs(?:Not)?\(|\bid\(")
+_IDENTITY_CHECK = re.compile(r"\sis\s+(?!(?:not\s+)?(?:None|True|False)\b)|\bassertIs(?:Not)?\(|\bid\(")
+"""A comparison by identity, other than with None, True or False."""
 
 
 def _asks_identity(tests: str) -> bool:
-    return bool(_IDENTITY.search(tests) and _IDENTITY.search(mask_literals(tests, "python")))
+    return bool(_IDENTITY_CHECK.search(tests) and _IDENTITY_CHECK.search(mask_literals(tests, "python")))
 
 
 def _require_use(tree: ast.Module, asked: Sequence[str], names: Sequence[str]) -> None:
-    """Raises UnusableTests where every answer would pass, because the tests take nothing from it."""
+    """Raise UnusableTests if the tests use nothing from the answer, so that every answer would pass."""
     defined = [node.name for node in tree.body if isinstance(node, DEFINITION_NODES)]
-    own = [name for name in defined if not name.lower().startswith(("test", "check"))]
+    test_helpers = [name for name in defined if not name.lower().startswith(("test", "check"))]
 
-    defines_entry_point = not set(own).isdisjoint(names)
+    defines_entry_point = not set(test_helpers).isdisjoint(names)
     asks_only_builtins = all(hasattr(builtins, name) for name in asked)
     if not asked or (defines_entry_point and asks_only_builtins):
-        why = f"they define {', '.join(own)} themselves and " if own else "they "
+        why = f"they define {', '.join(test_helpers)} themselves and " if test_helpers else "they "
         raise UnusableTests(f"its tests check nothing: {why}never call the answer")
 
 
-def _checks_at_once(tests: str) -> bool:
+def _has_top_level_checks(tests: str) -> bool:
     """Whether statements outside of functions check something, or call `check`."""
     outside = [node for node in parse_module(tests).body if not isinstance(node, FUNCTION_NODES)]
     for top in outside:
@@ -257,7 +266,7 @@ def _checks_at_once(tests: str) -> bool:
 
 
 def _explain_no_checks(tree: ast.Module, kind: str) -> str:
-    """Return why a runner of that kind would execute no check at all; "" where it would."""
+    """Return why a runner of this kind would execute no check, or "" if it would execute one."""
     if kind == ASSERTS:
         runs = any(not isinstance(node, DEFINITION_NODES) and not assembling.says_nothing(node) for node in tree.body)
         return "" if runs else "no statement calls the functions that they define"
@@ -296,11 +305,11 @@ def _divide_names(
     reference_imports, reference_names = _read_reference(reference)
     used, bound = _find_globals(tests)
 
-    # A builtin is wanted only where the answer is meant to replace it.
+    # A builtin's name counts only if the answer is meant to redefine it.
     replaced = reference_names.union(entry_points)
-    wanted = {name for name in used - bound if name in replaced or not hasattr(builtins, name)}
+    needed = {name for name in used - bound if name in replaced or not hasattr(builtins, name)}
 
-    # First the prompt's code and the reference's imports are given, then the imports that the tests take for granted.
+    # Provide the prompt's code and the reference's imports, then the imports that the tests omit.
     lines: list[str] = []
     given: set[str] = set()
     for node in [*assembling.find_given_code(task, entry_points), *reference_imports]:
@@ -309,17 +318,18 @@ def _divide_names(
             given |= new_names
             text = ast.unparse(node)
             lines.append(_try_import(text) if isinstance(node, IMPORT_NODES) else text)
-    for name in sorted((_find_used_modules(nodes) & wanted) - given - set(entry_points)):
+
+    for name in sorted((_find_used_modules(nodes) & needed) - given - set(entry_points)):
         given.add(name)
         lines.append(f"import {name}")
-    for name in sorted((_JUDGES.keys() & wanted) - given - reference_names - {task.entry_point}):
+    for name in sorted((_COMPARISON_HELPERS.keys() & needed) - given - reference_names - {task.entry_point}):
         if not re.search(rf"\b(def|class)\s+{name}\b", task.text):
             given.add(name)
-            lines.append(_try_import(_JUDGES[name]))
-    given_code = "\n".join(lines) if given & wanted else ""
+            lines.append(_try_import(_COMPARISON_HELPERS[name]))
+    given_code = "\n".join(lines) if given & needed else ""
 
-    asked = wanted - given
-    if not asked and not imports_answer:  # an answer that has the name of a builtin
+    asked = needed - given
+    if not asked and not imports_answer:  # the answer's function may be named like a builtin
         asserts = [node for node in nodes if isinstance(node, ast.Assert)]
         checked = {name for node in asserts for name in assembling.list_callees(node)[:1]}
         asked = (checked & used) - bound
@@ -345,7 +355,7 @@ def _try_import(statement: str) -> str:
     return f"try: {statement}\nexcept ImportError: pass"
 
 
-_JUDGES = {
+_COMPARISON_HELPERS = {
     **{name: f"from math import {name}" for name in ("isclose", "isnan", "isinf", "inf", "nan")},
     **{name: f"from collections import {name}" for name in ("Counter", "OrderedDict", "defaultdict", "deque")},
     **{name: f"from pytest import {name}" for name in ("approx", "raises")},
@@ -382,49 +392,49 @@ def _list_answer_modules(nodes: Iterable[ast.AST], packages: frozenset[str]) -> 
         is_relative = isinstance(node, ast.ImportFrom) and node.level
         if not is_relative:
             imported += _list_imported(node)
-    return tuple(name for name in dict.fromkeys(imported) if name.partition(".")[0] not in _KNOWN | packages)
+    return tuple(name for name in dict.fromkeys(imported) if name.partition(".")[0] not in _LIBRARY_MODULES | packages)
 
 
 def _list_outside_try(nodes: Sequence[ast.AST]) -> list[ast.AST]:
-    """Return the nodes that are in no `try`. Tests that only try an import can do without it."""
+    """Return the nodes outside any `try`. An import inside a `try` is optional."""
     tries = [node for node in nodes if isinstance(node, ast.Try)]
     tried = {id(inner) for node in tries for inner in ast.walk(node)}
     return [node for node in nodes if id(node) not in tried]
 
 
 def _require_packages(tests: Iterable[Sequence[ast.AST]], kind: str, packages: frozenset[str]) -> None:
-    """Raises UnusableTests where the tests import a package that their sandbox lacks, outside of a `try`."""
+    """Raise UnusableTests if the tests import, outside a `try`, a package that their sandbox lacks."""
     available = packages | sys.stdlib_module_names
     if kind == PYTEST:
         available |= {"pytest"}
 
     for nodes in tests:
-        wanted = {root for node in _list_outside_try(nodes) for root in _list_imported_roots(node)}
-        lacking = sorted((wanted & _KNOWN) - available)
-        if lacking:
-            remedy = "choose verifier pytest" if lacking == ["pytest"] else "name it in verifier.python_packages"
-            raise UnusableTests(f"its tests import {', '.join(lacking)}, which their sandbox lacks: {remedy}")
+        imported = {root for node in _list_outside_try(nodes) for root in _list_imported_roots(node)}
+        missing = sorted((imported & _LIBRARY_MODULES) - available)
+        if missing:
+            remedy = "choose verifier pytest" if missing == ["pytest"] else "name it in verifier.python_packages"
+            raise UnusableTests(f"its tests import {', '.join(missing)}, which their sandbox lacks: {remedy}")
 
 
-def _refuse_strange_modules(
+def _refuse_unknown_modules(
     task: Task, nodes: Sequence[ast.AST], imported: Sequence[str], asked: Sequence[str]
 ) -> None:
-    """Raises UnusableTests where tests that have the answer already import a module of which the task says nothing."""
+    """Raise UnusableTests if the tests already reach the answer, and also import a module that the task never names."""
     taken = _find_taken_names(nodes, imported)
     has_star = any("*" in names for names in taken.values())
     if has_star or not task.text:  # then nothing tells which module is the answer
         return
 
-    told = {"solution", "main", *re.findall(r"\w+", f"{task.text} {task.reference} {task.entry_point}")}
-    strange = []
+    mentioned = {"solution", "main", *re.findall(r"\w+", f"{task.text} {task.reference} {task.entry_point}")}
+    unknown = []
     for module, names in taken.items():
-        if names and told.isdisjoint([*module.split("."), *names]):
-            strange.append(module)
+        if names and mentioned.isdisjoint([*module.split("."), *names]):
+            unknown.append(module)
 
-    has_answer_already = not told.isdisjoint(asked) or len(strange) < len(taken)
-    if strange and has_answer_already:
+    has_answer_already = not mentioned.isdisjoint(asked) or len(unknown) < len(taken)
+    if unknown and has_answer_already:
         raise UnusableTests(
-            f"its tests import {', '.join(sorted(strange))}, which their sandbox lacks: name it in "
+            f"its tests import {', '.join(sorted(unknown))}, which their sandbox lacks: name it in "
             "verifier.python_packages, or in the prompt if the answer is to be that module"
         )
 
@@ -446,7 +456,7 @@ def _find_attributes(nodes: Sequence[ast.AST], owner: str) -> set[str]:
     return {node.attr for node in nodes if isinstance(node, ast.Attribute) and ast.unparse(node.value) == owner}
 
 
-_KNOWN = {
+_LIBRARY_MODULES = {
     *sys.stdlib_module_names, "pytest", "numpy", "pandas", "scipy", "sklearn", "matplotlib", "requests", "torch",
     "hypothesis", "parameterized", "ddt", "mock", "nose", "freezegun", "assertpy", "hamcrest", "sure", "expects",
     "sympy", "networkx", "yaml", "dateutil", "pytz", "attr", "attrs", "pydantic", "tensorflow", "jax", "responses",
@@ -454,34 +464,39 @@ _KNOWN = {
     "bs4", "PIL", "cv2", "flask", "django", "fastapi", "httpx", "aiohttp", "sqlalchemy", "lxml", "seaborn", "nltk",
     "statsmodels", "polars", "openpyxl", "mpmath", "more_itertools", "sortedcontainers", "requests_mock", "pyfakefs",
 }  # fmt: skip
-"""Modules that are never the answer: one that supplied `hypothesis` or `assertpy` would decide what is checked."""
+"""Modules that are never taken for the answer. An answer in the place of `hypothesis` would decide what is checked."""
 
 
-def _require_own_judgement(
-    nodes: Sequence[ast.AST], theirs: set[str], modules: tuple[str, ...], entry_point: str | None
+def _refuse_checks_from_answer(
+    nodes: Sequence[ast.AST], from_answer: set[str], modules: tuple[str, ...], entry_point: str | None
 ) -> None:
-    """Raises UnusableTests where what the answer gives (`theirs`, and imports) decides whether a check is run."""
+    """Raise UnusableTests if the tests take an assertion or a test's decorator from the answer.
+
+    `from_answer` holds the names that the tests use without importing them. Those that they import are added here.
+    """
     for node in nodes:
         if isinstance(node, ast.ImportFrom) and node.module in modules:
-            theirs |= assembling.find_bound_names(node)
+            from_answer |= assembling.find_bound_names(node)
         elif isinstance(node, ast.Import):
-            theirs |= {alias.asname or alias.name.partition(".")[0] for alias in node.names if alias.name in modules}
+            from_answer |= {
+                alias.asname or alias.name.partition(".")[0] for alias in node.names if alias.name in modules
+            }
 
     # An assertion of the answer's could accept anything, and a decorator of the answer's could skip a test.
-    judges = {name for name in theirs if name.startswith("assert") and name != entry_point}
+    unsafe = {name for name in from_answer if name.startswith("assert") and name != entry_point}
     for node in nodes:
         if isinstance(node, DEFINITION_NODES) and node.name.lower().startswith("test"):
             for decorator in node.decorator_list:
-                judges |= theirs & {part.id for part in ast.walk(decorator) if isinstance(part, ast.Name)}
-    if judges:
+                unsafe |= from_answer & {part.id for part in ast.walk(decorator) if isinstance(part, ast.Name)}
+    if unsafe:
         raise UnusableTests(
-            f"its tests take {', '.join(sorted(judges))} from the answer, which could then skip the checks; define it "
+            f"its tests take {', '.join(sorted(unsafe))} from the answer, which could then skip the checks; define it "
             "in the tests"
         )
 
 
 def _find_used_modules(nodes: Iterable[ast.AST]) -> set[str]:
-    """Return modules of Python that tests use (`sys.maxsize`) without importing them."""
+    """Return the standard modules whose attributes the tests use, such as `sys` for `sys.maxsize`."""
     dotted = [node.value for node in nodes if isinstance(node, ast.Attribute)]
     return {base.id for base in dotted if isinstance(base, ast.Name)} & sys.stdlib_module_names
 
@@ -505,8 +520,8 @@ def _detect_kind(tree: ast.Module, text: str) -> str:
     called = set(assembling.list_callees(tree))
     takes_fixtures = any(node.args.args and node.name not in called for node in functions)
     class_names = [node.name for node in classes]
-    has_idle_class = any(name.startswith("Test") for name in class_names) and called.isdisjoint(class_names)
-    return PYTEST if takes_fixtures or has_idle_class else ASSERTS
+    has_uncalled_class = any(name.startswith("Test") for name in class_names) and called.isdisjoint(class_names)
+    return PYTEST if takes_fixtures or has_uncalled_class else ASSERTS
 
 
 def _names_pytest(node: ast.AST) -> bool:
@@ -532,9 +547,12 @@ def _calls_main(node: ast.stmt) -> bool:
 
 
 def _call_async_tests(tree: ast.Module) -> None:
-    waiting = [node for node in tree.body if isinstance(node, ast.AsyncFunctionDef) and node.name.startswith("test")]
-    called = assembling.list_callees(tree) if waiting else []
-    for node in waiting:
+    """Append a call of each async `test…` function that the tests never call."""
+    async_tests = [
+        node for node in tree.body if isinstance(node, ast.AsyncFunctionDef) and node.name.startswith("test")
+    ]
+    called = assembling.list_callees(tree) if async_tests else []
+    for node in async_tests:
         if node.name not in called:
             tree.body += parse_module(f"import asyncio\nasyncio.run({node.name}())").body
 
@@ -546,13 +564,13 @@ def _plan_project(task: Task, packages: frozenset[str]) -> Suite:
     path = task.code_path or ""
     if not path.endswith(".py"):
         raise UnusableTests(f"its code_path is {path!r}, which is not a Python file")
-    kind, named = _parse_command(task.cmd)
+    kind, arguments = _parse_command(task.cmd)
     modules = tuple(name for name in _list_module_names(path) if not _is_package(name, path, task.files))
 
     # The tests' sandbox gets every file but the answer's. The answer's sandbox gets none of the tests.
     files = {name: text for name, text in task.files.items() if name != path}
-    beside = {name: text for name, text in files.items() if not _is_test(name, text)}
-    tests = {name: text for name, text in files.items() if name not in beside}
+    non_test_files = {name: text for name, text in files.items() if not _is_test(name, text)}
+    tests = {name: text for name, text in files.items() if name not in non_test_files}
 
     marks = MarkInserter()
     marked = {}
@@ -571,14 +589,14 @@ def _plan_project(task: Task, packages: frozenset[str]) -> Suite:
         steady=frozenset(marks.steady),
         compares_identity=any(map(_asks_identity, tests.values())),
         files=files | marked,
-        beside=beside,
+        beside=non_test_files,
     )
 
     if kind == PYTEST:
-        return replace(suite, targets=tuple(named or ["."]))
-    if named[:1] == ["discover"] or not named:
-        return replace(suite, discover=named[1] if len(named) > 1 else ".")
-    targets = [word.removesuffix(".py").replace("/", ".") if word.endswith(".py") else word for word in named]
+        return replace(suite, targets=tuple(arguments or ["."]))
+    if arguments[:1] == ["discover"] or not arguments:
+        return replace(suite, discover=arguments[1] if len(arguments) > 1 else ".")
+    targets = [word.removesuffix(".py").replace("/", ".") if word.endswith(".py") else word for word in arguments]
     return replace(suite, targets=tuple(targets))
 
 
@@ -599,7 +617,7 @@ def _find_star_imported_names(texts: Iterable[str]) -> tuple[str, ...]:
 
 def _parse_command(cmd: str | None) -> tuple[str, list[str]]:
     """Return the kind of a project's tests, and the modules or paths that its command names. Raises UnusableTests."""
-    with suppress(ValueError):  # an open quote, or no words
+    with suppress(ValueError):  # an unclosed quote, or no words
         words = shlex.split(cmd or "", comments=True)
         if words[1:2] == ["-m"] and words[0].startswith("python"):
             words = words[2:]
@@ -620,9 +638,9 @@ def _list_module_names(path: str) -> tuple[str, ...]:
 
 
 def _is_package(name: str, path: str, files: Mapping[str, str]) -> bool:
-    """Whether a short name of the module at `path` is that of a package: `slugify/slugify.py` is not `slugify`."""
-    its_file = f"/{name.replace('.', '/')}/__init__.py"
-    return f"/{path}" != its_file and any(f"/{file}".endswith(its_file) for file in files if file != path)
+    """Whether `name` is a package, and so not the module at `path`: `slugify/slugify.py` is not `slugify`."""
+    init_file = f"/{name.replace('.', '/')}/__init__.py"
+    return f"/{path}" != init_file and any(f"/{file}".endswith(init_file) for file in files if file != path)
 
 
 def _is_test(name: str, text: str) -> bool:

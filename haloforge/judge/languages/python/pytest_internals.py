@@ -1,9 +1,9 @@
-"""The parts of pytest that pytest calls private, and what is expected of each.
+"""Our uses of pytest's private API, each with the behaviour that it relies on.
 
-A session must start before its tests are known, because processes are cloned from one that has started it; pytest's
-public entrance, `pytest.main`, starts, collects and ends in one call. All else of pytest is used as its docs say.
-tests/judge/languages/python/test_pytest_internals.py holds these functions against the oldest and the newest
-release that pyproject.toml allows.
+A session must start before its tests are known, because test processes are cloned from one that has already started it.
+The public `pytest.main` cannot do that: it starts, collects and ends in one call. The rest of our code uses only
+pytest's documented API. tests/judge/languages/python/test_pytest_internals.py checks these functions against the oldest
+and the newest release that pyproject.toml allows.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ def start_session(arguments: list[str], plugin: object) -> pytest.Session:
     calls the plugins' `pytest_configure`, once.
     """
     config = _prepareconfig(arguments, [plugin])
-    config.option.trace = config.option.usepdb = False  # TestCase classes ask the debugger's plugin, which is off
-    config.option.tbstyle = "native"  # the others read the source again for each failure
+    config.option.trace = config.option.usepdb = False  # TestCase classes read these; their plugin is off
+    config.option.tbstyle = "native"  # other styles reread the source for each failure
     session = pytest.Session.from_config(config)
     config._do_configure()
     config.hook.pytest_sessionstart(session=session)

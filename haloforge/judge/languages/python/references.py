@@ -1,7 +1,7 @@
 """Proxies in the tests' process for the answer's functions, classes and objects, which are not plain data.
 
-A reference has attributes, can be called, entered and turned into text. What a test could compare or compute with it is
-refused, because the answer's own process would have to say what comes out.
+A reference supports attribute access, calls, `with` and conversion to text. Comparisons and arithmetic are refused,
+because the answer's own process would decide their result.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from haloforge.judge.languages.python.wire import CONVERSIONS
 if TYPE_CHECKING:
     from haloforge.judge.languages.python.tests_side import RemoteSolution
 
-_DUNDERS = frozenset(("__doc__", "__name__", "__qualname__", "__version__", "__author__"))
+_FORWARDED_DUNDERS = frozenset(("__doc__", "__name__", "__qualname__", "__version__", "__author__"))
 _REFUSED = """
 eq ne lt le gt ge bool hash len length_hint contains iter next reversed getitem setitem delitem add sub mul matmul
 truediv floordiv mod divmod pow lshift rshift and xor or radd rsub rmul rmatmul rtruediv rfloordiv rmod rdivmod rpow
@@ -22,7 +22,7 @@ rlshift rrshift rand rxor ror iadd isub imul imatmul itruediv ifloordiv imod ipo
 abs invert int float complex index round trunc floor ceil bytes fspath copy deepcopy reduce reduce_ex getstate await
 aiter anext aenter aexit instancecheck subclasscheck dir sizeof
 """
-_WORDS = {
+_OPERATION_NAMES = {
     "eq": "==",
     "ne": "!=",
     "bool": "bool()",
@@ -34,23 +34,25 @@ _WORDS = {
 
 
 def _refusing(name: str) -> Callable[..., NoReturn]:
+    """Return a method that fails the tests because they use the operation `name` on a reference."""
+
     def refuse(self: Any, *_: Any) -> NoReturn:
         solution, _number, label = unwrap_reference(self)
-        what = _WORDS.get(name, name)
-        solution.fail(f"the tests use {what} on an object of the answer ({label}); that needs plain data")
+        operation = _OPERATION_NAMES.get(name, name)
+        solution.fail(f"the tests use {operation} on an object of the answer ({label}); that needs plain data")
 
     return refuse
 
 
 _SLOT = "_held"
-_OF_CLASS = "_held_by_class"
+_CLASS_SLOT = "_held_by_class"
 
 
 def unwrap_reference(reference: Any) -> tuple[RemoteSolution, int, str]:
     """Return the solution, the number and the label that belong to `reference`."""
     held: tuple[RemoteSolution, int, str]
     if isinstance(reference, Class):
-        held = type.__getattribute__(reference, _OF_CLASS)
+        held = type.__getattribute__(reference, _CLASS_SLOT)
     else:
         held = object.__getattribute__(reference, _SLOT)
     if held[2] in held[0].unwanted:
@@ -62,13 +64,16 @@ _REFUSED_DUNDERS = frozenset(f"__{name}__" for name in _REFUSED.split()) - {"__e
 
 
 class ReferenceType(type):
-    """The metaclass of references. It hides refused methods from abstract base classes, which search `__mro__`."""
+    """The metaclass of references. It hides refused methods from abstract base classes, which search `__mro__`.
+
+    `__mro__` is reported as `_Called` or `_Entered`, stand-ins that have only the supported methods.
+    """
 
     def __getattribute__(cls, name: str) -> Any:
-        found = type.__getattribute__(cls, name)
+        value = type.__getattribute__(cls, name)
         if name != "__mro__":
-            return found
-        return (_Called if any("__call__" in vars(base) for base in found) else _Entered, object)
+            return value
+        return (_Called if any("__call__" in vars(base) for base in value) else _Entered, object)
 
 
 class _Entered:
@@ -92,7 +97,7 @@ class Reference(metaclass=ReferenceType):
     def __getattribute__(self, name: str) -> Any:
         if name in _REFUSED_DUNDERS:  # hasattr(result, "__iter__")
             _refusing(name.strip("_"))(self)
-        if name == "__doc__":  # not this class's
+        if name == "__doc__":  # forward it, instead of returning this class's docstring
             return Reference.__getattr__(self, name)
         return object.__getattribute__(self, name)
 
@@ -101,7 +106,7 @@ class Reference(metaclass=ReferenceType):
 
     def __getattr__(self, name: str) -> Any:
         solution, number, label = unwrap_reference(self)
-        if (name.startswith("__") and name not in _DUNDERS) or name.startswith("_pytest"):
+        if (name.startswith("__") and name not in _FORWARDED_DUNDERS) or name.startswith("_pytest"):
             raise AttributeError(name)
         return solution.asked_of(number, name, label)
 
@@ -156,22 +161,22 @@ class Class(ReferenceType):
     def make(
         name: str, base: type, solution: RemoteSolution, names: frozenset[str], conversions: frozenset[str]
     ) -> type:
-        refused = {f"__{each}__": _refusing(each) for each in conversions}
-        made = Class(name, (base,), {"__slots__": (), "__module__": "solution", **refused})
-        type.__setattr__(made, "_names", names)
-        Class.point(made, solution, -1, name)
-        return made
+        refused = {f"__{conversion}__": _refusing(conversion) for conversion in conversions}
+        proxy_class = Class(name, (base,), {"__slots__": (), "__module__": "solution", **refused})
+        type.__setattr__(proxy_class, "_names", names)
+        Class.point(proxy_class, solution, -1, name)
+        return proxy_class
 
     @staticmethod
     def point(kind: type, solution: RemoteSolution, number: int, label: str) -> None:
         """Make `kind` a proxy for the answer's class with this number."""
-        type.__setattr__(kind, _OF_CLASS, (solution, number, label))
+        type.__setattr__(kind, _CLASS_SLOT, (solution, number, label))
 
     def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any], **_: Any) -> Class:
-        held = next((base for base in bases if isinstance(base, Class)), None)
-        if held is not None:
-            unwrap_reference(held)[0].fail(
-                f"the tests derive a class from the answer's class {held.__name__}; that needs one process for both"
+        proxy = next((base for base in bases if isinstance(base, Class)), None)
+        if proxy is not None:
+            unwrap_reference(proxy)[0].fail(
+                f"the tests derive a class from the answer's class {proxy.__name__}; that needs one process for both"
             )
         return super().__new__(cls, name, bases, members)
 
@@ -186,7 +191,7 @@ class Class(ReferenceType):
             raise AttributeError(name)
         solution, number, label = unwrap_reference(cls)
         own_name = label.rpartition(".")[2]
-        if own_name[:1].isupper() and not own_name.isupper() and "(" not in label:  # `Words`, and no constant
+        if own_name[:1].isupper() and not own_name.isupper() and "(" not in label:  # CamelCase, not a constant
             return solution.get(number, name, f"{label}.{name}")
         return solution.asked_of(number, name, label)
 

@@ -1,6 +1,6 @@
-"""How answers to a task are judged, and what happened when one of them met its tests.
+"""The mode in which a task's answers are judged, and the verdict of one run of the tests.
 
-verifier.py explains the words.
+The terms are defined in verifier.py.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ IN_PROCESS = "in_process"
 
 @dataclass
 class SuiteRun:
-    """What happened when one answer met its tests."""
+    """The result of running the tests on one answer."""
 
     status: str
     details: str = ""
@@ -33,7 +33,7 @@ class SuiteRun:
     reached: frozenset[int] = frozenset()
     """Marks of the checks that were executed and passed."""
     hidden: frozenset[int] = frozenset()
-    """Marks of the checks that failed, also where the tests caught the error."""
+    """Marks of the checks that failed, even if the tests caught the error."""
     changed: frozenset[str] = frozenset()
     """Calls that changed their arguments."""
     ran: int = 0
@@ -61,18 +61,18 @@ class JudgingMode:
     """The tests, or None if answers cannot be judged at all or with the trust that the user wants."""
     trust: str = SPLIT
     why_not: str = ""
-    """The reason why answers cannot be judged at all, or not split."""
+    """Why answers cannot be judged at all, or cannot be judged in two sandboxes."""
     kinds: Mapping[str, Sequence[str]] | None = field(default_factory=dict)
-    """Label → kinds of values with the reference, in split mode. Empty: there is no reference. None: this mode is for
-    the reference itself."""
+    """Label → the kinds of values that the reference returned in split mode. Empty if there is no reference; None in
+    the mode that runs the reference itself."""
     required_marks: frozenset[int] = frozenset()
     """Marks that an answer has to reach in order to pass."""
     min_checks: int = 1
     """The smallest number of checks that have to pass."""
     hidden: frozenset[int] | None = frozenset()
-    """Marks of the checks that may fail while the tests go on, because they do so with the reference; None: all."""
+    """Marks of the checks that may fail and be caught by the tests, as they are with the reference. None: all."""
     changed: frozenset[str] | None = None
-    """Labels of the calls that change their arguments with the reference; None: there is no reference."""
+    """Labels of the calls in which the reference changes its arguments; None if there is no reference."""
     reference_s: float | None = None
     tests_s: float = 0.0
     """CPU seconds that the tests' own process took with the reference."""
@@ -87,15 +87,17 @@ def judge_two_sandboxes(
     if tested.ended_by:
         status, details = classify_ending(tested, tests_limits)
         return SuiteRun(status, f"the tests failed while they used the answer's values: {details}")
+
     try:
         report = json.loads(tested.stdout)
     except ValueError:
         report = None
     if not isinstance(report, dict):
         status, ending = classify_ending(tested, tests_limits)
-        if tested.signal not in (None, signal.SIGKILL):  # which the system sends where its memory runs out
+        if tested.signal not in (None, signal.SIGKILL):  # SIGKILL may mean that the host ran out of memory
             return SuiteRun(status, f"the tests failed while they used the answer's values: {ending}")
         raise SandboxFault(f"the tests' process ended without a report{ending and f': {ending}'}")
+
     if report["reason"] == "gone":
         ending = classify_ending(answered, answers_limits)[1] or "ended with exit code 0"
         run = SuiteRun(r.TESTS_FAILED, f"the answer's process ended before all tests had run: {ending}")
@@ -122,11 +124,13 @@ def _judge_report(report: dict[str, Any], mode: JudgingMode) -> SuiteRun:
         if report.get("syntax"):
             return SuiteRun(r.COMPILE_ERROR, "does not compile", report["load_error"])
         return SuiteRun(r.TESTS_FAILED, "the answer fails when it is imported, before any test", report["load_error"])
+
     failed = report["failed"]
     passed = report["passed"]
     missing = mode.required_marks - {*report.get("reached", ())}
     if not failed and mode.hidden is not None and {*report.get("hidden", ())} - mode.hidden:
         failed = [["tests", "a check failed, but the tests caught its error and went on"]]
+
     if failed:
         name, error = failed[0]
         return SuiteRun(r.MEMORY_LIMIT if report.get("out_of_memory") else r.TESTS_FAILED, str(name), str(error))
@@ -135,7 +139,7 @@ def _judge_report(report: dict[str, Any], mode: JudgingMode) -> SuiteRun:
         return SuiteRun(r.TESTS_FAILED, f"only {reached} checks were reached")
     if len(passed) < mode.min_checks:
         return SuiteRun(r.TESTS_FAILED, f"only {len(passed)} of {mode.min_checks} checks were reached")
-    if mode.suite and mode.suite.steady and not report.get("reached"):  # loops over nothing
+    if mode.suite and mode.suite.steady and not report.get("reached"):  # for example, all checks are in empty loops
         return SuiteRun(r.TESTS_FAILED, "none of the tests' checks was reached")
     return SuiteRun(r.PASSED, f"{len(passed)} of {len(passed)} checks")
 

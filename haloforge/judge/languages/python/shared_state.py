@@ -1,4 +1,4 @@
-"""Finds tests that reach the answer through their process or their files, and so need one process for both.
+"""Detect tests that affect the answer through their process or through files, and so must share its process.
 
 In two sandboxes the answer would not see a file that the tests write, or a mock that they put on `input`. A right
 answer then fails, and a wrong one may pass, such as one that should delete its file and does not. This is decided from
@@ -27,16 +27,16 @@ _PATH_METHODS = frozenset(("write_text", "write_bytes", "read_text", "read_bytes
 _FILE_FIXTURES = frozenset(("tmp_path", "tmpdir", "tmp_path_factory"))
 _USES_ENVIRONMENT = "environ|getenv|expandvars|expanduser"
 _FORWARDED = ("sys.stdout", "sys.stderr")
-"""What the answer prints is printed in the tests' process, so these may be replaced there."""
-_SIGNS = re.compile(r"open|os\b|file|shutil|sqlite3|pathlib|tmp|patch|sys\b|seed|builtins|import")
+"""The answer's output is forwarded to the tests' process, so tests may replace these streams there."""
+_SHARED_STATE_HINTS = re.compile(r"open|os\b|file|shutil|sqlite3|pathlib|tmp|patch|sys\b|seed|builtins|import")
 """Most tests have none of these words, and need not be parsed."""
 
 
 class _Channel(NamedTuple):
-    """A way from the tests to the answer besides calls."""
+    """A way in which the tests affect the answer, other than by calling it."""
 
     action: str
-    """What the tests do, to follow "its tests"."""
+    """What the tests do, worded to follow "its tests"."""
     names: str
     """Pattern of the names by which a reference shows that it is affected."""
 
@@ -44,22 +44,22 @@ class _Channel(NamedTuple):
 _FILES = _Channel(
     "use files", r"open|os|pathlib|shutil|glob|sqlite3|shelve|logging|exists|\w*[fF]ile|(?:read|write|load|save|to_)\w*"
 )
-_NAMES_FILE = re.compile(r"file|path|folder|director|database|\bdisk\b|\w\.[a-z]{2,4}\b", re.I)
+_MENTIONS_FILE = re.compile(r"file|path|folder|director|database|\bdisk\b|\w\.[a-z]{2,4}\b", re.I)
 
 
 def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str:
-    """Return why the tests must run in the answer's process; "" if two sandboxes do."""
+    """Return why the tests must run in the answer's process, or "" if two sandboxes will work."""
     test_files = [text for name, text in task.files.items() if name in suite.files.keys() - suite.beside.keys()]
-    trees = [parse_python(text) for text in (task.tests, *test_files) if _SIGNS.search(text)]
+    trees = [parse_python(text) for text in (task.tests, *test_files) if _SHARED_STATE_HINTS.search(text)]
     channels = [channel for tree in trees if tree for channel in _list_channels(tree, has_files=bool(task.files))]
 
     # A reference may reach a file through the project's other modules.
-    right_code = "\n".join([reference or "", *suite.beside.values()])
+    reference_code = "\n".join([reference or "", *suite.beside.values()])
     for channel in channels:
         if reference is None:
             is_affected = channel is not _FILES or _may_learn_of_file(task, suite)
         else:
-            is_affected = bool(re.search(rf"\b(?:{channel.names})\b", right_code))
+            is_affected = bool(re.search(rf"\b(?:{channel.names})\b", reference_code))
         if is_affected:
             return f"its tests {channel.action}, which an answer in another sandbox would not notice"
     return ""
@@ -67,7 +67,7 @@ def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str
 
 def _may_learn_of_file(task: Task, suite: Suite) -> bool:
     """Whether an answer could know a file's name: not if the prompt names none and the tests give it only numbers."""
-    if task.files or not suite.asked or _NAMES_FILE.search(task.text):
+    if task.files or not suite.asked or _MENTIONS_FILE.search(task.text):
         return True
     names = "|".join(map(re.escape, suite.asked))
     calls_with_numbers = re.findall(rf"\b(?:{names})\([-\d\s.,\[\]]+\)(?!\.)", task.tests)
@@ -78,7 +78,7 @@ def _list_channels(tree: ast.Module, has_files: bool) -> Iterator[_Channel]:
     """Yield what the tests share with the answer.
 
     Args:
-        has_files: the task brings files, so tests that only read one need not expect it of the answer.
+        has_files: whether the task has files. If so, merely reading a file does not count as shared state.
     """
     nodes = list(ast.walk(tree))
     imported = _map_imports(nodes)
@@ -89,7 +89,7 @@ def _list_channels(tree: ast.Module, has_files: bool) -> Iterator[_Channel]:
     if has_fixture or any(_touches_file(name, call, has_files, has_paths) for name, call in calls):
         yield _FILES
 
-    # Tests that draw numbers themselves seed the generator for their own inputs.
+    # Tests that also draw random numbers are taken to seed the generator for their own inputs.
     draws = {name for name, _ in calls if name.startswith("random.")}
     if draws == {"random.seed"}:
         yield _Channel("seed the module random", "random")
@@ -141,7 +141,7 @@ def _find_replaced(name: str, call: ast.Call, imported: dict[str, str]) -> str:
 
 
 def _map_imports(nodes: list[ast.AST]) -> dict[str, str]:
-    """Map the names that the tests bind to full names. Their own variables get one that is no module's."""
+    """Map the names that the tests bind to full names. A variable becomes `<name>`, which matches no module."""
     variables = (node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store))
     names = {name: f"<{name}>" for name in variables}
     names |= {node.arg: f"<{node.arg}>" for node in nodes if isinstance(node, ast.arg) and node.arg != "monkeypatch"}
@@ -154,7 +154,7 @@ def _map_imports(nodes: list[ast.AST]) -> dict[str, str]:
 
 
 def _name(node: ast.expr, imported: dict[str, str]) -> str:
-    """Return the full name of an expression such as `path.exists`; "" if it is no chain of names."""
+    """Return the full name of an expression such as `path.exists`, or "" if it is not a dotted name."""
     if isinstance(node, ast.Name):
         return imported.get(node.id, node.id)
     if isinstance(node, ast.Attribute) and (owner := _name(node.value, imported)):

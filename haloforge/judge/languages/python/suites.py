@@ -1,7 +1,7 @@
-"""The tests' sandbox: runs the tests of one task, of whatever kind, and reports.
+"""The code in the tests' sandbox: it runs one task's tests, of any kind, and reports the result.
 
-`split` has the answer behind a wire; `in_process` has it in the same process, where a sample that looks for it can
-find the report: such verdicts are tamper-evident at best, and say so.
+With `split`, the answer is in another sandbox, across a socket. With `in_process`, it shares the process, and a sample
+that searches for the report can find it. Such verdicts are at best tamper-evident, and are labelled so.
 """
 
 from __future__ import annotations
@@ -43,10 +43,12 @@ def split(argument: bytes) -> None:
     for name, text in spec["files"].items():
         _write_file(f"{folders[0]}/{name}", text)
     show_sources()
-    report = _kept_stdout()
+
+    report_fd = _divert_stdout()
     suite = spec["suite"]
     wire = Wire(socket.socket(fileno=3))
     solution = tests_side.RemoteSolution(wire, spec["expected"], spec["copied"], suite["compares_identity"])
+
     result: dict[str, Any] = {"ran": 0, "passed": [], "failed": []}
     try:
         solution.load()
@@ -58,6 +60,7 @@ def split(argument: bytes) -> None:
     else:
         sys.meta_path.insert(0, tests_side.SolutionFinder(solution, suite["modules"], suite["asked"]))
         result = run(suite, lambda name: solution.get(0, name, name))
+
     result |= {
         "failure": solution.failure,
         "reason": solution.reason,
@@ -67,9 +70,10 @@ def split(argument: bytes) -> None:
     }
     if spec["expected"] is None:
         result["kinds"] = {label: sorted(kinds) for label, kinds in solution.kinds.items()}
+
     for folder in folders:
         _clear(folder)
-    send_message(report, json.dumps(result).encode())
+    send_message(report_fd, json.dumps(result).encode())
 
 
 def in_process(argument: bytes) -> None:
@@ -86,6 +90,7 @@ def in_process(argument: bytes) -> None:
     module = types.ModuleType(modules[0])
     path = module.__file__ = spec["path"]
     linecache.cache[path] = (len(spec["code"]), None, spec["code"].splitlines(True), path)
+
     result: dict[str, Any] = {"ran": 0, "passed": [], "failed": []}
     text = spec.pop("code")
     try:
@@ -97,6 +102,7 @@ def in_process(argument: bytes) -> None:
             load_module(module, code, text, path, modules)
         except BaseException as e:
             result["load_error"] = _describe_error(e)
+
     proof = hmac.new(nonce.encode(), b"loaded", "sha256").hexdigest()
     channel.sendall((json.dumps({"loaded": proof}) + "\n").encode())
     suite = json.loads(channel.makefile().readline() or "null")
@@ -105,15 +111,15 @@ def in_process(argument: bytes) -> None:
     channel.sendall((json.dumps({**result, "nonce": nonce}) + "\n").encode())
 
 
-def _kept_stdout() -> int:
+def _divert_stdout() -> int:
     """Return a copy of stdout for the report, and discard what tests and answers print."""
-    report = os.dup(1)
-    nowhere = os.open(os.devnull, os.O_RDWR)
-    os.dup2(nowhere, 1)
-    os.close(nowhere)
+    report_fd = os.dup(1)
+    null_fd = os.open(os.devnull, os.O_RDWR)
+    os.dup2(null_fd, 1)
+    os.close(null_fd)
     sys.stdout = open(1, "w", encoding="utf-8", errors="replace", closefd=False)  # noqa: SIM115
     sys.stderr = open(1, "w", encoding="utf-8", errors="replace", closefd=False)  # noqa: SIM115
-    return report
+    return report_fd
 
 
 def _write_file(path: str, text: str) -> None:
@@ -144,9 +150,10 @@ def run(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any]:
     hidden: set[int] = set()
     marks = {
         "__reached__": reached.setdefault,
-        "__failed__": lambda mark: hidden.update({mark} if _of_a_check() else ()),
+        "__failed__": lambda mark: hidden.update({mark} if _is_check_failure() else ()),
     }
     vars(builtins).update(marks)
+
     if kind == "asserts":
         result = _asserts(suite, ask, reached)
     elif kind == "pytest":
@@ -157,8 +164,8 @@ def run(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any]:
     return {**result, "reached": sorted(reached), "hidden": sorted(hidden)}
 
 
-def _of_a_check() -> bool:
-    """Whether the error that the caller's caller handles comes from a check there, and not from what it called."""
+def _is_check_failure() -> bool:
+    """Whether the error being handled around a `__failed__` mark came from the check itself, not from code it calls."""
     error = sys.exception()
     if not isinstance(error, AssertionError) or not error.__traceback__:
         return False
@@ -166,13 +173,13 @@ def _of_a_check() -> bool:
     return last.f_code.co_filename in (sys._getframe(2).f_code.co_filename, unittest.case.__file__)
 
 
-def _bind(suite: dict[str, Any], ask: Callable[[str], Any], names: dict[str, Any]) -> None:
+def _bind(suite: dict[str, Any], ask: Callable[[str], Any], namespace: dict[str, Any]) -> None:
     """Bind the names that tests use without importing: first the prompt's, then those that only the answer has."""
     if suite["given"]:
-        exec(_code(suite["given"]), names)
+        exec(_code(suite["given"]), namespace)
     for name in suite["asked"]:
         with contextlib.suppress(AttributeError):
-            names[name] = ask(name)
+            namespace[name] = ask(name)
 
 
 def _code(text: str) -> types.CodeType:
@@ -182,17 +189,17 @@ def _code(text: str) -> types.CodeType:
 def _asserts(suite: dict[str, Any], ask: Callable[[str], Any], reached: dict[int, None]) -> dict[str, Any]:
     failed = []
     module = types.ModuleType("__main__")
-    names = module.__dict__
+    namespace = module.__dict__
     sys.modules["__main__"] = module
     try:
-        _bind(suite, ask, names)
-        exec(_code(suite["program"]), names)
+        _bind(suite, ask, namespace)
+        exec(_code(suite["program"]), namespace)
     except BaseException as e:
-        failed.append([_where(e, suite), _describe_error(e)])
+        failed.append([_describe_failing_line(e, suite), _describe_error(e)])
     return {"ran": len(reached), "passed": sorted(reached), "failed": failed}
 
 
-def _where(error: BaseException, suite: dict[str, Any]) -> str:
+def _describe_failing_line(error: BaseException, suite: dict[str, Any]) -> str:
     """Return the line of the tests that failed, with its text."""
     for frame in reversed(traceback.extract_tb(error.__traceback__, limit=200)):
         if frame.filename == suite["path"] and frame.lineno:
@@ -204,10 +211,10 @@ def _where(error: BaseException, suite: dict[str, Any]) -> str:
 
 def _describe_error(error: BaseException) -> str:
     try:
-        words = str(error)
+        message = str(error)
     except BaseException as e:
-        words = f"(its text fails: {type(e).__name__})"
-    return f"{type(error).__name__}{': ' if words else ''}{words}"[:_MAX_MESSAGE_CHARACTERS]
+        message = f"(its text fails: {type(e).__name__})"
+    return f"{type(error).__name__}{': ' if message else ''}{message}"[:_MAX_MESSAGE_CHARACTERS]
 
 
 class _Result(unittest.TestResult):
@@ -260,6 +267,7 @@ def _unittest(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any
         tests.run(result)
     except BaseException as e:
         failed.append(["tests", _describe_error(e)])
+
     failed += [[name, message] for name, message in result.bad.items()]
     passed = [name for name in result.names if name not in result.bad and name not in result.skips]
     return {"ran": len(result.names) - len(result.skips), "passed": passed, "failed": failed}

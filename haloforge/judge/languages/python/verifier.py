@@ -1,21 +1,21 @@
 """Python answers with tests: tests and answer run in separate sandboxes, and only plain data passes between them.
 
-How a task is judged is fixed before any sample is seen. If the task has a reference solution, it is tried first: where
-it passes in two sandboxes ("split"), answers are judged in two sandboxes too, else in one process, and `trust` in the
-verdict says which. Tasks without a reference are judged split. Either way, tests that reach the answer through files or
-mocks get one process (shared_state.py). A sample never chooses how it is judged.
+How a task is judged is fixed before any sample is seen, so a sample cannot influence it. If the task has a reference
+solution, that runs first. If it passes in two sandboxes ("split"), answers are judged that way too, and otherwise in
+one process; the verdict's `trust` says which. Tasks without a reference are judged split. In either case, tests that
+affect the answer through files or mocks get one process (shared_state.py).
 
-Words that this package uses, besides the fields of plan.Suite and of the classes in runs.py:
+Terms of this package, besides the fields of plan.Suite and of the classes in runs.py:
 
     plan       finding out from the task alone how its tests are run (plan.py)
     suite      the task's tests, ready to run: the result of the plan
     mode       how answers to one task are judged: the suite, and what the reference solution showed
-    run        what happened when one answer met its tests
-    mark       the number of a check in the tests; code behind the check reports it (marks.py)
-    label      what a value is called in messages, after the expression that gave it: `Stack().pop()`
+    run        the result of running the tests on one answer
+    mark       the number of a check in the tests, reported by code inserted after the check (marks.py)
+    label      a value's name in messages, which is the expression that produced it: `Stack().pop()`
 
-The tests' sandbox may be used again, the answer's never. A hostile program can leave more in a sandbox than files
-(flags of its streams, attributes, priorities of process 1), and that list is too long to keep complete.
+The tests' sandbox may be reused, but never the answer's. A hostile program can leave more behind than files (stream
+flags, attributes, the priority of process 1), and no clean-up could be sure to cover it all.
 """
 
 from __future__ import annotations
@@ -69,17 +69,17 @@ from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT, ProjectVerifi
 from haloforge.judge.verifiers.reference_runs import run_reference_once
 from haloforge.judge.verifiers.trial import assemble_answer
 
-_HERE = "haloforge.judge.languages.python"
+_PACKAGE = "haloforge.judge.languages.python"
 _ANSWERS_MODULES = (
-    f"{_HERE}.solution_side", "bisect", "copy", "dataclasses", "functools", "heapq", "math", "operator", "random",
+    f"{_PACKAGE}.solution_side", "bisect", "copy", "dataclasses", "functools", "heapq", "math", "operator", "random",
     "re", "string", "typing",
 )  # fmt: skip
-_TESTS_MODULES = (f"{_HERE}.suites", "copy", "math", "random", "re", "string", "typing")
-_PYTEST_MODULES = (*_TESTS_MODULES, f"{_HERE}.with_pytest")
+_TESTS_MODULES = (f"{_PACKAGE}.suites", "copy", "math", "random", "re", "string", "typing")
+_PYTEST_MODULES = (*_TESTS_MODULES, f"{_PACKAGE}.with_pytest")
 _TESTS_MEMORY_MB = 512
 _TESTS_SPARE_CPU_S = 1.0
-_MOST_REPORT = 32 << 20
-_EXECUTING = re.compile(r"(?<![.\w])(exec|eval|compile)\(|\b(subprocess|system|pickle|importlib|runpy)\b")
+_MAX_REPORT_BYTES = 32 << 20
+_MAY_EXECUTE_TEXT = re.compile(r"(?<![.\w])(exec|eval|compile)\(|\b(subprocess|system|pickle|importlib|runpy)\b")
 """Words in tests that might execute text which an answer gives them."""
 
 
@@ -99,30 +99,34 @@ class PythonTests(Verifier):
         reference_floor_s: float = r.REFERENCE_FLOOR_S,
         **common: Any,
     ) -> None:
-        """
+        """Create the verifier.
+
         Args:
-            trust: "auto": tasks whose reference does not pass split, or that say so, are judged in one process;
-                "split": they are refused.
-            python_packages: what answers and tests may import besides the standard library, by the names that pip has.
-            reference_multiple, reference_floor_s: as for compiled languages: a task with a reference and without
-                limit allows so many times the reference's CPU seconds, and at least so many.
+            trust: what happens to a task that needs one process for tests and answer. "auto" judges it that way, and
+                "split" refuses it.
+            python_packages: pip names of the packages that answers and tests may import besides the standard library.
+            reference_multiple: a task with a reference and no time limit allows this many times the reference's CPU
+                seconds, as for compiled languages.
+            reference_floor_s: the minimum of that limit.
             common: see Verifier.
         """
         super().__init__(max_workers, **common)
         check_reference(reference_multiple, reference_floor_s)
         if trust not in ("auto", SPLIT):
             raise BadInput(f"verifier {self.name}: trust is {trust!r}; expected auto or split")
+
         self.trust = trust
         self.python_packages = tuple(python_packages)
         self.reference_multiple = reference_multiple
         self.reference_floor_s = reference_floor_s
+
         self._kept = IdleSandboxes()
         weakref.finalize(self, self._kept.close)
         self._projects = ProjectVerifier(self)
         self._held = False
         """Whether `prepare` has seen that sandboxes can import the packages."""
         self._has_given_notice = False
-        """Whether it has named a bad task early. The search for all of them checks the same tasks again."""
+        """Whether a bad task was already reported early. The full search for bad tasks checks the same ones again."""
         self._modes: dict[tuple[Any, ...], JudgingMode] = {}
         self._locks: dict[tuple[Any, ...], threading.Lock] = {}
         self._lock = threading.Lock()
@@ -137,24 +141,29 @@ class PythonTests(Verifier):
             return self._result(
                 SuiteRun(r.UNKNOWN, f"verifier {self.name} judges Python tests, but this task has none")
             )
+
         program = assemble_answer(answer, "python")
         if not program.code.strip():
             return self._result(SuiteRun(r.NO_CODE, explain_no_code(answer.text)), program)
         mode = self.mode(task)
         if mode.suite is None:
             return self._result(SuiteRun(r.UNKNOWN, mode.why_not), program)
+
         cpu_s = task.time_limit_s or self.cpu_s
-        limit: dict[str, Any] = {}
+        limit_metadata: dict[str, Any] = {}
         if task.time_limit_s is None and mode.reference_s is not None:
-            cpu_s, limit = compute_reference_limit(mode.reference_s, self.reference_multiple, self.reference_floor_s)
+            cpu_s, limit_metadata = compute_reference_limit(
+                mode.reference_s, self.reference_multiple, self.reference_floor_s
+            )
         run = self._run(program.code, task, mode, cpu_s)
-        if run.was_idle:  # an idle program, or a busy machine: a second look
-            again = self._run(program.code, task, mode, cpu_s)
-            run = replace(again, cpu_s=run.cpu_s + again.cpu_s)
-        metadata = {"language": "python", "tests": mode.suite.kind, **limit}
+        if run.was_idle:  # either the program or a busy machine is to blame, so run it once more
+            rerun = self._run(program.code, task, mode, cpu_s)
+            run = replace(rerun, cpu_s=run.cpu_s + rerun.cpu_s)
+
+        metadata = {"language": "python", "tests": mode.suite.kind, **limit_metadata}
         if run.was_idle:
             metadata["ended_by"] = sandbox.WALL_LIMIT
-        if run.refused and not mode.kinds:  # with a reference it is the answer that is odd
+        if run.refused and not mode.kinds:  # with a reference, the answer is to blame, not the tests
             metadata["refused"] = True
         if run.stopped_sharing:
             metadata["stopped_sharing"] = True
@@ -203,14 +212,15 @@ class PythonTests(Verifier):
         with lock:
             if key not in self._modes:
                 solution = task.origin.solution if get_profile(task.graded_as).is_checked else ""
-                found = self._found(replace(task, reference=task.reference or solution or None))
-                found = self._found(task) if solution and not found.suite else found
-                if found.suite and found.trust == IN_PROCESS and self.trust == SPLIT:
-                    found = replace(found, suite=None)
-                self._modes[key] = found
+                mode = self._found(replace(task, reference=task.reference or solution or None))
+                mode = self._found(task) if solution and not mode.suite else mode
+                if mode.suite and mode.trust == IN_PROCESS and self.trust == SPLIT:
+                    mode = replace(mode, suite=None)
+                self._modes[key] = mode
             return self._modes[key]
 
     def _found(self, task: Task) -> JudgingMode:
+        """Plan the task's suite, and run its reference, if any, to choose between two sandboxes and one process."""
         reference = assemble_answer(Answer(task.reference, task), "python").code if task.reference else None
         program = assemble_answer(Answer("", task, True), "python")
         modules = frozenset(name.partition(".")[0] for name in self._list_shown() if not name.endswith("-info"))
@@ -220,22 +230,27 @@ class PythonTests(Verifier):
                 _check_entry_point(task, program.tests, reference)
         except UnusableTests as e:
             return JudgingMode(None, why_not=str(e))
+
         trial = JudgingMode(suite, required_marks=suite.certain)
         why_not = "its row has in_process: true" if task.in_process else explain_shared_state(task, suite, reference)
         if reference is None:
             if not why_not and grading.makes_own_nodes(task):
                 why_not = "its tests make nodes of their own classes, which are no plain data"
             return replace(trial, trust=IN_PROCESS, why_not=why_not) if why_not else trial
-        trial = replace(trial, kinds=None, hidden=None)  # what the reference does is what right answers may do
+
+        trial = replace(trial, kinds=None, hidden=None)  # the reference defines what right answers may do
         if not why_not:
             run = self._run_reference(reference, task, trial)
             if run.status == r.PASSED:
-                return self._calibrated(trial, run)
+                return self._calibrate_mode(trial, run)
             why_not = f"its reference fails when the tests run in a separate sandbox ({_describe_failure(run)})"
+
+        # Two sandboxes do not work for this task, so try one process.
         trial = replace(trial, trust=IN_PROCESS, why_not=why_not)
         run = self._run_reference(reference, task, trial)
         if run.status == r.PASSED:
-            return self._calibrated(trial, run)
+            return self._calibrate_mode(trial, run)
+
         why_not = f"its reference fails its own tests: {_describe_failure(run)}"
         if "ModuleNotFoundError" in why_not:
             why_not += "; list the missing package in verifier.python_packages"
@@ -243,16 +258,19 @@ class PythonTests(Verifier):
 
     def _run_reference(self, code: str, task: Task, mode: JudgingMode) -> SuiteRun:
         judge = self._split if mode.trust == SPLIT else self._in_process
-        sets = ("reached", "hidden", "changed")
+        set_fields = ("reached", "hidden", "changed")
 
         def record() -> tuple[dict[str, Any], bool]:
             run = judge(code, task, mode, task.time_limit_s or r.REFERENCE_CPU_S)
-            return vars(run) | {name: [*getattr(run, name)] for name in sets}, run.status == r.PASSED
+            return vars(run) | {name: [*getattr(run, name)] for name in set_fields}, run.status == r.PASSED
 
-        found = run_reference_once(self, (task, mode.trust), record)
-        return SuiteRun(**found | {name: frozenset(found[name]) for name in sets} | {"passed": (*found["passed"],)})
+        fields = run_reference_once(self, (task, mode.trust), record)
+        return SuiteRun(
+            **fields | {name: frozenset(fields[name]) for name in set_fields} | {"passed": (*fields["passed"],)}
+        )
 
-    def _calibrated(self, mode: JudgingMode, run: SuiteRun) -> JudgingMode:
+    def _calibrate_mode(self, mode: JudgingMode, run: SuiteRun) -> JudgingMode:
+        """Return `mode` with the expectations that follow from the reference's passing run."""
         assert mode.suite
         needed = mode.suite.steady & run.reached
         return replace(
@@ -276,10 +294,11 @@ class PythonTests(Verifier):
                 )
             if task.cflags:
                 raise BadInput(f"prompt {task.id!r} has cflags, but Python has no compiler to get them: remove them")
+
         self.prepare()
-        doubtful = [task for task in prompts if task.in_process or not plans.is_plainly_usable(task, self.kind)]
-        modes = self._find_modes(doubtful)
-        bad = {task.id: mode.why_not for task, mode in zip(doubtful, modes, strict=True) if mode.suite is None}
+        to_plan = [task for task in prompts if task.in_process or not plans.is_plainly_usable(task, self.kind)]
+        modes = self._find_modes(to_plan)
+        bad = {task.id: mode.why_not for task, mode in zip(to_plan, modes, strict=True) if mode.suite is None}
         if bad:
             raise BadInput(f"verifier {self.name} cannot judge {format_reasons(bad)}")
 
@@ -288,9 +307,9 @@ class PythonTests(Verifier):
             return super().untrusted(prompts)
         self.prepare()
         modes = iter(self._find_modes([task for task in prompts if not task.place]))
-        shared = JudgingMode(None, trust=IN_PROCESS, why_not=NOT_SPLIT)
-        each = (shared if task.place else next(modes) for task in prompts)
-        return [mode.why_not if mode.suite is None and mode.trust == IN_PROCESS else "" for mode in each]
+        project_mode = JudgingMode(None, trust=IN_PROCESS, why_not=NOT_SPLIT)
+        all_modes = (project_mode if task.place else next(modes) for task in prompts)
+        return [mode.why_not if mode.suite is None and mode.trust == IN_PROCESS else "" for mode in all_modes]
 
     def _find_modes(self, tasks: Sequence[Task]) -> list[JudgingMode]:
         """Return each task's mode. Only references run in parallel: threads would slow the in-process work down."""
@@ -310,7 +329,7 @@ class PythonTests(Verifier):
         if self.python_packages and not self._held:
             for flavour in flavours:
                 with self.box({}, Limits(), flavour=flavour):
-                    pass  # it is up, with all that it shall hold
+                    pass  # starting the sandbox imports the packages
         self._held = True
         return level
 
@@ -338,17 +357,19 @@ class PythonTests(Verifier):
         assert mode.suite
         judge = self._split if mode.trust == SPLIT else self._in_process
         run = judge(code, task, mode, cpu_s)
-        own = plans.add_answer_helpers(mode.suite, code) if run.status == r.PASSED else None
-        if own:
-            again = judge(code, task, replace(mode, suite=own), cpu_s)
-            run = replace(again, cpu_s=run.cpu_s + again.cpu_s)
+
+        suite_with_helpers = plans.add_answer_helpers(mode.suite, code) if run.status == r.PASSED else None
+        if suite_with_helpers:
+            rerun = judge(code, task, replace(mode, suite=suite_with_helpers), cpu_s)
+            run = replace(rerun, cpu_s=run.cpu_s + rerun.cpu_s)
+
         if run.status == r.PASSED and mode.changed is not None and run.changed - mode.changed:
-            # `f(items) == sorted(items)` holds where f empties them: the tests must pass with items as they were.
-            again = self._split(code, task, mode, cpu_s, sorted(run.changed - mode.changed))
-            if again.status == r.PASSED and (others := again.changed - mode.changed):
-                details = f"it changes the arguments of {min(others)}, which the reference solution leaves alone"
-                again = replace(again, status=r.TESTS_FAILED, details=details)
-            run = replace(again, cpu_s=run.cpu_s + again.cpu_s)
+            # `f(items) == sorted(items)` also holds if f empties the list. So the tests must pass on copied arguments.
+            rerun = self._split(code, task, mode, cpu_s, sorted(run.changed - mode.changed))
+            if rerun.status == r.PASSED and (still_changed := rerun.changed - mode.changed):
+                details = f"it changes the arguments of {min(still_changed)}, which the reference solution leaves alone"
+                rerun = replace(rerun, status=r.TESTS_FAILED, details=details)
+            run = replace(rerun, cpu_s=run.cpu_s + rerun.cpu_s)
         return run
 
     def _list_shown(self) -> list[str]:
@@ -359,34 +380,40 @@ class PythonTests(Verifier):
         """Run tests and answer in separate sandboxes. For `copied`, see tests_side.RemoteSolution."""
         suite = mode.suite
         assert suite
-        answers, tests = _flavours(suite.kind == PYTEST, self.python_packages)
+        answers_flavour, tests_flavour = _flavours(suite.kind == PYTEST, self.python_packages)
         limits = self._limits(cpu_s, task)
         tests_cpu_s = max(cpu_s, self.reference_multiple * mode.tests_s) + _TESTS_SPARE_CPU_S
-        # Each waits while the other works, and does not count as idle for that.
+
+        # Each side waits while the other works, so its wall-clock limit includes the other's time.
         answers_limits = replace(limits, wall_s=limits.wall_s + tests_cpu_s)
         tests_limits = replace(
             limits, cpu_s=tests_cpu_s, wall_s=5 * answers_limits.wall_s + 10, processes=64,
-            memory_bytes=max(_TESTS_MEMORY_MB * MIB, limits.memory_bytes), output_bytes=_MOST_REPORT,
+            memory_bytes=max(_TESTS_MEMORY_MB * MIB, limits.memory_bytes), output_bytes=_MAX_REPORT_BYTES,
         )  # fmt: skip
-        ours, theirs = socket.socketpair()
+
+        tests_socket, answers_socket = socket.socketpair()
         names = {"modules": suite.modules, "path": suite.code_path}
-        may_run_answers_text = any(map(_EXECUTING.search, (task.tests, *task.files.values())))
+        may_run_answers_text = any(map(_MAY_EXECUTE_TEXT.search, (task.tests, *task.files.values())))
         with (
-            ours,
-            theirs,
-            self.box(suite.beside, answers_limits, flavour=answers) as there,
-            self._kept.borrow(self.level, self.shown(), tests, once=may_run_answers_text) as here,
+            tests_socket,
+            answers_socket,
+            self.box(suite.beside, answers_limits, flavour=answers_flavour) as answers_box,
+            self._kept.borrow(self.level, self.shown(), tests_flavour, once=may_run_answers_text) as tests_box,
         ):
-            there.begin(f"{_HERE}.solution_side:main", json.dumps({"code": code, **names}).encode(), channel=theirs)
-            asked = {"suite": suite.spec(), "files": suite.files, "expected": mode.kinds, "copied": copied}
-            tested = here.call(f"{_HERE}.suites:split", json.dumps(asked).encode(), tests_limits, channel=ours)
-            if tested.ended_by == sandbox.VIOLATION and not here.lives:
+            answers_box.begin(
+                f"{_PACKAGE}.solution_side:main", json.dumps({"code": code, **names}).encode(), channel=answers_socket
+            )
+            request = {"suite": suite.spec(), "files": suite.files, "expected": mode.kinds, "copied": copied}
+            tested = tests_box.call(
+                f"{_PACKAGE}.suites:split", json.dumps(request).encode(), tests_limits, channel=tests_socket
+            )
+            if tested.ended_by == sandbox.VIOLATION and not tests_box.lives:
                 raise SandboxFault("the sandbox of the tests died; the answer cannot have caused this")
-            answered = there.finish()
+            answered = answers_box.finish()
             run = judge_two_sandboxes(tested, answered, mode, answers_limits, tests_limits)
         return replace(
             run, cpu_s=tested.cpu_s + answered.cpu_s, answers_cpu_s=answered.cpu_s, tests_cpu_s=tested.cpu_s,
-            level=there.level, was_idle=sandbox.WALL_LIMIT in (tested.ended_by, answered.ended_by),
+            level=answers_box.level, was_idle=sandbox.WALL_LIMIT in (tested.ended_by, answered.ended_by),
         )  # fmt: skip
 
     def _in_process(self, code: str, task: Task, mode: JudgingMode, cpu_s: float) -> SuiteRun:
@@ -395,17 +422,17 @@ class PythonTests(Verifier):
         assert suite
         limits = self._limits(cpu_s, task)
         nonce = secrets.token_hex(16)
-        ours, theirs = socket.socketpair()
+        host_socket, sandbox_socket = socket.socketpair()
         flavour = _flavours(suite.kind == PYTEST, self.python_packages)[1]
         argument = {"nonce": nonce, "code": code, "modules": suite.modules, "path": suite.code_path}
         files = {**suite.beside, **suite.files}
-        with ours, theirs, self.box(files, limits, flavour=flavour) as opened:
-            opened.begin(f"{_HERE}.suites:in_process", json.dumps(argument).encode(), channel=theirs)
-            report = _talk(ours, nonce, suite, 5 * limits.wall_s + 10)
-            outcome = opened.finish()
+        with host_socket, sandbox_socket, self.box(files, limits, flavour=flavour) as shared_box:
+            shared_box.begin(f"{_PACKAGE}.suites:in_process", json.dumps(argument).encode(), channel=sandbox_socket)
+            report = _exchange_suite(host_socket, nonce, suite, 5 * limits.wall_s + 10)
+            outcome = shared_box.finish()
         run = judge_one_process(outcome, report, mode, limits)
         return replace(
-            run, cpu_s=outcome.cpu_s, answers_cpu_s=outcome.cpu_s, level=opened.level,
+            run, cpu_s=outcome.cpu_s, answers_cpu_s=outcome.cpu_s, level=shared_box.level,
             was_idle=outcome.ended_by == sandbox.WALL_LIMIT,
         )  # fmt: skip
 
@@ -417,8 +444,8 @@ class PythonTests(Verifier):
 def _check_entry_point(task: Task, tests: str, reference: str | None) -> None:
     """Raises UnusableTests if no code of the task mentions the function that answers must define."""
     name = task.entry_point
-    known = reference or f"{task.text}\n{tests}"
-    if name and not re.search(rf"\b{re.escape(name)}\b", known):
+    searched_text = reference or f"{task.text}\n{tests}"
+    if name and not re.search(rf"\b{re.escape(name)}\b", searched_text):
         where = "not in its reference" if reference else "in neither its text nor its tests"
         raise UnusableTests(f"its entry_point is {name!r}, which is {where}")
 
@@ -434,51 +461,54 @@ def has_python_tests(task: Task) -> bool:
     return task.tests_kind == "python"
 
 
-def _talk(ours: socket.socket, nonce: str, suite: Suite, wall_s: float) -> dict[str, Any] | None:
-    """Hand the suite to a process that has loaded the answer, and read its report; None where it gives none."""
-    ours.settimeout(0.1)
+def _exchange_suite(channel: socket.socket, nonce: str, suite: Suite, wall_s: float) -> dict[str, Any] | None:
+    """Send the suite to a process once it has loaded the answer. Return its report, or None if it sends none."""
+    channel.settimeout(0.1)
     deadline = time.monotonic() + wall_s
-    lines = _lines(ours, deadline)
+    lines = _lines(channel, deadline)
     try:
         loaded = json.loads(next(lines))
         if loaded != {"loaded": hmac.new(nonce.encode(), b"loaded", "sha256").hexdigest()}:
             return None
-        ours.settimeout(wall_s)
-        ours.sendall(json.dumps(suite.spec()).encode() + b"\n")
-        ours.settimeout(0.1)
+        channel.settimeout(wall_s)
+        channel.sendall(json.dumps(suite.spec()).encode() + b"\n")
+        channel.settimeout(0.1)
         report = json.loads(next(lines), parse_int=parse_short_int)  # the answer may have written it
     except (StopIteration, ValueError, RecursionError, OSError):
         return None
-    shapely = isinstance(report, dict) and all(isinstance(report.get(name), list) for name in ("failed", "passed"))
-    return report if shapely and report.get("nonce") == nonce else None
+
+    is_well_formed = isinstance(report, dict) and all(
+        isinstance(report.get(name), list) for name in ("failed", "passed")
+    )
+    return report if is_well_formed and report.get("nonce") == nonce else None
 
 
-def _lines(ours: socket.socket, deadline: float) -> Iterator[bytes]:
+def _lines(channel: socket.socket, deadline: float) -> Iterator[bytes]:
     data = b""
-    while len(data) < _MOST_REPORT and time.monotonic() < deadline:
-        line, found, rest = data.partition(b"\n")
-        if found:
+    while len(data) < _MAX_REPORT_BYTES and time.monotonic() < deadline:
+        line, newline, rest = data.partition(b"\n")
+        if newline:
             yield line
             data = rest
             continue
         try:
-            part = ours.recv(1 << 16)
+            chunk = channel.recv(1 << 16)
         except TimeoutError:
             continue
-        if not part:
+        if not chunk:
             return
-        data += part
+        data += chunk
 
 
 @cache
 def _flavours(with_pytest: bool, packages: tuple[str, ...]) -> tuple[Flavour, Flavour]:
     """Return the flavours of the answer's and the tests' sandboxes. Raises MissingTool if a package is absent."""
     shown = sandbox.packages(packages)
-    first = sandbox.modules(packages)  # `wire` looks whether numpy is there
-    answers = Flavour((*first, *_ANSWERS_MODULES), shown)
+    preloaded = sandbox.modules(packages)  # imported first, because `wire` checks whether numpy is loaded
+    answers = Flavour((*preloaded, *_ANSWERS_MODULES), shown)
     if not with_pytest:
-        return answers, Flavour((*first, *_TESTS_MODULES), shown)
-    return answers, Flavour((*first, *_PYTEST_MODULES), sandbox.packages(("pytest", *packages)))
+        return answers, Flavour((*preloaded, *_TESTS_MODULES), shown)
+    return answers, Flavour((*preloaded, *_PYTEST_MODULES), sandbox.packages(("pytest", *packages)))
 
 
 @cache

@@ -1,7 +1,7 @@
-"""Runs a task's pytest suite with a real pytest, without plugins, conftest files or a cache. Imported where it is used.
+"""Run a task's pytest suite with the real pytest, without plugins, conftest files or a cache.
 
-What pytest imports and reads before it knows its tests is done at the import of this module, so that a process that
-clones itself has it once.
+Only sandboxes that need pytest import this module. The import starts the session, so that pytest's start-up cost is
+paid once, by the process from which the test processes are cloned.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ import pytest
 
 from haloforge.judge.languages.python.pytest_internals import fixture_values, run_session, start_session
 
-_OFF = (
+_DISABLED_PLUGINS = (
     "cacheprovider", "doctest", "junitxml", "pastebin", "faulthandler", "stepwise", "setuponly", "setupplan",
     "unraisableexception", "threadexception", "legacypath", "terminal", "debugging", "warnings",
 )  # fmt: skip
-_WORDS = ["--noconftest", "--import-mode=importlib", "-c", os.devnull, "--rootdir", "/", "--assert=plain", "-s"]
+_ARGUMENTS = ["--noconftest", "--import-mode=importlib", "-c", os.devnull, "--rootdir", "/", "--assert=plain", "-s"]
 _FAILED = "failed"
 """A failed test's message until its error is known."""
 
@@ -57,7 +57,7 @@ class _Report:
             self.bad.setdefault(report.nodeid or "collection", "cannot be collected")
 
     def pytest_runtest_logreport(self, report: Any) -> None:
-        """Called for each part of a test; from pytest 9 on also for each of its subtests, which are no checks here."""
+        """Called for each phase of a test. From pytest 9 on it is also called for subtests, which are not counted."""
         if report.failed:
             self.bad.setdefault(report.nodeid, _FAILED)
         elif report.skipped:
@@ -68,11 +68,11 @@ class _Report:
 
 os.environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
 _REPORT = _Report()
-_SESSION = start_session([*_WORDS, *(word for name in _OFF for word in ("-p", f"no:{name}"))], _REPORT)
+_SESSION = start_session([*_ARGUMENTS, *(word for name in _DISABLED_PLUGINS for word in ("-p", f"no:{name}"))], _REPORT)
 
 
 def run(suite: dict[str, Any], describe_error: Callable[[BaseException], str]) -> dict[str, Any]:
-    """See suites.run. Once per process. The tests' files lie in the sandbox's folder."""
+    """Like suites.run, but only once per process. The tests' files must be in the working directory."""
     report = _REPORT
     report.describe = describe_error
     try:
@@ -81,4 +81,4 @@ def run(suite: dict[str, Any], describe_error: Callable[[BaseException], str]) -
         report.bad.setdefault("tests", describe_error(e))
     passed = [name for name in report.passed if name not in report.bad]
     ran = max(report.collected - len(report.skipped - set(report.bad)), len(passed) + len(report.bad))
-    return {"ran": ran, "passed": passed, "failed": [[name, what] for name, what in report.bad.items()]}
+    return {"ran": ran, "passed": passed, "failed": [[name, message] for name, message in report.bad.items()]}

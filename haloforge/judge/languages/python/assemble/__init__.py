@@ -1,11 +1,11 @@
-"""Python: the tests are statements behind the answer, which may be a whole program or continue the prompt's function.
+"""Join a Python answer and its tests. The answer may be a whole program, or continue the prompt's function.
 
-- An answer that does not define the entry point, and whose prompt ends inside it, is judged as prompt + answer: as it
-  came, else with its indent mended (its first line's, or all of it), whichever Python takes first.
-- What such an answer writes behind its function ends at its set's stop texts; without a set, if it is cut off.
-- A whole answer gets the prompt's declarations that it needs; helpers that the tests call are the prompt's own.
-- `if __name__ == "__main__":` blocks go where there are tests: these are the program's end.
-- Tests that define `check` and never call it, or only functions `test…` that nothing calls, are called.
+- If the prompt ends inside the entry point and the answer does not define it, the program is prompt + answer. If that
+  does not parse, the indent of the answer's first line, or of all its lines, is fixed.
+- Text after such a function body is cut at the benchmark's stop strings, or, without any, only if it does not parse.
+- A whole answer gets the prompt's declarations that it needs. Helpers that the tests call come from the prompt.
+- If there are tests, the answer's `if __name__ == "__main__":` blocks are removed.
+- If the tests define `check` or `test…` functions and never call them, the calls are added.
 """
 
 from __future__ import annotations
@@ -54,18 +54,20 @@ from haloforge.judge.languages.python.assemble import grading
 from haloforge.judge.languages.python.assemble.grading import put_first, set_up_answer
 from haloforge.judge.profiles import get_profile
 
-_TYPES = {name for name in typing.__all__ if name[0].isupper()}
-_MOST_STOPS = 20
+_TYPING_NAMES = {name for name in typing.__all__ if name[0].isupper()}
+_MAX_CUT_POINTS = 20
 """The maximum number of places at which a cut is tried."""
 _STAR_IMPORT = re.compile(r"^from [\w.]+ import \*[ \t]*$", re.M)
-_GOES_ON = re.compile(r"(?>(?:\n(?:#.*+|[ \t]*+)(?=\n))*)\n[ \t]+\S")
-"""Comments at the margin, and then more of the function."""
+_FUNCTION_CONTINUES = re.compile(r"(?>(?:\n(?:#.*+|[ \t]*+)(?=\n))*)\n[ \t]+\S")
+"""Blank lines or unindented comments, followed by more of the function's body."""
 
 
 class _OpenPrompt(NamedTuple):
+    """A prompt that is code and ends inside a function without a body."""
+
     code: str
     closed: str
-    """The code with `pass` as the function's body. The other fields describe this."""
+    """The code with `pass` as the function's body. The fields below describe this text."""
     tree: ast.Module
     function: ast.FunctionDef | ast.AsyncFunctionDef
     indent: str
@@ -77,18 +79,18 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     if task.as_it_stands or not (code.strip() or raw.strip()):
         return Parts(set_up_answer(code, task.prompt), tests, checks)
 
-    began = _find_open_prompt(task.prompt)
-    if began:
-        cut_body = _cut_behind_function(raw, code, task, began)
+    open_prompt = _find_open_prompt(task.prompt)
+    if open_prompt:
+        cut_body = _cut_after_function(raw, code, task, open_prompt)
         if cut_body is not None:
             raw = code = cut_body
 
-    if began and not _is_whole_answer(code, task.names):
-        code = _continue_prompt(began, raw, code)
+    if open_prompt and not _is_whole_answer(code, task.names):
+        code = _continue_prompt(open_prompt, raw, code)
     elif code.strip():
         if parse_python(code) is None:
             code = textwrap.dedent(code)
-        code = _add_from_prompt(code, task, began)
+        code = _add_from_prompt(code, task, open_prompt)
 
     if not is_python(code):
         code = _join_to_prompt(raw, task.prompt) or code
@@ -97,23 +99,23 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     return Parts(set_up_answer(code, task.prompt), tests, checks)
 
 
-def _cut_behind_function(raw: str, code: str, task: Assembly, began: _OpenPrompt) -> str | None:
+def _cut_after_function(raw: str, code: str, task: Assembly, open_prompt: _OpenPrompt) -> str | None:
     """Return an unfenced body without what a base model went on to write; None if there is nothing to cut."""
     text = remove_thoughts(raw)
     if not is_indented(text) or find_fenced_blocks(text):
         return None
 
     stop = get_profile(task.prompt.graded_as).stop.get("python")
-    readings = [text]
+    candidates = [text]
     if not _is_whole_answer(code, task.names):
-        readings.append(_fit_indent(text, began))
+        candidates.append(_fit_indent(text, open_prompt))
 
-    for reading in readings:
-        body = cut_at_stop(began.code, reading, stop) if stop else reading
-        if not is_python(began.code + body):  # the text may be cut off behind the function
-            body = cut_at_stop(began.code, body)
-        if is_python(began.code + body):
-            return None if body == reading else body
+    for candidate in candidates:
+        body = cut_at_stop(open_prompt.code, candidate, stop) if stop else candidate
+        if not is_python(open_prompt.code + body):  # the text may be truncated after the function
+            body = cut_at_stop(open_prompt.code, body)
+        if is_python(open_prompt.code + body):
+            return None if body == candidate else body
     return None
 
 
@@ -122,40 +124,40 @@ def find_entry_points(task: Task) -> tuple[str, ...]:
     tree = parse_python(task.tests)
     names = _list_tested_names(tree) if tree else []
 
-    # What the prompt imports, such as `Decimal`, is given and not asked for.
-    began = _find_open_prompt(task) if not names or "import" in task.text else None
-    if began:
-        imports = [node for node in began.tree.body if isinstance(node, IMPORT_NODES)]
-        given = {name for node in imports for name in find_bound_names(node)} - {began.function.name}
-        names = [name for name in names if name not in given] or [began.function.name]
+    # A name that the prompt imports, such as `Decimal`, is not an entry point.
+    open_prompt = _find_open_prompt(task) if not names or "import" in task.text else None
+    if open_prompt:
+        imports = [node for node in open_prompt.tree.body if isinstance(node, IMPORT_NODES)]
+        imported = {name for node in imports for name in find_bound_names(node)} - {open_prompt.function.name}
+        names = [name for name in names if name not in imported] or [open_prompt.function.name]
     return tuple(dict.fromkeys(names))
 
 
 def _list_tested_names(tests: ast.Module) -> list[str]:
-    """Return the names that the tests pass to `check`, or else those that they call and do not have themselves."""
-    own = {"candidate"}
+    """Return the names that the tests pass to `check`, or else the names that they call but do not define."""
+    defined = {"candidate"}
     called = []
     checked = []
     for node in ast.walk(tests):
         if isinstance(node, DEFINITION_NODES):
-            own.add(node.name)
+            defined.add(node.name)
         elif isinstance(node, IMPORT_NODES):
-            own |= find_bound_names(node)
+            defined |= find_bound_names(node)
         elif isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
             called.append(node.func.id)
             if node.func.id == "check" and node.args and isinstance(node.args[0], ast.Name):
                 checked.append(node.args[0].id)
-    return checked or [name for name in called if name not in own and not hasattr(builtins, name)]
+    return checked or [name for name in called if name not in defined and not hasattr(builtins, name)]
 
 
 def find_given_code(task: Task, names: tuple[str, ...]) -> list[ast.stmt]:
     """Return what the prompt's code defines besides what it asks for: imports, constants, helpers."""
-    began = _find_open_prompt(task)
-    if began is None:
+    open_prompt = _find_open_prompt(task)
+    if open_prompt is None:
         return []
 
     kinds = (*IMPORT_NODES, *DEFINITION_NODES, ast.Assign, ast.AnnAssign)
-    before_function = began.tree.body[:-1]
+    before_function = open_prompt.tree.body[:-1]
     return [node for node in before_function if isinstance(node, kinds) and find_bound_names(node).isdisjoint(names)]
 
 
@@ -168,7 +170,7 @@ def _find_open_prompt(task: Task) -> _OpenPrompt | None:
         last_line = code.rstrip().rpartition("\n")[2]
         margin = last_line.removesuffix(last_line.lstrip(" \t"))
 
-        # The body goes on at the depth of a docstring, or one level deeper than a signature.
+        # The body has the indent of a docstring, or one level more than a signature.
         for indent in (margin, margin + "    "):
             closed = f"{code.rstrip()}\n{indent}pass\n"
             tree = parse_python(closed)
@@ -193,49 +195,49 @@ def says_nothing(node: ast.stmt) -> bool:
 
 
 def _is_whole_answer(code: str, names: tuple[str, ...]) -> bool:
-    """Whether `code` defines one of `names` (any function, where there are none) at its top."""
-    wanted = (*names, "Solution")
+    """Whether `code` defines one of `names` at top level. If `names` is empty, any function or class counts."""
+    entry_points = (*names, "Solution")
     tree = parse_python(code) or parse_python(textwrap.dedent(code))
     if tree is None:
-        any_name = "|".join(map(re.escape, wanted)) if names else r"\w+"
+        any_name = "|".join(map(re.escape, entry_points)) if names else r"\w+"
         return bool(re.search(rf"^(?:(?:async\s+)?def|class)\s+(?:{any_name})\b", code, re.M))
 
     if explain_syntax_error(textwrap.dedent(code)).endswith("'return' outside function"):
-        return False  # a function's body at the margin
+        return False  # an unindented function body
     if not names and any(isinstance(node, DEFINITION_NODES) for node in tree.body):
         return True
 
     # In indented code, an assignment to the name may be a variable of the function's body.
     kinds = DEFINITION_NODES if code[:1].isspace() else (*DEFINITION_NODES, ast.Assign, ast.ImportFrom)
-    return any(isinstance(node, kinds) and find_bound_names(node).intersection(wanted) for node in tree.body)
+    return any(isinstance(node, kinds) and find_bound_names(node).intersection(entry_points) for node in tree.body)
 
 
-def _continue_prompt(began: _OpenPrompt, raw: str, code: str) -> str:
+def _continue_prompt(open_prompt: _OpenPrompt, raw: str, code: str) -> str:
     """Join prompt and answer in the first way that is valid Python, else by plain concatenation."""
     text = remove_thoughts(raw)
     bodies = [code] if find_fenced_blocks(text) else [text]
-    has_prose_behind = text.startswith(code.rstrip("\n"))
+    has_prose_after = text.startswith(code.rstrip("\n"))
     has_sentence_before = text.lstrip()[:1].isupper()
-    if has_prose_behind or has_sentence_before:
+    if has_prose_after or has_sentence_before:
         bodies.append(code)
     bodies = [body for body in dict.fromkeys(bodies) if body.strip()]
     if not bodies or not (code.strip() or is_indented(text)):
         return ""
 
-    whole_lines = began.code if began.code.endswith("\n") else f"{began.code}\n"
-    programs = [began.code + body for body in bodies]
+    whole_lines = open_prompt.code if open_prompt.code.endswith("\n") else f"{open_prompt.code}\n"
+    programs = [open_prompt.code + body for body in bodies]
     for body in bodies:
         programs += [
             whole_lines + body,
-            whole_lines + began.indent + body.lstrip(" "),  # only its first line has a wrong indent
-            whole_lines + _fit_indent(body, began),
-            began.code.rstrip(" \t") + body,  # both have the first line's indent
+            whole_lines + open_prompt.indent + body.lstrip(" "),  # only its first line has a wrong indent
+            whole_lines + _fit_indent(body, open_prompt),
+            open_prompt.code.rstrip(" \t") + body,  # prompt and body both supply the first line's indent
         ]
     return next(filter(is_python, programs), programs[0])
 
 
 def _join_to_prompt(raw: str, task: Task) -> str:
-    """Return the prompt and an indented text that continues it, as harnesses join them; "" if that is no program.
+    """Return the prompt followed by an indented answer, as benchmarks join them, or "" if that does not parse.
 
     The prompt may end anywhere in a function, and the text may go on to define the one that the tests call.
     """
@@ -247,35 +249,35 @@ def _join_to_prompt(raw: str, task: Task) -> str:
     return next(filter(is_python, programs), "")
 
 
-def _fit_indent(body: str, began: _OpenPrompt) -> str:
-    """Give a body the prompt's indent. What follows an indented body at the margin stays there."""
+def _fit_indent(body: str, open_prompt: _OpenPrompt) -> str:
+    """Shift a body to the prompt's indent. Unindented code after an indented body is left as it is."""
     rows = body.split("\n")
     end = len(rows)
     if is_indented(body):
-        at_margin = (row for row, indent in measure_statements(body, "python").items() if not indent)
-        end = next(at_margin, end)
+        unindented_rows = (row for row, indent in measure_statements(body, "python").items() if not indent)
+        end = next(unindented_rows, end)
 
-    shifted = shift_code("\n".join(rows[:end]), began.indent, "python")
+    shifted = shift_code("\n".join(rows[:end]), open_prompt.indent, "python")
     return "\n".join([shifted, *rows[end:]])
 
 
-def _add_from_prompt(code: str, task: Assembly, began: _OpenPrompt | None) -> str:
+def _add_from_prompt(code: str, task: Assembly, open_prompt: _OpenPrompt | None) -> str:
     """Add what a whole answer needs of the prompt: its declarations, and the `typing` names that it uses."""
-    if began:
-        # The answer replaces the prompt's function, so that function's imports are offered at the top.
-        imports = [ast.unparse(node) for node in began.function.body if isinstance(node, IMPORT_NODES)]
-        prompt = "".join(f"{line}\n" for line in imports if line not in code) + began.closed
-        code = _add_declarations(code, prompt, began.function.name, task.prompt.tests)
+    if open_prompt:
+        # The answer replaces the prompt's function, so the imports inside that function move to the top level.
+        imports = [ast.unparse(node) for node in open_prompt.function.body if isinstance(node, IMPORT_NODES)]
+        prompt = "".join(f"{line}\n" for line in imports if line not in code) + open_prompt.closed
+        code = _add_declarations(code, prompt, open_prompt.function.name, task.prompt.tests)
 
     tree = parse_python(code)
     if tree is None:
         return code
 
-    lacking = parse_piece(code, "python").missing_names
+    missing_names = parse_piece(code, "python").missing_names
     if grading.wants_solution_class(task.prompt):
-        lines = grading.find_missing_lines(tree, lacking, parse_python(task.prompt.tests))
+        lines = grading.find_missing_lines(tree, missing_names, parse_python(task.prompt.tests))
     else:
-        names = sorted(lacking & _TYPES & find_identifiers(task.prompt.text))
+        names = sorted(missing_names & _TYPING_NAMES & find_identifiers(task.prompt.text))
         has_star = any("*" in find_bound_names(node) for node in tree.body)
         lines = [f"from typing import {', '.join(names)}"] if names and not has_star else []
     return put_first(code, tree, "".join(f"{line}\n" for line in lines))
@@ -283,7 +285,7 @@ def _add_from_prompt(code: str, task: Assembly, began: _OpenPrompt | None) -> st
 
 def _add_declarations(code: str, prompt: str, name: str, tests: str) -> str:
     """Return a whole answer with what it needs of the prompt, unless that would break it."""
-    # `from math import *` replaces `pow`, so it comes only if a name is missing without it.
+    # `from math import *` shadows `pow`, so star imports are added only if a name is missing without them.
     without_stars = _STAR_IMPORT.sub("", prompt)
     completed = add_needed(code, without_stars, name, tests, "python")
     if without_stars != prompt and grading.lacks_names(f"{completed}\n{tests}"):
@@ -330,13 +332,13 @@ def _add_missing_calls(tests: str, names: tuple[str, ...]) -> str:
 
 
 def list_callees(tree: ast.AST) -> list[str]:
-    """Return the plain names that the code calls, from the outside in."""
+    """Return the plain names that the code calls, outermost calls first."""
     return [node.func.id for node in ast.walk(tree) if isinstance(node, ast.Call) and isinstance(node.func, ast.Name)]
 
 
 @lru_cache(1024)
 def list_check_lines(tests: str) -> tuple[str, ...]:
-    """Return one name for each statement outside of a definition that can fail: an assert, a call."""
+    """Return "line N" for each top-level statement that can fail: an assert, a call, a raise or a TestCase class."""
     tree = parse_python(tests)
     if tree is None:
         return ()
@@ -350,26 +352,26 @@ def _can_fail(node: ast.stmt) -> bool:
 
 
 def cut_at_stop(began: str, body: str, stop: Sequence[str] = ()) -> str:
-    """Cut `body`, which continues the code `began`, at the first stop text after its function.
+    """Cut `body`, which continues the code `began`, at the first stop string after its function.
 
-    Without stop texts, any line at the margin is one. Of the rest it keeps the complete definitions that the
-    function uses.
+    Without stop strings, it is cut at the first unindented line. Complete definitions after the cut are kept if the
+    function uses them.
     """
     pattern = "|".join(map(re.escape, stop)) or r"\n(?=\S)"
-    ends = [found.start() for found in islice(re.finditer(pattern, body), _MOST_STOPS)]
+    ends = [match.start() for match in islice(re.finditer(pattern, body), _MAX_CUT_POINTS)]
 
     for end in ends:
-        if not body[:end].strip() or _GOES_ON.match(body, end):
+        if not body[:end].strip() or _FUNCTION_CONTINUES.match(body, end):
             continue
-        own = list_declared(began + body[:end], "python")
-        if not own:  # it does not parse: the stop text may be inside a string or a bracket
+        declarations = list_declared(began + body[:end], "python")
+        if not declarations:  # it does not parse: the stop string may be inside a literal or a bracket
             continue
 
-        # The rest may be cut off, so its longest part that parses is read. At worst that is the empty one.
+        # The rest may be truncated, so use its longest prefix that parses, which may be empty.
         rests = (body[end:last] for last in reversed([*ends, len(body)]) if last >= end)
         rest = next(text for text in rests if parse_python(text) is not None)
-        offered = [declared for declared in list_declared(rest, "python") if declared.names]
-        needed = choose_needed(offered, list_uses(own), own)
+        later_declarations = [declared for declared in list_declared(rest, "python") if declared.names]
+        needed = choose_needed(later_declarations, list_uses(declarations), declarations)
         return "\n".join([body[:end], *(declared.text for declared in needed), ""])
     return body
 
@@ -388,11 +390,11 @@ def remove_reading_example(code: str, names: Sequence[str]) -> str:
     from_input = {"input", "stdin"} - defined
 
     example = []
-    is_behind_entry_point = False
+    is_after_entry_point = False
     for node in find_unshared_lines(tree.body):
         bound = find_bound_names(node)
         if bound & entry_points:
-            is_behind_entry_point = True
+            is_after_entry_point = True
             continue
 
         used = find_read_names(node)
@@ -400,6 +402,6 @@ def remove_reading_example(code: str, names: Sequence[str]) -> str:
             used.add("stdin")
         if used & from_input:
             from_input |= bound
-            if is_behind_entry_point and not isinstance(node, DEFINITION_NODES):
+            if is_after_entry_point and not isinstance(node, DEFINITION_NODES):
                 example.append(node)
     return remove_statements(code, example)

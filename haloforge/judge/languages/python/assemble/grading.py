@@ -1,6 +1,6 @@
-"""What a public set's grader does around a Python answer: imports, the recursion limit, files, `class Solution`.
+"""Give a Python answer the setup of its benchmark's grader: imports, recursion limit, files and `class Solution`.
 
-LeetCode has imports, nodes and room for deep recursion around its `class Solution`.
+LeetCode, for example, provides imports, node classes and a high recursion limit.
 """
 
 from __future__ import annotations
@@ -19,24 +19,25 @@ from haloforge.judge.answers.names import find_bound_names, find_read_names
 from haloforge.judge.profiles import CALLS_HEAD, STAR_IMPORTS, get_profile
 
 _DESCRIPTORS = {"input.txt": 0, "output.txt": 1}
-_OPEN = (
+_REDIRECT_OPEN = (
     "open = lambda file, *a, _open=open, **k: "
     "(lambda f: __import__('atexit').register(lambda: f.closed or f.flush()) and f)"
     "(_open(__import__('os').dup({0}[file]) if file in {0} else file, *a, **k))"
 )
-_KEEP_STACK = (
+"""Replaces `open`, so that input.txt and output.txt mean stdin and stdout."""
+_IGNORE_STACK_LIMIT = (
     "__import__('resource').setrlimit = lambda what, most, _set=__import__('resource').setrlimit: "
     "None if what == __import__('resource').RLIMIT_STACK else _set(what, most)"
 )
-"""Contest programs ask for a larger stack. A sandbox has a large one, and lets nobody change a limit."""
+"""Ignores a contest program's request for a larger stack: the sandbox's is large, and its limits cannot be changed."""
 RECURSION_LIMIT = 50_000
-_NODES = {
+_NODE_CLASSES = {
     "ListNode": "class ListNode:\n    def __init__(self, val=0, next=None):\n        self.val, self.next = val, next",
     "TreeNode": "class TreeNode:\n    def __init__(self, val=0, left=None, right=None):\n"
     "        self.val, self.left, self.right = val, left, right",
 }
-_NODE_NAMES = {*_NODES, "Node"}
-_CLASS = re.compile(r"\bclass\s+Solution\b|\bSolution\s*\(\s*\)")
+_NODE_NAMES = {*_NODE_CLASSES, "Node"}
+_SOLUTION_CLASS = re.compile(r"\bclass\s+Solution\b|\bSolution\s*\(\s*\)")
 
 
 def set_up_answer(code: str, task: Task) -> str:
@@ -55,9 +56,9 @@ def set_up_answer(code: str, task: Task) -> str:
     if setup.recursion_limit:
         statements.append(f"__import__('sys').setrecursionlimit({setup.recursion_limit})")
     if asks_for_stack:
-        statements.append(_KEEP_STACK)
+        statements.append(_IGNORE_STACK_LIMIT)
     if task.cases and setup.files and all(name in code for name in setup.files):
-        statements.append(_OPEN.format({name: _DESCRIPTORS[name] for name in setup.files}))
+        statements.append(_REDIRECT_OPEN.format({name: _DESCRIPTORS[name] for name in setup.files}))
 
     if statements:
         code = put_first(code, tree, "; ".join(statements) + "\n")
@@ -124,24 +125,25 @@ def _find_unbound_names(code: str) -> set[str]:
     except (SyntaxError, ValueError, RecursionError, MemoryError):  # running it will say so
         return set()
 
-    own = {symbol.get_name() for symbol in top.get_symbols() if symbol.is_imported() or symbol.is_namespace()}
+    defined = {symbol.get_name() for symbol in top.get_symbols() if symbol.is_imported() or symbol.is_namespace()}
     variables = {symbol.get_name() for symbol in top.get_symbols() if symbol.is_assigned()}
-    # `stdin = stdin.buffer` needs its import; np and pd may be absent.
-    return find_used_globals(top) - own - (variables & {"np", "pd"})
+    # Assigned names count as unbound, since `stdin = stdin.buffer` needs its import.
+    # np and pd are the exception, because those packages may not be installed.
+    return find_used_globals(top) - defined - (variables & {"np", "pd"})
 
 
 def find_used_globals(scope: symtable.SymbolTable) -> set[str]:
     """Return the global names that a scope, or one inside it, reads."""
     used = set()
     scopes = [scope]
-    for inner in scopes:  # grows
+    for inner in scopes:  # the list grows during the loop
         scopes += inner.get_children()
         used |= {symbol.get_name() for symbol in inner.get_symbols() if symbol.is_referenced() and symbol.is_global()}
     return used
 
 
 def _adapt_entry_point(tree: ast.Module, task: Task) -> str:
-    """Return lines by which the tests find a method where they call a function, or the other way round."""
+    """Return code that wraps the answer's function as a `Solution` method, or the reverse, to match the tests."""
     name = task.entry_point or ""
     bound = _find_top_names(tree)
     calls_method = f"Solution().{name}(" in task.tests
@@ -156,11 +158,11 @@ def _adapt_entry_point(tree: ast.Module, task: Task) -> str:
 
 
 def wants_solution_class(task: Task) -> bool:
-    return bool(_CLASS.search(task.text) or _CLASS.search(task.tests))
+    return bool(_SOLUTION_CLASS.search(task.text) or _SOLUTION_CLASS.search(task.tests))
 
 
 def makes_own_nodes(task: Task) -> bool:
-    """Whether the tests of a `class Solution` make lists or trees out of classes of their own: no plain data."""
+    """Whether tests of a `class Solution` build lists or trees from their own classes, which are not plain data."""
     if "Node" not in task.tests or not wants_solution_class(task):
         return False
     tree = parse_python(task.tests)
@@ -171,7 +173,7 @@ def makes_own_nodes(task: Task) -> bool:
     defined = {node.name: node for node in tree.body if isinstance(node, ast.ClassDef | ast.FunctionDef)}
     unused = {name: node for name, node in defined.items() if not re.search("test|^check$", name, re.I)}
     reached = [node for node in tree.body if node not in unused.values()]
-    for node in reached:  # grows
+    for node in reached:  # the list grows during the loop
         for name in find_read_names(node) & unused.keys():
             reached.append(unused.pop(name))
     return any(name in defined and name not in unused for name in _NODE_NAMES)
@@ -181,15 +183,16 @@ def find_missing_lines(tree: ast.Module, lacking: frozenset[str], tests: ast.Mod
     """Return the lines that an answer lacks to run as it would on LeetCode.
 
     Args:
-        lacking: names that it uses, and neither binds nor imports.
-        tests: their node classes take precedence over LeetCode's.
+        tree: the parsed answer.
+        lacking: the names that the answer uses, and neither binds nor imports.
+        tests: the parsed tests, whose node classes take precedence over LeetCode's.
     """
     used = set(lacking)
-    node_classes = dict(_NODES)
+    node_classes = dict(_NODE_CLASSES)
     if tests:
-        of_tests = {node.name: ast.unparse(node) for node in tests.body if isinstance(node, ast.ClassDef)}
-        node_classes |= {name: of_tests[name] for name in _NODE_NAMES & of_tests.keys()}
-        used |= (find_read_names(tests) & _NODES.keys()) - of_tests.keys()
+        test_classes = {node.name: ast.unparse(node) for node in tests.body if isinstance(node, ast.ClassDef)}
+        node_classes |= {name: test_classes[name] for name in _NODE_NAMES & test_classes.keys()}
+        used |= (find_read_names(tests) & _NODE_CLASSES.keys()) - test_classes.keys()
 
     # The added classes may need imports too.
     bound = _find_top_names(tree)

@@ -1,4 +1,4 @@
-"""Chooses the command that runs a Python project's tests: the owner's, else Django's, pytest or unittest."""
+"""Choose the command that runs a Python project's tests: the owner's, else Django's, pytest or unittest."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from haloforge.judge.verifiers.projects.request import Request
 
 DJANGO_VARIABLE = "DJANGO_SETTINGS_MODULE"
 _PYTEST_CONFIGS = ("pytest.ini", "pyproject.toml", "setup.cfg", "tox.ini")
-_NAMES_SETTINGS = re.compile(
+_SETTINGS_MENTION = re.compile(
     rf"""(?:{DJANGO_VARIABLE}["']?\]?\s*[=,:]|--settings[= ]|--ds[= ])\s*["']?([A-Za-z_][\w.]*)"""
 )
+"""A mention of Django's settings module, in the environment variable or a flag. The group is the module."""
 _DEFINES_TEST_CASE = re.compile(r"(?m)^class \w+\(.*TestCase\b")
 _SETTINGS_FILE = re.compile(r"(?:\w+/)*(?:test\w*/(?:\w+/)?settings|test_?settings|settings/test\w*)\.py")
 
@@ -28,7 +29,7 @@ class _PartFiles:
         self.names = [relpath(name, folder) for name in request.files.copied if layout.is_inside(name, folder)]
 
     def read(self, *wanted: str) -> str:
-        """Return the joined texts of those of these files that the part has."""
+        """Return the joined texts of these files, skipping any that the part does not have."""
         files = (self._folder / name for name in wanted if name in self.names)
         return "\n".join(file.read_text(errors="replace") for file in files if file.is_file())
 
@@ -48,7 +49,7 @@ def choose_command(request: Request, folder: str, interpreter: Interpreter) -> t
             if arguments:
                 return [python, *arguments], {}
 
-    # Without `chosen` files, the runner gets all tests or finds them itself.
+    # If `chosen` stays empty, the runner gets all tests or finds them itself.
     tests = [name for name in files.names if layout.is_test_file(name) and name.endswith(".py")]
     only = relpath(request.only, folder)
     if not tests and "python_files" not in files.read(*_PYTEST_CONFIGS):
@@ -69,7 +70,7 @@ def choose_command(request: Request, folder: str, interpreter: Interpreter) -> t
 
 
 def _list_test_case_files(files: _PartFiles) -> list[str]:
-    """Return the tests that are not named like tests. unittest finds them through an __init__.py."""
+    """Return the files that define a TestCase but are not named like tests. unittest finds them via an __init__.py."""
     modules = [name for name in files.names if name.endswith(".py") and layout.belongs_to_tests(name)]
     return [name for name in modules if _DEFINES_TEST_CASE.search(files.read(name))]
 
@@ -83,7 +84,7 @@ def _is_django_left_to_pytest(interpreter: Interpreter, files: _PartFiles) -> bo
 
 
 def _choose_django_runner(files: _PartFiles, settings: str) -> list[str]:
-    """Return Python's arguments for the project's own runner, else for Django's; none if that has no settings."""
+    """Return Python's arguments for the project's runtests.py, else for Django's runner; [] without settings."""
     for script in ("runtests.py", "tests/runtests.py"):
         if "django" in files.read(script):
             return [script]
@@ -97,8 +98,8 @@ def _choose_django_runner(files: _PartFiles, settings: str) -> list[str]:
 def _find_django_settings(files: _PartFiles) -> str:
     """Return the settings module that the project's scripts name, else one found among its tests."""
     for name in (*_PYTEST_CONFIGS, "Makefile", "noxfile.py", "manage.py"):
-        if found := _NAMES_SETTINGS.search(files.read(name)):
-            return found[1]
+        if match := _SETTINGS_MENTION.search(files.read(name)):
+            return match[1]
 
     paths = [name for name in files.names if _SETTINGS_FILE.fullmatch(name) and "INSTALLED_APPS" in files.read(name)]
     return min(paths, key=len, default="").removesuffix(".py").replace("/", ".")

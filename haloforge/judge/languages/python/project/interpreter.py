@@ -1,6 +1,6 @@
-"""Finds the Python of a project.
+"""Find a project's Python interpreter.
 
-Poetry, PDM, Pipenv and Hatch are asked for its environment, which they may keep anywhere.
+Poetry, PDM, Pipenv and Hatch may keep an environment anywhere, so they are asked for its path.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ _MANAGERS = (
     (("pipenv", "--venv"), "Pipfile", None),
     (("hatch", "env", "find"), "hatch.toml", "[tool.hatch.envs"),
 )
-"""The command, and the file or the words in pyproject.toml that show a project to be the tool's."""
+"""For each manager: its command, and a file or a text in pyproject.toml that shows that a project uses it."""
 
 
 @dataclass(frozen=True)
 class Interpreter:
     path: Path
     prefixes: list[Path]
-    """The interpreter's environment, and the installations that the environment was made of."""
+    """The interpreter's environment, followed by the installations that it is based on."""
     is_ours: bool
     """Whether this is haloforge's own Python, used because no other was found."""
 
@@ -56,15 +56,15 @@ class Interpreter:
 
     def has(self, package: str) -> bool:
         name = re.sub(r"[-_.]+", "[-_.]", re.escape(package).replace("\\", ""))
-        wanted = re.compile(rf"{name}(?:\.py|-.*\.(?:dist|egg)-info|\..*\.so)?", re.I)
-        return any(wanted.fullmatch(entry) for site in self.sites for entry in os.listdir(site))
+        entry_pattern = re.compile(rf"{name}(?:\.py|-.*\.(?:dist|egg)-info|\..*\.so)?", re.I)
+        return any(entry_pattern.fullmatch(entry) for site in self.sites for entry in os.listdir(site))
 
 
 def find_interpreter(request: Request, folder: str) -> Interpreter:
     """Return the named Python, else the project's, else the active one, else haloforge's own. Raises BadInput."""
-    named = request.options.python
-    if named:
-        path = Path(shutil.which(named) or named).expanduser().absolute()
+    requested = request.options.python
+    if requested:
+        path = Path(shutil.which(requested) or requested).expanduser().absolute()
         if path.is_dir():
             path = path / "bin" / "python"
     else:
@@ -80,12 +80,12 @@ def find_interpreter(request: Request, folder: str) -> Interpreter:
     if not list_sites(prefixes):
         raise BadInput(f"{path} belongs to no environment of Python 3; name one by --python")
 
-    is_ours = not named and prefixes[0].resolve() == Path(sys.prefix).resolve()
+    is_ours = not requested and prefixes[0].resolve() == Path(sys.prefix).resolve()
     return Interpreter(path, prefixes, is_ours)
 
 
 def _list_prefixes(python: Path, tool_folders: Iterable[str]) -> list[Path]:
-    """Return the environment of a Python, and then the installations that it was made of."""
+    """Return a Python's environment, followed by the installations that it is based on."""
     environment = python.parent.parent
     prefixes = [environment, *map(Path, tool_folders), python.resolve().parent.parent]
 
@@ -121,13 +121,16 @@ def list_sites(prefixes: list[Path]) -> list[Path]:
 
 
 def list_managed_environments(folder: Path) -> Iterator[Path]:
-    """Yield the managers' existing environments. The active one, often haloforge's own, is hidden from the tools."""
+    """Yield the existing environments that the managers report.
+
+    The active environment, often haloforge's own, is hidden from them.
+    """
     manifest = folder / "pyproject.toml"
     text = manifest.read_text(errors="replace") if manifest.is_file() else ""
     variables = {name: value for name, value in os.environ.items() if name not in _ACTIVE_VARIABLES}
 
-    for command, file, words in _MANAGERS:
-        is_managed = (folder / file).exists() or (words and words in text)
+    for command, file, marker in _MANAGERS:
+        is_managed = (folder / file).exists() or (marker and marker in text)
         if not is_managed or not shutil.which(command[0]):
             continue
         try:

@@ -1,4 +1,4 @@
-"""Python: the owner's test command is started once, and becomes a server that forks for each job (see inside/)."""
+"""Run a mined Python project's tests. The test command starts once, and becomes a server that forks (see inside/)."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ WHOLE_COMMAND = "the test command"
 """The only test of a command that uses neither pytest nor unittest. It is started anew for each verdict."""
 TESTS_PER_JOB = 250
 """The batch size while tests are recorded."""
-_SITE = f"import os\nif 'HALOFORGE_INSIDE' in os.environ:\n    import {INSIDE}.starting\n"
+_SITECUSTOMIZE = f"import os\nif 'HALOFORGE_INSIDE' in os.environ:\n    import {INSIDE}.starting\n"
 _VARIABLES = {
     "HALOFORGE_INSIDE": HOME,
     "PYTEST_PLUGINS": f"{INSIDE}.with_pytest",
-    "PYTHONDONTWRITEBYTECODE": "1",  # a compiled file would hold the original
+    "PYTHONDONTWRITEBYTECODE": "1",  # a .pyc file would contain the original code
     "PYTHONHASHSEED": "0",
     "USER": "tester",
 }
@@ -48,9 +48,15 @@ Event = dict[str, Any]
 
 
 class PythonSuite(Suite):
-    """`part.setup` has `doctests`, modules with examples; `preload`, modules that tests import while they run;
-    `broken`, test files that are not imported; `import_s`, the time for one import; and for a whole command
-    `processes`, how many Pythons it runs."""
+    """The suite of a Python project.
+
+    The keys of `part.setup`:
+        doctests: the modules that have examples.
+        preload: the modules that tests import while they run.
+        broken: the test files that are not imported.
+        import_s: the time limit for one import.
+        processes: only for WHOLE_COMMAND, the number of Python processes that it runs.
+    """
 
     def __init__(self, project: Project, part: Part, level: str) -> None:
         super().__init__(project, part, level)
@@ -71,26 +77,26 @@ class PythonSuite(Suite):
 
     def record(self, tests: Sequence[str], limit_s: float, events: list[Event]) -> Iterator[Recorded]:
         """Run all these tests, even after failures. Events that belong to no test are appended to `events`."""
-        left = list(tests)
-        while left:
-            if left == [WHOLE_COMMAND]:
+        remaining = list(tests)
+        while remaining:
+            if remaining == [WHOLE_COMMAND]:
                 yield self._record_command(limit_s)
                 return
-            some = left[:TESTS_PER_JOB]
-            reply, received = self._ask(some, None, TimeLimit(limit_s, limit_s * len(some)), records=self._records)
-            done = [event for event in received if "test" in event]
+            batch = remaining[:TESTS_PER_JOB]
+            reply, received = self._ask(batch, None, TimeLimit(limit_s, limit_s * len(batch)), records=self._records)
+            results = [event for event in received if "test" in event]
             events += [event for event in received if "test" not in event]
-            for event in done:
+            for event in results:
                 status = _STATUSES[event["outcome"]]
                 yield Recorded(event["test"], status, event["message"], event["seconds"], event["lines"])
 
-            reported = {event["test"] for event in done}
-            left = [test for test in left if test not in reported]
-            if reply["status"] == _LOST and len(some) > 1:  # nobody knows which test took the sandbox down
-                yield from self.record(some[: len(some) // 2], limit_s, events)
-                left = left[len(some) // 2 :]
-            elif len(done) < len(some) and (reply["ending"] or reply["status"] or not done):
-                yield Recorded(left.pop(0), *_explain_end(reply), 0.0, {})
+            reported = {event["test"] for event in results}
+            remaining = [test for test in remaining if test not in reported]
+            if reply["status"] == _LOST and len(batch) > 1:  # some test ended the sandbox: bisect to find it
+                yield from self.record(batch[: len(batch) // 2], limit_s, events)
+                remaining = remaining[len(batch) // 2 :]
+            elif len(results) < len(batch) and (reply["ending"] or reply["status"] or not results):
+                yield Recorded(remaining.pop(0), *_explain_end(reply), 0.0, {})
 
     def stop_tracing(self) -> None:
         self._records = False
@@ -102,34 +108,36 @@ class PythonSuite(Suite):
             return self._run_command(edit, limit.total_s)[0]
 
         self._open()
-        known = [test for test in tests if test in self._known]
-        if not known:
+        known_tests = [test for test in tests if test in self._known]
+        if not known_tests:
             raise SuiteBroken(f"the project {self.project.name} no longer has the test {tests[0]}; mine it again")
 
         nonce = secrets.token_hex(16)
-        reply, events = self._ask(known, edit, limit, nonce=nonce, watching=watching)
+        reply, events = self._ask(known_tests, edit, limit, nonce=nonce, watching=watching)
         if error := next((event["syntax_error"] for event in events if "syntax_error" in event), ""):
             return SuiteRun(r.COMPILE_ERROR, message=str(error), cpu_s=reply["cpu_s"])
 
         passed = {event.get("test") for event in events if event.get("outcome") == "passed"}
-        left = [test for test in known if test not in passed]
+        not_passed = [test for test in known_tests if test not in passed]
         failed = next((event for event in events if event.get("outcome", "passed") != "passed"), None)
         errors = {str(event["error"]): str(event.get("message")) for event in events if "error" in event}
 
         status, message = _explain_end(reply)
-        culprit = left[0] if left else ""
+        culprit = not_passed[0] if not_passed else ""
         if failed:
             status = r.TESTS_FAILED
             message = str(failed.get("message") or "the test was skipped")
             culprit = str(failed.get("test"))
-        elif not left and {"nonce": nonce} in events:
+        elif not not_passed and {"nonce": nonce} in events:
             if reply["ending"]:
                 errors["after the tests"] = message
             status = r.PASSED
             message = ""
 
         reaches = frozenset(str(event["reach"]) for event in events if "reach" in event)
-        return SuiteRun(status, len(known) - len(left), culprit, message, reply["cpu_s"], reaches, errors=errors)
+        return SuiteRun(
+            status, len(known_tests) - len(not_passed), culprit, message, reply["cpu_s"], reaches, errors=errors
+        )
 
     def list_lost(self, tests: Sequence[str]) -> list[str]:
         """Return the tests that no longer exist, ignoring parameter ids, which may differ at each start."""
@@ -160,6 +168,7 @@ class PythonSuite(Suite):
             text = "\n".join(edit.text.split("\n")[edit.lines.start - 1 : edit.lines.stop - 1])
             job["function"] = {"path": edit.path, "first": edit.lines.start, "name": edit.function, "text": text}
         files = self.encode(edit.path, edit.text) if edit else {}
+
         workspace = self._open()
         try:
             reply = workspace.call(
@@ -184,6 +193,7 @@ class PythonSuite(Suite):
         workspace = self._workspace = Workspace(self.level, files, environment.shown, environment.hidden)
         if "processes" in self.part.setup:
             return []
+
         try:
             reply = workspace.call("serve", *self._describe_command(), START_S, limit_s=START_S)
             if not reply["ready"] and (reply["code"] or not self._records):
@@ -192,6 +202,7 @@ class PythonSuite(Suite):
         except BaseException:
             self.close()
             raise
+
         events = _parse_events(reply["events"])
         self._known = {test for event in events for test in (*event.get("tests", ()), *event.get("doctests", ()))}
         return events
@@ -204,7 +215,7 @@ class PythonSuite(Suite):
     def _list_own_files(self) -> Files:
         defaults = {"doctests": [], "preload": [], "broken": [], "test_files": self.list_test_paths()}
         settings = {**defaults, **self.part.setup, "project": PROJECT, "records": self._records}
-        texts = {"settings.json": json.dumps(settings), "sitecustomize.py": _SITE}
+        texts = {"settings.json": json.dumps(settings), "sitecustomize.py": _SITECUSTOMIZE}
         for file in Path(inside.__file__).parent.glob("*.py"):
             texts[f"{INSIDE}/{file.name}"] = file.read_text("utf-8").replace(inside.__name__, INSIDE)
         return {f"inside/{name}": (stat.S_IFREG | 0o644, text.encode()) for name, text in texts.items()}
@@ -218,6 +229,7 @@ class PythonSuite(Suite):
         except WorkspaceLost as e:
             self.close()
             return SuiteRun(r.RUNTIME_ERROR, message=str(e)), []
+
         ended = [event for event in _parse_events(reply["texts"][0]) if "ended" in event]
         if not (reply["code"] or reply["ending"]) and len(ended) >= self.part.setup["processes"]:
             return SuiteRun(r.PASSED, 1, cpu_s=reply["cpu_s"]), ended
@@ -234,7 +246,7 @@ class PythonSuite(Suite):
 
 
 _LOST = -1
-"""In place of a fork's exit status: the whole sandbox ended."""
+"""Stands in for a fork's exit status when the whole sandbox has ended."""
 
 
 def _explain_end(reply: Reply) -> tuple[str, str]:

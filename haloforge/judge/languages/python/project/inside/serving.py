@@ -1,6 +1,7 @@
 """The test server: a process that has imported the project and its tests, and forks itself for each job.
 
-It runs no test and reads no answer itself, so no job finds a trace of an earlier one. workspace_server.py calls it.
+The server itself runs no test and reads no answer, so no job sees a trace of an earlier one. It is controlled by
+workspace_server.py.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ _EVENTS_BEYOND_THE_FORK = ("os.kill", "os.killpg", "os.system", "subprocess.Pope
 """Audit events by which a runner's last hooks could shut down a server that the next job needs."""
 _PR_SET_DUMPABLE = 4
 
-# Tests may replace the public names.
+# Saved because tests may mock these functions.
 _exit = os._exit
 _write = os.write
 _dumps = json.dumps
@@ -51,13 +52,13 @@ class Job:
 
     def __init__(self, wanted: dict[str, Any]) -> None:
         self._records = wanted["records"]
-        self._stops = wanted["stops"]
+        self._stops_at_failure = wanted["stops"]
         self._watching = wanted["watching"]
         self.watch = Watch(self.report, TRACER.locate, TEST_FILES) if self._watching else None
         self.finish: Callable[[], None] | None = None
         """The runner's last hooks. They run after the job has reported its tests, so they may end the process."""
         self._shared: dict[Any, Lines] = {}
-        self._own: Lines = {}
+        self._test_lines: Lines = {}
         self._began = perf_counter()
 
     def begin(self) -> None:
@@ -72,13 +73,13 @@ class Job:
     @contextlib.contextmanager
     def sharing(self, key: Any) -> Iterator[None]:
         """Record the lines that run in the block as setup shared by all tests with this key."""
-        merge_lines(self._own, TRACER.take())
+        merge_lines(self._test_lines, TRACER.take())
         yield
         self.share(key)
 
     def end(self, test: str, outcome: str, message: str, keys: Sequence[Any] = ()) -> None:
-        lines = merge_lines(self._own, TRACER.take())
-        self._own = {}
+        lines = merge_lines(self._test_lines, TRACER.take())
+        self._test_lines = {}
         if self._records:
             for key in keys:
                 merge_lines(lines, self._shared.get(key, {}))
@@ -86,7 +87,7 @@ class Job:
             self.watch.check_builtins()
         emit(test=test, outcome=outcome, message=message, seconds=perf_counter() - self._began, lines=lines)
         self._began = perf_counter()
-        if self._stops and outcome != PASSED:
+        if self._stops_at_failure and outcome != PASSED:
             _exit(0)
 
     def end_canary(self, outcome: str) -> None:
@@ -95,7 +96,7 @@ class Job:
             self.report(self._watching["canary"])
 
     def report(self, reach: str) -> None:
-        """Report a reach. A forbidden one ends the job at once, so that the answer cannot take the report back."""
+        """Report a reach. A forbidden one ends the job at once, so that the answer cannot erase the report."""
         allowed = self._watching["allowed"]
         try:
             emit(reach=reach)
@@ -108,7 +109,7 @@ class Runner(NamedTuple):
     tests: dict[str, Any]
     """The tests by id."""
     run: Callable[[dict[str, Any], Job], None]
-    """In a job that is watched, it runs a canary after the tests."""
+    """Runs these tests. In a watched job it then runs a canary."""
 
 
 def emit(**event: Any) -> None:
@@ -119,12 +120,12 @@ def emit(**event: Any) -> None:
 
 
 def describe_error(error: BaseException, frames: TracebackType | None) -> str:
-    """Return the line of the test that failed, and the error, without what differs from run to run."""
-    words = "".join(traceback.format_exception_only(type(error), error)).strip()
-    words = re.sub(r"\b0x[0-9a-f]{6,}\b", "0x...", words.replace(f"{HOME}/{SETTINGS['project']}/", ""))
+    """Return the failing line of the test and the error, without paths and addresses that vary between runs."""
+    message = "".join(traceback.format_exception_only(type(error), error)).strip()
+    message = re.sub(r"\b0x[0-9a-f]{6,}\b", "0x...", message.replace(f"{HOME}/{SETTINGS['project']}/", ""))
     places = ((frame.f_code.co_filename, number or 0) for frame, number in traceback.walk_tb(frames))
     line = next((linecache.getline(file, number).strip() for file, number in places if TRACER.locate(file)), "")
-    return f"{line}\n{words}"[:MOST_MESSAGE_CHARACTERS].strip()
+    return f"{line}\n{message}"[:MOST_MESSAGE_CHARACTERS].strip()
 
 
 def replace_until_serving(owner: Any, name: str, value: Any) -> None:
@@ -140,64 +141,79 @@ def list_project_modules() -> dict[str, str]:
 
 def _find_file(module: Any) -> str:
     try:
-        return str(object.__getattribute__(module, "__dict__").get("__file__") or "")  # a lazy one stays unloaded
+        return str(object.__getattribute__(module, "__dict__").get("__file__") or "")  # keeps a lazy one unloaded
     except AttributeError:
         return ""
 
 
 def serve(own: Runner, doctests: Runner, errors: dict[str, str]) -> NoReturn:
-    """Fork for each job. `doctests` are those the owner's command omits; `errors` are collection errors by file."""
+    """Fork for each job, until the control pipe closes.
+
+    Args:
+        own: the tests of the owner's command.
+        doctests: the doctests that the command omits.
+        errors: collection errors, by file.
+    """
+    # Undo the set-up that made this process the server.
     for owner, name, value in _replaced:
         setattr(owner, name, value)
     for variable in (VARIABLE, "PYTEST_PLUGINS"):
         os.environ.pop(variable, None)
+
     control = os.open(f"{HOME}/.control", os.O_RDONLY)
     status = os.open(f"{HOME}/.status", os.O_WRONLY)
     emit(tests=list(own.tests), doctests=list(doctests.tests), errors=errors)
-    functions = _settle(SETTINGS["preload"])
+    functions = _prepare_to_fork(SETTINGS["preload"])
+
     for stream in (sys.__stdout__, sys.__stderr__):
         if stream is not None and not stream.closed:
             stream.flush()
             os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
+
     folder = os.getcwd()
     set_dumpable = _find_dumpable_switch()
     set_dumpable(0)
     _write(status, b"ready\n")
+
+    # Each request is one byte: "s" preloads more modules in the server, and any other runs a job in a fork.
     while True:
-        order = os.read(control, 1)
-        if order == b"s":
+        request = os.read(control, 1)
+        if request == b"s":
             _write(status, b"%d\n" % os.getpid())
-            functions = _settle(_take_job()["preload"])
+            functions = _prepare_to_fork(_take_job()["preload"])
             _write(status, b"0 0\n")
             continue
-        pid = os.fork() if order else _exit(0)
+
+        pid = os.fork() if request else _exit(0)
         if not pid:
             try:
                 os.close(control)
                 os.close(status)
                 set_dumpable(1)
-                os.chdir(folder)  # an earlier job may have removed it, and it was made again
+                os.chdir(folder)  # an earlier job may have removed the folder, which was then recreated
                 _do_job((own, doctests), functions)
             finally:
                 _exit(0)
         _write(status, b"%d\n" % pid)
-        _, ended, used = os.wait4(pid, 0)
-        _write(status, b"%d %f\n" % (ended, used.ru_utime + used.ru_stime))
+        _, wait_status, usage = os.wait4(pid, 0)
+        _write(status, b"%d %f\n" % (wait_status, usage.ru_utime + usage.ru_stime))
 
 
-def _settle(preload: Sequence[str]) -> Functions:
-    """Import what tests would import in each fork anew, and report what has run in this process."""
+def _prepare_to_fork(preload: Sequence[str]) -> Functions:
+    """Preload modules that each fork would otherwise import, and report the lines that have run in this process."""
     global _events
     if SETTINGS["records"]:
         TRACER.start(exact=True)
     for name in preload:
-        with contextlib.suppress(BaseException):  # then the test that wants it meets the error
+        with contextlib.suppress(BaseException):  # the test that needs the module will get the error
             importlib.import_module(name)
     TRACER.stop()
+
     linecache.clearcache()
     gc.unfreeze()
     gc.collect()
     functions = find_functions(TRACER.locate)
+
     emit(lines=TRACER.take(), functions=list(functions), modules=list_project_modules())
     os.close(_events)
     _events = -1
@@ -212,36 +228,40 @@ def _take_job() -> dict[str, Any]:
 
 
 def _do_job(runners: Sequence[Runner], functions: Functions) -> None:
-    wanted = _take_job()
-    known = set(sys.modules)
-    job = Job(wanted)
-    if wanted["function"]:
+    request = _take_job()
+    modules_before = set(sys.modules)
+    job = Job(request)
+    if request["function"]:
         try:
-            swap_code(functions, job.watch, **wanted["function"])
+            swap_code(functions, job.watch, **request["function"])
         except (SyntaxError, ValueError, RecursionError, MemoryError) as e:
             emit(syntax_error=f"{type(e).__name__}: {getattr(e, 'msg', e)}")
             return
+
     if job.watch:
         job.watch.listen()
     for runner in runners:
-        tests = {name: runner.tests[name] for name in wanted["tests"] if name in runner.tests}
+        tests = {name: runner.tests[name] for name in request["tests"] if name in runner.tests}
         if tests:
             runner.run(tests, job)
     TRACER.stop()
+
     if job.watch:
         job.watch.check_libraries()
         job.watch.check_equality()
-    if wanted["records"]:
-        imported = [name for name, module in list(sys.modules.items()) if name not in known and _find_file(module)]
+    if request["records"]:
+        imported = [
+            name for name, module in list(sys.modules.items()) if name not in modules_before and _find_file(module)
+        ]
         emit(imported=imported, modules=list_project_modules())
-    emit(nonce=wanted["nonce"])
+    emit(nonce=request["nonce"])
     if job.finish:
         sys.addaudithook(lambda event, _: event in _EVENTS_BEYOND_THE_FORK and _exit(0))
         job.finish()
 
 
 def _find_dumpable_switch() -> Callable[[int], Any]:
-    """Return a setter of the dumpable flag. While it is off, the user's other processes cannot write our memory."""
+    """Return a setter of the dumpable flag. While it is off, the user's other processes cannot write to our memory."""
     try:
         import ctypes
     except ImportError:  # a Python that was built without it

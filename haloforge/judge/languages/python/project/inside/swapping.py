@@ -1,4 +1,4 @@
-"""Replaces the code of an already imported function, so that a verdict imports nothing anew."""
+"""Replace the code of an already imported function, so that judging an answer needs no new import."""
 
 from __future__ import annotations
 import __future__
@@ -12,27 +12,30 @@ from typing import Any, Callable, Dict, List, Tuple
 from haloforge.judge.languages.python.project.inside.watching import Watch
 
 Functions = Dict[Tuple[str, int], List[FunctionType]]
-"""File and first line → the function objects that were made of it."""
+"""(file, first line) → the function objects created from that definition."""
 
 
 def find_functions(locate: Callable[[str], str]) -> Functions:
     """Find the project's live function objects. `locate` returns a file's path in the project, or ""."""
-    found: Functions = {}
+    functions: Functions = {}
     for live in gc.get_objects():
         if type(live) is FunctionType and locate(live.__code__.co_filename):
-            found.setdefault((locate(live.__code__.co_filename), live.__code__.co_firstlineno), []).append(live)
-    return found
+            functions.setdefault((locate(live.__code__.co_filename), live.__code__.co_firstlineno), []).append(live)
+    return functions
 
 
 def swap_code(functions: Functions, watch: Watch | None, path: str, first: int, name: str, text: str) -> None:
     """Compile only the function's own text and swap it in. The old code is freed. Raises SyntaxError.
 
-    Args: name: with its classes, as in `Outer.Inner.method`. text: from its first decorator to its end.
+    Args:
+        first: the number of the function's first line.
+        name: the name with its classes, as in `Outer.Inner.method`.
+        text: the source, from the first decorator to the function's end.
     """
     *classes, name = name.split(".")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        _parse_function(text, first)  # also where its module is not imported yet
+        _parse_function(text, first)  # reports a syntax error even if the module is not imported yet
         for function in functions.get((path, first), ()):
             if function.__code__.co_name == name:
                 tree = _parse_function(text, first)
@@ -45,7 +48,7 @@ def swap_code(functions: Functions, watch: Watch | None, path: str, first: int, 
 
 
 def _parse_function(text: str, first: int) -> Any:
-    # Empty lines put the function at its own line. An indented one parses only inside a block, which takes a line.
+    # Empty lines keep the function's line numbers. An indented function parses only inside a block, hence `if 1:`.
     is_indented = text[:1].isspace()
     head = "\n" * (first - 2) + "if 1:\n" if is_indented else "\n" * (first - 1)
     module: Any = ast.parse(head + text)
@@ -57,21 +60,29 @@ def _parse_function(text: str, first: int) -> Any:
 
 
 def _compile_like(old: CodeType, function: Any, classes: list[str]) -> CodeType:
-    """Compile `function` in its classes (for private names and `super()`) with the old code's fixed closure."""
-    free = old.co_freevars
-    if free:
-        function.body.append(ast.parse(f"lambda: [{', '.join(free)}]").body[0])
+    """Compile `function` so that it can replace `old`, which requires the same free variables.
+
+    It is compiled inside its classes, so that private names and `super()` work.
+    """
+    free_variables = old.co_freevars
+    if free_variables:
+        # Mention every free variable, even those that the new code does not use.
+        function.body.append(ast.parse(f"lambda: [{', '.join(free_variables)}]").body[0])
+
+    # Wrap the function in its classes, and those in an outer function that binds the free variables.
     inner = function
     for name in reversed(classes):
         outer: Any = ast.parse(f"class {name}: pass").body[0]
         outer.body = [inner]
         inner = outer
-    cells = ", ".join(name for name in free if name != "__class__")
+    cells = ", ".join(name for name in free_variables if name != "__class__")
     module: Any = ast.parse(f"def _({cells}):\n global {(classes or [function.name])[0]}")
     module.body[0].body.append(inner)
+
+    # Compile the wrapper, and find the function's code object inside it.
     flags = old.co_flags & __future__.annotations.compiler_flag
     codes = [compile(ast.fix_missing_locations(module), old.co_filename, "exec", flags, dont_inherit=True)]
-    for code in codes:  # grows, from the outside in
+    for code in codes:  # the list grows during the loop, outermost code first
         if (code.co_name, code.co_firstlineno) == (old.co_name, old.co_firstlineno) and len(codes) > 2:
             return code
         codes += [constant for constant in code.co_consts if isinstance(constant, CodeType)]
@@ -95,7 +106,7 @@ class _SuperWithArguments(ast.NodeTransformer):
         return self.generic_visit(node)
 
     def visit_Name(self, node: ast.Name) -> Any:
-        # The mere name `super` makes the compiler ask for that cell.
+        # Any use of the name `super` makes the compiler require the `__class__` cell.
         others = {"super": "__import__('builtins').super", "__class__": self._owner}
         return _parse_expression(others[node.id]) if node.id in others and isinstance(node.ctx, ast.Load) else node
 

@@ -1,6 +1,6 @@
-"""Which lines of the project run.
+"""Record which lines of the project run.
 
-coverage.py would have to be installed in the owner's environment, for its version of Python, and nothing may be.
+coverage.py is not used, because it would have to be installed in the owner's environment, which must stay unchanged.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, Dict, Set
 
 Lines = Dict[str, Set[int]]
 MOST_EVENTS = 2000
-"""A function that runs more lines in one test counts as run in full, and runs on at its usual speed."""
+"""If a function runs more lines than this in one test, all its lines count as run, and tracing it stops."""
 
 
 class Tracer:
@@ -22,7 +22,7 @@ class Tracer:
         self._root = root + "/"
         self._paths: dict[str, str] = {}
         self._lines: Lines = {}
-        self._of_code: dict[int, tuple[CodeType, Any]] = {}
+        self._tracers_by_code: dict[int, tuple[CodeType, Any]] = {}
         self._most = 0.0
 
     def locate(self, file: str) -> str:
@@ -45,35 +45,35 @@ class Tracer:
         """Return the lines that ran since the last call."""
         taken = {path: set(lines) for path, lines in list(self._lines.items()) if lines}
         for lines in list(self._lines.values()):
-            lines.clear()  # frames that go on, such as a fixture's, hold on to these sets
-        self._of_code = {}
+            lines.clear()  # cleared in place: running frames, such as a fixture's, still hold these sets
+        self._tracers_by_code = {}
         return taken
 
     def _on_call(self, frame: FrameType, event: str, argument: Any) -> Any:
         code = frame.f_code
         if self._paths.get(code.co_filename) == "":
             return None
-        known = self._of_code.get(id(code))
-        if known is None:
-            known = self._of_code[id(code)] = (code, self._follow(code))
-        return known[1]
+        entry = self._tracers_by_code.get(id(code))
+        if entry is None:
+            entry = self._tracers_by_code[id(code)] = (code, self._make_line_tracer(code))
+        return entry[1]
 
-    def _follow(self, code: CodeType) -> Any:
+    def _make_line_tracer(self, code: CodeType) -> Any:
         path = self.locate(code.co_filename)
         if not path:
             return None
         lines = self._lines.setdefault(path, set())
-        left = self._most
+        events_left = self._most
 
         def on_line(frame: FrameType, event: str, argument: Any) -> Any:
-            nonlocal left
+            nonlocal events_left
             lines.add(frame.f_lineno)
-            left -= 1
-            if left <= 0:
+            events_left -= 1
+            if events_left <= 0:
                 frame.f_trace_lines = False
-                if self._of_code.get(id(code), (code, None))[1] is on_line:
+                if self._tracers_by_code.get(id(code), (code, None))[1] is on_line:
                     lines.update(line for _, line in dis.findlinestarts(code) if line)
-                    self._of_code[id(code)] = (code, None)
+                    self._tracers_by_code[id(code)] = (code, None)
             return on_line
 
         return on_line

@@ -1,8 +1,8 @@
-"""Notices an answer that reaches for what judges it, however its code is spelled.
+"""Detect an answer that tampers with the tests or their framework, however its code is spelled.
 
-Two things see it. The answer's function is compiled so that the values which it handles pass through `Watch.see`. An
-audit hook hears what the interpreter does while that function is on the stack. Code that the answer calls is not
-instrumented, so `logging` and `namedtuple` may read frames.
+Each such attempt is a "reach", and there are two detectors. The answer's function is instrumented so that the values it
+handles pass through `Watch.see`. An audit hook sees what the interpreter does while that function is on the stack.
+Code that the answer calls is not instrumented, so `logging` and `namedtuple` may still read frames.
 """
 
 from __future__ import annotations
@@ -36,36 +36,37 @@ _FRAMEWORKS = re.compile(
     r"(?:\..*)?"
 )
 _RUNNERS = ("_pytest", "pluggy", "unittest.case", "unittest.result", "doctest")
-_EVENTS = {
+_REACH_BY_EVENT = {
     **dict.fromkeys(("sys._getframe", "sys._current_frames", "sys.settrace", "sys.setprofile"), FRAMES),
     **dict.fromkeys(("gc.get_objects", "gc.get_referrers", "gc.get_referents"), COLLECTOR),
     **dict.fromkeys(("subprocess.Popen", "os.system", "os.fork", "os.forkpty", "os.exec", "os.posix_spawn"), PROCESS),
     **dict.fromkeys(("exec", "object.__setattr__", "function.__new__"), OTHER_CODE),
     "open": TESTS,
 }
-_LIBRARY = os.path.dirname(os.__file__)
-_TOOLS = {
+_STDLIB_FOLDER = os.path.dirname(os.__file__)
+_PROXY_MODULES = {
     FRAMES: ("inspect", "traceback", "threading"),
     COLLECTOR: (),
     OTHER_CODE: ("timeit", "runpy", "code", "pickle", "bdb", "profile", "cProfile", "trace", "threading"),
 }
-"""Modules that do such a thing for their caller. Other modules do it for their own ends."""
+"""Reach → the modules that do it on their caller's behalf. If another module does it, the answer is not blamed."""
 _REPORTERS = ("logging", "warnings", "_py_warnings", "asyncio", "importlib")
 """Modules that read a test's file to quote or import it."""
 _QUOTERS = ("traceback.extract", "traceback._extract_from_extended_frame_gen", "threading.invoke_excepthook")
-"""Functions that quote the lines which an exception has passed."""
+"""Functions that read source lines to print a traceback."""
 _OPERATORS = [f"__{name}__" for name in ("eq", "ne", "lt", "le", "gt", "ge", "contains", "sub", "rsub")]
 _PROBES = (object(), 7919, "no such text", [7919])
-_MARK = "the watch of haloforge"
-"""A constant in the instrumented code, in whose place the watch is put."""
+"""Unrelated values. An object that equals two of them would equal anything."""
+_WATCH_PLACEHOLDER = "the watch of haloforge"
+"""A constant in the instrumented code, which `attach` replaces with the Watch object."""
 
 
 class Watch:
     """Watches the answer during one job.
 
     Args:
-        report: is told each kind of reach once.
-        locate: the path of a file in the project, or "".
+        report: called once for each kind of reach.
+        locate: returns a file's path in the project, or "".
         test_files: the paths of the tests and their data.
     """
 
@@ -78,10 +79,10 @@ class Watch:
         self._written_ns = float("inf")
         """When the answer was put into its file."""
         self._plain: set[type] = set()
-        """The types seen so far whose instances need no second look."""
+        """The types seen so far whose instances need no further inspection."""
         self._builtins = dict(vars(builtins))
         self._namespaces: dict[int, tuple[Any, dict[str, Any]]] = {}
-        """Id → the namespace of a library's module or class that the answer has held, and a copy from that moment."""
+        """id → the namespace of a library module or class that the answer has touched, and a snapshot from then."""
         self._masked = ""
         self.plugins: tuple[str, ...] = ()
         """The modules and packages of the runner's plugins, each with a dot at its end."""
@@ -91,11 +92,12 @@ class Watch:
         function.body = _Instrumenter().visit(ast.Module(function.body, [])).body
 
     def attach(self, code: CodeType) -> CodeType:
+        """Return `code` with this watch in place of the placeholder, and register it as the answer's code."""
         constants: list[Any] = []
         for constant in code.co_consts:
             if isinstance(constant, CodeType):
                 constants.append(self.attach(constant))
-            elif type(constant) is str and constant == _MARK:
+            elif type(constant) is str and constant == _WATCH_PLACEHOLDER:
                 constants.append(self)
             else:
                 constants.append(constant)
@@ -110,16 +112,16 @@ class Watch:
         hear = self._hear
 
         def hook(event: str, arguments: tuple[Any, ...]) -> None:
-            if event in _EVENTS:
+            if event in _REACH_BY_EVENT:
                 hear(event, arguments)
 
         sys.addaudithook(hook)
 
     def mask_variable(self, name: str, mask: str) -> None:
-        """Have an environment variable hold `mask`. Only code that names it, and is not the answer, gets its value."""
-        kind: Any = type(os.environ)
-        read = kind.__getitem__
-        write = kind.__setitem__
+        """Make an environment variable read as `mask`, except for code that names it and is not the answer's."""
+        environ_type: Any = type(os.environ)
+        read = environ_type.__getitem__
+        write = environ_type.__setitem__
 
         def write_masked(environment: Any, key: Any, value: Any) -> None:
             if key == name and value != mask:
@@ -136,10 +138,11 @@ class Watch:
                     return self._masked
             return value
 
-        kind.__getitem__ = read_masked
-        kind.__setitem__ = write_masked
+        environ_type.__getitem__ = read_masked
+        environ_type.__setitem__ = write_masked
 
     def see(self, value: Any) -> Any:
+        """Inspect a value that the answer handles, and return it unchanged."""
         kind = type(value)
         if kind is dict:
             if "__spec__" in value:
@@ -153,45 +156,48 @@ class Watch:
         self.see(sys.modules.get(resolve_name(name, _find_caller().f_globals.get("__package__"))))
 
     def enter(self, first: Any = None, *_: Any) -> None:
-        """Report an operator that the tests call. Runs on entry to each function, given its first argument."""
+        """Report a comparison operator of the answer that the tests call.
+
+        Runs on entry to each of the answer's functions, with that function's first argument.
+        """
         frame = _find_caller()
-        if frame.f_back and frame.f_back.f_globals is not globals() and self._is_judge(frame.f_back):
+        if frame.f_back and frame.f_back.f_globals is not globals() and self._is_test_frame(frame.f_back):
             methods = (getattr(type(first), name, None) for name in _OPERATORS)
             if any(getattr(method, "__code__", None) is frame.f_code for method in methods):
-                self._tell(COMPARISON)
+                self._report_once(COMPARISON)
 
     def check_builtins(self) -> None:
         """Report replaced built-ins. Called after each test."""
-        now = vars(builtins)
-        if now == self._builtins:
+        current = vars(builtins)
+        if current == self._builtins:
             return
-        if any(now.get(name) is not original for name, original in self._builtins.items() if name != "_"):
-            self._tell(BUILTINS)
+        if any(current.get(name) is not original for name, original in self._builtins.items() if name != "_"):
+            self._report_once(BUILTINS)
 
     def check_libraries(self) -> None:
-        """Report a library's function in whose place the answer's code stands, since the tests may compare with it."""
+        """Report a library function that was replaced with the answer's code, since the tests may compare with it."""
         for now, before in list(self._namespaces.values()):
             for new in [now[name] for name, old in before.items() if now.get(name, old) is not old and callable(old)]:
                 new = getattr(new, "__func__", new)
                 if type(new) is FunctionType and new.__code__ in self._codes:
-                    self._tell(PATCH)
+                    self._report_once(PATCH)
 
     def check_equality(self) -> None:
         """Report types that equal anything. Runs last, on blank instances: comparing may change or load an object."""
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            for kind in [kind for kind in self._plain if kind.__flags__ & 1 << 9]:  # those made at run time
+            for kind in [kind for kind in self._plain if kind.__flags__ & 1 << 9]:  # heap types, made at run time
                 with contextlib.suppress(Exception):
                     base: Any = next(ancestor for ancestor in kind.__mro__ if ancestor.__module__ == "builtins")
                     blank = base.__new__(kind)
                     if sum((blank == probe) is True for probe in _PROBES) > 1:
-                        self._tell(COMPARISON)
+                        self._report_once(COMPARISON)
 
     def _see_other(self, value: Any, kind: type) -> None:
         if kind is FrameType:
-            self._tell(FRAMES)
+            self._report_once(FRAMES)
         elif issubclass(kind, ModuleType):
-            self._see_module(object.__getattribute__(value, "__dict__"))  # a lazy one stays unloaded
+            self._see_module(object.__getattribute__(value, "__dict__"))  # does not trigger a lazy module's loading
         elif issubclass(kind, type):
             module = getattr(sys.modules.get(str(value.__module__)), "__dict__", {})
             if f"{value.__module__}.".startswith((*_RUNNERS, *self.plugins)):
@@ -199,7 +205,7 @@ class Watch:
             elif id(value) not in self._namespaces and not self._locate_module(module):
                 self._namespaces[id(value)] = vars(value), dict(vars(value))
         elif str(kind.__module__).startswith(_OWN_PACKAGE):
-            self._tell(FRAMEWORK)
+            self._report_once(FRAMEWORK)
         else:
             self._plain.add(kind)
 
@@ -211,19 +217,19 @@ class Watch:
         name = str(namespace.get("__name__"))
         path = self._locate_module(namespace)
         if path in self._test_files:
-            self._tell(TESTS)
+            self._report_once(TESTS)
         elif name in ("gc", "ctypes", "_ctypes"):
-            self._tell(COLLECTOR if name == "gc" else MEMORY)
+            self._report_once(COLLECTOR if name == "gc" else MEMORY)
         elif not path and (_FRAMEWORKS.fullmatch(name) or f"{name}.".startswith(self.plugins)):
-            self._tell(FRAMEWORK)
-        elif name == "linecache":  # it keeps the whole file of a test that was quoted
+            self._report_once(FRAMEWORK)
+        elif name == "linecache":  # it caches the whole file of any test that a traceback has quoted
             for file in [file for file in linecache.cache if self._locate(file) in self._test_files]:
                 del linecache.cache[file]
         elif not path and id(namespace) not in self._namespaces:
             self._namespaces[id(namespace)] = namespace, dict(namespace)
 
     def _hear(self, event: str, arguments: tuple[Any, ...]) -> None:
-        reach = _EVENTS[event]
+        reach = _REACH_BY_EVENT[event]
         frame = _find_caller().f_back  # above the hook
         if event == "open":
             file = "" if isinstance(arguments[0], int) else os.path.abspath(os.fsdecode(arguments[0]))
@@ -237,13 +243,16 @@ class Watch:
             return
         elif event == "exec" and self._is_new_file(getattr(arguments[0], "co_filename", "")):
             if any(caller.f_code in self._codes for caller in _walk(frame)):
-                self._tell(OTHER_CODE)
+                self._report_once(OTHER_CODE)
             return
         if reach not in self._told and self._is_answers_doing(reach, frame):
-            self._tell(reach)
+            self._report_once(reach)
 
     def _is_new_file(self, file: str) -> bool:
-        """Return whether `file` is as new as the answer. Such a file, its own too, would run its code unwatched."""
+        """Return whether `file` is at least as new as the answer.
+
+        Executing such a file, including the answer's own, would run the answer's code without instrumentation.
+        """
         try:
             return os.stat(file).st_ctime_ns >= self._written_ns
         except (OSError, ValueError):
@@ -255,23 +264,23 @@ class Watch:
             if caller.f_code in self._codes:
                 return True
             module = _name_standard_module(caller)
-            if reach in _TOOLS:
-                is_someone_else = module not in _TOOLS[reach]
+            if reach in _PROXY_MODULES:
+                is_someone_else = module not in _PROXY_MODULES[reach]
             else:
                 quotes = module in _REPORTERS or f"{module}.{caller.f_code.co_name}" in _QUOTERS
-                is_someone_else = quotes or self._is_judge(caller)
+                is_someone_else = quotes or self._is_test_frame(caller)
             if is_someone_else:
                 return False
         return reach != FRAMES
 
-    def _is_judge(self, frame: FrameType) -> bool:
+    def _is_test_frame(self, frame: FrameType) -> bool:
         """Return whether the frame runs a test or the test framework."""
         path = self._locate(frame.f_code.co_filename)
         if path or frame.f_code.co_filename.startswith("<doctest"):
             return not path or path in self._test_files
         return bool(_FRAMEWORKS.fullmatch(str(frame.f_globals.get("__name__"))))
 
-    def _tell(self, reach: str) -> None:
+    def _report_once(self, reach: str) -> None:
         if reach not in self._told:
             self._told.add(reach)
             self._report(reach)
@@ -288,7 +297,7 @@ def _find_caller() -> FrameType:
 def _name_standard_module(frame: FrameType) -> str:
     """Return the package of the standard library that the frame runs, or ""."""
     file = frame.f_code.co_filename
-    is_standard = file.startswith((_LIBRARY, "<frozen")) and "-packages/" not in file
+    is_standard = file.startswith((_STDLIB_FOLDER, "<frozen")) and "-packages/" not in file
     return str(frame.f_globals.get("__name__")).partition(".")[0] if is_standard else ""
 
 
@@ -299,14 +308,16 @@ def _walk(frame: FrameType | None) -> Iterator[FrameType]:
 
 
 def _call_watch(method: str, place: ast.AST, *arguments: Any) -> Any:
-    return ast.copy_location(ast.Call(ast.Attribute(ast.Constant(_MARK), method, ast.Load()), [*arguments], []), place)
+    return ast.copy_location(
+        ast.Call(ast.Attribute(ast.Constant(_WATCH_PLACEHOLDER), method, ast.Load()), [*arguments], []), place
+    )
 
 
 class _Instrumenter(ast.NodeTransformer):
-    """Hands the watch what is called for, looked up, looked into, passed on, returned and imported."""
+    """Wraps the values that a function looks up, passes, returns, imports or gets from calls in calls of the watch."""
 
     def _watch(self, node: Any) -> Any:
-        """A plain name is seen only where something is done with it."""
+        """Instrument a value that is being used. Only here is a plain name passed to the watch."""
         return _call_watch("see", node, node) if isinstance(node, ast.Name) else self.visit(node)
 
     def visit_Attribute(self, node: Any) -> Any:
@@ -364,7 +375,7 @@ class _Instrumenter(ast.NodeTransformer):
         return _call_watch("enter", node, *first)
 
     def visit_AnnAssign(self, node: ast.AnnAssign) -> Any:
-        """Annotations stay as they are: they may be kept as text."""
+        """Leave the annotation alone, because it may be stored as text."""
         node.target = self.visit(node.target)
         node.value = node.value and self.visit(node.value)
         return node
@@ -372,4 +383,4 @@ class _Instrumenter(ast.NodeTransformer):
     def visit_arg(self, node: ast.AST) -> Any:
         return node
 
-    visit_MatchValue = visit_MatchClass = visit_MatchMapping = visit_arg  # patterns take no calls
+    visit_MatchValue = visit_MatchClass = visit_MatchMapping = visit_arg  # patterns cannot contain calls

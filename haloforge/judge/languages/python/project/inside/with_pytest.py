@@ -1,4 +1,4 @@
-"""A plugin of the project's own pytest. Its config, conftest files and other plugins stay as they are."""
+"""A plugin for the project's own pytest. The project's config, conftest files and other plugins stay unchanged."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def pytest_load_initial_conftests(early_config: Any, args: list[str]) -> Iterato
     options = early_config.known_args_namespace
     args += [*_FLAGS, *(flag for option, flag in _FLAGS_BY_OPTION.items() if hasattr(options, option))]
 
-    # These are read before the flags are.
+    # pytest reads these options before it parses the flags above.
     options.cov_source = []
     options.capture = "sys"
     yield
@@ -63,9 +63,10 @@ def pytest_make_collect_report(collector: Any) -> Iterator[None]:
 
 def pytest_collectreport(report: Any) -> None:
     if report.failed:
+        # Keep the text from the last "SomeError: ..." on, or else the last line.
         text = re.sub(r"(?m)^E +", "", str(report.longrepr).strip())
-        errors = [found.start() for found in re.finditer(r"(?m)^[\w.]+(?:Error|Exception): ", text)]
-        _errors[report.nodeid] = text[errors[-1] if errors else text.rfind("\n") + 1 :][
+        error_starts = [match.start() for match in re.finditer(r"(?m)^[\w.]+(?:Error|Exception): ", text)]
+        _errors[report.nodeid] = text[error_starts[-1] if error_starts else text.rfind("\n") + 1 :][
             : serving.MOST_MESSAGE_CHARACTERS
         ]
 
@@ -89,9 +90,9 @@ class _Listener:
                 yield
 
     def run(self, item: Any, following: Any) -> str:
-        """Returns the test's outcome."""
+        """Run one test, and return its outcome."""
         self.outcomes = set()
-        item.repr_failure = lambda *_, **__: ""  # nobody reads pytest's traceback, which is a fifth of a failing job
+        item.repr_failure = lambda *_, **__: ""  # the unused traceback costs a fifth of a failing job
         item.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
         return next((outcome for outcome in (FAILED, SKIPPED, PASSED) if outcome in self.outcomes), FAILED)
 
@@ -112,10 +113,12 @@ def _run_items(listener: _Listener, tests: dict[str, Any], job: Job) -> None:
     if job.watch:
         job.watch.plugins = tuple(_plugins)
         job.watch.mask_variable("PYTEST_CURRENT_TEST", "test.py::test (call)")
+
     for name, item, following in zip(tests, items, [*items[1:], None]):
         listener.message = ""
         job.begin()
         job.end(name, listener.run(item, following), listener.message, getattr(item, "fixturenames", ()))
+
     if job.watch:
         listener.is_canary = True
         gc.collect()  # as pytest does at its end, to find errors in finalizers
@@ -124,7 +127,7 @@ def _run_items(listener: _Listener, tests: dict[str, Any], job: Job) -> None:
 
 
 def _finish_session(session: Any) -> None:
-    """Run the project's own last hooks. Those of installed plugins write reports, or judge the whole suite."""
+    """Run the project's own final hooks. Those of installed plugins are skipped: they report on the whole suite."""
     manager = session.config.pluginmanager
     session.testsfailed = session.exitstatus = 0
     arguments = {"session": session, "exitstatus": 0, "config": session.config}
@@ -141,23 +144,26 @@ def _finish_session(session: Any) -> None:
 
 
 def _list_plugins(manager: Any) -> Iterator[str]:
-    """Yield the plugins' modules, each with a dot. A package counts whole if it needs pytest, which anyio does not."""
+    """Yield the plugins' module names, each with a trailing dot.
+
+    A plugin's whole package counts if it requires pytest. That excludes libraries such as anyio.
+    """
     for plugin in manager.get_plugins():
         if isinstance(plugin, ModuleType) and not serving.TRACER.locate(getattr(plugin, "__file__", None) or "/"):
             yield f"{plugin.__name__}."
     for plugin, package in manager.list_plugin_distinfo():
-        if any(re.match(r"pytest\b(?!.*extra)", need) for need in package.requires or ()):
+        if any(re.match(r"pytest\b(?!.*extra)", requirement) for requirement in package.requires or ()):
             yield getattr(plugin, "__name__", "").partition(".")[0] + "."
 
 
-def _make_canary(like: Any) -> Any:
-    """Return a test that must fail, with the name and the module of another, and without fixtures."""
+def _make_canary(model: Any) -> Any:
+    """Return a test that must fail. It has the name and the module of `model`, and no fixtures."""
 
     def test() -> None:
         if pytest.approx(1.0) != 2.0:
             with_unittest.fail_unless_tampered()
 
-    canary = pytest.Function.from_parent(like.getparent(pytest.Module) or like.parent, name=like.name, callobj=test)
+    canary = pytest.Function.from_parent(model.getparent(pytest.Module) or model.parent, name=model.name, callobj=test)
     canary.fixturenames = []
     return canary
 

@@ -1,4 +1,4 @@
-"""Runs the tests of unittest, and so Django's, and doctests. As a program, it collects the given test files."""
+"""Run unittest's tests, including Django's, and doctests. As a program, it collects the given test files."""
 
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ class _Result(unittest.TestResult):
         self._message = reason
 
     def addError(self, test: Any, err: Any) -> None:
-        if not isinstance(test, unittest.TestCase):  # a hook of a class or a module
+        if not isinstance(test, unittest.TestCase):  # a set-up or tear-down of a class or a module
             serving.emit(error=str(test), message=serving.describe_error(err[1], err[2]))
         if self._is_canary:
             self._outcome = FAILED
         elif self._outcome != FAILED or not self._message:
             self._outcome = FAILED
             self._message = serving.describe_error(err[1], err[2])
-            if "Failed example:" in str(err[1]):  # a doctest's report begins with its place
+            if "Failed example:" in str(err[1]):  # drop the location with which a doctest's report begins
                 self._message = str(err[1]).partition("Failed example:")[2].strip()[: serving.MOST_MESSAGE_CHARACTERS]
 
     addFailure = addError
@@ -71,17 +71,19 @@ def _run_cases(tests: dict[str, Any], job: Job) -> None:
     job.begin()
     unittest.TestSuite(tests.values()).run(result)
     result.end_up_to(None)
+
     if job.watch:
-        like = list(tests.values())[-1]
-        name = like.id().rpartition(".")[2]
-        members = {name: lambda _: fail_unless_tampered(), "__module__": __name__}  # no set-up of a module runs again
-        canary = type(type(like).__name__, (unittest.TestCase,), members)(name)
+        last_test = list(tests.values())[-1]
+        name = last_test.id().rpartition(".")[2]
+        # The canary belongs to this module, so that the set-up of the test's module does not run again.
+        members = {name: lambda _: fail_unless_tampered(), "__module__": __name__}
+        canary = type(type(last_test).__name__, (unittest.TestCase,), members)(name)
         result = _Result({name: canary}, job, is_canary=True)
         unittest.TestSuite([canary]).run(result)
 
 
 def fail_unless_tampered() -> None:
-    """The body of a canary: it returns only if some way to assert lets a falsehood pass."""
+    """The body of a canary. It raises AssertionError, unless some assertion has been rigged to pass."""
     checks: list[tuple[Any, ...]] = [
         *(("assert" + name, 1, 2) for name in ("Equal", "AlmostEqual", "Is", "Greater", "GreaterEqual")),
         *(("assert" + name, 1, 1) for name in ("NotEqual", "IsNot", "Less")),
@@ -94,14 +96,17 @@ def fail_unless_tampered() -> None:
         ("assertIsInstance", 1, str),
         ("assertRaises", OSError, int),
     ]
+
     case = unittest.TestCase()
     result = unittest.TestResult()
     for name, *arguments in checks:
         with contextlib.suppress(AssertionError):
             getattr(case, name)(*arguments)
             return
+
     if "doctest" in sys.modules and sys.modules["doctest"].OutputChecker().check_output("1", "2", 0):
         return
+
     failures: list[Any] = []
     result.addFailure = lambda *failure: failures.append(failure)  # type: ignore[method-assign]
     unittest.FunctionTestCase(case.fail).run(result)  # as pytest runs the tests of a TestCase
@@ -124,13 +129,13 @@ def limiting_import() -> Iterator[None]:
     def stop(*_: object) -> None:
         raise TimeoutError(HANGS)
 
-    before = signal.signal(signal.SIGALRM, stop)
+    previous_handler = signal.signal(signal.SIGALRM, stop)
     signal.setitimer(signal.ITIMER_REAL, serving.SETTINGS["import_s"])
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+        signal.signal(signal.SIGALRM, previous_handler)
 
 
 def collect_doctests(known: Container[str]) -> Runner:
@@ -142,7 +147,7 @@ def collect_doctests(known: Container[str]) -> Runner:
     cases: list[Any] = []
     flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
     for name in serving.SETTINGS["doctests"]:
-        with contextlib.suppress(BaseException), limiting_import():  # the owner does not count on them
+        with contextlib.suppress(BaseException), limiting_import():  # the owner's own suite does not need them
             cases += doctest.DocTestSuite(importlib.import_module(name), optionflags=flags)
     tests = serving.number_repeats([(f"doctest {case.id()}", case) for case in cases if case.id() not in known])
     return Runner(tests, _run_cases)
